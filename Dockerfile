@@ -24,8 +24,10 @@ RUN set -eu; \
 FROM scratch AS code-search
 COPY --from=build /out/corpus /corpus
 COPY --from=build --chown=65532:65532 /out/data /data
+COPY --from=build --chown=65532:65532 /out/data /join
 COPY --from=build /out/wardkeep /out/code-search /
 USER 65532:65532
+ENV WARDKEEP_TLS_DIR=/data/tls
 VOLUME /data
 EXPOSE 7500
 HEALTHCHECK --interval=5s --timeout=3s --start-period=60s --retries=3 \
@@ -35,8 +37,10 @@ ENTRYPOINT ["/code-search", "node", "--dir", "/data", "--corpus", "/corpus"]
 # The supervisor, a node with process wards, or the command, depending on the arguments.
 FROM scratch AS wardkeep
 COPY --from=build --chown=65532:65532 /out/data /data
+COPY --from=build --chown=65532:65532 /out/data /join
 COPY --from=build /out/wardkeep /
 USER 65532:65532
+ENV WARDKEEP_TLS_DIR=/data/tls
 VOLUME /data
 EXPOSE 7400 7500
 HEALTHCHECK --interval=5s --timeout=3s --start-period=10s --retries=3 \

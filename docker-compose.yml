@@ -13,10 +13,11 @@
 # To run more nodes of one kind, add for example --scale scan=2. The name of each node contains the name of
 # its container.
 #
-# You can reach the supervisor at 127.0.0.1:7400, so `wardkeep status` also works on the host. The nodes can
-# only be reached from the network below. That is why the calls above run in a container.
+# Nodes and supervisor use mutual TLS. The service `tls-init` creates the authority once, and at each `up` a
+# token with which nodes can join for an hour. Metrics are open to this network and to the host.
 #
-# --insecure is needed because this network is not encrypted. Do not attach anything else to it.
+# The host reaches the supervisor at 127.0.0.1:7400, once it has joined (see docs/compose.md). The nodes can
+# only be reached from the network below. That is why the calls above run in a container.
 #
 # To let the supervisor restart the containers of nodes that do not answer (read in the README what access
 # this gives away):
@@ -55,7 +56,11 @@ x-node: &node
   mem_limit: 1g
   environment:
     <<: *telemetry
-    WARDKEEP_SUPERVISOR: http://supervisor:7400
+    WARDKEEP_SUPERVISOR: https://supervisor:7400
+    WARDKEEP_TOKEN_FILE: /join/token
+  volumes: ["join:/join:ro"]
+  depends_on: &after-init
+    tls-init: {condition: service_completed_successfully}
   tmpfs: ["/tmp:mode=1777,size=64m"]
 
 x-supervisor: &supervisor
@@ -70,9 +75,18 @@ x-supervisor: &supervisor
   tmpfs: ["/tmp:mode=1777,size=16m"]
 
 services:
+  tls-init:
+    <<: *supervisor
+    command: [tls, init, --name, supervisor, --ttl, 1h, --token-file, /join/token]
+    restart: "no"
+    ports: []
+    healthcheck: {disable: true}
+    volumes: ["supervisor:/data", "join:/join"]
+
   supervisor:
     <<: *supervisor
-    command: [serve, supervisor, --listen, "0.0.0.0:7400", --http-listen, "0.0.0.0:7480", --insecure, --data-dir, /data]
+    depends_on: *after-init
+    command: [serve, supervisor, --listen, "0.0.0.0:7400", --http-listen, "0.0.0.0:7480", --public-metrics, --data-dir, /data]
     volumes: ["supervisor:/data"]
 
   # Replaces the service above. Anyone who can use the engine's socket is root on this machine.
@@ -80,7 +94,7 @@ services:
     <<: *supervisor
     profiles: [docker-launcher]
     command: [serve, supervisor, --config, /etc/wardkeep.toml,
-      --listen, "0.0.0.0:7400", --http-listen, "0.0.0.0:7480", --insecure, --data-dir, /data]
+      --listen, "0.0.0.0:7400", --http-listen, "0.0.0.0:7480", --public-metrics, --data-dir, /data]
     group_add: ["${DOCKER_GID:-0}"]
     volumes:
       - supervisor:/data
@@ -94,17 +108,38 @@ services:
   scan:
     <<: *node
     command: [--path, scan, --name, "scan-{hostname}", --zone, a, --machine, machine-1,
-      --listen, "0.0.0.0:7500", --insecure]
+      --listen, "0.0.0.0:7500"]
 
   trigram:
     <<: *node
     command: [--path, trigram, --name, "trigram-{hostname}", --zone, b, --machine, machine-2,
-      --listen, "0.0.0.0:7500", --insecure]
+      --listen, "0.0.0.0:7500"]
 
   sqlite:
     <<: *node
     command: [--path, sqlite, --name, "sqlite-{hostname}", --zone, c, --machine, machine-3,
-      --listen, "0.0.0.0:7500", --insecure]
+      --listen, "0.0.0.0:7500"]
+
+  # A sidecar for callers in any language. Give your container `network_mode: service:proxy`, and call
+  # 127.0.0.1:7600. `--insecure` lets every user there call with the proxy's certificate.
+  proxy:
+    <<: *supervisor
+    command: [proxy, --insecure, --token-file, /join/token]
+    ports: []
+    stop_grace_period: 35s
+    volumes: ["join-as-client:/join:ro"]
+    healthcheck: {test: [CMD, /wardkeep, health, --address, "http://127.0.0.1:7600", --timeout, 2s]}
+    depends_on:
+      proxy-token: {condition: service_completed_successfully}
+
+  proxy-token:
+    <<: *supervisor
+    command: [tls, token, --role, client, --ttl, 1h, --token-file, /join/token]
+    restart: "no"
+    ports: []
+    healthcheck: {disable: true}
+    volumes: ["supervisor:/data", "join-as-client:/join"]
+    depends_on: *after-init
 
   collector:
     <<: *obs
@@ -157,5 +192,7 @@ networks:
   wardkeep:
 
 volumes:
+  join:
+  join-as-client:
   prometheus:
   supervisor:

@@ -13,6 +13,10 @@ fn main() -> Result<(), Box<dyn Error>> {
     let out = PathBuf::from(env::var("OUT_DIR")?);
     fs::write(out.join("wardkeep.examples.v1.bin"), descriptors.encode_to_vec())?;
     tonic_prost_build::configure().build_transport(false).compile_fds(descriptors)?;
+    println!("cargo:rerun-if-changed=polyglot/primes.proto");
+    let primes = protox::compile(["primes.proto"], ["polyglot"])?;
+    fs::write(out.join("polyglot.bin"), primes.encode_to_vec())?;
+    tonic_prost_build::configure().build_client(false).compile_fds(primes)?;
     // Only the tests use this one.
     let official = protox::compile(["official.proto"], ["proto"])?;
     tonic_prost_build::configure().build_transport(false).compile_fds(official)?;

@@ -6,8 +6,7 @@ use http::{Request, Response, Uri};
 use tokio::{sync::watch, time::Instant};
 use tonic::body::Body;
 use tower::{Layer, Service, ServiceExt as _};
-use wardkeep_proto::Error;
-use wardkeep_proto::error::Code;
+use wardkeep_proto::{Error, error::Code, tls::Tls};
 
 use crate::{
     CallObserver, Codes, ConfigError, Follower, Member, Replicated, Stats, WellFormedLayer,
@@ -17,7 +16,7 @@ use crate::{
         AnyChannel, BoxError, Dial, Dialer, Pool, Tasks, dial_with,
         endpoint::{Pings, address},
     },
-    policy::{HedgingLimits, HedgingState, ReplicationPolicy, Throttle, service_config},
+    policy::{HedgingLimits, HedgingState, Methods, ReplicationPolicy, Throttle, service_config},
 };
 
 /// Builds a [`Replicated`] channel.
@@ -27,11 +26,13 @@ pub struct ReplicatedBuilder {
     members: Vec<(Member, Option<AnyChannel>)>,
     directory: Option<(String, String)>,
     dial: Option<Dial>,
+    tls: Option<Arc<dyn Tls>>,
     descriptors: Vec<Vec<u8>>,
     diversity: Diversity,
     service_config: Option<String>,
     /// From the service config.
     throttle: Option<Throttle>,
+    methods: Methods,
     settings: Settings,
 }
 
@@ -78,9 +79,19 @@ impl ReplicatedBuilder {
         self
     }
 
+    /// Uses mutual TLS for addresses with `https://`, and refuses `http://` on other machines. Pass
+    /// `wardkeep_tls::Credentials`. If you build the channel inside a tokio runtime, it also renews the certificate.
+    ///
+    /// Each member has to prove that it is the node with its name. If the name of a member is its address, its certificate
+    /// needs the host of that address instead.
+    pub fn tls(mut self, credentials: impl Tls) -> Self {
+        self.tls = Some(Arc::new(credentials));
+        self
+    }
+
     /// Sets the policy of idempotent methods. The default is [`ReplicationPolicy::All`]`(2)`.
     pub fn policy(mut self, policy: ReplicationPolicy) -> Self {
-        self.settings.methods.default = policy;
+        self.methods.default = policy;
         self
     }
 
@@ -95,14 +106,14 @@ impl ReplicatedBuilder {
     /// once. If you give [descriptors](Self::descriptors), they must contain the method. Its requests must
     /// not be a stream.
     pub fn idempotent(mut self, path: &str) -> Self {
-        self.settings.methods.idempotent.insert(path.to_owned());
+        self.methods.idempotent.insert(path.to_owned());
         self
     }
 
     /// Gives the method at this path a policy of its own. The policy only applies if the method may be
     /// repeated: your descriptors say so, or you do with [`idempotent`](Self::idempotent).
     pub fn policy_for(mut self, path: &str, policy: ReplicationPolicy) -> Self {
-        self.settings.methods.policies.insert(path.to_owned(), policy);
+        self.methods.policies.insert(path.to_owned(), policy);
         self
     }
 
@@ -138,7 +149,7 @@ impl ReplicatedBuilder {
 
     /// Declares all methods that are not in the descriptors idempotent. None of them may be client-streaming.
     pub fn assume_idempotent(mut self) -> Self {
-        self.settings.methods.assume_idempotent = true;
+        self.methods.assume_idempotent = true;
         self
     }
 
@@ -247,7 +258,7 @@ impl ReplicatedBuilder {
 
     /// Checks the settings, and reads the descriptors and the service config.
     fn check(&mut self) -> Result<(), ConfigError> {
-        let methods = &mut self.settings.methods;
+        let methods = &mut self.methods;
         for descriptors in std::mem::take(&mut self.descriptors) {
             methods.read(&descriptors)?;
         }
@@ -291,8 +302,12 @@ impl ReplicatedBuilder {
         let settings = self.settings;
         let limits = settings.hedging_limits;
         let stats = Arc::new(Stats::default());
-        let dialer = Dialer::new(self.dial, settings.connect_timeout, limits.cancels, stats.clone());
+        let mut dialer = Dialer::new(self.dial, settings.connect_timeout, limits.cancels, stats.clone());
         let tasks = Tasks::new();
+        if let Some(renewing) = self.tls.as_ref().map(|tls| tls.keep_renewed(None)) {
+            tasks.run(async { match renewing.await {} });
+        }
+        dialer.tls = self.tls;
         let wiring = Wiring {
             dialer,
             stats: stats.clone(),
@@ -308,7 +323,7 @@ impl ReplicatedBuilder {
             settings,
             hedging_state: HedgingState::new(&limits, self.throttle, stats.clone()),
             stats,
-            methods: KnownMethods::default(),
+            methods: KnownMethods { called: Default::default(), declared: self.methods }.into(),
             tasks,
         };
         Replicated { shared: Arc::new(shared), _stop }

@@ -1,19 +1,25 @@
 //! Jobs: calls that a supervisor stores first, and makes when a node is ready.
 
 use std::{
+    convert::Infallible,
     error::Error as _,
+    sync::Arc,
     time::{Duration, SystemTime},
 };
 
 use prost::Message;
 use prost_types::Timestamp;
-use tokio::time::{Instant, sleep};
+use tokio::{
+    task::JoinSet,
+    time::{Instant, sleep},
+};
 use tonic::{Status, transport::Channel};
 use uuid::Uuid;
 use wardkeep_proto::{
     Error, ResultExt as _, duration,
-    endpoint::node_endpoint,
+    endpoint::{node_endpoint, tls_endpoint},
     new_id,
+    tls::{Server, Tls, connector},
     v1::{self, JobPriority, JobState, jobs_client::JobsClient},
 };
 
@@ -47,7 +53,11 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 /// # }
 /// ```
 #[derive(Clone, Debug)]
-pub struct Jobs(JobsClient<Channel>);
+pub struct Jobs {
+    client: JobsClient<Channel>,
+    /// Renews the certificate, if there is one.
+    _renewing: Arc<JoinSet<Infallible>>,
+}
 
 /// A call that is made later. See [`Jobs`].
 #[derive(Clone, Debug, PartialEq)]
@@ -112,8 +122,22 @@ impl Jobs {
     /// # Errors
     /// Fails if `uri` does not look like `http://host:port`.
     pub fn at(uri: &str) -> Result<Self, Error> {
-        let client = JobsClient::new(node_endpoint(uri)?.connect_lazy());
-        Ok(Self(client.max_decoding_message_size(MAX_RECORD_BYTES)))
+        Ok(Self::over(node_endpoint(uri)?.connect_lazy(), JoinSet::new()))
+    }
+
+    /// Like [`at`](Self::at), with mutual TLS. Pass `wardkeep_tls::Credentials`. Jobs run with their rights.
+    ///
+    /// # Errors
+    /// Fails if `uri` does not look like `https://host:port`.
+    pub fn with_tls(uri: &str, credentials: impl Tls) -> Result<Self, Error> {
+        let renewing = JoinSet::from_iter([credentials.keep_renewed(None)]);
+        let connector = connector(Arc::new(credentials), Server::Supervisor);
+        Ok(Self::over(tls_endpoint(uri)?.connect_with_connector_lazy(connector), renewing))
+    }
+
+    fn over(channel: Channel, renewing: JoinSet<Infallible>) -> Self {
+        let client = JobsClient::new(channel).max_decoding_message_size(MAX_RECORD_BYTES);
+        Self { client, _renewing: Arc::new(renewing) }
     }
 
     /// Stores a job, and returns its ID. If this succeeds, the job is on disk.
@@ -135,7 +159,7 @@ impl Jobs {
         let begun = Instant::now();
         loop {
             // The jobs have IDs, so none is stored twice.
-            match self.0.clone().add_jobs(request.clone()).await {
+            match self.client.clone().add_jobs(request.clone()).await {
                 Err(status) if is_passing(&status) && begun.elapsed() < ADD_TIMEOUT => {
                     sleep(RETRY_INTERVAL).await
                 }
@@ -152,7 +176,7 @@ impl Jobs {
     pub async fn result<M: Message + Default>(&self, id: Uuid) -> Result<M, Error> {
         let request = v1::GetJobRequest { id: id.to_string(), wait: true };
         let record = loop {
-            match self.0.clone().get_job(request.clone()).await {
+            match self.client.clone().get_job(request.clone()).await {
                 Ok(record) => break record.into_inner(),
                 Err(status) if is_passing(&status) => sleep(RETRY_INTERVAL).await,
                 Err(status) => return Err(Error::from_status(&status)),

@@ -2,7 +2,7 @@
 
 use std::{
     fmt,
-    sync::Arc,
+    sync::{Arc, PoisonError},
     task::{Context, Poll},
 };
 
@@ -11,7 +11,7 @@ use tokio::{sync::watch, time::Instant};
 use tokio_util::sync::DropGuard;
 use tonic::{Status, body::Body};
 use tower::Service;
-use wardkeep_proto::context::NEVER;
+use wardkeep_proto::{context::NEVER, descriptors::Methods};
 
 use crate::{
     Member, StatsSnapshot,
@@ -39,6 +39,16 @@ impl Replicated {
         let shared = &self.shared;
         let lingering = shared.tasks.losers();
         StatsSnapshot { members: shared.members.stats(Instant::now()), lingering, ..shared.stats.snapshot() }
+    }
+
+    /// Replaces what the channel knows from [descriptors](crate::ReplicatedBuilder::descriptors). Use it if you learn them
+    /// while you run, through reflection for example. Calls in progress are not affected.
+    pub fn describe(&self, methods: Methods) {
+        let mut known = self.shared.methods.write().unwrap_or_else(PoisonError::into_inner);
+        if known.declared.shapes != methods {
+            known.declared.shapes = methods;
+            known.called.clear();
+        }
     }
 
     /// Stops following the directory, cancels losing attempts that still run, and waits until they have

@@ -1,1 +1,1110 @@
-wardkeep completions fish | source
+# Print an optspec for argparse to handle cmd's options that are independent of any subcommand.
+function __fish_wardkeep_global_optspecs
+    string join \n supervisor= o/output= tls-dir= timeout= log-format= v/verbose h/help V/version
+end
+
+function __fish_wardkeep_needs_command
+    # Figure out if the current invocation already has a command.
+    set -l cmd (commandline -opc)
+    set -e cmd[1]
+    argparse -s (__fish_wardkeep_global_optspecs) -- $cmd 2>/dev/null
+    or return
+    if set -q argv[1]
+        # Also print the command, so this can be used to figure out what it is.
+        echo $argv[1]
+        return 1
+    end
+    return 0
+end
+
+function __fish_wardkeep_using_subcommand
+    set -l cmd (__fish_wardkeep_needs_command)
+    test -z "$cmd"
+    and return 1
+    contains -- $cmd[1] $argv
+end
+
+complete -c wardkeep -n "__fish_wardkeep_needs_command" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_needs_command" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
+wide\t'A table with all columns'
+json\t'One JSON document'
+jsonl\t'One JSON document per line'
+name\t'Only names, one per line'"
+complete -c wardkeep -n "__fish_wardkeep_needs_command" -l tls-dir -d 'Directory with your certificate [default: ~/.config/wardkeep/tls; for root /etc/wardkeep/tls]' -r -F
+complete -c wardkeep -n "__fish_wardkeep_needs_command" -l timeout -d 'How long to wait for an answer, or for a change to take effect (500ms, 30s, 2m)' -r
+complete -c wardkeep -n "__fish_wardkeep_needs_command" -l log-format -d 'Format of log lines' -r -f -a "text\t'Plain text'
+json\t'One JSON object per line'"
+complete -c wardkeep -n "__fish_wardkeep_needs_command" -s v -l verbose -d 'Log more; -vv logs everything'
+complete -c wardkeep -n "__fish_wardkeep_needs_command" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c wardkeep -n "__fish_wardkeep_needs_command" -s V -l version -d 'Print version'
+complete -c wardkeep -n "__fish_wardkeep_needs_command" -f -a "status" -d 'Show the whole fleet on one screen, problems first'
+complete -c wardkeep -n "__fish_wardkeep_needs_command" -f -a "top" -d 'Watch the fleet live in the terminal'
+complete -c wardkeep -n "__fish_wardkeep_needs_command" -f -a "web" -d 'Watch and operate the fleet in a browser'
+complete -c wardkeep -n "__fish_wardkeep_needs_command" -f -a "node" -d 'List, show, restart, drain and forget nodes'
+complete -c wardkeep -n "__fish_wardkeep_needs_command" -f -a "ward" -d 'List, show, start, stop and restart wards, and read their logs'
+complete -c wardkeep -n "__fish_wardkeep_needs_command" -f -a "group" -d 'List, show and start groups of wards'
+complete -c wardkeep -n "__fish_wardkeep_needs_command" -f -a "config" -d 'Apply changed configuration files'
+complete -c wardkeep -n "__fish_wardkeep_needs_command" -f -a "error" -d 'List errors, and look one up by its ID'
+complete -c wardkeep -n "__fish_wardkeep_needs_command" -f -a "explain" -d 'Explain why a ward or node is in its state'
+complete -c wardkeep -n "__fish_wardkeep_needs_command" -f -a "events" -d 'List events, oldest first'
+complete -c wardkeep -n "__fish_wardkeep_needs_command" -f -a "call" -d 'Call a gRPC method with JSON, through server reflection'
+complete -c wardkeep -n "__fish_wardkeep_needs_command" -f -a "job" -d 'Add, list, show, retry and cancel jobs: calls that are stored until a node has carried them out'
+complete -c wardkeep -n "__fish_wardkeep_needs_command" -f -a "tls" -d 'Manage the certificates with which machines trust each other'
+complete -c wardkeep -n "__fish_wardkeep_needs_command" -f -a "join" -d 'Get a certificate for this machine, with a token from `wardkeep tls token`'
+complete -c wardkeep -n "__fish_wardkeep_needs_command" -f -a "health" -d 'Check the gRPC health of a server'
+complete -c wardkeep -n "__fish_wardkeep_needs_command" -f -a "completions" -d 'Print a completion script for your shell'
+complete -c wardkeep -n "__fish_wardkeep_needs_command" -f -a "show" -d 'Show a node, ward, group or error'
+complete -c wardkeep -n "__fish_wardkeep_needs_command" -f -a "start" -d 'Start wards that are stopped or quarantined'
+complete -c wardkeep -n "__fish_wardkeep_needs_command" -f -a "stop" -d 'Stop wards; they stay stopped'
+complete -c wardkeep -n "__fish_wardkeep_needs_command" -f -a "restart" -d 'Restart nodes or wards'
+complete -c wardkeep -n "__fish_wardkeep_needs_command" -f -a "serve" -d 'Run a supervisor or a node'
+complete -c wardkeep -n "__fish_wardkeep_needs_command" -f -a "proxy" -d 'Give callers in any language replicated requests, on a local port'
+complete -c wardkeep -n "__fish_wardkeep_needs_command" -f -a "help" -d 'Print this message or the help of the given subcommand(s)'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand status" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand status" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
+wide\t'A table with all columns'
+json\t'One JSON document'
+jsonl\t'One JSON document per line'
+name\t'Only names, one per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand status" -l tls-dir -d 'Directory with your certificate [default: ~/.config/wardkeep/tls; for root /etc/wardkeep/tls]' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand status" -l timeout -d 'How long to wait for an answer, or for a change to take effect (500ms, 30s, 2m)' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand status" -l log-format -d 'Format of log lines' -r -f -a "text\t'Plain text'
+json\t'One JSON object per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand status" -s a -l all -d 'List every node and ward, even in a large fleet'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand status" -s v -l verbose -d 'Log more; -vv logs everything'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand status" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand top" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand top" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
+wide\t'A table with all columns'
+json\t'One JSON document'
+jsonl\t'One JSON document per line'
+name\t'Only names, one per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand top" -l tls-dir -d 'Directory with your certificate [default: ~/.config/wardkeep/tls; for root /etc/wardkeep/tls]' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand top" -l timeout -d 'How long to wait for an answer, or for a change to take effect (500ms, 30s, 2m)' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand top" -l log-format -d 'Format of log lines' -r -f -a "text\t'Plain text'
+json\t'One JSON object per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand top" -s v -l verbose -d 'Log more; -vv logs everything'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand top" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand web" -l port -d 'Port on 127.0.0.1 [default: any free one]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand web" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand web" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
+wide\t'A table with all columns'
+json\t'One JSON document'
+jsonl\t'One JSON document per line'
+name\t'Only names, one per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand web" -l tls-dir -d 'Directory with your certificate [default: ~/.config/wardkeep/tls; for root /etc/wardkeep/tls]' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand web" -l timeout -d 'How long to wait for an answer, or for a change to take effect (500ms, 30s, 2m)' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand web" -l log-format -d 'Format of log lines' -r -f -a "text\t'Plain text'
+json\t'One JSON object per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand web" -l open -d 'Open the link in your browser'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand web" -s v -l verbose -d 'Log more; -vv logs everything'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand web" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and not __fish_seen_subcommand_from ls show restart drain undrain forget help" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and not __fish_seen_subcommand_from ls show restart drain undrain forget help" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
+wide\t'A table with all columns'
+json\t'One JSON document'
+jsonl\t'One JSON document per line'
+name\t'Only names, one per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and not __fish_seen_subcommand_from ls show restart drain undrain forget help" -l tls-dir -d 'Directory with your certificate [default: ~/.config/wardkeep/tls; for root /etc/wardkeep/tls]' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and not __fish_seen_subcommand_from ls show restart drain undrain forget help" -l timeout -d 'How long to wait for an answer, or for a change to take effect (500ms, 30s, 2m)' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and not __fish_seen_subcommand_from ls show restart drain undrain forget help" -l log-format -d 'Format of log lines' -r -f -a "text\t'Plain text'
+json\t'One JSON object per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and not __fish_seen_subcommand_from ls show restart drain undrain forget help" -s v -l verbose -d 'Log more; -vv logs everything'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and not __fish_seen_subcommand_from ls show restart drain undrain forget help" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and not __fish_seen_subcommand_from ls show restart drain undrain forget help" -f -a "ls" -d 'List nodes'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and not __fish_seen_subcommand_from ls show restart drain undrain forget help" -f -a "show" -d 'Show one node and its wards'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and not __fish_seen_subcommand_from ls show restart drain undrain forget help" -f -a "restart" -d 'Restart nodes: drain each one, then start its process again with the same PID'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and not __fish_seen_subcommand_from ls show restart drain undrain forget help" -f -a "drain" -d 'Take a node out of service: it takes no new calls and finishes those it has'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and not __fish_seen_subcommand_from ls show restart drain undrain forget help" -f -a "undrain" -d 'Take a node back into service'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and not __fish_seen_subcommand_from ls show restart drain undrain forget help" -f -a "forget" -d 'Remove nodes that will not come back from the list'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and not __fish_seen_subcommand_from ls show restart drain undrain forget help" -f -a "help" -d 'Print this message or the help of the given subcommand(s)'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from ls" -l node -d 'Only this node, or nodes whose names begin with NODE; can be repeated' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from ls" -s l -l label -d 'Only nodes with this label, zone or machine; can be repeated' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from ls" -l state -d 'Only entries in this state, for example running or missing; can be repeated' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from ls" -l sort -d 'Sort by this column: names from A to Z, others with the newest or largest first' -r -f -a "name\t'Names from A to Z. Wards of a node stay in start order'
+age\t'Latest start first'
+restarts\t'Most restarts first'
+memory\t'Most memory first (process wards only)'
+cpu\t'Highest CPU use first (process wards only)'
+work\t'Most work in progress first'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from ls" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from ls" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
+wide\t'A table with all columns'
+json\t'One JSON document'
+jsonl\t'One JSON document per line'
+name\t'Only names, one per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from ls" -l tls-dir -d 'Directory with your certificate [default: ~/.config/wardkeep/tls; for root /etc/wardkeep/tls]' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from ls" -l timeout -d 'How long to wait for an answer, or for a change to take effect (500ms, 30s, 2m)' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from ls" -l log-format -d 'Format of log lines' -r -f -a "text\t'Plain text'
+json\t'One JSON object per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from ls" -s r -l reverse -d 'Reverse the order'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from ls" -s v -l verbose -d 'Log more; -vv logs everything'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from ls" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from show" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from show" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
+wide\t'A table with all columns'
+json\t'One JSON document'
+jsonl\t'One JSON document per line'
+name\t'Only names, one per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from show" -l tls-dir -d 'Directory with your certificate [default: ~/.config/wardkeep/tls; for root /etc/wardkeep/tls]' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from show" -l timeout -d 'How long to wait for an answer, or for a change to take effect (500ms, 30s, 2m)' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from show" -l log-format -d 'Format of log lines' -r -f -a "text\t'Plain text'
+json\t'One JSON object per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from show" -s v -l verbose -d 'Log more; -vv logs everything'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from show" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from restart" -l batch -d 'Number of nodes to restart at the same time' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from restart" -l pause -d 'Pause between batches' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from restart" -l reason -d 'Reason to record in the history' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from restart" -l drain-timeout -d 'How long work in progress may take to finish [default: 10s]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from restart" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from restart" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
+wide\t'A table with all columns'
+json\t'One JSON document'
+jsonl\t'One JSON document per line'
+name\t'Only names, one per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from restart" -l tls-dir -d 'Directory with your certificate [default: ~/.config/wardkeep/tls; for root /etc/wardkeep/tls]' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from restart" -l timeout -d 'How long to wait for an answer, or for a change to take effect (500ms, 30s, 2m)' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from restart" -l log-format -d 'Format of log lines' -r -f -a "text\t'Plain text'
+json\t'One JSON object per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from restart" -l all -d 'All connected nodes'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from restart" -l detach -d 'Return at once, without waiting for the change to take effect'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from restart" -s y -l yes -d 'Skip the confirmation prompt'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from restart" -s v -l verbose -d 'Log more; -vv logs everything'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from restart" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from drain" -l reason -d 'Reason to record in the history' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from drain" -l drain-timeout -d 'How long work in progress may take to finish [default: 10s]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from drain" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from drain" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
+wide\t'A table with all columns'
+json\t'One JSON document'
+jsonl\t'One JSON document per line'
+name\t'Only names, one per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from drain" -l tls-dir -d 'Directory with your certificate [default: ~/.config/wardkeep/tls; for root /etc/wardkeep/tls]' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from drain" -l timeout -d 'How long to wait for an answer, or for a change to take effect (500ms, 30s, 2m)' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from drain" -l log-format -d 'Format of log lines' -r -f -a "text\t'Plain text'
+json\t'One JSON object per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from drain" -l detach -d 'Return at once, without waiting for the change to take effect'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from drain" -s y -l yes -d 'Skip the confirmation prompt'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from drain" -s v -l verbose -d 'Log more; -vv logs everything'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from drain" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from undrain" -l reason -d 'Reason to record in the history' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from undrain" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from undrain" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
+wide\t'A table with all columns'
+json\t'One JSON document'
+jsonl\t'One JSON document per line'
+name\t'Only names, one per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from undrain" -l tls-dir -d 'Directory with your certificate [default: ~/.config/wardkeep/tls; for root /etc/wardkeep/tls]' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from undrain" -l timeout -d 'How long to wait for an answer, or for a change to take effect (500ms, 30s, 2m)' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from undrain" -l log-format -d 'Format of log lines' -r -f -a "text\t'Plain text'
+json\t'One JSON object per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from undrain" -l detach -d 'Return at once, without waiting for the change to take effect'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from undrain" -s y -l yes -d 'Skip the confirmation prompt'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from undrain" -s v -l verbose -d 'Log more; -vv logs everything'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from undrain" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from forget" -l reason -d 'Reason to record in the history' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from forget" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from forget" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
+wide\t'A table with all columns'
+json\t'One JSON document'
+jsonl\t'One JSON document per line'
+name\t'Only names, one per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from forget" -l tls-dir -d 'Directory with your certificate [default: ~/.config/wardkeep/tls; for root /etc/wardkeep/tls]' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from forget" -l timeout -d 'How long to wait for an answer, or for a change to take effect (500ms, 30s, 2m)' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from forget" -l log-format -d 'Format of log lines' -r -f -a "text\t'Plain text'
+json\t'One JSON object per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from forget" -l left -d 'All nodes that have left (were shut down in order)'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from forget" -l detach -d 'Return at once, without waiting for the change to take effect'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from forget" -s y -l yes -d 'Skip the confirmation prompt'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from forget" -s v -l verbose -d 'Log more; -vv logs everything'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from forget" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from help" -f -a "ls" -d 'List nodes'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from help" -f -a "show" -d 'Show one node and its wards'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from help" -f -a "restart" -d 'Restart nodes: drain each one, then start its process again with the same PID'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from help" -f -a "drain" -d 'Take a node out of service: it takes no new calls and finishes those it has'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from help" -f -a "undrain" -d 'Take a node back into service'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from help" -f -a "forget" -d 'Remove nodes that will not come back from the list'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from help" -f -a "help" -d 'Print this message or the help of the given subcommand(s)'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and not __fish_seen_subcommand_from ls show start stop logs restart unblock help" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and not __fish_seen_subcommand_from ls show start stop logs restart unblock help" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
+wide\t'A table with all columns'
+json\t'One JSON document'
+jsonl\t'One JSON document per line'
+name\t'Only names, one per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and not __fish_seen_subcommand_from ls show start stop logs restart unblock help" -l tls-dir -d 'Directory with your certificate [default: ~/.config/wardkeep/tls; for root /etc/wardkeep/tls]' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and not __fish_seen_subcommand_from ls show start stop logs restart unblock help" -l timeout -d 'How long to wait for an answer, or for a change to take effect (500ms, 30s, 2m)' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and not __fish_seen_subcommand_from ls show start stop logs restart unblock help" -l log-format -d 'Format of log lines' -r -f -a "text\t'Plain text'
+json\t'One JSON object per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and not __fish_seen_subcommand_from ls show start stop logs restart unblock help" -s v -l verbose -d 'Log more; -vv logs everything'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and not __fish_seen_subcommand_from ls show start stop logs restart unblock help" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and not __fish_seen_subcommand_from ls show start stop logs restart unblock help" -f -a "ls" -d 'List wards'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and not __fish_seen_subcommand_from ls show start stop logs restart unblock help" -f -a "show" -d 'Show one ward'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and not __fish_seen_subcommand_from ls show start stop logs restart unblock help" -f -a "start" -d 'Start wards that are stopped or quarantined'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and not __fish_seen_subcommand_from ls show start stop logs restart unblock help" -f -a "stop" -d 'Stop wards; they stay stopped until you start them'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and not __fish_seen_subcommand_from ls show start stop logs restart unblock help" -f -a "logs" -d 'Print the latest output of a process ward (an external program)'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and not __fish_seen_subcommand_from ls show start stop logs restart unblock help" -f -a "restart" -d 'Restart wards'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and not __fish_seen_subcommand_from ls show start stop logs restart unblock help" -f -a "unblock" -d 'Accept requests again that all nodes refuse because processes died of them'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and not __fish_seen_subcommand_from ls show start stop logs restart unblock help" -f -a "help" -d 'Print this message or the help of the given subcommand(s)'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from ls" -l node -d 'Only this node, or nodes whose names begin with NODE; can be repeated' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from ls" -s l -l label -d 'Only nodes with this label, zone or machine; can be repeated' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from ls" -l state -d 'Only entries in this state, for example running or missing; can be repeated' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from ls" -l sort -d 'Sort by this column: names from A to Z, others with the newest or largest first' -r -f -a "name\t'Names from A to Z. Wards of a node stay in start order'
+age\t'Latest start first'
+restarts\t'Most restarts first'
+memory\t'Most memory first (process wards only)'
+cpu\t'Highest CPU use first (process wards only)'
+work\t'Most work in progress first'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from ls" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from ls" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
+wide\t'A table with all columns'
+json\t'One JSON document'
+jsonl\t'One JSON document per line'
+name\t'Only names, one per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from ls" -l tls-dir -d 'Directory with your certificate [default: ~/.config/wardkeep/tls; for root /etc/wardkeep/tls]' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from ls" -l timeout -d 'How long to wait for an answer, or for a change to take effect (500ms, 30s, 2m)' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from ls" -l log-format -d 'Format of log lines' -r -f -a "text\t'Plain text'
+json\t'One JSON object per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from ls" -s r -l reverse -d 'Reverse the order'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from ls" -s v -l verbose -d 'Log more; -vv logs everything'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from ls" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from show" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from show" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
+wide\t'A table with all columns'
+json\t'One JSON document'
+jsonl\t'One JSON document per line'
+name\t'Only names, one per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from show" -l tls-dir -d 'Directory with your certificate [default: ~/.config/wardkeep/tls; for root /etc/wardkeep/tls]' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from show" -l timeout -d 'How long to wait for an answer, or for a change to take effect (500ms, 30s, 2m)' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from show" -l log-format -d 'Format of log lines' -r -f -a "text\t'Plain text'
+json\t'One JSON object per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from show" -s v -l verbose -d 'Log more; -vv logs everything'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from show" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from start" -l reason -d 'Reason to record in the history' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from start" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from start" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
+wide\t'A table with all columns'
+json\t'One JSON document'
+jsonl\t'One JSON document per line'
+name\t'Only names, one per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from start" -l tls-dir -d 'Directory with your certificate [default: ~/.config/wardkeep/tls; for root /etc/wardkeep/tls]' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from start" -l timeout -d 'How long to wait for an answer, or for a change to take effect (500ms, 30s, 2m)' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from start" -l log-format -d 'Format of log lines' -r -f -a "text\t'Plain text'
+json\t'One JSON object per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from start" -l detach -d 'Return at once, without waiting for the change to take effect'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from start" -s y -l yes -d 'Skip the confirmation prompt'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from start" -s v -l verbose -d 'Log more; -vv logs everything'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from start" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from stop" -l reason -d 'Reason to record in the history' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from stop" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from stop" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
+wide\t'A table with all columns'
+json\t'One JSON document'
+jsonl\t'One JSON document per line'
+name\t'Only names, one per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from stop" -l tls-dir -d 'Directory with your certificate [default: ~/.config/wardkeep/tls; for root /etc/wardkeep/tls]' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from stop" -l timeout -d 'How long to wait for an answer, or for a change to take effect (500ms, 30s, 2m)' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from stop" -l log-format -d 'Format of log lines' -r -f -a "text\t'Plain text'
+json\t'One JSON object per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from stop" -l detach -d 'Return at once, without waiting for the change to take effect'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from stop" -s y -l yes -d 'Skip the confirmation prompt'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from stop" -s v -l verbose -d 'Log more; -vv logs everything'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from stop" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from logs" -s n -l limit -d 'Begin with the newest N lines' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from logs" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from logs" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
+wide\t'A table with all columns'
+json\t'One JSON document'
+jsonl\t'One JSON document per line'
+name\t'Only names, one per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from logs" -l tls-dir -d 'Directory with your certificate [default: ~/.config/wardkeep/tls; for root /etc/wardkeep/tls]' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from logs" -l timeout -d 'How long to wait for an answer, or for a change to take effect (500ms, 30s, 2m)' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from logs" -l log-format -d 'Format of log lines' -r -f -a "text\t'Plain text'
+json\t'One JSON object per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from logs" -s f -l follow -d 'Keep printing new lines until Ctrl-C, also after restarts'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from logs" -s v -l verbose -d 'Log more; -vv logs everything'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from logs" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from restart" -l reason -d 'Reason to record in the history' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from restart" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from restart" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
+wide\t'A table with all columns'
+json\t'One JSON document'
+jsonl\t'One JSON document per line'
+name\t'Only names, one per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from restart" -l tls-dir -d 'Directory with your certificate [default: ~/.config/wardkeep/tls; for root /etc/wardkeep/tls]' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from restart" -l timeout -d 'How long to wait for an answer, or for a change to take effect (500ms, 30s, 2m)' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from restart" -l log-format -d 'Format of log lines' -r -f -a "text\t'Plain text'
+json\t'One JSON object per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from restart" -l detach -d 'Return at once, without waiting for the change to take effect'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from restart" -s y -l yes -d 'Skip the confirmation prompt'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from restart" -s v -l verbose -d 'Log more; -vv logs everything'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from restart" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from unblock" -l reason -d 'Reason to record in the history' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from unblock" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from unblock" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
+wide\t'A table with all columns'
+json\t'One JSON document'
+jsonl\t'One JSON document per line'
+name\t'Only names, one per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from unblock" -l tls-dir -d 'Directory with your certificate [default: ~/.config/wardkeep/tls; for root /etc/wardkeep/tls]' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from unblock" -l timeout -d 'How long to wait for an answer, or for a change to take effect (500ms, 30s, 2m)' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from unblock" -l log-format -d 'Format of log lines' -r -f -a "text\t'Plain text'
+json\t'One JSON object per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from unblock" -l detach -d 'Return at once, without waiting for the change to take effect'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from unblock" -s y -l yes -d 'Skip the confirmation prompt'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from unblock" -s v -l verbose -d 'Log more; -vv logs everything'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from unblock" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from help" -f -a "ls" -d 'List wards'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from help" -f -a "show" -d 'Show one ward'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from help" -f -a "start" -d 'Start wards that are stopped or quarantined'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from help" -f -a "stop" -d 'Stop wards; they stay stopped until you start them'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from help" -f -a "logs" -d 'Print the latest output of a process ward (an external program)'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from help" -f -a "restart" -d 'Restart wards'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from help" -f -a "unblock" -d 'Accept requests again that all nodes refuse because processes died of them'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from help" -f -a "help" -d 'Print this message or the help of the given subcommand(s)'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand group; and not __fish_seen_subcommand_from ls show start help" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand group; and not __fish_seen_subcommand_from ls show start help" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
+wide\t'A table with all columns'
+json\t'One JSON document'
+jsonl\t'One JSON document per line'
+name\t'Only names, one per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand group; and not __fish_seen_subcommand_from ls show start help" -l tls-dir -d 'Directory with your certificate [default: ~/.config/wardkeep/tls; for root /etc/wardkeep/tls]' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand group; and not __fish_seen_subcommand_from ls show start help" -l timeout -d 'How long to wait for an answer, or for a change to take effect (500ms, 30s, 2m)' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand group; and not __fish_seen_subcommand_from ls show start help" -l log-format -d 'Format of log lines' -r -f -a "text\t'Plain text'
+json\t'One JSON object per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand group; and not __fish_seen_subcommand_from ls show start help" -s v -l verbose -d 'Log more; -vv logs everything'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand group; and not __fish_seen_subcommand_from ls show start help" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand group; and not __fish_seen_subcommand_from ls show start help" -f -a "ls" -d 'List groups'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand group; and not __fish_seen_subcommand_from ls show start help" -f -a "show" -d 'Show one group'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand group; and not __fish_seen_subcommand_from ls show start help" -f -a "start" -d 'Start all wards of a group, one by one, after the group gave up or was stopped'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand group; and not __fish_seen_subcommand_from ls show start help" -f -a "help" -d 'Print this message or the help of the given subcommand(s)'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand group; and __fish_seen_subcommand_from ls" -l node -d 'Only this node, or nodes whose names begin with NODE; can be repeated' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand group; and __fish_seen_subcommand_from ls" -s l -l label -d 'Only nodes with this label, zone or machine; can be repeated' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand group; and __fish_seen_subcommand_from ls" -l state -d 'Only groups in this state: well, or gave-up' -r -f -a "well\t''
+gave-up\t''"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand group; and __fish_seen_subcommand_from ls" -l sort -d 'Sort by this column: names from A to Z, or most restarts first' -r -f -a "name\t'Names from A to Z'
+restarts\t'Most restarts within the period first'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand group; and __fish_seen_subcommand_from ls" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand group; and __fish_seen_subcommand_from ls" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
+wide\t'A table with all columns'
+json\t'One JSON document'
+jsonl\t'One JSON document per line'
+name\t'Only names, one per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand group; and __fish_seen_subcommand_from ls" -l tls-dir -d 'Directory with your certificate [default: ~/.config/wardkeep/tls; for root /etc/wardkeep/tls]' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand group; and __fish_seen_subcommand_from ls" -l timeout -d 'How long to wait for an answer, or for a change to take effect (500ms, 30s, 2m)' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand group; and __fish_seen_subcommand_from ls" -l log-format -d 'Format of log lines' -r -f -a "text\t'Plain text'
+json\t'One JSON object per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand group; and __fish_seen_subcommand_from ls" -s v -l verbose -d 'Log more; -vv logs everything'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand group; and __fish_seen_subcommand_from ls" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand group; and __fish_seen_subcommand_from show" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand group; and __fish_seen_subcommand_from show" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
+wide\t'A table with all columns'
+json\t'One JSON document'
+jsonl\t'One JSON document per line'
+name\t'Only names, one per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand group; and __fish_seen_subcommand_from show" -l tls-dir -d 'Directory with your certificate [default: ~/.config/wardkeep/tls; for root /etc/wardkeep/tls]' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand group; and __fish_seen_subcommand_from show" -l timeout -d 'How long to wait for an answer, or for a change to take effect (500ms, 30s, 2m)' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand group; and __fish_seen_subcommand_from show" -l log-format -d 'Format of log lines' -r -f -a "text\t'Plain text'
+json\t'One JSON object per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand group; and __fish_seen_subcommand_from show" -s v -l verbose -d 'Log more; -vv logs everything'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand group; and __fish_seen_subcommand_from show" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand group; and __fish_seen_subcommand_from start" -l reason -d 'Reason to record in the history' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand group; and __fish_seen_subcommand_from start" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand group; and __fish_seen_subcommand_from start" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
+wide\t'A table with all columns'
+json\t'One JSON document'
+jsonl\t'One JSON document per line'
+name\t'Only names, one per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand group; and __fish_seen_subcommand_from start" -l tls-dir -d 'Directory with your certificate [default: ~/.config/wardkeep/tls; for root /etc/wardkeep/tls]' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand group; and __fish_seen_subcommand_from start" -l timeout -d 'How long to wait for an answer, or for a change to take effect (500ms, 30s, 2m)' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand group; and __fish_seen_subcommand_from start" -l log-format -d 'Format of log lines' -r -f -a "text\t'Plain text'
+json\t'One JSON object per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand group; and __fish_seen_subcommand_from start" -l detach -d 'Return at once, without waiting for the change to take effect'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand group; and __fish_seen_subcommand_from start" -s y -l yes -d 'Skip the confirmation prompt'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand group; and __fish_seen_subcommand_from start" -s v -l verbose -d 'Log more; -vv logs everything'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand group; and __fish_seen_subcommand_from start" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand group; and __fish_seen_subcommand_from help" -f -a "ls" -d 'List groups'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand group; and __fish_seen_subcommand_from help" -f -a "show" -d 'Show one group'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand group; and __fish_seen_subcommand_from help" -f -a "start" -d 'Start all wards of a group, one by one, after the group gave up or was stopped'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand group; and __fish_seen_subcommand_from help" -f -a "help" -d 'Print this message or the help of the given subcommand(s)'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand config; and not __fish_seen_subcommand_from apply help" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand config; and not __fish_seen_subcommand_from apply help" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
+wide\t'A table with all columns'
+json\t'One JSON document'
+jsonl\t'One JSON document per line'
+name\t'Only names, one per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand config; and not __fish_seen_subcommand_from apply help" -l tls-dir -d 'Directory with your certificate [default: ~/.config/wardkeep/tls; for root /etc/wardkeep/tls]' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand config; and not __fish_seen_subcommand_from apply help" -l timeout -d 'How long to wait for an answer, or for a change to take effect (500ms, 30s, 2m)' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand config; and not __fish_seen_subcommand_from apply help" -l log-format -d 'Format of log lines' -r -f -a "text\t'Plain text'
+json\t'One JSON object per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand config; and not __fish_seen_subcommand_from apply help" -s v -l verbose -d 'Log more; -vv logs everything'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand config; and not __fish_seen_subcommand_from apply help" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand config; and not __fish_seen_subcommand_from apply help" -f -a "apply" -d 'Read configuration files again, show what has changed, and apply it'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand config; and not __fish_seen_subcommand_from apply help" -f -a "help" -d 'Print this message or the help of the given subcommand(s)'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand config; and __fish_seen_subcommand_from apply" -l reason -d 'Reason to record in the history' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand config; and __fish_seen_subcommand_from apply" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand config; and __fish_seen_subcommand_from apply" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
+wide\t'A table with all columns'
+json\t'One JSON document'
+jsonl\t'One JSON document per line'
+name\t'Only names, one per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand config; and __fish_seen_subcommand_from apply" -l tls-dir -d 'Directory with your certificate [default: ~/.config/wardkeep/tls; for root /etc/wardkeep/tls]' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand config; and __fish_seen_subcommand_from apply" -l timeout -d 'How long to wait for an answer, or for a change to take effect (500ms, 30s, 2m)' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand config; and __fish_seen_subcommand_from apply" -l log-format -d 'Format of log lines' -r -f -a "text\t'Plain text'
+json\t'One JSON object per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand config; and __fish_seen_subcommand_from apply" -l dry-run -d 'Show what would change, and change nothing'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand config; and __fish_seen_subcommand_from apply" -l detach -d 'Return at once, without waiting for the change to take effect'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand config; and __fish_seen_subcommand_from apply" -s y -l yes -d 'Skip the confirmation prompt'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand config; and __fish_seen_subcommand_from apply" -s v -l verbose -d 'Log more; -vv logs everything'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand config; and __fish_seen_subcommand_from apply" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand config; and __fish_seen_subcommand_from help" -f -a "apply" -d 'Read configuration files again, show what has changed, and apply it'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand config; and __fish_seen_subcommand_from help" -f -a "help" -d 'Print this message or the help of the given subcommand(s)'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand error; and not __fish_seen_subcommand_from ls show symbolize help" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand error; and not __fish_seen_subcommand_from ls show symbolize help" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
+wide\t'A table with all columns'
+json\t'One JSON document'
+jsonl\t'One JSON document per line'
+name\t'Only names, one per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand error; and not __fish_seen_subcommand_from ls show symbolize help" -l tls-dir -d 'Directory with your certificate [default: ~/.config/wardkeep/tls; for root /etc/wardkeep/tls]' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand error; and not __fish_seen_subcommand_from ls show symbolize help" -l timeout -d 'How long to wait for an answer, or for a change to take effect (500ms, 30s, 2m)' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand error; and not __fish_seen_subcommand_from ls show symbolize help" -l log-format -d 'Format of log lines' -r -f -a "text\t'Plain text'
+json\t'One JSON object per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand error; and not __fish_seen_subcommand_from ls show symbolize help" -s v -l verbose -d 'Log more; -vv logs everything'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand error; and not __fish_seen_subcommand_from ls show symbolize help" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand error; and not __fish_seen_subcommand_from ls show symbolize help" -f -a "ls" -d 'List errors, grouped by cause: how often, where, and the ID of the latest'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand error; and not __fish_seen_subcommand_from ls show symbolize help" -f -a "show" -d 'Show one error: what the user saw, what happened, and the stack across machines'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand error; and not __fish_seen_subcommand_from ls show symbolize help" -f -a "symbolize" -d 'Name the functions in the stack of an error from a stripped binary'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand error; and not __fish_seen_subcommand_from ls show symbolize help" -f -a "help" -d 'Print this message or the help of the given subcommand(s)'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand error; and __fish_seen_subcommand_from ls" -l node -d 'Only this node, or nodes whose names begin with NODE; can be repeated' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand error; and __fish_seen_subcommand_from ls" -s l -l label -d 'Only nodes with this label, zone or machine; can be repeated' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand error; and __fish_seen_subcommand_from ls" -l sort -d 'Sort by this column: latest first, or most frequent first' -r -f -a "last\t'Latest first'
+count\t'Most frequent first'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand error; and __fish_seen_subcommand_from ls" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand error; and __fish_seen_subcommand_from ls" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
+wide\t'A table with all columns'
+json\t'One JSON document'
+jsonl\t'One JSON document per line'
+name\t'Only names, one per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand error; and __fish_seen_subcommand_from ls" -l tls-dir -d 'Directory with your certificate [default: ~/.config/wardkeep/tls; for root /etc/wardkeep/tls]' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand error; and __fish_seen_subcommand_from ls" -l timeout -d 'How long to wait for an answer, or for a change to take effect (500ms, 30s, 2m)' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand error; and __fish_seen_subcommand_from ls" -l log-format -d 'Format of log lines' -r -f -a "text\t'Plain text'
+json\t'One JSON object per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand error; and __fish_seen_subcommand_from ls" -s v -l verbose -d 'Log more; -vv logs everything'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand error; and __fish_seen_subcommand_from ls" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand error; and __fish_seen_subcommand_from show" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand error; and __fish_seen_subcommand_from show" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
+wide\t'A table with all columns'
+json\t'One JSON document'
+jsonl\t'One JSON document per line'
+name\t'Only names, one per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand error; and __fish_seen_subcommand_from show" -l tls-dir -d 'Directory with your certificate [default: ~/.config/wardkeep/tls; for root /etc/wardkeep/tls]' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand error; and __fish_seen_subcommand_from show" -l timeout -d 'How long to wait for an answer, or for a change to take effect (500ms, 30s, 2m)' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand error; and __fish_seen_subcommand_from show" -l log-format -d 'Format of log lines' -r -f -a "text\t'Plain text'
+json\t'One JSON object per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand error; and __fish_seen_subcommand_from show" -s v -l verbose -d 'Log more; -vv logs everything'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand error; and __fish_seen_subcommand_from show" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand error; and __fish_seen_subcommand_from symbolize" -l exe -d 'The unstripped binary of the same build, or its `objcopy --only-keep-debug` file' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand error; and __fish_seen_subcommand_from symbolize" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand error; and __fish_seen_subcommand_from symbolize" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
+wide\t'A table with all columns'
+json\t'One JSON document'
+jsonl\t'One JSON document per line'
+name\t'Only names, one per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand error; and __fish_seen_subcommand_from symbolize" -l tls-dir -d 'Directory with your certificate [default: ~/.config/wardkeep/tls; for root /etc/wardkeep/tls]' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand error; and __fish_seen_subcommand_from symbolize" -l timeout -d 'How long to wait for an answer, or for a change to take effect (500ms, 30s, 2m)' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand error; and __fish_seen_subcommand_from symbolize" -l log-format -d 'Format of log lines' -r -f -a "text\t'Plain text'
+json\t'One JSON object per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand error; and __fish_seen_subcommand_from symbolize" -s v -l verbose -d 'Log more; -vv logs everything'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand error; and __fish_seen_subcommand_from symbolize" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand error; and __fish_seen_subcommand_from help" -f -a "ls" -d 'List errors, grouped by cause: how often, where, and the ID of the latest'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand error; and __fish_seen_subcommand_from help" -f -a "show" -d 'Show one error: what the user saw, what happened, and the stack across machines'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand error; and __fish_seen_subcommand_from help" -f -a "symbolize" -d 'Name the functions in the stack of an error from a stripped binary'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand error; and __fish_seen_subcommand_from help" -f -a "help" -d 'Print this message or the help of the given subcommand(s)'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand explain" -s n -l limit -d 'Only the newest N events [default: 100]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand explain" -l since -d 'Only events since then: how long ago (10m, 2h), or a time (2026-01-31T12:00:00Z)' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand explain" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand explain" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
+wide\t'A table with all columns'
+json\t'One JSON document'
+jsonl\t'One JSON document per line'
+name\t'Only names, one per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand explain" -l tls-dir -d 'Directory with your certificate [default: ~/.config/wardkeep/tls; for root /etc/wardkeep/tls]' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand explain" -l timeout -d 'How long to wait for an answer, or for a change to take effect (500ms, 30s, 2m)' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand explain" -l log-format -d 'Format of log lines' -r -f -a "text\t'Plain text'
+json\t'One JSON object per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand explain" -s v -l verbose -d 'Log more; -vv logs everything'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand explain" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand events" -s n -l limit -d 'Begin with the newest N events' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand events" -l since -d 'Only events since then: how long ago (10m, 2h), or a time (2026-01-31T12:00:00Z)' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand events" -l node -d 'Only this node, or nodes whose names begin with NODE; can be repeated' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand events" -s l -l label -d 'Only nodes with this label, zone or machine; can be repeated' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand events" -l ward -d 'Only events of this ward: NODE/WARD, or WARD if only one node has it' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand events" -l kind -d 'Only events of this kind, for example ward_restart (KIND in -o wide); can be repeated' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand events" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand events" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
+wide\t'A table with all columns'
+json\t'One JSON document'
+jsonl\t'One JSON document per line'
+name\t'Only names, one per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand events" -l tls-dir -d 'Directory with your certificate [default: ~/.config/wardkeep/tls; for root /etc/wardkeep/tls]' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand events" -l timeout -d 'How long to wait for an answer, or for a change to take effect (500ms, 30s, 2m)' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand events" -l log-format -d 'Format of log lines' -r -f -a "text\t'Plain text'
+json\t'One JSON object per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand events" -s f -l follow -d 'Keep printing new events until Ctrl-C'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand events" -s v -l verbose -d 'Log more; -vv logs everything'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand events" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand call" -l each -d 'Send one request for each line of this file ("-": standard input), and print one reply per line' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand call" -s j -l jobs -d 'With --each: how many requests to have in progress at a time' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand call" -l unanswered -d 'With --each: write the requests without an answer to this file, also after Ctrl-C, to send them again later' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand call" -s n -l copies -d 'Number of nodes to send the request to; the first good reply wins [default: 2; with quorum: 3]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand call" -l policy -d 'How the request is sent to nodes [default: single; with -n: all]' -r -f -a "single\t'One node. Another one is tried only if the first cannot be reached'
+all\t'Several nodes at once. The first good reply wins'
+hedged\t'One node first. The next one is tried if it is late or fails'
+tied\t'Like hedged, but once one node begins to work, the others drop the request'
+quorum\t'Several nodes at once. Enough of them must give the same reply'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand call" -l delay -d 'With hedged and tied: how long to wait before trying the next node [default: 50ms; tied: 2ms]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand call" -l equal -d 'With quorum: number of equal replies needed [default: more than half]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand call" -l address -d 'Call this server directly, without a supervisor' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand call" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand call" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
+wide\t'A table with all columns'
+json\t'One JSON document'
+jsonl\t'One JSON document per line'
+name\t'Only names, one per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand call" -l tls-dir -d 'Directory with your certificate [default: ~/.config/wardkeep/tls; for root /etc/wardkeep/tls]' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand call" -l timeout -d 'How long to wait for an answer, or for a change to take effect (500ms, 30s, 2m)' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand call" -l log-format -d 'Format of log lines' -r -f -a "text\t'Plain text'
+json\t'One JSON object per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand call" -l unordered -d 'With --each: print replies as they come, so that a slow request holds up no others'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand call" -l idempotent -d 'Allow sending the request more than once, although the method is not declared idempotent'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand call" -s v -l verbose -d 'Log more; -vv logs everything'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand call" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and not __fish_seen_subcommand_from add ls show retry cancel queues pause resume limit help" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and not __fish_seen_subcommand_from add ls show retry cancel queues pause resume limit help" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
+wide\t'A table with all columns'
+json\t'One JSON document'
+jsonl\t'One JSON document per line'
+name\t'Only names, one per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and not __fish_seen_subcommand_from add ls show retry cancel queues pause resume limit help" -l tls-dir -d 'Directory with your certificate [default: ~/.config/wardkeep/tls; for root /etc/wardkeep/tls]' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and not __fish_seen_subcommand_from add ls show retry cancel queues pause resume limit help" -l timeout -d 'How long to wait for an answer, or for a change to take effect (500ms, 30s, 2m)' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and not __fish_seen_subcommand_from add ls show retry cancel queues pause resume limit help" -l log-format -d 'Format of log lines' -r -f -a "text\t'Plain text'
+json\t'One JSON object per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and not __fish_seen_subcommand_from add ls show retry cancel queues pause resume limit help" -s v -l verbose -d 'Log more; -vv logs everything'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and not __fish_seen_subcommand_from add ls show retry cancel queues pause resume limit help" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and not __fish_seen_subcommand_from add ls show retry cancel queues pause resume limit help" -f -a "add" -d 'Store a call to any unary gRPC method; a node carries it out as soon as one is ready'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and not __fish_seen_subcommand_from add ls show retry cancel queues pause resume limit help" -f -a "ls" -d 'List jobs, the newest first'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and not __fish_seen_subcommand_from add ls show retry cancel queues pause resume limit help" -f -a "show" -d 'Show one job, and its reply if it is done'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and not __fish_seen_subcommand_from add ls show retry cancel queues pause resume limit help" -f -a "retry" -d 'Run jobs again, even those that are done; running ones are left alone'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and not __fish_seen_subcommand_from add ls show retry cancel queues pause resume limit help" -f -a "cancel" -d 'End jobs; what is running is cancelled'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and not __fish_seen_subcommand_from add ls show retry cancel queues pause resume limit help" -f -a "queues" -d 'List queues, their limits, and how many jobs they have'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and not __fish_seen_subcommand_from add ls show retry cancel queues pause resume limit help" -f -a "pause" -d 'Let no more jobs of a queue begin'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and not __fish_seen_subcommand_from add ls show retry cancel queues pause resume limit help" -f -a "resume" -d 'Let the jobs of a paused queue begin again'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and not __fish_seen_subcommand_from add ls show retry cancel queues pause resume limit help" -f -a "limit" -d 'Limit how many jobs of a queue run at the same time, or begin in a period'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and not __fish_seen_subcommand_from add ls show retry cancel queues pause resume limit help" -f -a "help" -d 'Print this message or the help of the given subcommand(s)'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from add" -l each -d 'Add one job for each line of this file; `-` reads standard input' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from add" -l in -d 'Do not begin before this time has passed' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from add" -l key -d 'Replaces a job for this method with the same key, if that is still waiting' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from add" -l queue -d 'Name of its queue; you can pause a queue, and limit it [default: the service]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from add" -l priority -d 'Jobs with a higher priority begin first' -r -f -a "critical\t'Before all others'
+normal\t'The default'
+batch\t'After all others'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from add" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from add" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
+wide\t'A table with all columns'
+json\t'One JSON document'
+jsonl\t'One JSON document per line'
+name\t'Only names, one per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from add" -l tls-dir -d 'Directory with your certificate [default: ~/.config/wardkeep/tls; for root /etc/wardkeep/tls]' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from add" -l timeout -d 'How long to wait for an answer, or for a change to take effect (500ms, 30s, 2m)' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from add" -l log-format -d 'Format of log lines' -r -f -a "text\t'Plain text'
+json\t'One JSON object per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from add" -l repeatable -d 'The method may be carried out more than once, although it is not declared idempotent'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from add" -l wait -d 'Wait for the reply, at most for --timeout, and print it'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from add" -s v -l verbose -d 'Log more; -vv logs everything'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from add" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from ls" -l state -d 'Only jobs in this state; can be repeated' -r -f -a "waiting\t'It has not begun yet'
+running\t'A node works on it'
+failed\t'It has failed, and will be tried again'
+done\t'It was carried out'
+dead\t'It has failed, and is not tried again'
+cancelled\t'It was cancelled'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from ls" -l queue -d 'Only jobs of this queue' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from ls" -s n -l limit -d 'Most jobs to list' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from ls" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from ls" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
+wide\t'A table with all columns'
+json\t'One JSON document'
+jsonl\t'One JSON document per line'
+name\t'Only names, one per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from ls" -l tls-dir -d 'Directory with your certificate [default: ~/.config/wardkeep/tls; for root /etc/wardkeep/tls]' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from ls" -l timeout -d 'How long to wait for an answer, or for a change to take effect (500ms, 30s, 2m)' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from ls" -l log-format -d 'Format of log lines' -r -f -a "text\t'Plain text'
+json\t'One JSON object per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from ls" -s v -l verbose -d 'Log more; -vv logs everything'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from ls" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from show" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from show" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
+wide\t'A table with all columns'
+json\t'One JSON document'
+jsonl\t'One JSON document per line'
+name\t'Only names, one per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from show" -l tls-dir -d 'Directory with your certificate [default: ~/.config/wardkeep/tls; for root /etc/wardkeep/tls]' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from show" -l timeout -d 'How long to wait for an answer, or for a change to take effect (500ms, 30s, 2m)' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from show" -l log-format -d 'Format of log lines' -r -f -a "text\t'Plain text'
+json\t'One JSON object per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from show" -s v -l verbose -d 'Log more; -vv logs everything'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from show" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from retry" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from retry" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
+wide\t'A table with all columns'
+json\t'One JSON document'
+jsonl\t'One JSON document per line'
+name\t'Only names, one per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from retry" -l tls-dir -d 'Directory with your certificate [default: ~/.config/wardkeep/tls; for root /etc/wardkeep/tls]' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from retry" -l timeout -d 'How long to wait for an answer, or for a change to take effect (500ms, 30s, 2m)' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from retry" -l log-format -d 'Format of log lines' -r -f -a "text\t'Plain text'
+json\t'One JSON object per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from retry" -s v -l verbose -d 'Log more; -vv logs everything'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from retry" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from cancel" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from cancel" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
+wide\t'A table with all columns'
+json\t'One JSON document'
+jsonl\t'One JSON document per line'
+name\t'Only names, one per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from cancel" -l tls-dir -d 'Directory with your certificate [default: ~/.config/wardkeep/tls; for root /etc/wardkeep/tls]' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from cancel" -l timeout -d 'How long to wait for an answer, or for a change to take effect (500ms, 30s, 2m)' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from cancel" -l log-format -d 'Format of log lines' -r -f -a "text\t'Plain text'
+json\t'One JSON object per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from cancel" -s v -l verbose -d 'Log more; -vv logs everything'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from cancel" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from queues" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from queues" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
+wide\t'A table with all columns'
+json\t'One JSON document'
+jsonl\t'One JSON document per line'
+name\t'Only names, one per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from queues" -l tls-dir -d 'Directory with your certificate [default: ~/.config/wardkeep/tls; for root /etc/wardkeep/tls]' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from queues" -l timeout -d 'How long to wait for an answer, or for a change to take effect (500ms, 30s, 2m)' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from queues" -l log-format -d 'Format of log lines' -r -f -a "text\t'Plain text'
+json\t'One JSON object per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from queues" -s v -l verbose -d 'Log more; -vv logs everything'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from queues" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from pause" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from pause" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
+wide\t'A table with all columns'
+json\t'One JSON document'
+jsonl\t'One JSON document per line'
+name\t'Only names, one per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from pause" -l tls-dir -d 'Directory with your certificate [default: ~/.config/wardkeep/tls; for root /etc/wardkeep/tls]' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from pause" -l timeout -d 'How long to wait for an answer, or for a change to take effect (500ms, 30s, 2m)' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from pause" -l log-format -d 'Format of log lines' -r -f -a "text\t'Plain text'
+json\t'One JSON object per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from pause" -s v -l verbose -d 'Log more; -vv logs everything'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from pause" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from resume" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from resume" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
+wide\t'A table with all columns'
+json\t'One JSON document'
+jsonl\t'One JSON document per line'
+name\t'Only names, one per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from resume" -l tls-dir -d 'Directory with your certificate [default: ~/.config/wardkeep/tls; for root /etc/wardkeep/tls]' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from resume" -l timeout -d 'How long to wait for an answer, or for a change to take effect (500ms, 30s, 2m)' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from resume" -l log-format -d 'Format of log lines' -r -f -a "text\t'Plain text'
+json\t'One JSON object per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from resume" -s v -l verbose -d 'Log more; -vv logs everything'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from resume" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from limit" -l concurrency -d 'How many of its jobs run at the same time' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from limit" -l rate -d 'How many of its jobs begin in a period: `100/s`, `20/5m`, or `off`' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from limit" -l key-rate -d 'The same for jobs with the same key' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from limit" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from limit" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
+wide\t'A table with all columns'
+json\t'One JSON document'
+jsonl\t'One JSON document per line'
+name\t'Only names, one per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from limit" -l tls-dir -d 'Directory with your certificate [default: ~/.config/wardkeep/tls; for root /etc/wardkeep/tls]' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from limit" -l timeout -d 'How long to wait for an answer, or for a change to take effect (500ms, 30s, 2m)' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from limit" -l log-format -d 'Format of log lines' -r -f -a "text\t'Plain text'
+json\t'One JSON object per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from limit" -s v -l verbose -d 'Log more; -vv logs everything'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from limit" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from help" -f -a "add" -d 'Store a call to any unary gRPC method; a node carries it out as soon as one is ready'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from help" -f -a "ls" -d 'List jobs, the newest first'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from help" -f -a "show" -d 'Show one job, and its reply if it is done'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from help" -f -a "retry" -d 'Run jobs again, even those that are done; running ones are left alone'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from help" -f -a "cancel" -d 'End jobs; what is running is cancelled'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from help" -f -a "queues" -d 'List queues, their limits, and how many jobs they have'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from help" -f -a "pause" -d 'Let no more jobs of a queue begin'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from help" -f -a "resume" -d 'Let the jobs of a paused queue begin again'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from help" -f -a "limit" -d 'Limit how many jobs of a queue run at the same time, or begin in a period'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from help" -f -a "help" -d 'Print this message or the help of the given subcommand(s)'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and not __fish_seen_subcommand_from init token ls revoke rotate renew status help" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and not __fish_seen_subcommand_from init token ls revoke rotate renew status help" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
+wide\t'A table with all columns'
+json\t'One JSON document'
+jsonl\t'One JSON document per line'
+name\t'Only names, one per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and not __fish_seen_subcommand_from init token ls revoke rotate renew status help" -l tls-dir -d 'Directory with your certificate [default: ~/.config/wardkeep/tls; for root /etc/wardkeep/tls]' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and not __fish_seen_subcommand_from init token ls revoke rotate renew status help" -l timeout -d 'How long to wait for an answer, or for a change to take effect (500ms, 30s, 2m)' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and not __fish_seen_subcommand_from init token ls revoke rotate renew status help" -l log-format -d 'Format of log lines' -r -f -a "text\t'Plain text'
+json\t'One JSON object per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and not __fish_seen_subcommand_from init token ls revoke rotate renew status help" -s v -l verbose -d 'Log more; -vv logs everything'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and not __fish_seen_subcommand_from init token ls revoke rotate renew status help" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and not __fish_seen_subcommand_from init token ls revoke rotate renew status help" -f -a "init" -d 'Create an authority on the supervisor\'s machine, and a token for the first node'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and not __fish_seen_subcommand_from init token ls revoke rotate renew status help" -f -a "token" -d 'Create a token with which a machine can join'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and not __fish_seen_subcommand_from init token ls revoke rotate renew status help" -f -a "ls" -d 'List certificates, and tokens that can still be used'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and not __fish_seen_subcommand_from init token ls revoke rotate renew status help" -f -a "revoke" -d 'Revoke a token or a certificate'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and not __fish_seen_subcommand_from init token ls revoke rotate renew status help" -f -a "rotate" -d 'Replace the authority and all certificates, without an outage'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and not __fish_seen_subcommand_from init token ls revoke rotate renew status help" -f -a "renew" -d 'Renew the certificate of this machine if it is due. Nodes and Rust clients do this by themselves'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and not __fish_seen_subcommand_from init token ls revoke rotate renew status help" -f -a "status" -d 'Show the certificate of this machine'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and not __fish_seen_subcommand_from init token ls revoke rotate renew status help" -f -a "help" -d 'Print this message or the help of the given subcommand(s)'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from init" -l name -d 'Host name or IP address at which other machines reach the supervisor, with its port unless that is 7400' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from init" -l lifetime -d 'How long certificates are valid. They are renewed after a third of it' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from init" -l ttl -d 'Any number of machines can use the token for this long [default: one machine, within a day]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from init" -l token-file -d 'Write the token to this file instead of printing it' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from init" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from init" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
+wide\t'A table with all columns'
+json\t'One JSON document'
+jsonl\t'One JSON document per line'
+name\t'Only names, one per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from init" -l tls-dir -d 'Directory with your certificate [default: ~/.config/wardkeep/tls; for root /etc/wardkeep/tls]' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from init" -l timeout -d 'How long to wait for an answer, or for a change to take effect (500ms, 30s, 2m)' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from init" -l log-format -d 'Format of log lines' -r -f -a "text\t'Plain text'
+json\t'One JSON object per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from init" -s v -l verbose -d 'Log more; -vv logs everything'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from init" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from token" -l role -d 'What the machine may do' -r -f -a "node\t''
+client\t''
+operator\t''
+viewer\t''
+proxy\t''"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from token" -l name -d 'The only name that can join with it. It replaces a machine with that name [default: any free name]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from token" -l ttl -d 'Any number of machines can use the token for this long [default: one machine, within a day]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from token" -l token-file -d 'Write the token to this file instead of printing it' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from token" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from token" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
+wide\t'A table with all columns'
+json\t'One JSON document'
+jsonl\t'One JSON document per line'
+name\t'Only names, one per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from token" -l tls-dir -d 'Directory with your certificate [default: ~/.config/wardkeep/tls; for root /etc/wardkeep/tls]' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from token" -l timeout -d 'How long to wait for an answer, or for a change to take effect (500ms, 30s, 2m)' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from token" -l log-format -d 'Format of log lines' -r -f -a "text\t'Plain text'
+json\t'One JSON object per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from token" -s v -l verbose -d 'Log more; -vv logs everything'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from token" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from ls" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from ls" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
+wide\t'A table with all columns'
+json\t'One JSON document'
+jsonl\t'One JSON document per line'
+name\t'Only names, one per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from ls" -l tls-dir -d 'Directory with your certificate [default: ~/.config/wardkeep/tls; for root /etc/wardkeep/tls]' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from ls" -l timeout -d 'How long to wait for an answer, or for a change to take effect (500ms, 30s, 2m)' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from ls" -l log-format -d 'Format of log lines' -r -f -a "text\t'Plain text'
+json\t'One JSON object per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from ls" -s v -l verbose -d 'Log more; -vv logs everything'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from ls" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from revoke" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from revoke" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
+wide\t'A table with all columns'
+json\t'One JSON document'
+jsonl\t'One JSON document per line'
+name\t'Only names, one per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from revoke" -l tls-dir -d 'Directory with your certificate [default: ~/.config/wardkeep/tls; for root /etc/wardkeep/tls]' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from revoke" -l timeout -d 'How long to wait for an answer, or for a change to take effect (500ms, 30s, 2m)' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from revoke" -l log-format -d 'Format of log lines' -r -f -a "text\t'Plain text'
+json\t'One JSON object per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from revoke" -s v -l verbose -d 'Log more; -vv logs everything'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from revoke" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from rotate" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from rotate" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
+wide\t'A table with all columns'
+json\t'One JSON document'
+jsonl\t'One JSON document per line'
+name\t'Only names, one per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from rotate" -l tls-dir -d 'Directory with your certificate [default: ~/.config/wardkeep/tls; for root /etc/wardkeep/tls]' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from rotate" -l timeout -d 'How long to wait for an answer, or for a change to take effect (500ms, 30s, 2m)' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from rotate" -l log-format -d 'Format of log lines' -r -f -a "text\t'Plain text'
+json\t'One JSON object per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from rotate" -l finish -d 'Stop trusting the old authority, once all machines use the new one'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from rotate" -l force -d 'Finish although machines still use the old authority. They have to join again'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from rotate" -s v -l verbose -d 'Log more; -vv logs everything'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from rotate" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from renew" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from renew" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
+wide\t'A table with all columns'
+json\t'One JSON document'
+jsonl\t'One JSON document per line'
+name\t'Only names, one per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from renew" -l tls-dir -d 'Directory with your certificate [default: ~/.config/wardkeep/tls; for root /etc/wardkeep/tls]' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from renew" -l timeout -d 'How long to wait for an answer, or for a change to take effect (500ms, 30s, 2m)' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from renew" -l log-format -d 'Format of log lines' -r -f -a "text\t'Plain text'
+json\t'One JSON object per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from renew" -s v -l verbose -d 'Log more; -vv logs everything'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from renew" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from status" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from status" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
+wide\t'A table with all columns'
+json\t'One JSON document'
+jsonl\t'One JSON document per line'
+name\t'Only names, one per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from status" -l tls-dir -d 'Directory with your certificate [default: ~/.config/wardkeep/tls; for root /etc/wardkeep/tls]' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from status" -l timeout -d 'How long to wait for an answer, or for a change to take effect (500ms, 30s, 2m)' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from status" -l log-format -d 'Format of log lines' -r -f -a "text\t'Plain text'
+json\t'One JSON object per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from status" -s v -l verbose -d 'Log more; -vv logs everything'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from status" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from help" -f -a "init" -d 'Create an authority on the supervisor\'s machine, and a token for the first node'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from help" -f -a "token" -d 'Create a token with which a machine can join'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from help" -f -a "ls" -d 'List certificates, and tokens that can still be used'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from help" -f -a "revoke" -d 'Revoke a token or a certificate'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from help" -f -a "rotate" -d 'Replace the authority and all certificates, without an outage'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from help" -f -a "renew" -d 'Renew the certificate of this machine if it is due. Nodes and Rust clients do this by themselves'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from help" -f -a "status" -d 'Show the certificate of this machine'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from help" -f -a "help" -d 'Print this message or the help of the given subcommand(s)'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand join" -l token-file -d 'Read the token from this file' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand join" -l name -d 'Name in the certificate. A node must have the same name [default: the name of the machine]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand join" -l host -d 'Host name at which clients reach this node; can be repeated [default: its IP address]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand join" -l address -d 'Where this machine reaches the supervisor, if not at the address in the token' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand join" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand join" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
+wide\t'A table with all columns'
+json\t'One JSON document'
+jsonl\t'One JSON document per line'
+name\t'Only names, one per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand join" -l tls-dir -d 'Directory with your certificate [default: ~/.config/wardkeep/tls; for root /etc/wardkeep/tls]' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand join" -l timeout -d 'How long to wait for an answer, or for a change to take effect (500ms, 30s, 2m)' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand join" -l log-format -d 'Format of log lines' -r -f -a "text\t'Plain text'
+json\t'One JSON object per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand join" -s v -l verbose -d 'Log more; -vv logs everything'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand join" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand health" -l address -d 'Address of the server [default: the supervisor]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand health" -l service -d 'Name of the service to check [default: the server as a whole]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand health" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand health" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
+wide\t'A table with all columns'
+json\t'One JSON document'
+jsonl\t'One JSON document per line'
+name\t'Only names, one per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand health" -l tls-dir -d 'Directory with your certificate [default: ~/.config/wardkeep/tls; for root /etc/wardkeep/tls]' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand health" -l timeout -d 'How long to wait for an answer, or for a change to take effect (500ms, 30s, 2m)' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand health" -l log-format -d 'Format of log lines' -r -f -a "text\t'Plain text'
+json\t'One JSON object per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand health" -s v -l verbose -d 'Log more; -vv logs everything'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand health" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand completions" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand completions" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
+wide\t'A table with all columns'
+json\t'One JSON document'
+jsonl\t'One JSON document per line'
+name\t'Only names, one per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand completions" -l tls-dir -d 'Directory with your certificate [default: ~/.config/wardkeep/tls; for root /etc/wardkeep/tls]' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand completions" -l timeout -d 'How long to wait for an answer, or for a change to take effect (500ms, 30s, 2m)' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand completions" -l log-format -d 'Format of log lines' -r -f -a "text\t'Plain text'
+json\t'One JSON object per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand completions" -s v -l verbose -d 'Log more; -vv logs everything'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand completions" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand show" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand show" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
+wide\t'A table with all columns'
+json\t'One JSON document'
+jsonl\t'One JSON document per line'
+name\t'Only names, one per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand show" -l tls-dir -d 'Directory with your certificate [default: ~/.config/wardkeep/tls; for root /etc/wardkeep/tls]' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand show" -l timeout -d 'How long to wait for an answer, or for a change to take effect (500ms, 30s, 2m)' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand show" -l log-format -d 'Format of log lines' -r -f -a "text\t'Plain text'
+json\t'One JSON object per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand show" -s v -l verbose -d 'Log more; -vv logs everything'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand show" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand start" -l reason -d 'Reason to record in the history' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand start" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand start" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
+wide\t'A table with all columns'
+json\t'One JSON document'
+jsonl\t'One JSON document per line'
+name\t'Only names, one per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand start" -l tls-dir -d 'Directory with your certificate [default: ~/.config/wardkeep/tls; for root /etc/wardkeep/tls]' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand start" -l timeout -d 'How long to wait for an answer, or for a change to take effect (500ms, 30s, 2m)' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand start" -l log-format -d 'Format of log lines' -r -f -a "text\t'Plain text'
+json\t'One JSON object per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand start" -l detach -d 'Return at once, without waiting for the change to take effect'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand start" -s y -l yes -d 'Skip the confirmation prompt'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand start" -s v -l verbose -d 'Log more; -vv logs everything'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand start" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand stop" -l reason -d 'Reason to record in the history' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand stop" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand stop" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
+wide\t'A table with all columns'
+json\t'One JSON document'
+jsonl\t'One JSON document per line'
+name\t'Only names, one per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand stop" -l tls-dir -d 'Directory with your certificate [default: ~/.config/wardkeep/tls; for root /etc/wardkeep/tls]' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand stop" -l timeout -d 'How long to wait for an answer, or for a change to take effect (500ms, 30s, 2m)' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand stop" -l log-format -d 'Format of log lines' -r -f -a "text\t'Plain text'
+json\t'One JSON object per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand stop" -l detach -d 'Return at once, without waiting for the change to take effect'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand stop" -s y -l yes -d 'Skip the confirmation prompt'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand stop" -s v -l verbose -d 'Log more; -vv logs everything'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand stop" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand restart" -l reason -d 'Reason to record in the history' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand restart" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand restart" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
+wide\t'A table with all columns'
+json\t'One JSON document'
+jsonl\t'One JSON document per line'
+name\t'Only names, one per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand restart" -l tls-dir -d 'Directory with your certificate [default: ~/.config/wardkeep/tls; for root /etc/wardkeep/tls]' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand restart" -l timeout -d 'How long to wait for an answer, or for a change to take effect (500ms, 30s, 2m)' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand restart" -l log-format -d 'Format of log lines' -r -f -a "text\t'Plain text'
+json\t'One JSON object per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand restart" -l detach -d 'Return at once, without waiting for the change to take effect'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand restart" -s y -l yes -d 'Skip the confirmation prompt'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand restart" -s v -l verbose -d 'Log more; -vv logs everything'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand restart" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and not __fish_seen_subcommand_from supervisor node help" -l log-format -d 'Format of log lines' -r -f -a "text\t'Plain text'
+json\t'One JSON object per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and not __fish_seen_subcommand_from supervisor node help" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and not __fish_seen_subcommand_from supervisor node help" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
+wide\t'A table with all columns'
+json\t'One JSON document'
+jsonl\t'One JSON document per line'
+name\t'Only names, one per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and not __fish_seen_subcommand_from supervisor node help" -l tls-dir -d 'Directory with your certificate [default: ~/.config/wardkeep/tls; for root /etc/wardkeep/tls]' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and not __fish_seen_subcommand_from supervisor node help" -l timeout -d 'How long to wait for an answer, or for a change to take effect (500ms, 30s, 2m)' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and not __fish_seen_subcommand_from supervisor node help" -s v -l verbose -d 'Log more; -vv logs everything'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and not __fish_seen_subcommand_from supervisor node help" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and not __fish_seen_subcommand_from supervisor node help" -f -a "supervisor" -d 'Run a supervisor: it watches nodes, restarts their wards, and answers this command'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and not __fish_seen_subcommand_from supervisor node help" -f -a "node" -d 'Run a node that hosts the programs in a configuration file'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and not __fish_seen_subcommand_from supervisor node help" -f -a "help" -d 'Print this message or the help of the given subcommand(s)'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from supervisor" -l config -d 'Configuration file (TOML)' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from supervisor" -l listen -d 'Address to listen on [default: 127.0.0.1:7400; with a certificate, all addresses]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from supervisor" -l http-listen -d 'Address for metrics over HTTP, or "off" [default: 127.0.0.1:7480, if it is free]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from supervisor" -l data-dir -d 'Directory for the history [default: none; the history is lost when the supervisor ends]' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from supervisor" -l log-format -d 'Format of log lines' -r -f -a "text\t'Plain text'
+json\t'One JSON object per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from supervisor" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from supervisor" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
+wide\t'A table with all columns'
+json\t'One JSON document'
+jsonl\t'One JSON document per line'
+name\t'Only names, one per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from supervisor" -l tls-dir -d 'Directory with your certificate [default: ~/.config/wardkeep/tls; for root /etc/wardkeep/tls]' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from supervisor" -l timeout -d 'How long to wait for an answer, or for a change to take effect (500ms, 30s, 2m)' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from supervisor" -l public-metrics -d 'Let everyone who reaches the HTTP port read the metrics, also without TLS'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from supervisor" -l insecure -d 'Allow an address that other machines can reach. Nothing is encrypted, and anyone who connects can make changes'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from supervisor" -l check -d 'Check the configuration, then exit'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from supervisor" -s v -l verbose -d 'Log more; -vv logs everything'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from supervisor" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from node" -l config -d 'Configuration file (TOML)' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from node" -l listen -d 'Address to listen on [default: 127.0.0.1:7500; with a certificate, all addresses]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from node" -l token-file -d 'Join with the token in this file, unless the node has a valid certificate' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from node" -l name -d 'Name of the node [default: the name in its certificate, or that of the machine]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from node" -l log-format -d 'Format of log lines' -r -f -a "text\t'Plain text'
+json\t'One JSON object per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from node" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from node" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
+wide\t'A table with all columns'
+json\t'One JSON document'
+jsonl\t'One JSON document per line'
+name\t'Only names, one per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from node" -l tls-dir -d 'Directory with your certificate [default: ~/.config/wardkeep/tls; for root /etc/wardkeep/tls]' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from node" -l timeout -d 'How long to wait for an answer, or for a change to take effect (500ms, 30s, 2m)' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from node" -l insecure -d 'Allow an address that other machines can reach. Nothing is encrypted'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from node" -l check -d 'Check the configuration, then exit'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from node" -s v -l verbose -d 'Log more; -vv logs everything'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from node" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from help" -f -a "supervisor" -d 'Run a supervisor: it watches nodes, restarts their wards, and answers this command'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from help" -f -a "node" -d 'Run a node that hosts the programs in a configuration file'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from help" -f -a "help" -d 'Print this message or the help of the given subcommand(s)'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l config -d 'Configuration file (TOML), with policies for single methods' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l listen -d 'Address to listen on [default: 127.0.0.1:7600]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l directory -d 'Address of the supervisor that knows the nodes [default: as --supervisor]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l service -d 'Pass on calls to this service only. Can be repeated [default: all]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l policy -d 'How to send calls that may be repeated [default: hedged]' -r -f -a "single\t'One node. Another one is tried only if the first cannot be reached'
+all\t'Several nodes at once. The first good reply wins'
+hedged\t'One node first. The next one is tried if it is late or fails'
+tied\t'Like hedged, but once one node begins to work, the others drop the request'
+quorum\t'Several nodes at once. Enough of them must give the same reply'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -s n -l attempts -d 'Most nodes that get the same call [default: 2; for quorum 3]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l service-config -d 'File with a gRPC service config (JSON, gRFC A6)' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l http-listen -d 'Address for metrics over HTTP [default: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l web-listen -d 'Address for browsers, which speak gRPC-Web [default: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l allow-origin -d 'Let pages of this origin make calls, such as `https://app.example.com`. Can be repeated' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l token-file -d 'Join with the token in this file, unless there is a valid certificate' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l log-format -d 'Format of log lines' -r -f -a "text\t'Plain text'
+json\t'One JSON object per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
+wide\t'A table with all columns'
+json\t'One JSON document'
+jsonl\t'One JSON document per line'
+name\t'Only names, one per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l tls-dir -d 'Directory with your certificate [default: ~/.config/wardkeep/tls; for root /etc/wardkeep/tls]' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l timeout -d 'How long to wait for an answer, or for a change to take effect (500ms, 30s, 2m)' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l insecure -d 'Let everyone who reaches the proxy make calls with its rights, without TLS'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l check -d 'Check the configuration, then exit'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -s v -l verbose -d 'Log more; -vv logs everything'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from status top web node ward group config error explain events call job tls join health completions show start stop restart serve proxy help" -f -a "status" -d 'Show the whole fleet on one screen, problems first'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from status top web node ward group config error explain events call job tls join health completions show start stop restart serve proxy help" -f -a "top" -d 'Watch the fleet live in the terminal'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from status top web node ward group config error explain events call job tls join health completions show start stop restart serve proxy help" -f -a "web" -d 'Watch and operate the fleet in a browser'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from status top web node ward group config error explain events call job tls join health completions show start stop restart serve proxy help" -f -a "node" -d 'List, show, restart, drain and forget nodes'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from status top web node ward group config error explain events call job tls join health completions show start stop restart serve proxy help" -f -a "ward" -d 'List, show, start, stop and restart wards, and read their logs'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from status top web node ward group config error explain events call job tls join health completions show start stop restart serve proxy help" -f -a "group" -d 'List, show and start groups of wards'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from status top web node ward group config error explain events call job tls join health completions show start stop restart serve proxy help" -f -a "config" -d 'Apply changed configuration files'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from status top web node ward group config error explain events call job tls join health completions show start stop restart serve proxy help" -f -a "error" -d 'List errors, and look one up by its ID'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from status top web node ward group config error explain events call job tls join health completions show start stop restart serve proxy help" -f -a "explain" -d 'Explain why a ward or node is in its state'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from status top web node ward group config error explain events call job tls join health completions show start stop restart serve proxy help" -f -a "events" -d 'List events, oldest first'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from status top web node ward group config error explain events call job tls join health completions show start stop restart serve proxy help" -f -a "call" -d 'Call a gRPC method with JSON, through server reflection'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from status top web node ward group config error explain events call job tls join health completions show start stop restart serve proxy help" -f -a "job" -d 'Add, list, show, retry and cancel jobs: calls that are stored until a node has carried them out'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from status top web node ward group config error explain events call job tls join health completions show start stop restart serve proxy help" -f -a "tls" -d 'Manage the certificates with which machines trust each other'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from status top web node ward group config error explain events call job tls join health completions show start stop restart serve proxy help" -f -a "join" -d 'Get a certificate for this machine, with a token from `wardkeep tls token`'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from status top web node ward group config error explain events call job tls join health completions show start stop restart serve proxy help" -f -a "health" -d 'Check the gRPC health of a server'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from status top web node ward group config error explain events call job tls join health completions show start stop restart serve proxy help" -f -a "completions" -d 'Print a completion script for your shell'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from status top web node ward group config error explain events call job tls join health completions show start stop restart serve proxy help" -f -a "show" -d 'Show a node, ward, group or error'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from status top web node ward group config error explain events call job tls join health completions show start stop restart serve proxy help" -f -a "start" -d 'Start wards that are stopped or quarantined'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from status top web node ward group config error explain events call job tls join health completions show start stop restart serve proxy help" -f -a "stop" -d 'Stop wards; they stay stopped'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from status top web node ward group config error explain events call job tls join health completions show start stop restart serve proxy help" -f -a "restart" -d 'Restart nodes or wards'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from status top web node ward group config error explain events call job tls join health completions show start stop restart serve proxy help" -f -a "serve" -d 'Run a supervisor or a node'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from status top web node ward group config error explain events call job tls join health completions show start stop restart serve proxy help" -f -a "proxy" -d 'Give callers in any language replicated requests, on a local port'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from status top web node ward group config error explain events call job tls join health completions show start stop restart serve proxy help" -f -a "help" -d 'Print this message or the help of the given subcommand(s)'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and __fish_seen_subcommand_from node" -f -a "ls" -d 'List nodes'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and __fish_seen_subcommand_from node" -f -a "show" -d 'Show one node and its wards'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and __fish_seen_subcommand_from node" -f -a "restart" -d 'Restart nodes: drain each one, then start its process again with the same PID'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and __fish_seen_subcommand_from node" -f -a "drain" -d 'Take a node out of service: it takes no new calls and finishes those it has'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and __fish_seen_subcommand_from node" -f -a "undrain" -d 'Take a node back into service'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and __fish_seen_subcommand_from node" -f -a "forget" -d 'Remove nodes that will not come back from the list'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and __fish_seen_subcommand_from ward" -f -a "ls" -d 'List wards'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and __fish_seen_subcommand_from ward" -f -a "show" -d 'Show one ward'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and __fish_seen_subcommand_from ward" -f -a "start" -d 'Start wards that are stopped or quarantined'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and __fish_seen_subcommand_from ward" -f -a "stop" -d 'Stop wards; they stay stopped until you start them'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and __fish_seen_subcommand_from ward" -f -a "logs" -d 'Print the latest output of a process ward (an external program)'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and __fish_seen_subcommand_from ward" -f -a "restart" -d 'Restart wards'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and __fish_seen_subcommand_from ward" -f -a "unblock" -d 'Accept requests again that all nodes refuse because processes died of them'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and __fish_seen_subcommand_from group" -f -a "ls" -d 'List groups'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and __fish_seen_subcommand_from group" -f -a "show" -d 'Show one group'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and __fish_seen_subcommand_from group" -f -a "start" -d 'Start all wards of a group, one by one, after the group gave up or was stopped'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and __fish_seen_subcommand_from config" -f -a "apply" -d 'Read configuration files again, show what has changed, and apply it'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and __fish_seen_subcommand_from error" -f -a "ls" -d 'List errors, grouped by cause: how often, where, and the ID of the latest'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and __fish_seen_subcommand_from error" -f -a "show" -d 'Show one error: what the user saw, what happened, and the stack across machines'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and __fish_seen_subcommand_from error" -f -a "symbolize" -d 'Name the functions in the stack of an error from a stripped binary'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and __fish_seen_subcommand_from job" -f -a "add" -d 'Store a call to any unary gRPC method; a node carries it out as soon as one is ready'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and __fish_seen_subcommand_from job" -f -a "ls" -d 'List jobs, the newest first'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and __fish_seen_subcommand_from job" -f -a "show" -d 'Show one job, and its reply if it is done'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and __fish_seen_subcommand_from job" -f -a "retry" -d 'Run jobs again, even those that are done; running ones are left alone'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and __fish_seen_subcommand_from job" -f -a "cancel" -d 'End jobs; what is running is cancelled'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and __fish_seen_subcommand_from job" -f -a "queues" -d 'List queues, their limits, and how many jobs they have'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and __fish_seen_subcommand_from job" -f -a "pause" -d 'Let no more jobs of a queue begin'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and __fish_seen_subcommand_from job" -f -a "resume" -d 'Let the jobs of a paused queue begin again'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and __fish_seen_subcommand_from job" -f -a "limit" -d 'Limit how many jobs of a queue run at the same time, or begin in a period'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and __fish_seen_subcommand_from tls" -f -a "init" -d 'Create an authority on the supervisor\'s machine, and a token for the first node'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and __fish_seen_subcommand_from tls" -f -a "token" -d 'Create a token with which a machine can join'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and __fish_seen_subcommand_from tls" -f -a "ls" -d 'List certificates, and tokens that can still be used'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and __fish_seen_subcommand_from tls" -f -a "revoke" -d 'Revoke a token or a certificate'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and __fish_seen_subcommand_from tls" -f -a "rotate" -d 'Replace the authority and all certificates, without an outage'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and __fish_seen_subcommand_from tls" -f -a "renew" -d 'Renew the certificate of this machine if it is due. Nodes and Rust clients do this by themselves'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and __fish_seen_subcommand_from tls" -f -a "status" -d 'Show the certificate of this machine'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and __fish_seen_subcommand_from serve" -f -a "supervisor" -d 'Run a supervisor: it watches nodes, restarts their wards, and answers this command'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and __fish_seen_subcommand_from serve" -f -a "node" -d 'Run a node that hosts the programs in a configuration file'

@@ -112,7 +112,8 @@ pub fn builder(name: &str, engine: Box<dyn Engine>, files: Vec<Indexed>, chaos: 
         files,
     });
     let (for_search, for_upkeep) = (shared.clone(), shared.clone());
-    let search = Ward::service("search", move |_| SearchServer::new(Searcher::new(for_search.clone())));
+    let search = Ward::service("search", move |_| SearchServer::new(Searcher::new(for_search.clone())))
+        .allow(["client/*", "operator/*"]);
     let upkeep = Ward::task("upkeep", move |context| upkeep(context, for_upkeep.clone()));
     let mut builder = Node::builder(name)
         .label("data_path", path.as_str())

@@ -132,7 +132,7 @@ async fn a_job_ends_with_a_reply_a_reason_or_when_somebody_cancels_it() {
                 (fleet.wards.iter().any(|ward| ward.work_in_progress > 0) == some).then_some(())
             }
         };
-        let slow = JobRequest { id: added[2].id.clone() };
+        let slow = JobRequest { id: added[2].id.clone(), ..Default::default() };
         for _ in 0..2 {
             view.until(works(true)).await;
             let cancelled = client.cancel_job(slow.clone()).await.unwrap().into_inner();

@@ -6,6 +6,7 @@
 
 use std::{
     collections::{HashMap, VecDeque},
+    ops::Range,
     sync::{
         Arc, Mutex, MutexGuard, OnceLock, PoisonError,
         atomic::{
@@ -22,7 +23,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
 use uuid::Uuid;
 use wardkeep_proto::{
-    Error, duration,
+    Error, duration, timestamp,
     v1::{self, replica_server},
 };
 use wardkeep_server::wire::to_duration;
@@ -36,6 +37,12 @@ const MAX_IN_FLIGHT_PER_SHARD: usize = 4_096;
 
 /// 4,096 in all shards together.
 const MAX_ENDED_PER_SHARD: usize = 256;
+
+/// Most attempts that [`AttemptRegistry::find`] returns.
+const MAX_FOUND: usize = 32;
+
+/// Of longer paths, no copy is kept after the call.
+const MAX_METHOD_BYTES: usize = 256;
 
 /// Identifies an attempt: the ID of the call and the number of the attempt.
 pub(crate) type AttemptKey = (Uuid, u32);
@@ -57,7 +64,15 @@ struct Shard {
 #[derive(Debug)]
 enum Slot {
     InFlight(Arc<Attempt>),
-    Ended(v1::AttemptEnd),
+    Ended(Ended),
+}
+
+#[derive(Clone, Debug)]
+struct Ended {
+    end: v1::AttemptEnd,
+    method: Arc<str>,
+    during: Range<Instant>,
+    outcome: v1::AttemptOutcome,
 }
 
 impl AttemptRegistry {
@@ -67,7 +82,12 @@ impl AttemptRegistry {
     }
 
     /// Registers an attempt. Returns `None` if there is no room, or if an attempt with this key is in flight.
-    pub(crate) fn enter(self: &Arc<Self>, name: AttemptKey) -> Option<Ticket> {
+    pub(crate) fn enter(
+        self: &Arc<Self>,
+        name: AttemptKey,
+        method: &Arc<str>,
+        now: Instant,
+    ) -> Option<Ticket> {
         let mut shard = self.shard(&name);
         if shard.in_flight >= MAX_IN_FLIGHT_PER_SHARD
             || matches!(shard.slots.get(&name), Some(Slot::InFlight(_)))
@@ -78,21 +98,51 @@ impl AttemptRegistry {
         shard.in_flight += 1;
         shard.slots.insert(name, Slot::InFlight(attempt.clone()));
         drop(shard);
-        Some(Ticket { calls: self.clone(), name, attempt })
+        Some(Ticket { calls: self.clone(), name, attempt, method: method.clone(), arrived: now })
     }
 
     /// Cancels an attempt if it is in flight. Returns its fate.
     pub(crate) fn withdraw(&self, name: AttemptKey) -> v1::AttemptEnd {
         let attempt = match self.shard(&name).slots.get(&name) {
             None => return v1::AttemptEnd { fate: v1::Fate::Unknown.into(), ..Default::default() },
-            Some(Slot::Ended(end)) => return *end,
+            Some(Slot::Ended(ended)) => return ended.end,
             Some(Slot::InFlight(attempt)) => attempt.clone(),
         };
         // Not under the lock of the shard: the call that this cancels may need the lock to unregister itself.
         attempt.withdraw()
     }
 
-    fn leave(&self, name: AttemptKey, end: v1::AttemptEnd) {
+    /// The latest attempts of these calls that have ended. Without any: of calls that had several.
+    pub(crate) fn find(&self, calls: &[String]) -> Vec<v1::EndedAttempt> {
+        let ids: Vec<_> = calls.iter().filter_map(|id| Uuid::parse_str(id).ok()).collect();
+        let mut found = Vec::new();
+        for shard in &self.shards {
+            let shard = shard.lock().unwrap_or_else(PoisonError::into_inner);
+            let wanted = |name: &AttemptKey| {
+                let Slot::Ended(ended) = shard.slots.get(name)? else { return None };
+                let has_raced = name.1 > 1 || ended.outcome == v1::AttemptOutcome::Cancelled;
+                // Number 0 is the shared run of a job.
+                (name.1 > 0 && (ids.contains(&name.0) || calls.is_empty() && has_raced))
+                    .then(|| (*name, ended.clone()))
+            };
+            found.extend(shard.ended.iter().rev().filter_map(wanted).take(MAX_FOUND));
+        }
+        found.sort_by_key(|(_, ended)| ended.during.start);
+        let (now, today) = (Instant::now(), chrono::Utc::now());
+        let message = |((id, attempt), ended): (AttemptKey, Ended)| v1::EndedAttempt {
+            call_id: id.to_string(),
+            attempt,
+            node: String::new(),
+            method: ended.method.to_string(),
+            arrived_at: Some(timestamp(today - (now - ended.during.start))),
+            took: Some(duration(ended.during.end - ended.during.start)),
+            ran: ended.end.wall,
+            outcome: ended.outcome.into(),
+        };
+        found.into_iter().rev().take(MAX_FOUND).map(message).collect()
+    }
+
+    fn leave(&self, name: AttemptKey, end: Ended) {
         let mut shard = self.shard(&name);
         shard.in_flight = shard.in_flight.saturating_sub(1);
         shard.slots.insert(name, Slot::Ended(end));
@@ -135,6 +185,8 @@ pub(crate) struct Attempt {
     wall: AtomicU64,
     /// Nanoseconds spent computing.
     busy: AtomicU64,
+    /// A [`v1::AttemptOutcome`].
+    outcome: AtomicU8,
 }
 
 impl Attempt {
@@ -146,6 +198,19 @@ impl Attempt {
             let _ = self.began.set(Instant::now());
         }
         begun
+    }
+
+    /// The handler has returned a reply, or an error.
+    pub(crate) fn answered(&self, is_good: bool) {
+        let outcome = if is_good { v1::AttemptOutcome::Answered } else { v1::AttemptOutcome::Failed };
+        self.outcome.store(outcome as u8, Relaxed);
+    }
+
+    fn outcome(&self) -> v1::AttemptOutcome {
+        if self.is_withdrawn() {
+            return v1::AttemptOutcome::Cancelled;
+        }
+        i32::from(self.outcome.load(Relaxed)).try_into().unwrap_or_default()
     }
 
     /// Adds to the time that was spent computing for this attempt.
@@ -209,9 +274,9 @@ impl Attempt {
         HeaderValue::try_from(text).unwrap_or(HeaderValue::from_static("running"))
     }
 
-    fn finish(&self) -> v1::AttemptEnd {
+    fn finish(&self, now: Instant) -> v1::AttemptEnd {
         if let Some(began) = self.began.get() {
-            self.wall.store(nanos(began.elapsed()).max(1), Relaxed);
+            self.wall.store(nanos(now - *began).max(1), Relaxed);
         }
         let _ = self.stage.compare_exchange(RUNNING, FINISHED, SeqCst, SeqCst);
         self.end()
@@ -226,14 +291,18 @@ pub(crate) fn nanos(time: Duration) -> u64 {
 #[derive(Debug)]
 pub(crate) struct Ticket {
     calls: Arc<AttemptRegistry>,
+    method: Arc<str>,
+    arrived: Instant,
     name: AttemptKey,
     pub(crate) attempt: Arc<Attempt>,
 }
 
 impl Drop for Ticket {
     fn drop(&mut self) {
-        let end = self.attempt.finish();
-        self.calls.leave(self.name, end);
+        let now = Instant::now();
+        let (end, outcome) = (self.attempt.finish(now), self.attempt.outcome());
+        let method = if self.method.len() > MAX_METHOD_BYTES { Arc::default() } else { self.method.clone() };
+        self.calls.leave(self.name, Ended { end, method, during: self.arrived..now, outcome });
     }
 }
 
@@ -280,6 +349,10 @@ impl replica_server::Replica for Replica {
 mod tests {
     use super::*;
 
+    fn enter(calls: &Arc<AttemptRegistry>, name: AttemptKey) -> Option<Ticket> {
+        AttemptRegistry::enter(calls, name, &"/a.B/C".into(), Instant::now())
+    }
+
     fn fate(calls: &AttemptRegistry, name: AttemptKey) -> v1::Fate {
         calls.withdraw(name).fate()
     }
@@ -289,10 +362,10 @@ mod tests {
         let calls = Arc::new(AttemptRegistry::default());
         let [queued, running, finished, stranger] = [1, 2, 3, 4].map(|attempt| (Uuid::now_v7(), attempt));
         let abort = CancellationToken::new();
-        let waits = calls.enter(queued).unwrap();
-        let runs = calls.enter(running).unwrap();
-        let ends = calls.enter(finished).unwrap();
-        assert!(calls.enter(running).is_none(), "an attempt with this key is in flight");
+        let waits = enter(&calls, queued).unwrap();
+        let runs = enter(&calls, running).unwrap();
+        let ends = enter(&calls, finished).unwrap();
+        assert!(enter(&calls, running).is_none(), "an attempt with this key is in flight");
         assert!(runs.attempt.begin() && ends.attempt.begin());
         drop(ends);
         let wanted = [v1::Fate::Queued, v1::Fate::Running, v1::Fate::Finished, v1::Fate::Unknown];
@@ -305,14 +378,14 @@ mod tests {
         assert!(!waits.attempt.begin(), "a withdrawn attempt never begins");
         drop((waits, runs));
         assert_eq!(names.map(|name| fate(&calls, name)), wanted);
-        assert!(calls.enter(running).is_some(), "the key of an attempt that has ended can be used again");
+        assert!(enter(&calls, running).is_some(), "the key of an attempt that has ended can be used again");
     }
 
     #[test]
     fn the_cost_of_an_attempt_does_not_change_after_its_end() {
         let calls = Arc::new(AttemptRegistry::default());
         let name = (Uuid::now_v7(), 1);
-        let ticket = calls.enter(name).unwrap();
+        let ticket = enter(&calls, name).unwrap();
         assert!(ticket.attempt.begin());
         ticket.attempt.worked(Duration::from_secs(1_000));
         let attempt = ticket.attempt.clone();
@@ -327,14 +400,14 @@ mod tests {
     fn the_registry_is_bounded() {
         let calls = Arc::new(AttemptRegistry::default());
         let id = Uuid::now_v7();
-        let held: Vec<_> = (0..5_000).filter_map(|attempt| calls.enter((id, attempt))).collect();
+        let held: Vec<_> = (0..5_000).filter_map(|attempt| enter(&calls, (id, attempt))).collect();
         assert_eq!(held.len(), MAX_IN_FLIGHT_PER_SHARD);
         drop(held);
         assert_eq!(calls.known(), MAX_ENDED_PER_SHARD);
         for _ in 0..50_000 {
-            drop(calls.enter((Uuid::now_v7(), 1)));
+            drop(enter(&calls, (Uuid::now_v7(), 1)));
         }
         assert!(calls.known() <= SHARDS * MAX_ENDED_PER_SHARD);
-        assert!(calls.enter((id, 1)).is_some());
+        assert!(enter(&calls, (id, 1)).is_some());
     }
 }

@@ -21,14 +21,15 @@ use wardkeep_proto::{
     Error,
     context::ServedBy,
     descriptors::Methods,
-    endpoint::endpoint,
+    identity::{Identity, Role},
     machine_name, new_id, timestamp,
+    tls::Tls,
     v1::{self, replica_server::ReplicaServer},
 };
 use wardkeep_server::{
     error::ServerError,
     error_buffer::ErrorBuffer,
-    http2::{Ending, Limits, open, resolve},
+    http2::{Ending, Limits, SMALL_REQUEST_BYTES, open, resolve},
     services::Services,
     well_formed::Place,
     wire,
@@ -55,6 +56,7 @@ pub struct NodeBuilder {
     info: v1::NodeInfo,
     supervisor: Option<String>,
     dial: Option<session::Dial>,
+    tls: Option<Arc<dyn Tls>>,
     wards: Vec<Ward>,
     groups: Vec<GroupSpec>,
     descriptors: Vec<&'static [u8]>,
@@ -101,7 +103,8 @@ impl NodeBuilder {
         self
     }
 
-    /// Sets the supervisor (`http://host:port`) that decides about the wards of this node. Without a
+    /// Sets the supervisor that decides about the wards of this node: `http://host:port`, or `https://` with
+    /// [TLS](Self::tls). Without a
     /// supervisor, the node restarts its own wards.
     pub fn supervisor(mut self, uri: impl Into<String>) -> Self {
         self.supervisor = Some(uri.into());
@@ -117,6 +120,15 @@ impl NodeBuilder {
         Box<dyn std::error::Error + Send + Sync>: From<C::Error>,
     {
         self.dial = Some(session::dial_with(connector));
+        self
+    }
+
+    /// Uses mutual TLS. Pass `wardkeep_tls::Credentials` that are for a node with this name.
+    ///
+    /// The node can then listen on addresses that other machines reach. Callers need a certificate, and a ward that
+    /// [allows](crate::ServiceWard::allow) them. Root and the node's own user on this machine need neither.
+    pub fn tls(mut self, credentials: impl Tls) -> Self {
+        self.tls = Some(Arc::new(credentials));
         self
     }
 
@@ -200,7 +212,8 @@ impl NodeBuilder {
     }
 
     /// Sets who can call the node, which decides how much callers see of an error. By default, callers are
-    /// trusted.
+    /// trusted. With [TLS](Self::tls), this is about the role `client`. Other roles are always trusted, and callers without
+    /// a certificate never.
     pub fn audience(mut self, audience: Audience) -> Self {
         self.audience = audience;
         self
@@ -244,7 +257,7 @@ impl NodeBuilder {
     /// # Errors
     /// Fails for the same reasons as [`Self::bind`].
     pub async fn check(self, address: &str) -> Result<(), Error> {
-        resolve(address, self.insecure).await?;
+        resolve(address, self.insecure || self.tls.is_some()).await?;
         let cannot = |source| ServerError::CannotListen { address: "any port".to_owned(), source };
         self.listen_on(StdListener::bind("127.0.0.1:0").map_err(cannot)?).map(drop)
     }
@@ -261,7 +274,7 @@ impl NodeBuilder {
     ///
     /// # Errors
     /// Fails if two wards have the same name or service, if the address is invalid or in use, or if it is not
-    /// a loopback address and [`NodeBuilder::insecure`] is not set.
+    /// a loopback address and neither [`NodeBuilder::tls`] nor [`NodeBuilder::insecure`] is set.
     pub async fn bind(self, address: &str) -> Result<Node, Error> {
         let mut held = Vec::new();
         let listener = match reexec::inherited() {
@@ -269,7 +282,7 @@ impl NodeBuilder {
                 held = reexec::held();
                 listener
             }
-            None => open(address, self.insecure).await?,
+            None => open(address, self.insecure || self.tls.is_some()).await?,
         };
         let mut node = self.listen_on(listener)?;
         node.setup.host.hold_as_before(&held);
@@ -302,12 +315,14 @@ impl NodeBuilder {
         if self.supervisor.is_some() && self.wards.len() > wire::MOST_WARDS {
             return Err(NodeError::TooManyWards { node: self.info.name, most: wire::MOST_WARDS }.into());
         }
-        let supervisor = self.supervisor.as_deref().map(endpoint).transpose()?;
-        let supervisor = supervisor.map(|endpoint| session::Supervisor::new(endpoint, self.dial));
+        let supervisor = self
+            .supervisor
+            .map(|uri| session::Supervisor::new(&uri, self.dial, self.tls.clone()))
+            .transpose()?;
 
         let of_wards = self.wards.iter().flat_map(Ward::described);
         let methods =
-            Methods::read(self.descriptors.iter().chain(of_wards).copied()).map_err(ServerError::from)?;
+            Methods::read(self.descriptors.iter().copied().chain(of_wards)).map_err(ServerError::from)?;
         let with_route = |ward: Ward| {
             let route = ward.route(&methods)?;
             Ok((ward, route))
@@ -316,11 +331,13 @@ impl NodeBuilder {
         let wards = wards.map_err(NodeError::Misconfigured)?;
         let (health, health_server) = tonic_health::server::health_reporter();
         let calls = Arc::new(AttemptRegistry::default());
+        let attempts = calls.clone();
         let replica = ReplicaServer::new(Replica(calls.clone()));
         #[cfg(feature = "gzip")]
         let (health_server, replica) =
             (health_server.accept_compressed(Gzip), replica.accept_compressed(Gzip));
-        let built_in = Services::new().with(health_server).with(replica);
+        let built_in =
+            Services::new().with(health_server.max_decoding_message_size(SMALL_REQUEST_BYTES)).with(replica);
         let routes = RouteTable::new(self.info.name.clone(), built_in, self.descriptors.clone());
         routes.lead_to(wards.iter().map(|(ward, route)| (ward, route.as_ref())))?;
 
@@ -340,7 +357,7 @@ impl NodeBuilder {
         let router = router.behind(self.layers, self.audience);
         let boot = new_id();
         if self.info.uri.is_empty() {
-            self.info.uri = reached_at(address);
+            self.info.uri = reached_at(address, self.tls.as_deref());
         }
         let info = v1::NodeInfo {
             boot_id: boot.to_string(),
@@ -369,19 +386,34 @@ impl NodeBuilder {
             server: JoinSet::new(),
             shutdown: CancellationToken::new(),
             origin: Instant::now(),
+            attempts,
             symbolizer: Symbolizer::default(),
             error_buffer,
             info,
             #[cfg(any(test, feature = "testing"))]
             hooks: self.hooks,
         });
-        Ok(Node { setup, listener, router, limits: self.limits, handle })
+        Ok(Node { setup, listener, router, limits: self.limits, tls: self.tls, handle })
     }
 
     /// Applies the rules of the supervisor here. Otherwise the node would start, and the supervisor would
     /// refuse each of its sessions.
     fn check_settings(&self) -> Result<(), String> {
         let v1::NodeInfo { name, machine, zone, labels, .. } = &self.info;
+        if let Some(own) = self.tls.as_ref().map(|tls| tls.identity()) {
+            if own != Identity::new(own.domain(), Role::Node, name).map_err(|bad| bad.to_string())? {
+                return Err(format!(
+                    "this node is named {name}, but its certificate is for {own}; use the name in the certificate, or \
+                     run `wardkeep join TOKEN --name {name}` with a token for a node"
+                ));
+            }
+            if self.info.uri.starts_with("http://") {
+                return Err(format!(
+                    "node {name} has a certificate, so it must advertise https://, not {}",
+                    self.info.uri
+                ));
+            }
+        }
         wire::check_name("node", name)?;
         let labels = labels.iter().flat_map(|(key, value)| [("label", key), ("label", value)]);
         for (what, text) in [("machine", machine), ("zone", zone)].into_iter().chain(labels) {
@@ -404,12 +436,16 @@ fn with_hostname(text: &str) -> String {
 }
 
 /// The URI to advertise for a listener. The unspecified address (`0.0.0.0`, `::`) is of no use to other
-/// machines, so the name of this machine replaces it.
-fn reached_at(address: SocketAddr) -> String {
-    if address.ip().is_unspecified() {
-        return format!("http://{}:{}", machine_name(), address.port());
+/// machines, so the first host in the certificate or the name of this machine replaces it.
+fn reached_at(address: SocketAddr, tls: Option<&dyn Tls>) -> String {
+    let scheme = if tls.is_some() { "https" } else { "http" };
+    if !address.ip().is_unspecified() {
+        return format!("{scheme}://{address}");
     }
-    format!("http://{address}")
+    match tls.and_then(Tls::host).unwrap_or_else(|| machine_name().to_owned()) {
+        six if six.contains(':') => format!("{scheme}://[{six}]:{}", address.port()),
+        host => format!("{scheme}://{host}:{}", address.port()),
+    }
 }
 
 impl Node {
@@ -424,6 +460,7 @@ impl Node {
             },
             supervisor: None,
             dial: None,
+            tls: None,
             wards: Vec::new(),
             groups: Vec::new(),
             descriptors: Vec::new(),

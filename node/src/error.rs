@@ -151,6 +151,25 @@ pub enum NodeError {
         /// Its exit status in words, and the line of its output that gives the reason.
         status: String,
     },
+    /// A program that serves has not answered a call as a gRPC server does.
+    #[error("copy {copy} {what}")]
+    NoAnswer {
+        /// The number of its process.
+        copy: u64,
+        /// What it did instead.
+        what: String,
+    },
+    /// A process of a program that serves was stopped, because it hangs or cannot be reached.
+    #[error("{program} {what}")]
+    NotServing {
+        /// The program.
+        program: String,
+        /// What is wrong with it.
+        what: String,
+    },
+    /// A ward has exceeded a time limit. The text says what it was doing.
+    #[error("it was stuck: {0}")]
+    Stalled(String),
     /// A program asked to be restarted (`WATCHDOG=trigger`).
     #[error("{program} asked to be restarted: it sent WATCHDOG=trigger")]
     RestartWanted {
@@ -264,6 +283,9 @@ impl NodeError {
             Self::Cancelled => ("CANCELLED", Code::Cancelled),
             Self::WorkDropped { .. } => ("WORK_DROPPED", Code::Aborted),
             Self::ProgramEnded { .. } => ("PROGRAM_ENDED", Code::Unavailable),
+            Self::NoAnswer { .. } => ("NO_ANSWER", Code::Unavailable),
+            Self::NotServing { .. } => ("NOT_SERVING", Code::Unavailable),
+            Self::Stalled(_) => ("STALLED", Code::Unavailable),
             Self::RestartWanted { .. } => ("RESTART_WANTED", Code::Unavailable),
             Self::Overstayed { .. } => ("OVERSTAYED", Code::Unavailable),
             Self::CannotStart { .. } => ("CANNOT_START", Code::Unavailable),
@@ -308,7 +330,8 @@ impl Kind for NodeError {
             Self::RequestBlocked { .. } => {
                 "The service had problems with this request and does not accept it for now. Please report this ID."
             }
-            Self::OutcomeUnknown { .. } => OUTCOME_UNKNOWN_LINE,
+            Self::Stalled(_) | Self::NoAnswer { .. } => "The service did not answer. Please try again in a moment.",
+Self::OutcomeUnknown { .. } => OUTCOME_UNKNOWN_LINE,
             Self::DeadlineExceeded { .. } => "It took too long. Please try again.",
             Self::Unfit(_) => "The configuration was not applied.",
             Self::RestartRefused(_) => "The node was not restarted and keeps running.",
@@ -330,9 +353,11 @@ impl Kind for NodeError {
 
     fn retry_after(&self) -> Option<Duration> {
         match self {
-            Self::WardNotRunning { .. } | Self::Draining(_) | Self::Stopped(_) => {
-                Some(Duration::from_millis(200))
-            }
+            Self::WardNotRunning { .. }
+            | Self::Draining(_)
+            | Self::Stalled(_)
+            | Self::Stopped(_)
+            | Self::NoAnswer { .. } => Some(Duration::from_millis(200)),
             Self::DeadlineExceeded { .. } => Some(Duration::ZERO),
             Self::QueueFull { pushback, .. } | Self::OverLimit { pushback, .. } => Some(*pushback),
             Self::TooManyToRemember(_) => Some(Duration::from_millis(100)),

@@ -23,6 +23,7 @@
 //!   `tonic`.
 #![deny(unsafe_code)]
 
+mod allow;
 mod attempts;
 mod builder;
 mod config;
@@ -34,6 +35,8 @@ mod overload;
 mod process;
 mod reexec;
 mod request;
+mod serving;
+mod stall;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 mod utilisation;
@@ -58,7 +61,7 @@ pub use crate::{
     error::NodeError,
     node::{Node, NodeHandle, shutdown_signal, signalled},
     overload::{Priority, Rate, TenantLimits, Tenants},
-    process::{Program, ProgramOutput, StartError},
+    process::{Listen, Program, ProgramOutput, Recycle, Serve, StartError},
     request::Audience,
     ward::{OnPanic, ProcessWard, ServiceWard, TaskWard, Ward, WardContext, WorkUnit},
 };

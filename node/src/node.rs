@@ -51,6 +51,7 @@ pub struct Node<L = TcpListener> {
     pub(crate) listener: L,
     pub(crate) router: Router,
     pub(crate) limits: Limits,
+    pub(crate) tls: Option<Arc<dyn wardkeep_proto::tls::Tls>>,
     pub(crate) handle: NodeHandle,
 }
 
@@ -162,12 +163,12 @@ impl Node {
     }
 
     async fn run(self, shutdown: BoxFuture<'_, ()>) -> Result<(), Error> {
-        let Self { mut setup, listener, router, limits, handle } = self;
+        let Self { mut setup, listener, router, limits, tls, handle } = self;
         panics::install_hook();
         tracing::info!(node = %setup.info.name, address = %handle.address, boot = %setup.info.boot_id, "node up");
         // If this future is dropped, the control loop shuts the node down.
         let running = setup.shutdown.clone().drop_guard();
-        let server = http2::serve(listener, router, limits, setup.ending.clone());
+        let server = http2::serve(listener, router, limits, setup.ending.clone(), tls);
         setup.server.spawn(server.map(drop));
         let mut ended = spawn_control_thread(setup)?;
         let result = tokio::select! {

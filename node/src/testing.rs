@@ -78,7 +78,7 @@ impl TestContext {
         let error_buffer = ErrorBuffer::new();
         let runtime = tokio::runtime::Handle::current();
         let (home, _) = Home::new("test".into(), runtime, error_buffer.clone(), Arc::default());
-        let incarnation = Incarnation::new(home, ward.into(), 0, 1, None);
+        let incarnation = Incarnation::new(home, ward.into(), 0, 1, None, false);
         Self { context: WardContext::of_ward(incarnation.clone()), incarnation, error_buffer }
     }
 
@@ -154,12 +154,12 @@ pub async fn serve<L: Listener>(
     shutdown: impl Future<Output = ()>,
 ) -> Result<(), Error> {
     panics::install_hook();
-    let Node { mut setup, listener, router, limits, .. } =
+    let Node { mut setup, listener, router, limits, tls, .. } =
         builder.serve_on(listener, address, reexec::Plan::none())?;
     setup.symbolizer.without_names = true;
     setup.host.hurries = setup.hooks.has(Flaw::HurriesStops);
     let stop = setup.shutdown.clone();
-    let server = http2::serve(listener, router, limits, setup.ending.clone());
+    let server = http2::serve(listener, router, limits, setup.ending.clone(), tls);
     setup.server.spawn(server.map(drop));
     let mut control = std::pin::pin!(control::run(setup));
     tokio::select! {

@@ -40,7 +40,7 @@ fn start_after(after_incarnation: u64) -> Kind {
 }
 
 fn stop_of(incarnation: u64) -> Kind {
-    Kind::Stop(v1::StopWard { slot: 0, incarnation, grace: None })
+    Kind::Stop(v1::StopWard { slot: 0, incarnation, grace: None, ..Default::default() })
 }
 
 #[tokio::test]
@@ -264,10 +264,11 @@ async fn nonsense_from_a_supervisor_harms_nobody() {
         session.order(1, None).await;
         let no_such = Kind::Start(v1::StartWard { slot: u32::MAX, after_incarnation: 0 });
         session.command(1, no_such).await.unwrap_err();
-        let no_such = Kind::Stop(v1::StopWard { slot: 9, incarnation: 1, grace: None });
+        let no_such = Kind::Stop(v1::StopWard { slot: 9, incarnation: 1, grace: None, ..Default::default() });
         session.command(1, no_such).await.unwrap_err();
         let nonsense = prost_types::Duration { seconds: i64::MIN, nanos: -7 };
-        let stop = Kind::Stop(v1::StopWard { slot: 0, incarnation: 1, grace: Some(nonsense) });
+        let stop =
+            Kind::Stop(v1::StopWard { slot: 0, incarnation: 1, grace: Some(nonsense), ..Default::default() });
         session.command(1, stop).await.unwrap();
         session.exit().await;
         node.stop().await;

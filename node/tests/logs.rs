@@ -84,7 +84,7 @@ async fn lines_have_their_stream_incarnation_and_time_and_survive_restarts() {
         assert_eq!(on(OutputStream::Stdout), ["out", "bad \u{fffd}\u{fffd} bytes", ""]);
         assert_eq!(on(OutputStream::Stderr), ["err"]);
 
-        let stop = Kind::Stop(v1::StopWard { slot: 0, incarnation: 1, grace: None });
+        let stop = Kind::Stop(v1::StopWard { slot: 0, incarnation: 1, grace: None, ..Default::default() });
         session.command(1, stop).await.unwrap();
         session.exit().await;
         session.command(1, Kind::Start(v1::StartWard { slot: 0, after_incarnation: 1 })).await.unwrap();
@@ -154,7 +154,7 @@ async fn a_program_that_floods_its_output_is_limited_and_delays_nothing_else() {
         let output = told(session, ask(2)).await;
         assert!(output.lines.len() <= 100 && output.dropped > 199_900, "{}", output.dropped);
         assert_eq!(output.lines.last().unwrap().sequence, output.newest_sequence);
-        let stop = Kind::Stop(v1::StopWard { slot: 0, incarnation: 1, grace: None });
+        let stop = Kind::Stop(v1::StopWard { slot: 0, incarnation: 1, grace: None, ..Default::default() });
         session.command(1, stop).await.unwrap();
         assert_eq!(session.exit().await.exit.unwrap().kind(), v1::ExitKind::Stopped);
     })
@@ -166,7 +166,7 @@ async fn the_last_output_of_a_program_is_kept_even_if_it_is_stopped() {
     let script = "exec 2>/dev/null; trap 'echo bye; printf unfinished; exit 0' TERM; echo up; while :; do sleep 0.01; done";
     attended(Ward::process("w", sh(script)), async |session| {
         until_line(session, "up").await;
-        let stop = Kind::Stop(v1::StopWard { slot: 0, incarnation: 1, grace: None });
+        let stop = Kind::Stop(v1::StopWard { slot: 0, incarnation: 1, grace: None, ..Default::default() });
         session.command(1, stop).await.unwrap();
         session.exit().await;
         let output = told(session, ask(1)).await;

@@ -1,6 +1,6 @@
 //! Looks up methods in encoded descriptors: whether they stream, and whether a call may be repeated.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 
 use prost::{DecodeError, Message as _};
 use prost_types::{FileDescriptorSet, method_options::IdempotencyLevel};
@@ -34,7 +34,7 @@ impl Method {
 /// assert!(methods.get("/wardkeep.v1.Directory/Watch").unwrap().server_streaming);
 /// # Ok::<(), prost::DecodeError>(())
 /// ```
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Methods(HashMap<String, Method>);
 
 impl Methods {
@@ -73,6 +73,30 @@ impl Methods {
         Ok(())
     }
 
+    /// Adds the methods of another server. Where the two disagree, the more careful view counts: a method may be
+    /// repeated only if both say so, and streams if one does.
+    pub fn merge(&mut self, other: &Self) {
+        for (path, theirs) in &other.0 {
+            let ours = self.0.entry(path.clone()).or_insert(*theirs);
+            ours.client_streaming |= theirs.client_streaming;
+            ours.server_streaming |= theirs.server_streaming;
+            ours.no_side_effects &= theirs.no_side_effects;
+            ours.idempotent &= theirs.idempotent;
+        }
+    }
+
+    /// Keeps only the methods of this service.
+    #[must_use]
+    pub fn only(mut self, service: &str) -> Self {
+        self.0.retain(|path, _| path.split('/').nth(1) == Some(service));
+        self
+    }
+
+    /// The full names of the services that have these methods.
+    pub fn services(&self) -> BTreeSet<String> {
+        self.0.keys().filter_map(|path| path.split('/').nth(1)).map(str::to_owned).collect()
+    }
+
     /// The method with this path.
     pub fn get(&self, path: &str) -> Option<&Method> {
         self.0.get(path)
@@ -96,6 +120,18 @@ impl Methods {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_method_may_be_repeated_only_if_all_servers_say_so() {
+        let path = "/wardkeep.v1.Directory/Watch";
+        let old = Methods::read([crate::FILE_DESCRIPTOR_SET]).unwrap();
+        let mut new = old.clone();
+        new.0.get_mut(path).unwrap().idempotent = false;
+        for (mut one, other) in [(old.clone(), &new), (new.clone(), &old)] {
+            one.merge(other);
+            assert!(!one.get(path).unwrap().idempotent);
+        }
+    }
 
     #[test]
     fn methods_are_found_by_their_service() {

@@ -72,7 +72,7 @@ impl Pings {
 /// # Errors
 /// Fails if `uri` does not look like `http://host:port`.
 pub fn endpoint(uri: &str) -> Result<Endpoint, Error> {
-    Ok(with_pings(address(uri)?, Pings::Allowed))
+    Ok(with_pings(plaintext(uri)?, Pings::Allowed))
 }
 
 /// Like [`endpoint`], for a node or supervisor of wardkeep. HTTP/2 pings detect a peer that is gone or frozen
@@ -82,16 +82,47 @@ pub fn endpoint(uri: &str) -> Result<Endpoint, Error> {
 /// # Errors
 /// Fails if `uri` does not look like `http://host:port`.
 pub fn node_endpoint(uri: &str) -> Result<Endpoint, Error> {
-    Ok(with_pings(address(uri)?, Pings::Quick))
+    Ok(with_pings(plaintext(uri)?, Pings::Quick))
+}
+
+/// Like [`node_endpoint`], for `https://host:port`. Connect it with a [`connector`](crate::tls::connector): it does
+/// not encrypt anything by itself.
+///
+/// # Errors
+/// Fails if `uri` is not an address.
+pub fn tls_endpoint(uri: &str) -> Result<Endpoint, Error> {
+    let origin = address(uri)?;
+    // With `https://`, tonic would add its own TLS in programs that have that feature.
+    let tcp = format!("http://{}:{}", origin.host().unwrap_or_default(), port(&origin));
+    Ok(with_pings(address(&tcp)?, Pings::Quick).origin(origin))
+}
+
+/// Whether an address begins with `https://`.
+pub fn is_tls(uri: &Uri) -> bool {
+    uri.scheme_str() == Some("https")
+}
+
+/// The port of an address, or the default of its scheme.
+pub fn port(uri: &Uri) -> u16 {
+    uri.port_u16().unwrap_or(if is_tls(uri) { 443 } else { 80 })
+}
+
+/// Why a process without a certificate cannot connect to `https://`.
+pub const NO_CERTIFICATE: &str =
+    "https:// needs a certificate; get one with `wardkeep join`, and in Rust pass it to `.tls(...)`";
+
+fn plaintext(uri: &str) -> Result<Uri, BadAddress> {
+    let address = address(uri)?;
+    if is_tls(&address) {
+        return Err(BadAddress(format!("cannot connect to {uri}: {NO_CERTIFICATE}")));
+    }
+    Ok(address)
 }
 
 /// A text that is not the address of a server.
 #[derive(Debug, thiserror::Error)]
-#[error("{uri:?} is not an address: {why}; it must look like http://host:port")]
-pub struct BadAddress {
-    uri: String,
-    why: String,
-}
+#[error("{0}")]
+pub struct BadAddress(String);
 
 impl Kind for BadAddress {
     fn domain(&self) -> &'static str {
@@ -111,16 +142,17 @@ impl Kind for BadAddress {
     }
 }
 
-/// Parses the address of a server. Only `http://` is supported.
+/// Parses the address of a server.
 ///
 /// # Errors
-/// Fails if the text does not look like `http://host:port`.
+/// Fails if the text does not look like `http://host:port` or `https://host:port`.
 pub fn address(uri: &str) -> Result<Uri, BadAddress> {
-    let bad = |why: &str| BadAddress { uri: uri.to_owned(), why: why.to_owned() };
+    let bad = |why: &str| {
+        BadAddress(format!("{uri:?} is not an address: {why}; it must look like http://host:port"))
+    };
     let parsed: Uri = uri.parse().map_err(|e: http::uri::InvalidUri| bad(&e.to_string()))?;
     match parsed.scheme_str() {
-        Some("http") => Ok(parsed),
-        Some("https") => Err(bad("TLS is not supported yet")),
+        Some("http" | "https") => Ok(parsed),
         Some(_) => Err(bad("unknown scheme")),
         None => Err(bad("no scheme")),
     }

@@ -13,8 +13,23 @@ pub const CALL_ID: HeaderName = HeaderName::from_static("wardkeep-call-id");
 /// ID, and gets the reply. `run` begins the call if the node does not know it, `join` does not.
 pub const DETACHED: HeaderName = HeaderName::from_static("wardkeep-detached");
 
+/// How often a job has been sent to a node, from 1. A later run of the same job has a higher number, so a handler can use
+/// it as a fencing token.
+pub const DELIVERY: HeaderName = HeaderName::from_static("wardkeep-delivery");
+
+/// The SPIFFE ID of the caller for whom a supervisor or a proxy makes this call. Nodes check the rights of that caller.
+/// They ignore the header from other roles.
+pub const ON_BEHALF_OF: HeaderName = HeaderName::from_static("wardkeep-on-behalf-of");
+
+/// Role and name of the caller, such as `client/web-1`. A node sets it for programs that serve, and if its tenants are
+/// named by this header.
+pub const CALLER: HeaderName = HeaderName::from_static("wardkeep-caller");
+
 /// The attempt's number, from 1.
 pub const ATTEMPT: HeaderName = HeaderName::from_static("wardkeep-attempt");
+
+/// How many attempts a proxy has made for a call. Sent in the head.
+pub const ATTEMPTS: HeaderName = HeaderName::from_static("wardkeep-attempts");
 
 /// What answered: `NODE/WARD/INCARNATION`.
 pub const SERVED_BY: HeaderName = HeaderName::from_static("wardkeep-served-by");

@@ -7,6 +7,7 @@
 //!   boundaries;
 //! * [`trace`]: reads and writes W3C trace context;
 //! * [`endpoint`], [`checked`]: the settings of connections, and replies that cannot panic tonic;
+//! * [`identity`], [`tls`]: who a peer is, and what servers and clients need of TLS;
 //! * [`descriptors`]: which methods stream, and which are idempotent;
 //! * [`text`]: makes text from elsewhere safe to display.
 //!
@@ -32,7 +33,10 @@ pub mod error;
 pub mod framing;
 pub mod headers;
 pub mod http2;
+pub mod identity;
+pub mod reflection;
 pub mod text;
+pub mod tls;
 pub mod trace;
 
 pub use crate::{

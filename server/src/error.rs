@@ -48,7 +48,7 @@ pub enum ServerError {
     },
     /// The address can be reached from other machines, and `--insecure` was not given.
     #[error(
-        "{address} is reachable from other machines and the traffic is not encrypted; pass --insecure to accept that, or listen on 127.0.0.1"
+        "{address} is reachable from other machines and the traffic is not encrypted; get a certificate with `wardkeep tls init` or `wardkeep join`, pass --insecure to accept that, or listen on 127.0.0.1"
     )]
     NotLoopback {
         /// The address asked for.

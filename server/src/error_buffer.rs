@@ -8,7 +8,10 @@ use std::{
 };
 
 use prost::Message as _;
-use wardkeep_proto::{Error, context::Recorder, cut, v1};
+use tokio::time::Instant;
+use wardkeep_proto::{Error, context::Recorder, cut, error::Code, v1};
+
+use crate::throttle::Throttle;
 
 /// Maximum number of stored records.
 const MAX_RECORDS: usize = 1_024;
@@ -45,6 +48,8 @@ struct BufferedErrors {
     dropped: u64,
     /// IDs of the latest errors. An error that passes two places counts once.
     recent: VecDeque<String>,
+    /// By caller. Known callers have a throttle of their own, so that strangers cannot hide what they try.
+    denied: [Throttle<16, 10, 60>; 2],
 }
 
 #[derive(Debug, Default)]
@@ -62,7 +67,7 @@ impl ErrorBuffer {
     }
 
     /// Creates a buffer that only logs errors, for a process without a supervisor.
-    pub(crate) fn log_only() -> Self {
+    pub fn log_only() -> Self {
         Self(Arc::new(Mutex::new(BufferedErrors { log_only: true, ..BufferedErrors::default() })))
     }
 
@@ -70,6 +75,20 @@ impl ErrorBuffer {
     pub fn write(&self, error: &Error) {
         error.log();
         self.0.lock().unwrap_or_else(PoisonError::into_inner).add(error.as_proto());
+    }
+
+    /// Like [`write`](Self::write), for a caller that is denied or unknown. It must not be able to fill the history, so in
+    /// each minute only the first few of the first few callers are kept. The rest is counted.
+    pub fn write_limited(&self, caller: &str, error: &Error) {
+        let mut errors = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if errors.denied[usize::from(error.code() == Code::PermissionDenied)].admits(caller, Instant::now()) {
+            drop(errors);
+            return self.write(error);
+        }
+        match errors.tally(error.group_hash(), error.as_proto().occurred_at) {
+            Some(tally) => tally.further += 1,
+            None => errors.dropped += 1,
+        }
     }
 
     /// Creates a recorder for the context of a ward's calls. It stores errors that occur while the ward

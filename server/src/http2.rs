@@ -22,20 +22,24 @@ use tonic::{
     transport::server::{Connected as _, TcpConnectInfo},
 };
 use tower::Service;
-use wardkeep_proto::Error;
+use wardkeep_proto::{
+    Error,
+    tls::{Io, Tls},
+};
 
 use crate::{
     connections::Connections,
     error::ServerError,
+    handshake::{Handshakes, Opened},
     limits::LAST_CALLS_GRACE,
     peer::{self, Peer},
-    preface::{self, Greeted},
+    preface,
     streams::Streams,
 };
 
 pub use crate::{
     connections::{Calling, Connection, Place},
-    limits::Limits,
+    limits::{Limits, SMALL_REQUEST_BYTES},
 };
 
 /// A source of connections.
@@ -172,7 +176,15 @@ fn is_peer_error(error: &io::Error) -> bool {
 
 /// Serves until `ending` says so. Then no more connections are accepted, and open ones are told to go away
 /// and may finish their calls within [`Limits::shutdown_grace`]. Returns the listener.
-pub async fn serve<L, S>(mut listener: L, service: S, limits: Limits, ending: impl Into<Ending>) -> L
+///
+/// With `tls`, requests say who their [`Caller`](wardkeep_proto::tls::Caller) is. The service has to check that.
+pub async fn serve<L, S>(
+    mut listener: L,
+    service: S,
+    limits: Limits,
+    ending: impl Into<Ending>,
+    tls: Option<Arc<dyn Tls>>,
+) -> L
 where
     L: Listener,
     S: Service<Request<Body>, Response = Response<Body>, Error = Infallible> + Clone + Send + 'static,
@@ -183,25 +195,29 @@ where
     // If this future is dropped instead of stopped, its connections are dropped, too.
     let _end_with_me = end.clone().drop_guard();
     let acceptor = Acceptor::new(limits.connections, ending.stop.clone());
+    let handshakes = Handshakes::new(tls, b"h2", limits.handshake_timeout);
     let mut trimming = std::pin::pin!(acceptor.connections.trim_memory());
     while let Some((io, info, place)) = tokio::select! {
         next = acceptor.next(&mut listener) => next,
         never = trimming.as_mut() => match never {},
     } {
         let (service, goaway, end) = (service.clone(), ending.goaway().shared(), end.clone());
+        let handshakes = handshakes.clone();
         tasks.spawn(async move {
             let here = place.connection();
             let (local, peer) =
                 info.as_ref().map_or((None, None), |info| (info.local_addr, info.remote_addr));
             let greeted = tokio::select! {
-                greeted = greet(io, (local, peer), limits.handshake_timeout, goaway.clone()) => greeted,
+                greeted = greet(io, &handshakes, (local, here.peer()), limits.handshake_timeout) => greeted,
+                // A client that has just connected may already have sent a call.
+                () = async { goaway.clone().await; sleep(LAST_CALLS_GRACE).await } => None,
                 _ = here.has_to_go() => None,
                 () = end.cancelled() => None,
             };
-            if let Some(io) = greeted {
+            if let Some(Opened { io, caller, outdated, .. }) = greeted {
                 let calls = TaskTracker::new();
-                let streams = Streams::new(limits, info, here, calls.clone());
-                if let Err(error) = streams.serve(io, service, goaway, end).await {
+                let streams = Streams::new(limits, info, here, caller, calls.clone());
+                if let Err(error) = streams.serve(io, service, goaway, outdated, end).await {
                     tracing::debug!(?peer, %error, "connection ended");
                 }
                 drop(place);
@@ -220,23 +236,21 @@ where
 }
 
 /// Waits for the HTTP/2 preface. A client that speaks another protocol gets an explanation. A connection that
-/// sends nothing in time, or soon after the server was told to leave, is closed.
-async fn greet<I: AsyncRead + AsyncWrite + Unpin>(
-    io: I,
-    (local, peer): (Option<SocketAddr>, Option<SocketAddr>),
+/// sends nothing in time is closed.
+async fn greet(
+    io: impl Io,
+    handshakes: &Handshakes,
+    (local, peer): (Option<SocketAddr>, Peer),
     limit: Duration,
-    goaway: impl Future<Output = ()>,
-) -> Option<Greeted<I>> {
-    let heard = timeout(limit, async {
-        tokio::select! {
-            greeted = preface::read(io) => greeted,
-            // A client that has just connected may already have sent a call.
-            () = async { goaway.await; sleep(LAST_CALLS_GRACE).await } => Err(io::ErrorKind::TimedOut.into()),
-        }
-    });
-    match heard.await {
-        Ok(Ok(greeted)) if greeted.is_http2() => return Some(greeted),
+) -> Option<Opened> {
+    let opened = handshakes.open(io, peer).await.ok()?;
+    match timeout(limit, preface::read(opened.io)).await {
+        Ok(Ok(greeted)) if greeted.is_http2() => return Some(Opened { io: Box::new(greeted), ..opened }),
         Ok(Ok(greeted)) => {
+            if greeted.is_tls() && !opened.is_encrypted {
+                let why = "it uses TLS, but this server has no certificate; restart it after `wardkeep tls init` or `wardkeep join`";
+                handshakes.warn(peer, why);
+            }
             tracing::debug!(?peer, "a client does not speak HTTP/2; answering with an HTTP/1.1 error");
             let _ = timeout(limit, greeted.explain(local)).await;
         }

@@ -1,6 +1,7 @@
 //! The common base of all wardkeep servers: nodes and supervisors.
 //!
 //! * [`http2`]: accepts connections, with limits for each peer, and serves a tower service on them;
+//! * [`handshake`], [`access`]: who is calling, and what it may call;
 //! * [`services`], [`well_formed`]: tonic services whose errors always have an ID, a place and a reason;
 //! * [`error_buffer`]: errors that wait to be sent to the supervisor;
 //! * [`telemetry`]: log lines, and spans for OpenTelemetry;
@@ -11,12 +12,14 @@
 //! it directly.
 #![deny(unsafe_code)]
 
+pub mod access;
 pub mod boxed_service;
 pub mod config_diff;
 pub mod connections;
 pub mod error;
 pub mod error_buffer;
 pub mod event_text;
+pub mod handshake;
 pub mod http2;
 mod limits;
 pub mod memory_trim;
@@ -25,10 +28,12 @@ pub mod panics;
 pub mod peer;
 pub mod preface;
 pub mod rapid_reset;
+pub mod redact;
 pub mod services;
 mod streams;
 #[cfg(feature = "logs")]
 pub mod telemetry;
+pub mod throttle;
 pub mod well_formed;
 pub mod wire;
 

@@ -6,6 +6,9 @@ use std::time::Duration;
 /// too many requests, or one that opens while the server is about to end.
 pub(crate) const LAST_CALLS_GRACE: Duration = Duration::from_secs(1);
 
+/// Largest request of a caller without a valid certificate, in bytes. Health services apply it after decompression, too.
+pub const SMALL_REQUEST_BYTES: usize = 8 * 1024;
+
 /// Limits on what peers can use.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {

@@ -46,6 +46,11 @@ pub(crate) async fn read<I: AsyncRead + Unpin>(io: I) -> io::Result<Greeted<I>> 
 }
 
 impl<I> Greeted<I> {
+    /// Whether the client begins with a TLS handshake (RFC 8446, section 5.1).
+    pub(crate) fn is_tls(&self) -> bool {
+        self.greeting[0] == 22
+    }
+
     /// Whether the bytes read so far are those of an HTTP/2 client.
     pub(crate) fn is_http2(&self) -> bool {
         let said = self.read.min(PREFACE.len());
@@ -54,7 +59,7 @@ impl<I> Greeted<I> {
 }
 
 impl<I: AsyncRead + AsyncWrite + Unpin> Greeted<I> {
-    /// Answers in HTTP/1.1 that this server speaks only HTTP/2 without TLS. Clients that started with TLS
+    /// Answers in HTTP/1.1 that this server speaks only HTTP/2. Clients that started with TLS
     /// show this text, or report that the server does not use TLS.
     ///
     /// # Errors
@@ -62,7 +67,7 @@ impl<I: AsyncRead + AsyncWrite + Unpin> Greeted<I> {
     pub(crate) async fn explain(mut self, here: Option<SocketAddr>) -> io::Result<()> {
         let here = here.map_or_else(|| "HOST:PORT".to_owned(), |address| address.to_string());
         let text = format!(
-            "This is a gRPC server. It speaks HTTP/2 without TLS, and nothing else.\n\
+            "This is a gRPC server. It speaks HTTP/2, and nothing else.\n\
              Call it with a gRPC client, or with this command:\n\
              \n    wardkeep call grpc.health.v1.Health/Check '{{}}' --address {here}\n\n\
              The metrics of a supervisor have a port of their own: 7480, unless --http-listen names another.\n"

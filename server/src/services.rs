@@ -54,7 +54,7 @@ impl Services {
     /// # Errors
     /// Fails if a descriptor set cannot be read.
     #[cfg(feature = "reflection")]
-    pub fn reflecting(self, descriptors: &[&'static [u8]]) -> Result<Self, Error> {
+    pub fn reflecting(self, descriptors: &[&[u8]]) -> Result<Self, Error> {
         use crate::error::ServerError;
 
         let builder = || {
@@ -78,7 +78,7 @@ impl Services {
     /// # Errors
     /// Never fails.
     #[cfg(not(feature = "reflection"))]
-    pub fn reflecting(self, _: &[&'static [u8]]) -> Result<Self, Error> {
+    pub fn reflecting(self, _: &[&[u8]]) -> Result<Self, Error> {
         Ok(self)
     }
 

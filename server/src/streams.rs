@@ -3,12 +3,14 @@
 use std::{
     convert::Infallible,
     future::poll_fn,
-    pin::pin,
-    sync::Arc,
+    ops::ControlFlow,
+    sync::{Arc, OnceLock},
     task::{Context, Poll, Waker, ready},
+    time::Duration,
 };
 
 use bytes::Bytes;
+use futures_util::{FutureExt as _, StreamExt as _, stream::FuturesUnordered};
 use h2::{
     Reason, RecvStream, SendStream,
     server::{Connection as H2Connection, SendResponse},
@@ -19,7 +21,7 @@ use http_body_util::BodyExt as _;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     select,
-    time::{Instant, sleep_until, timeout},
+    time::{Instant, sleep, timeout},
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use tonic::{body::Body, transport::server::TcpConnectInfo};
@@ -27,21 +29,32 @@ use tower::Service;
 use wardkeep_proto::{
     batched_writes::BatchedWrites,
     http2::{ReceivedBody, has_room, until_silent},
+    tls::Caller,
 };
 
 use crate::{
     connections::Connection,
-    limits::{LAST_CALLS_GRACE, Limits},
+    limits::{LAST_CALLS_GRACE, Limits, SMALL_REQUEST_BYTES},
     message_size::Limited,
-    preface::Greeted,
     rapid_reset::ResetBudget,
 };
+
+/// Calls at a time for a caller without a valid certificate. It can only join and check the health.
+const UNKNOWN_CALLER_STREAMS: u32 = 16;
+
+/// After this time, a caller without a valid certificate is asked to reconnect. It may have one by then.
+/// After twice the time, its connection is closed.
+const UNKNOWN_CALLER_AGE: Duration = Duration::from_secs(5);
 
 /// What the calls of a connection have in common.
 pub(crate) struct Streams {
     limits: Limits,
+    request_bytes: usize,
     info: Option<TcpConnectInfo>,
     connection: Arc<Connection>,
+    caller: Option<Caller>,
+    /// Since when the caller's certificate is no longer valid.
+    outdated_at: OnceLock<Instant>,
     /// The tasks of the calls.
     calls: TaskTracker,
     resets: ResetBudget,
@@ -49,25 +62,50 @@ pub(crate) struct Streams {
 
 impl Streams {
     pub(crate) fn new(
-        limits: Limits,
+        mut limits: Limits,
         info: Option<TcpConnectInfo>,
         connection: Arc<Connection>,
+        caller: Option<Caller>,
         calls: TaskTracker,
     ) -> Arc<Self> {
+        let mut request_bytes = limits.message_bytes;
+        if let Some(Caller::Unknown(_)) = caller {
+            limits.streams = limits.streams.min(UNKNOWN_CALLER_STREAMS);
+            request_bytes = request_bytes.min(SMALL_REQUEST_BYTES);
+        }
         let resets = ResetBudget::new(limits.pending_resets, Instant::now());
-        Arc::new(Self { limits, info, connection, calls, resets })
+        Arc::new(Self {
+            limits,
+            info,
+            request_bytes,
+            connection,
+            caller,
+            outdated_at: OnceLock::new(),
+            calls,
+            resets,
+        })
     }
 
-    /// Serves until the connection ends, or `end` is cancelled. When `goaway` completes, the client gets a GOAWAY
-    /// frame: it finishes its calls, and sends new ones over another connection.
+    /// Who makes a call that arrives now.
+    fn caller(&self) -> Option<Caller> {
+        // Calls may have been on their way. But a client must not keep its rights by ignoring the GOAWAY.
+        if self.outdated_at.get().is_some_and(|at| at.elapsed() > self.limits.keepalive_timeout) {
+            return Some(Caller::Unknown("its certificate is no longer valid; open a new connection".into()));
+        }
+        self.caller.clone()
+    }
+
+    /// Serves until the connection ends, or `end` is cancelled. When `goaway` or `outdated` completes, the client
+    /// gets a GOAWAY frame: it finishes its calls, and sends new ones over another connection.
     ///
     /// # Errors
     /// Fails if the client breaks the protocol or disappears.
     pub(crate) async fn serve<I, S>(
         self: Arc<Self>,
-        io: Greeted<I>,
+        io: I,
         mut service: S,
         goaway: impl Future<Output = ()>,
+        outdated: impl Future<Output = ()>,
         end: CancellationToken,
     ) -> Result<(), h2::Error>
     where
@@ -83,41 +121,58 @@ impl Streams {
         let Ok(greeted) = timeout(limits.handshake_timeout, greeting).await else { return Ok(()) };
         let mut connection = greeted?;
         let times = (limits.keepalive_interval, limits.keepalive_timeout);
-        let mut silent = pin!(until_silent(connection.ping_pong(), times, &received, || true));
-        let (mut goaway, mut goaway_sent) = (pin!(goaway), false);
-        let mut has_to_go = pin!(async {
+        let silent = until_silent(connection.ping_pong(), times, &received, || true);
+        let is_unknown = matches!(self.caller, Some(Caller::Unknown(_)));
+        let leaves = CancellationToken::new();
+        let goaway = async {
             select! {
-                () = self.resets.spent() => {
-                    let peer = self.connection.peer();
-                    tracing::warn!(?peer, "closing a connection that keeps resetting requests before they begin");
-                    false
-                }
-                unused = self.connection.has_to_go() => unused,
+                biased;
+                () = goaway => {}
+                () = leaves.cancelled() => {}
+                () = outdated => drop(self.outdated_at.set(Instant::now())),
+                () = sleep(UNKNOWN_CALLER_AGE), if is_unknown => {}
             }
-        });
-        let mut closes_at = None;
+            ControlFlow::Continue(())
+        };
+        let close = async {
+            select! {
+                () = self.evicted(&leaves) => {}
+                () = sleep(2 * UNKNOWN_CALLER_AGE), if is_unknown => {}
+                () = silent => {}
+                () = end.cancelled() => {}
+            }
+            ControlFlow::Break(())
+        };
+        // This task runs for each request and each reply. The set polls these two only when they are woken.
+        let mut events = FuturesUnordered::from_iter([goaway.left_future(), close.right_future()]);
         loop {
             select! {
                 // Polled first, so that a client that has just connected gets a GOAWAY when the server ends, and
                 // not only a closed connection.
                 biased;
                 ended = poll_fn(|cx| self.accept(&mut connection, &mut service, cx)) => return ended,
-                () = goaway.as_mut(), if !goaway_sent => {
-                    goaway_sent = true;
-                    connection.graceful_shutdown();
+                event = events.next() => match event {
+                    Some(ControlFlow::Continue(())) => connection.graceful_shutdown(),
+                    _ => return Ok(()),
                 }
-                unused = has_to_go.as_mut(), if closes_at.is_none() => {
-                    if unused {
-                        return Ok(());
-                    }
-                    closes_at = Some(Instant::now() + LAST_CALLS_GRACE);
-                    connection.graceful_shutdown();
-                }
-                () = async { sleep_until(closes_at.unwrap_or_else(Instant::now)).await },
-                    if closes_at.is_some() => return Ok(()),
-                () = silent.as_mut() => return Ok(()),
-                () = end.cancelled() => return Ok(()),
             }
+        }
+    }
+
+    /// Completes when the connection has to be closed, because it is abused or others need its room. If it has
+    /// calls, `leaves` is cancelled a moment before.
+    async fn evicted(&self, leaves: &CancellationToken) {
+        let is_unused = select! {
+            () = self.resets.spent() => {
+                let peer = self.connection.peer();
+                tracing::warn!(?peer, "closing a connection that keeps resetting requests before they begin");
+                false
+            }
+            is_unused = self.connection.has_to_go() => is_unused,
+        };
+        if !is_unused {
+            leaves.cancel();
+            sleep(LAST_CALLS_GRACE).await;
         }
     }
 
@@ -160,12 +215,15 @@ impl Streams {
         S::Future: Send + 'static,
     {
         let (streams, most) = (self.clone(), self.limits.message_bytes);
-        let mut request =
-            request.map(|stream| Body::new(Limited::request(ReceivedBody::new(stream, ()), most)));
+        let mut request = request
+            .map(|stream| Body::new(Limited::request(ReceivedBody::new(stream, ()), self.request_bytes)));
         if let Some(info) = &self.info {
             request.extensions_mut().insert(info.clone());
         }
         request.extensions_mut().insert(self.connection.peer());
+        if let Some(caller) = self.caller() {
+            request.extensions_mut().insert(caller);
+        }
         // The service is always ready, because it limits calls itself.
         let answer = service.call(request);
         async move {

@@ -20,10 +20,13 @@ use wardkeep_proto::{
     Error, Kind,
     context::{self, RequestContext, ServedBy},
     error::{Came, read_headers, write_headers},
-    headers, trace,
+    headers,
+    tls::Caller,
+    trace,
 };
 
 use crate::{
+    access::stranger,
     boxed_service::Serve,
     error::ServerError,
     error_buffer::ErrorBuffer,
@@ -110,6 +113,8 @@ pub struct Place {
     pub served_by: Arc<ServedBy>,
     /// Stores errors until they are sent to the supervisor.
     pub error_buffer: ErrorBuffer,
+    /// Set while a caller without a valid certificate is served.
+    stranger: Option<String>,
 }
 
 impl Place {
@@ -117,7 +122,14 @@ impl Place {
     pub fn new(served_by: ServedBy, error_buffer: ErrorBuffer) -> Self {
         let ServedBy { node, ward, incarnation, .. } = &served_by;
         let recorder = Some(error_buffer.recorder(node.clone(), ward.clone(), *incarnation));
-        Self { served_by: Arc::new(ServedBy { recorder, ..served_by }), error_buffer }
+        Self { served_by: Arc::new(ServedBy { recorder, ..served_by }), error_buffer, stranger: None }
+    }
+
+    fn write(&self, error: &Error) {
+        match &self.stranger {
+            Some(caller) => self.error_buffer.write_limited(caller, error),
+            None => self.error_buffer.write(error),
+        }
     }
 
     /// Makes sure that the error in these headers or trailers is well-formed.
@@ -132,7 +144,7 @@ impl Place {
         }
         let ServedBy { node, ward, incarnation, .. } = &*self.served_by;
         let error = error.at(node, ward, *incarnation);
-        self.error_buffer.write(&error);
+        self.write(&error);
         // Metadata that the handler added to the status is kept.
         write_headers(headers, error);
     }
@@ -180,10 +192,13 @@ pub fn unbegun(mut refusal: Response<Body>) -> Response<Body> {
 
 /// Serves a request with a service, and makes its errors well-formed.
 pub fn serve(
-    place: Place,
+    mut place: Place,
     service: &(impl Serve + ?Sized),
     request: Request<Body>,
 ) -> BoxFuture<'static, Response<Body>> {
+    if let Some(Caller::Unknown(_)) = request.extensions().get() {
+        place.stranger = Some(stranger(request.extensions()));
+    }
     let (headers, now) = (request.headers(), Instant::now());
     let mut context = RequestContext::from_headers(request.uri().path(), headers, now);
     context.enter(place.served_by.clone(), now);
@@ -230,7 +245,7 @@ impl Call {
 
     fn fail(&self, error: Error) -> Status {
         let error = error.at(&self.place.served_by.node, "", 0);
-        self.place.error_buffer.write(&error);
+        self.place.write(&error);
         error.into()
     }
 }

@@ -170,6 +170,9 @@ pub enum SupervisorError {
         /// How long the supervisor waited for it.
         waited: Duration,
     },
+    /// The program of a `[[notify]]` has failed.
+    #[error("{0}")]
+    NotNotified(String),
     /// A requested change failed.
     #[error("{0}")]
     Failed(String),
@@ -223,6 +226,7 @@ impl SupervisorError {
                 let line = "The change was requested, but has not taken effect yet.";
                 ("NOT_SEEN", Code::DeadlineExceeded, line)
             }
+            Self::NotNotified(_) => ("NOT_NOTIFIED", Unavailable, setup),
             Self::Failed(_) => ("FAILED", Code::Aborted, "The change failed."),
             Self::ShuttingDown => {
                 let line = "The supervisor is restarting. Please try again in a moment.";

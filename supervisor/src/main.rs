@@ -5,9 +5,9 @@ use std::process::ExitCode;
 use wardkeep::{
     cli::{
         self, Exit,
-        args::{Command, LogArgs, Serve},
+        args::{Command, Serve},
     },
-    serve,
+    console, serve,
 };
 
 fn main() -> ExitCode {
@@ -15,7 +15,7 @@ fn main() -> ExitCode {
         Ok(cli) => cli,
         Err(exit) => return exit.into(),
     };
-    let serves = matches!(cli.command, Command::Serve(_));
+    let serves = matches!(cli.command, Command::Serve(_) | Command::Proxy(_));
     let mut builder = if serves {
         tokio::runtime::Builder::new_multi_thread()
     } else {
@@ -29,22 +29,19 @@ fn main() -> ExitCode {
         }
     };
     let json = cli.global.output.is_json();
+    let run = |daemon| match runtime.block_on(daemon) {
+        Ok(()) => Exit::Ok,
+        Err(error) => cli::fail(serve::failure(error), json),
+    };
     let exit = match cli.command {
-        Command::Serve(serve) => runtime.block_on(serve_daemon(serve, cli.log, json)),
+        Command::Serve(Serve::Supervisor(args)) => run(serve::supervisor(args, &cli.log)),
+        Command::Serve(Serve::Node(args)) => run(serve::node(args, &cli.log)),
+        Command::Proxy(args) => run(serve::proxy(args, cli.global, &cli.log)),
+        Command::Top => runtime.block_on(console::top(cli.global)),
+        Command::Web { port, open } => runtime.block_on(console::web(cli.global, port, open)),
         _ => runtime.block_on(cli::run(cli)),
     };
     // After Ctrl-C a thread may still wait for an answer to a prompt. Do not wait for it.
     runtime.shutdown_background();
     exit.into()
-}
-
-async fn serve_daemon(serve: Serve, log: LogArgs, json: bool) -> Exit {
-    let ended = match serve {
-        Serve::Supervisor(args) => serve::supervisor(args, &log).await,
-        Serve::Node(args) => serve::node(args, &log).await,
-    };
-    match ended {
-        Ok(()) => Exit::Ok,
-        Err(error) => cli::fail(serve::failure(error), json),
-    }
 }

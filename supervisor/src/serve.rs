@@ -1,7 +1,10 @@
-//! Runs `wardkeep serve supervisor` and `wardkeep serve node`. Flags override the environment, the
+//! Runs `wardkeep serve supervisor`, `wardkeep serve node` and `wardkeep proxy`. Flags override the environment, the
 //! environment overrides the configuration file, and the file overrides the defaults.
 
-use std::io::{self, IsTerminal as _};
+use std::{
+    io::{self, IsTerminal as _},
+    path::Path,
+};
 
 use futures_util::{
     FutureExt as _,
@@ -9,19 +12,24 @@ use futures_util::{
 };
 use tokio::signal::unix::SignalKind;
 use wardkeep_node::{Node, NodeBuilder, signalled, telemetry::LogFormat};
-use wardkeep_proto::{Error, machine_name};
+use wardkeep_proto::{Error, identity::Role, machine_name};
 use wardkeep_server::telemetry;
+use wardkeep_tls::{
+    Credentials, authority::AuthorityFile, has_certificate, join_if_needed, joined_supervisor,
+};
 
 use crate::{
     cli::{
-        args::{self, LogArgs, ServeNode, ServeSupervisor},
+        args::{self, DEFAULT_SUPERVISOR, Global, LogArgs, ProxyArgs, ServeNode, ServeSupervisor},
         exit::{Exit, Failure},
     },
     config::{
         self,
         convert::with,
         file::{HTTP_ADDRESS, NODE_ADDRESS, SUPERVISOR_ADDRESS},
+        proxy::ProxyFile,
     },
+    proxy,
     supervisor::{Supervisor, SupervisorBuilder},
 };
 
@@ -107,6 +115,7 @@ pub fn supervisor(args: ServeSupervisor, log_args: &LogArgs) -> LocalBoxFuture<'
             ("http_listen", args.http_listen.is_some()),
             ("data_dir", args.data_dir.is_some()),
             ("insecure", args.insecure),
+            ("public_metrics", args.public_metrics),
         ]);
         let (file, configuration) = match &args.config {
             Some(path) => config::supervisor(path, &given).map_err(ServeError::Usage)?,
@@ -126,21 +135,55 @@ pub fn supervisor(args: ServeSupervisor, log_args: &LogArgs) -> LocalBoxFuture<'
                 builder.configured(name, configuration, move || Ok(config::supervisor(&read, &given)?.1));
         }
         builder = with(builder, args.data_dir.or(file.data_dir), SupervisorBuilder::data_dir);
+        let (authority, mut default) = (AuthorityFile::of(&args.tls_dir), SUPERVISOR_ADDRESS.to_owned());
         if args.insecure || file.insecure {
             builder = builder.insecure();
+        } else if authority.exists() || credentials(&args.tls_dir, Role::Supervisor)?.is_some() {
+            builder = builder.tls(&args.tls_dir)?;
+            default = all_addresses(authority.read().as_ref().map_or(SUPERVISOR_ADDRESS, |it| it.address()));
+        }
+        if args.public_metrics || file.public_metrics {
+            builder = builder.public_metrics();
         }
         builder = match args.http_listen.or(file.http_listen) {
             None => builder.http_if_free(HTTP_ADDRESS),
             Some(off) if off == "off" => builder,
             Some(address) => builder.http(address),
         };
-        let listen = args.listen.or(file.listen).unwrap_or_else(|| SUPERVISOR_ADDRESS.to_owned());
+        let listen = args.listen.or(file.listen).unwrap_or(default);
         let supervisor = builder.bind(&listen).await?;
         let reload = supervisor.reload();
         let result = run_with_reload(supervisor.run_until(shutdown), async || reload.notify_one()).await;
         drop(telemetry);
         Ok(result?)
     })
+}
+
+/// The certificate in a directory, if there is one for this role. With another one, such as that of an operator, a daemon
+/// stays on loopback as if there were none.
+fn credentials(dir: &Path, role: Role) -> Result<Option<Credentials>, Error> {
+    if !has_certificate(dir) {
+        return Ok(None);
+    }
+    let found = Credentials::open(dir)?;
+    if found.identity().role() != role {
+        tracing::warn!(
+            "no TLS: the certificate in {} is for {}, not for a {role}",
+            dir.display(),
+            found.identity()
+        );
+        return Ok(None);
+    }
+    if let Err(why) = found.check() {
+        tracing::error!("other machines will refuse this one: {why}");
+    }
+    Ok(Some(found))
+}
+
+/// The address to listen on so that other machines reach `host:port`.
+fn all_addresses(address: &str) -> String {
+    let (host, port) = address.rsplit_once(':').unwrap_or_default();
+    format!("{}:{port}", if host.contains(':') { "[::]" } else { "0.0.0.0" })
 }
 
 /// The configuration keys that flags or the environment override.
@@ -167,9 +210,23 @@ pub fn node(args: ServeNode, log_args: &LogArgs) -> LocalBoxFuture<'_, Result<()
         };
         let telemetry = log("wardkeep-node", log_args)?;
         let shutdown = shutdown_signal();
-        let name = args.name.or(file.name).unwrap_or_else(|| machine_name().to_owned());
+        let name = args.name.or(file.name).map(|name| name.replace("{hostname}", machine_name()));
+        let tls = match &args.token_file {
+            _ if args.insecure || file.insecure => None,
+            Some(token) if !args.check => {
+                Some(join_if_needed(token, name.as_deref().unwrap_or(machine_name()), &args.tls_dir).await?)
+            }
+            _ => credentials(&args.tls_dir, Role::Node)?,
+        };
+        let certified = tls.as_ref().map(|tls| tls.identity().name().to_owned());
+        let joined = tls.as_ref().and_then(|_| joined_supervisor(&args.tls_dir));
+        let host = tls.as_ref().map(|tls| tls.details().hosts.into_iter().next().unwrap_or_default());
+        let default =
+            host.map_or_else(|| NODE_ADDRESS.to_owned(), |host| all_addresses(&format!("{host}:7500")));
+        let name = name.or(certified).unwrap_or_else(|| machine_name().to_owned());
         let mut builder = Node::builder(name).restartable().check_flag("--check");
-        builder = with(builder, args.supervisor.or(file.supervisor), NodeBuilder::supervisor);
+        builder = with(builder, args.supervisor.or(file.supervisor).or(joined), NodeBuilder::supervisor);
+        builder = with(builder, tls, NodeBuilder::tls);
         builder = with(builder, file.advertise, NodeBuilder::advertise);
         builder = with(builder, file.machine, NodeBuilder::machine);
         builder = with(builder, file.zone, NodeBuilder::zone);
@@ -185,13 +242,69 @@ pub fn node(args: ServeNode, log_args: &LogArgs) -> LocalBoxFuture<'_, Result<()
         if args.insecure || file.insecure {
             builder = builder.insecure();
         }
-        let listen = args.listen.or(file.listen).unwrap_or_else(|| NODE_ADDRESS.to_owned());
+        let listen = args.listen.or(file.listen).unwrap_or(default);
         if args.check {
             return Ok(builder.check(&listen).await?);
         }
         let node = builder.bind(&listen).await?;
         let handle = node.handle();
         let result = run_with_reload(node.run_until(shutdown), async || handle.reload().await).await;
+        drop(telemetry);
+        Ok(result?)
+    })
+}
+
+/// Runs a proxy until SIGTERM or Ctrl-C.
+///
+/// # Errors
+/// See [`ServeError`].
+pub fn proxy(
+    args: ProxyArgs,
+    global: Global,
+    log_args: &LogArgs,
+) -> LocalBoxFuture<'_, Result<(), ServeError>> {
+    // Boxed so that this code is compiled here, and not once more in each crate that calls it.
+    Box::pin(async move {
+        let mut file: ProxyFile = args
+            .config
+            .as_deref()
+            .map(config::read)
+            .transpose()
+            .map_err(ServeError::Usage)?
+            .unwrap_or_default();
+        let either = |flags: Vec<String>, keys| if flags.is_empty() { keys } else { flags };
+        file.listen = args.listen.or(file.listen);
+        file.http_listen = args.http_listen.or(file.http_listen);
+        file.web_listen = args.web_listen.or(file.web_listen);
+        file.policy = args.policy.or(file.policy);
+        file.attempts = args.attempts.or(file.attempts);
+        file.service_config = args.service_config.or(file.service_config);
+        file.services = either(args.services, file.services);
+        file.allow_origins = either(args.allow_origins, file.allow_origins);
+        file.directory = args.directory.or(global.supervisor).or(file.directory);
+        file.insecure |= args.insecure;
+        let channel = proxy::check(&file).map_err(ServeError::Usage)?;
+        if args.check {
+            return Ok(());
+        }
+        let telemetry = log("wardkeep-proxy", log_args)?;
+        let tls_dir = global.tls_dir.unwrap_or_default();
+        let tls = match &args.token_file {
+            Some(token) => Some(join_if_needed(token, machine_name(), &tls_dir).await?),
+            None => has_certificate(&tls_dir)
+                .then(|| Credentials::open(&tls_dir))
+                .transpose()
+                .map_err(Error::from)?,
+        };
+        let directory = file.directory.take().or_else(|| joined_supervisor(&tls_dir));
+        let result = proxy::run(
+            file,
+            channel,
+            directory.as_deref().unwrap_or(DEFAULT_SUPERVISOR),
+            tls,
+            shutdown_signal(),
+        )
+        .await;
         drop(telemetry);
         Ok(result?)
     })

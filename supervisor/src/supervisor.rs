@@ -7,12 +7,12 @@
 
 use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
-    path::PathBuf,
+    path::{Path, PathBuf},
     sync::Arc,
     time::Duration,
 };
 
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, OptionFuture};
 use tokio::{
     net::TcpListener,
     sync::{Notify, Semaphore, mpsc, watch},
@@ -20,13 +20,14 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 use tonic::codec::CompressionEncoding::Gzip;
-use wardkeep_node::{ErrorBuffer, Services};
+use wardkeep_node::{ErrorBuffer, Peer, Services};
 use wardkeep_proto::{
     Error,
     error::Bug,
+    tls::Tls,
     v1::{
-        self, directory_server::DirectoryServer, jobs_server::JobsServer, operator_server::OperatorServer,
-        stewardship_server::StewardshipServer,
+        self, certificates_server::CertificatesServer, directory_server::DirectoryServer,
+        jobs_server::JobsServer, operator_server::OperatorServer, stewardship_server::StewardshipServer,
     },
 };
 use wardkeep_server::http2::{self, Limits, Listener};
@@ -34,8 +35,9 @@ use wardkeep_steward::{Config, GroupSpec};
 
 use crate::{
     api::{self, access, attend, directory, metrics, operator},
+    certificates::Certificates,
     config::file::{self, HISTORY_AGE, HISTORY_BYTES, MANDATE_GRACE, MEMORY_WINDOW},
-    epoch,
+    console, epoch,
     error::NAME,
     fleet::{
         fatal_requests::{self, FatalRequests},
@@ -48,6 +50,7 @@ use crate::{
     history::{self, store::Retention},
     jobs::{self, JobStats, Jobs},
     launcher::{self, process::Children},
+    notify,
 };
 
 pub use crate::{
@@ -77,6 +80,8 @@ pub struct SupervisorBuilder {
     limits: Limits,
     sessions: usize,
     insecure: bool,
+    public_metrics: bool,
+    certificates: Option<Arc<Certificates>>,
     config: Option<file::ConfigFile>,
     http: Option<Http>,
 }
@@ -177,7 +182,7 @@ impl SupervisorBuilder {
         self
     }
 
-    /// Serves Prometheus metrics over HTTP at this address, under `/metrics`.
+    /// Serves the page over HTTP at this address, and Prometheus metrics under `/metrics`.
     pub fn http(mut self, address: impl Into<String>) -> Self {
         self.http = Some(Http { address: address.into(), if_free: false });
         self
@@ -196,13 +201,30 @@ impl SupervisorBuilder {
         self
     }
 
+    /// Uses mutual TLS with the certificate in this directory. If it has an authority (`wardkeep tls init`), machines can
+    /// join, and their certificates are renewed.
+    ///
+    /// # Errors
+    /// Fails if the files cannot be used, or if the certificate is not that of a supervisor.
+    pub fn tls(mut self, dir: &Path) -> Result<Self, Error> {
+        self.certificates = Some(Certificates::open(dir)?);
+        Ok(self)
+    }
+
+    /// Lets everyone who reaches the HTTP port read the metrics, also without TLS.
+    pub fn public_metrics(mut self) -> Self {
+        self.public_metrics = true;
+        self
+    }
+
     /// Opens the listeners and the history, and chooses the epoch.
     ///
     /// # Errors
     /// Fails if it cannot listen on an address, if the data directory cannot be written or is in use, or if
     /// the history is damaged or from a later version.
     pub async fn bind(self, address: &str) -> Result<Supervisor, Error> {
-        let (listener, address) = open(address, self.insecure).await?;
+        let any_address = self.insecure || self.certificates.is_some();
+        let (listener, address) = open(address, any_address).await?;
         let epoch = epoch::next(self.data_dir.as_deref())?;
         let history = history::open(self.data_dir.as_deref()).await?;
         let jobs = match &self.data_dir {
@@ -212,15 +234,17 @@ impl SupervisorBuilder {
         // Last, so that a supervisor that cannot start prints its error without a warning about metrics.
         let http = match &self.http {
             None => None,
-            Some(Http { address, if_free }) => match open(address, self.insecure).await {
-                Err(error) if *if_free => {
-                    tracing::warn!(
-                        "{error}, so there are no metrics; use --http-listen with another address or \"off\""
-                    );
-                    None
+            Some(Http { address, if_free }) => {
+                match open(address, any_address || self.public_metrics).await {
+                    Err(error) if *if_free => {
+                        tracing::warn!(
+                            "{error}, so there are no metrics; use --http-listen with another address or \"off\""
+                        );
+                        None
+                    }
+                    opened => Some(opened?.0),
                 }
-                opened => Some(opened?.0),
-            },
+            }
         };
         Ok(Supervisor {
             builder: self,
@@ -263,6 +287,7 @@ impl Supervisor {
             settings: SupervisorConfig {
                 mandate_grace: MANDATE_GRACE,
                 memory_window: MEMORY_WINDOW,
+                block_after_deaths: file::BLOCK_AFTER_DEATHS,
                 history: (HISTORY_AGE, HISTORY_BYTES),
                 ..SupervisorConfig::default()
             },
@@ -270,6 +295,8 @@ impl Supervisor {
             limits: Limits::default(),
             sessions: MAX_SESSIONS,
             insecure: false,
+            public_metrics: false,
+            certificates: None,
             config: None,
             http: None,
         }
@@ -317,9 +344,12 @@ impl<L: Listener> Supervisor<L> {
         let metrics_at = self.http_addr();
         let Self { builder, listener, http, address, epoch, history, jobs, reload } = self;
         let (jobs, lost_jobs) = jobs.unzip();
-        tracing::info!(%address, epoch = epoch.number, "supervisor up");
+        let certificates = builder.certificates;
+        let credentials = certificates.as_ref().map(|it| it.own.clone());
+        let tls = credentials.clone().map(|own| Arc::new(own) as Arc<dyn Tls>);
+        tracing::info!(%address, epoch = epoch.number, tls = tls.is_some().then_some(true), "supervisor up");
         if let Some(address) = metrics_at {
-            tracing::info!("metrics at http://{address}/metrics");
+            tracing::info!("the page is at {}/, metrics at http://{address}/metrics", local_uri(address));
         }
         let (to_fleet, inbox) = mpsc::channel(FLEET_QUEUE.saturating_add(builder.sessions));
         let (orders, launch_orders) = mpsc::channel(64);
@@ -331,7 +361,11 @@ impl<L: Listener> Supervisor<L> {
         let history = start(Retention { max_age, max_bytes });
         let job_stats =
             jobs.as_ref().map_or_else(|| watch::channel(JobStats::default()).1, |jobs| jobs.stats.clone());
+        let (trends, notify_failures) = (watch::Sender::default(), watch::Sender::default());
+        let notify = watch::Sender::new(builder.settings.notify.clone());
         let operator = operator::Api {
+            trends: trends.subscribe(),
+            notify_failures: notify_failures.subscribe(),
             fleet: to_fleet.clone(),
             snapshot: picture.subscribe(),
             history: history.reader(),
@@ -339,9 +373,19 @@ impl<L: Listener> Supervisor<L> {
             seats: Arc::new(Semaphore::new(operator::MAX_READERS)),
             config: builder.config.as_ref().map(|config| config.read.clone()),
             jobs: job_stats.clone(),
+            certificates: certificates.clone(),
         };
         let reloads = operator.reloads(reload);
         let error_buffer = ErrorBuffer::new();
+        let recording = operator::trends::record(picture.subscribe(), trends);
+        let published = operator.clone();
+        let notifying = notify::run(
+            notify.subscribe(),
+            move || published.published(),
+            builder.data_dir.clone(),
+            notify_failures,
+            error_buffer.clone(),
+        );
         let key = fatal_requests::key(builder.data_dir.as_deref());
         let rules = watch::Sender::new(v1::RequestRules {
             key,
@@ -350,15 +394,33 @@ impl<L: Listener> Supervisor<L> {
         });
         let attend =
             attend::Attend::new(to_fleet.clone(), builder.sessions, error_buffer.clone(), rules.subscribe());
-        let open_to = access::open_to(address, builder.insecure);
+        let open_to = access::open_to(address, builder.insecure).filter(|_| tls.is_none());
         let (stop_server, stop_launcher) = (CancellationToken::new(), CancellationToken::new());
         let job_api = api::jobs::Api {
             jobs: jobs.clone(),
+            fleet: to_fleet.clone(),
             error_buffer: error_buffer.clone(),
             stop: stop_launcher.clone(),
         };
-        let service =
-            services(attend, operator, job_api, &view)?.recording(error_buffer.clone()).into_service(NAME);
+        let following = OptionFuture::from(certificates.clone().map(|it| it.follow(to_fleet.clone())));
+        let certificates = api::certificates::Api { certificates, stop: stop_launcher.clone() };
+        let http_access = api::http1::Access {
+            tls: tls.clone(),
+            public_metrics: builder.public_metrics,
+            error_buffer: error_buffer.clone(),
+        };
+        let service = services(attend, operator, job_api, certificates, &view)?
+            .recording(error_buffer.clone())
+            .into_service(NAME);
+        // Without a certificate, the page is for those who could ask the same over gRPC.
+        let may_look: fn(Peer) -> bool = match &tls {
+            Some(_) => Peer::is_own,
+            None if builder.public_metrics && !builder.insecure => |peer| matches!(peer, Peer::User(_)),
+            None => |_| true,
+        };
+        // The page calls as an unknown user, who may only look.
+        let looking = access::guarded(service.clone(), false, error_buffer.clone())?;
+        let pages = console::read_only(Arc::new(looking), may_look, stop_server.clone());
         let service = access::guarded(service, open_to.is_some(), error_buffer.clone())?;
 
         let mut tasks = JoinSet::new();
@@ -371,7 +433,7 @@ impl<L: Listener> Supervisor<L> {
         ));
         if let Some((jobs, lost)) = jobs.zip(lost_jobs) {
             let stop = stop_launcher.clone();
-            tasks.spawn(jobs::deliver::run(jobs, lost, view.subscribe(), stop));
+            tasks.spawn(jobs::deliver::run(jobs, lost, view.subscribe(), credentials, stop));
         }
         let settings = Settings {
             epoch: epoch.number,
@@ -381,18 +443,28 @@ impl<L: Listener> Supervisor<L> {
             open_to: open_to.unwrap_or_default(),
             error_buffer,
             jobs: job_stats,
+            notify,
         };
         let outbox = Outbox::new(history, followers, &state, path, max_bytes);
-        let fatal_requests = FatalRequests::new(rules);
+        let fatal_requests = FatalRequests::new(rules, settings.config.block_after_deaths);
         let fleet =
             Fleet::new(settings, state, outbox, Snapshots::new(picture, view), orders, fatal_requests);
         tasks.spawn(fleet.run(inbox));
         let mut serving = JoinSet::new();
         let stop = stop_server.clone();
         let limits = builder.limits;
-        serving.spawn(async move { drop(http2::serve(listener, service, limits, stop).await) });
+        serving.spawn(async move { drop(http2::serve(listener, service, limits, stop, tls).await) });
         if let Some(http) = http {
-            serving.spawn(metrics::http::serve(http, to_fleet.clone(), limits, stop_server.clone()));
+            let fleet = to_fleet.clone();
+            serving.spawn(metrics::http::serve(
+                http,
+                "supervisor",
+                move || metrics::http::of_fleet(fleet.clone()),
+                Some(pages),
+                http_access,
+                limits,
+                stop_server.clone(),
+            ));
         }
 
         let died = tokio::select! {
@@ -400,6 +472,9 @@ impl<L: Listener> Supervisor<L> {
             died = tasks.join_next() => died,
             died = serving.join_next() => died,
             () = reloads => None,
+            never = recording => match never {},
+            never = notifying => match never {},
+            Some(never) = following => match never {},
         };
         tracing::info!("supervisor shutting down");
         stop_launcher.cancel();
@@ -435,14 +510,16 @@ fn services(
     attend: attend::Attend,
     operator: operator::Api,
     jobs: api::jobs::Api,
+    certificates: api::certificates::Api,
     view: &watch::Sender<Arc<v1::DirectoryView>>,
 ) -> Result<Services, Error> {
     let (_, health) = tonic_health::server::health_reporter();
     Services::new()
-        .with(health.accept_compressed(Gzip))
+        .with(health.accept_compressed(Gzip).max_decoding_message_size(http2::SMALL_REQUEST_BYTES))
         .with(StewardshipServer::new(attend).accept_compressed(Gzip))
         .with(DirectoryServer::new(directory::Watch(view.subscribe())).accept_compressed(Gzip))
         .with(OperatorServer::new(operator).accept_compressed(Gzip))
         .with(JobsServer::new(jobs).accept_compressed(Gzip))
+        .with(CertificatesServer::new(certificates))
         .reflecting(&[wardkeep_proto::FILE_DESCRIPTOR_SET])
 }

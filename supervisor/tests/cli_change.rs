@@ -225,7 +225,7 @@ async fn invalid_arguments_exit_with_2_and_a_hint() {
     assert_eq!(error["error"]["message"], "unexpected argument '--frobnicate' found");
     for (args, expected) in [
         (&["status", "--timeout", "soon"][..], "soon"),
-        (&["status", "--supervisor", "https://h:1"], "TLS is not supported yet"),
+        (&["status", "--supervisor", "https://h:1"], "get one with `wardkeep join`"),
         (&["status", "--supervisor", "not an address"], "is not an address"),
     ] {
         let ran = run(args).await;

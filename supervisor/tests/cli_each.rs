@@ -34,7 +34,17 @@ async fn ctrl_c_waits_for_answers_and_keeps_the_requests_that_were_not_sent() {
         each.out.says("WAITING").await;
         each.signal(Signal::SIGINT);
         each.err.says("waiting for 1 answer").await;
-        jobs.cancel_job(JobRequest { id }).await.unwrap();
+
+        // With --unordered, the last request overtakes the one that waits.
+        let mut command = wardkeep();
+        let mut unordered = Process::start(
+            command.args(&args[..4]).args(["--unordered", "--address", &uri]).stdout(Stdio::piped()),
+        );
+        for _ in 0..2 {
+            assert!(unordered.out.next().await.contains("WAITING"));
+        }
+
+        jobs.cancel_job(JobRequest { id, ..Default::default() }).await.unwrap();
         each.out.says("CANCELLED").await;
         assert_eq!(each.ended().await.code(), Some(130), "{:?}", each.err.seen);
         assert_eq!(fs::read_to_string(left).unwrap(), now + "\n");

@@ -367,7 +367,7 @@ async fn limits_for_calls_change_on_all_nodes_without_a_restart() {
         let changes = [
             "tenant_header none -> x-tenant",
             "+ tenant acme",
-            "- service search (its limit is as in its program)",
+            "- service search (its settings are as in its program)",
         ];
         assert_eq!(out, changes.map(|change| format!("supervisor: {change}\n")).concat());
         let (code, _, error) = site.run(&["config", "apply", "supervisor", "-y"]).await;

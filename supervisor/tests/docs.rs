@@ -1,7 +1,7 @@
 //! The examples in the documentation work.
 #![allow(clippy::unwrap_used, clippy::expect_used, missing_docs)]
 
-use wardkeep::config::{NodeFile, SupervisorFile};
+use wardkeep::config::{NodeFile, SupervisorFile, proxy::ProxyFile};
 
 #[tokio::test]
 async fn the_example_of_process_wards_is_a_valid_node() {
@@ -24,4 +24,15 @@ fn the_example_of_nodes_to_launch_is_valid() {
     let file: SupervisorFile = toml::from_str(example).unwrap();
     let words: Vec<_> = file.launches().unwrap().iter().map(|launch| launch.how.word()).collect();
     assert_eq!(words, ["process", "command", "docker"]);
+}
+
+#[test]
+fn the_examples_of_a_program_that_serves_and_of_a_proxy_are_valid() {
+    let example = |guide: &str| {
+        let text =
+            std::fs::read_to_string(format!("{}/../docs/{guide}", env!("CARGO_MANIFEST_DIR"))).unwrap();
+        text.split("```toml\n").nth(1).unwrap().split("```").next().unwrap().to_owned()
+    };
+    toml::from_str::<NodeFile>(&example("serving.md")).unwrap().ward[0].ward().unwrap();
+    toml::from_str::<ProxyFile>(&example("proxy.md")).unwrap().channel().unwrap().into_layer().unwrap();
 }

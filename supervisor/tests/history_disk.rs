@@ -3,9 +3,13 @@
 
 mod history_support;
 
-use std::{fs, process::Command};
+use std::fs;
 
-use history_support::{BYSTANDER, Site, VICTIM, binary::serve, within};
+use history_support::{
+    BYSTANDER, Site, VICTIM,
+    binary::{Tmpfs, serve},
+    within,
+};
 use nix::sys::signal::Signal;
 use wardkeep_kit::Process;
 
@@ -74,28 +78,12 @@ async fn a_full_disk_delays_no_restart_and_loses_no_confirmed_event() {
     .await;
 }
 
-/// A mounted file system of one megabyte. It is unmounted when this is dropped.
-struct Tmpfs<'a>(&'a std::path::Path);
-
-impl Drop for Tmpfs<'_> {
-    fn drop(&mut self) {
-        let _ = Command::new("umount").arg("-l").arg(self.0).status();
-    }
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_same_holds_on_a_real_file_system_that_is_full() {
     within(async {
         let site = Site::new("intensity = 100");
         let data = site.dir.path().join("data");
-        fs::create_dir(&data).unwrap();
-        let mounted =
-            Command::new("mount").args(["-t", "tmpfs", "-o", "size=1m", "tmpfs"]).arg(&data).output();
-        if !mounted.is_ok_and(|output| output.status.success()) {
-            eprintln!("skipped: nothing can be mounted here");
-            return;
-        }
-        let _tmpfs = Tmpfs(&data);
+        let Some(_tmpfs) = Tmpfs::mount(&data, "1m") else { return };
         let supervisor = site.supervisor(&[]).await;
         let filler = data.join("filler");
         let fill = || {

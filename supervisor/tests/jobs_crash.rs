@@ -10,7 +10,7 @@ use std::{
     sync::{Arc, Mutex},
 };
 
-use binary::{Site, within};
+use binary::{Site, Tmpfs, within};
 use prost::Message as _;
 use tonic::{
     Request, Response, Status,
@@ -35,6 +35,8 @@ struct Worker(Arc<Mutex<BTreeMap<String, u32>>>);
 #[tonic::async_trait]
 impl Jobs for Worker {
     async fn list_jobs(&self, request: Request<ListJobsRequest>) -> Result<Response<JobList>, Status> {
+        let delivery = request.metadata().get("wardkeep-delivery").unwrap();
+        assert!(delivery.to_str().unwrap().parse::<u32>().unwrap() >= 1);
         *self.0.lock().unwrap().entry(request.into_inner().queue).or_default() += 1;
         Ok(Response::new(JobList::default()))
     }
@@ -153,6 +155,33 @@ async fn a_full_disk_refuses_new_jobs_and_loses_no_other() {
         let carried_out = worker.0.lock().unwrap().clone();
         assert_eq!(carried_out.len(), 50);
         assert!(carried_out.values().all(|times| *times == 1), "{carried_out:?}");
+        node.run.stop().await;
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn jobs_that_have_filled_the_disk_are_still_carried_out() {
+    within(async {
+        let site = Site::empty();
+        let data = site.dir.path().join("data");
+        let Some(_tmpfs) = Tmpfs::mount(&data, "32m") else { return };
+        site.write_supervisor("");
+        let _supervisor = site.supervisor(&[]).await;
+        let (mut client, mut added) = (connected(&site).await, 0);
+        let refused = loop {
+            let mut large = job(added);
+            let padding = ListJobsRequest { states: vec![1; 50_000], ..Default::default() };
+            large.jobs[0].request.extend(padding.encode_to_vec());
+            match client.add_jobs(large).await {
+                Ok(_) => added += 1,
+                Err(refused) => break Error::from_status(&refused),
+            }
+        };
+        assert!(added > 100 && refused.what().contains("the disk is full"), "{added}: {refused}");
+        let (node, worker) = node(&site).await;
+        assert_eq!(all_ended(&mut client).await, 0);
+        assert_eq!(worker.0.lock().unwrap().len(), added);
         node.run.stop().await;
     })
     .await;

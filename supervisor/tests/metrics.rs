@@ -83,7 +83,7 @@ async fn a_ward_that_fails_and_heals_is_seen_in_the_metrics() {
 async fn other_paths_methods_and_long_headers_are_refused() {
     with(quick().http("127.0.0.1:0"), async |sup| {
         let address = sup.http.unwrap();
-        assert!(get(address, "/", "").await.contains("see /metrics"));
+        assert!(get(address, "/", "").await.contains("no node is connected yet"));
         assert!(get(address, "/secrets", "").await.starts_with("HTTP/1.1 404 "));
         let post =
             "POST /metrics HTTP/1.1\r\nhost: localhost\r\ncontent-length: 3\r\nconnection: close\r\n\r\nabc";
@@ -124,7 +124,7 @@ async fn half_sent_requests_do_not_hold_up_a_scrape() {
     with(quick().http("127.0.0.1:0"), async |sup| {
         let address = sup.http.unwrap();
         let mut halves = Vec::new();
-        for _ in 0..80 {
+        for _ in 0..280 {
             let mut half = TcpStream::connect(address).await.unwrap();
             half.write_all(b"GET /metrics HT").await.unwrap();
             halves.push(half);

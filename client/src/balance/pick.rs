@@ -96,12 +96,12 @@ pub(crate) struct Choice {
 
 /// Puts the candidates in order. `turn` is the number of the call.
 pub(crate) fn choose(candidates: &[Candidate<'_>], turn: u64) -> Choice {
-    let mut choice = Choice::default();
+    let (mut choice, mut best) = (Choice::default(), Vec::new());
     let mut pool: Vec<usize> = (0..candidates.len()).collect();
     pool.rotate_left(usize::try_from(turn).unwrap_or(0) % candidates.len().max(1));
     for equal in [true, false] {
         while !pool.is_empty()
-            && let Some(next) = next(candidates, &choice.order, &pool, equal, turn)
+            && let Some(next) = next(candidates, &choice.order, &pool, equal, turn, &mut best)
         {
             pool.retain(|i| *i != next);
             choice.order.push(next);
@@ -114,8 +114,15 @@ pub(crate) fn choose(candidates: &[Candidate<'_>], turn: u64) -> Choice {
 }
 
 /// The next member to ask. `equal`: only consider members that have the same required labels as the first
-/// one.
-fn next(all: &[Candidate<'_>], asked: &[usize], pool: &[usize], equal: bool, turn: u64) -> Option<usize> {
+/// one. `best` is scratch space.
+fn next(
+    all: &[Candidate<'_>],
+    asked: &[usize],
+    pool: &[usize],
+    equal: bool,
+    turn: u64,
+    best: &mut Vec<usize>,
+) -> Option<usize> {
     let allowed = |i: &&usize| {
         let labels = all[**i].labels;
         let unlike = asked.iter().all(|a| unlike(&labels.hard, &all[*a].labels.hard));
@@ -125,13 +132,17 @@ fn next(all: &[Candidate<'_>], asked: &[usize], pool: &[usize], equal: bool, tur
     // First compare the class, then which preferred labels have been used already.
     let rank = |i: &usize| {
         let labels = all[*i].labels;
-        let old: Vec<bool> = (labels.preferred.iter().enumerate())
-            .map(|(n, value)| asked.iter().any(|a| value.is_some() && all[*a].labels.preferred[n] == *value))
-            .collect();
-        (all[*i].class, old)
+        let is_used = |n: usize| {
+            labels.preferred[n].is_some()
+                && asked.iter().any(|a| all[*a].labels.preferred[n] == labels.preferred[n])
+        };
+        // One bit for each label. The first label is the highest bit.
+        let used = (0..labels.preferred.len().min(64)).fold(0, |bits, n| bits << 1 | u64::from(is_used(n)));
+        (all[*i].class, used)
     };
     // All members with the lowest rank, in the order of `pool`.
-    let (mut lowest, mut best) = (None, Vec::with_capacity(pool.len()));
+    let mut lowest = None;
+    best.clear();
     for i in pool.iter().filter(allowed) {
         let rank = rank(i);
         let order = lowest.as_ref().map_or(Ordering::Less, |lowest| rank.cmp(lowest));

@@ -74,7 +74,8 @@ impl Subchannel {
                 trusted: member.trusted,
             }),
             custom,
-            pool: uri.map(|uri| Arc::new(Pool::new(uri, wiring.dialer.clone()))),
+            pool: uri
+                .map(|uri| Arc::new(Pool::new(uri.clone(), wiring.dialer.for_member(&member.name, &uri)))),
             wiring: wiring.clone(),
             in_flight: AtomicUsize::new(0),
             replies_begun: AtomicU64::new(0),

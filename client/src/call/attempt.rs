@@ -19,9 +19,9 @@ use wardkeep_proto::{
 };
 
 use crate::{
-    Attempt, AttemptError, AttemptPhase, Ending, Progress,
+    Attempt, AttemptError, AttemptPhase, CallError, Ending, Progress,
     balance::{Sample, Subchannel},
-    call::{AttemptOutcome, Call, Record, Verdict, lost},
+    call::{AttemptOutcome, Call, Outcome, Record, Verdict, lost},
     connection::{AnyChannel, BoxError},
     find,
 };
@@ -209,6 +209,12 @@ impl RunningAttempt {
             }
         };
         sent.map_err(|error| {
+            // The member is not to blame, and has not got a whole request.
+            if let Some(status) = self.call.template.payload.failure() {
+                let error =
+                    CallError::RequestUnreadable { method: self.call.method.path.to_string(), status };
+                return AttemptOutcome::Failed(error.into(), Outcome::Unfit);
+            }
             // A lower layer may return a status. Then that is the member's answer.
             if let Some(status) = find::<Status>(&*error) {
                 let reply = status.clone().into_http();

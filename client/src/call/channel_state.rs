@@ -27,7 +27,6 @@ const MAX_BYTES: usize = 16 << 20;
 /// them.
 #[derive(Clone)]
 pub(crate) struct Settings {
-    pub(crate) methods: Methods,
     pub(crate) fatal: Codes,
     pub(crate) default_deadline: Option<Duration>,
     /// This is also how long a call waits for the first view of the directory.
@@ -42,7 +41,6 @@ pub(crate) struct Settings {
 impl Default for Settings {
     fn default() -> Self {
         Self {
-            methods: Methods::default(),
             fatal: FATAL,
             default_deadline: None,
             connect_timeout: CONNECT_TIMEOUT,
@@ -67,8 +65,11 @@ pub(crate) struct Method {
 }
 
 /// The methods that were called.
-#[derive(Default)]
-pub(crate) struct KnownMethods(RwLock<HashMap<Arc<str>, Arc<Method>>>);
+pub(crate) struct KnownMethods {
+    pub(crate) called: HashMap<Arc<str>, Arc<Method>>,
+    /// What their plans are made from.
+    pub(crate) declared: Methods,
+}
 
 /// What calls need. Running calls keep it alive after the last handle of the channel is dropped.
 pub(crate) struct Shared {
@@ -76,20 +77,20 @@ pub(crate) struct Shared {
     pub(crate) source: watch::Receiver<Source>,
     pub(crate) settings: Settings,
     pub(crate) stats: Arc<Stats>,
-    pub(crate) methods: KnownMethods,
+    pub(crate) methods: RwLock<KnownMethods>,
     pub(crate) hedging_state: HedgingState,
     pub(crate) tasks: Tasks,
 }
 
 impl Shared {
     pub(crate) fn method(&self, path: &str) -> Arc<Method> {
-        if let Some(known) = self.methods.0.read().unwrap_or_else(PoisonError::into_inner).get(path) {
+        if let Some(known) = self.methods.read().unwrap_or_else(PoisonError::into_inner).called.get(path) {
             return known.clone();
         }
-        let mut methods = self.methods.0.write().unwrap_or_else(PoisonError::into_inner);
-        let method = |path: &str, timings| {
-            Arc::new(Method { path: path.into(), plan: self.settings.methods.plan(path), timings })
-        };
+        let KnownMethods { called: methods, declared } =
+            &mut *self.methods.write().unwrap_or_else(PoisonError::into_inner);
+        let method =
+            |path: &str, timings| Arc::new(Method { path: path.into(), plan: declared.plan(path), timings });
         let fresh = || Arc::new(Mutex::new(Window::new(Instant::now())));
         if methods.len() < MAX_METHODS {
             return methods.entry(path.into()).or_insert_with(|| method(path, fresh())).clone();

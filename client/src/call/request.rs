@@ -37,6 +37,8 @@ pub(crate) struct StreamedBody {
     size: usize,
     /// The body is larger than what is kept, or reading it failed. It cannot be sent again.
     cannot_replay: bool,
+    /// Why reading it has failed.
+    failure: Option<Status>,
     /// Number of the attempt that may read the body: the latest one.
     turn: u32,
 }
@@ -52,6 +54,12 @@ impl Payload {
             Self::Shared(_) => true,
             Self::Once(passed) => !passed.lock().unwrap_or_else(PoisonError::into_inner).cannot_replay,
         }
+    }
+
+    /// Why a streamed body could not be read to its end.
+    pub(crate) fn failure(&self) -> Option<Status> {
+        let Self::Once(passed) = self else { return None };
+        passed.lock().unwrap_or_else(PoisonError::into_inner).failure.clone()
     }
 
     /// Buffers a body of at most `limit` bytes. The body of a unary request is one chunk, which is not copied.
@@ -106,7 +114,7 @@ impl StreamedBody {
                     }
                 }
             }
-            Some(Err(_)) => self.cannot_replay = true,
+            Some(Err(status)) => (self.cannot_replay, self.failure) = (true, Some(status.clone())),
             None => self.rest = None,
         }
         Poll::Ready(frame)

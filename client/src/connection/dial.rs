@@ -10,9 +10,14 @@ use std::{
 };
 
 use http::Uri;
+use hyper_util::rt::TokioIo;
 use tokio::net::lookup_host;
 use tokio_util::task::TaskTracker;
 use tower::{Service, ServiceExt as _, util::BoxCloneSyncService};
+use wardkeep_proto::{
+    endpoint::{NO_CERTIFICATE, is_tls, port},
+    tls::{Server, Tls, bare_host, encrypts},
+};
 
 use crate::{
     Stats, chain,
@@ -38,6 +43,9 @@ where
 pub(crate) struct Dialer {
     /// A connector of the user. It gets the name of the host.
     dial: Option<Dial>,
+    pub(crate) tls: Option<Arc<dyn Tls>>,
+    /// Who has to answer if the connection has TLS.
+    server: Server,
     pub(crate) timeout: Duration,
     pub(super) cancels: CancelLimits,
     pub(super) stats: Arc<Stats>,
@@ -53,16 +61,42 @@ impl Dialer {
         cancels: CancelLimits,
         stats: Arc<Stats>,
     ) -> Self {
-        Self { dial, timeout, cancels, stats, tasks: TaskTracker::new() }
+        Self {
+            dial,
+            tls: None,
+            server: Server::Supervisor,
+            timeout,
+            cancels,
+            stats,
+            tasks: TaskTracker::new(),
+        }
+    }
+
+    /// The same, for a member instead of the supervisor. No certificate has a colon in its name, so a member with one is
+    /// named by its address.
+    pub(crate) fn for_member(&self, name: &str, uri: &Uri) -> Self {
+        let server = if name.contains(':') { Server::at(uri) } else { Server::Node(name.to_owned()) };
+        Self { server, ..self.clone() }
     }
 
     /// Connects to the first address of the host at which an HTTP/2 server answers.
     pub(super) async fn open(&self, uri: &Uri) -> Result<(Connection, Driver), ConnectError> {
+        let tls = match &self.tls {
+            Some(tls) => encrypts(uri).map_err(|why| ConnectError(why.into()))?.then_some(tls),
+            // A connector of the user may have TLS of its own.
+            None if is_tls(uri) && self.dial.is_none() => return Err(ConnectError(NO_CERTIFICATE.into())),
+            None => None,
+        };
         let accepted = AtomicBool::new(false);
         let connect = async |address: Uri| {
             let dial = self.dial.clone().unwrap_or_else(|| dial_with(tcp_connector()));
-            let io = dial.oneshot(address).await?;
+            let mut io = dial.oneshot(address).await?;
             accepted.store(true, Relaxed);
+            if let Some(tls) = tls {
+                io = Box::new(TokioIo::new(
+                    tls.connect(Box::new(TokioIo::new(io)), self.server.clone()).await?,
+                ));
+            }
             Connection::open(io, self.cancels.per_second, self.tasks.clone()).await
         };
         let opening = async {
@@ -88,10 +122,9 @@ impl Dialer {
 /// Looks up the addresses of the host, and returns each as a URI.
 async fn look_up(uri: &Uri) -> Result<Vec<Uri>, BoxError> {
     let host = uri.host().unwrap_or_default();
-    let port = uri.port_u16().unwrap_or(80);
-    let bare = host.trim_start_matches('[').trim_end_matches(']');
-    let found =
-        lookup_host((bare, port)).await.map_err(|e| format!("the host {host:?} was not found: {e}"))?;
+    let found = lookup_host((bare_host(uri), port(uri)))
+        .await
+        .map_err(|e| format!("the host {host:?} was not found: {e}"))?;
     let uri = |address: SocketAddr| Ok(format!("http://{address}").parse()?);
     interleaved(found.collect()).into_iter().map(uri).collect()
 }

@@ -4,7 +4,6 @@
 //! complete at once gets a task, which ends with its call.
 
 use std::{
-    future::poll_fn,
     pin::Pin,
     sync::{Arc, Mutex, MutexGuard, PoisonError, atomic::AtomicUsize},
     task::{Context, Poll, Waker, ready},
@@ -13,19 +12,17 @@ use std::{
 
 use bytes::Bytes;
 use h2::{
-    PingPong, Reason, SendStream,
+    PingPong,
     client::{self, SendRequest},
 };
 use http::{Request, Response};
-use http_body::Body as _;
-use http_body_util::BodyExt as _;
 use hyper_util::rt::TokioIo;
 use tokio::{select, time::Instant};
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 use tonic::body::Body;
 use wardkeep_proto::{
     batched_writes::BatchedWrites,
-    http2::{ReceivedBody, has_room, until_silent},
+    http2::{ReceivedBody, send_body, until_silent},
 };
 
 use crate::connection::{
@@ -101,19 +98,14 @@ impl Connection {
         if let Some(limit) = self.settings.max_header_bytes {
             check(&request, limit as usize)?;
         }
-        let (head, mut body) = request.into_parts();
+        let (head, body) = request.into_parts();
         let head = Request::from_parts(head, ());
-        let (reply, mut stream) = match self.requests.clone().send_request(head, false) {
+        let (reply, stream) = match self.requests.clone().send_request(head, false) {
             Ok(sent) => sent,
             Err(error) if error.is_io() || error.is_go_away() => return Err(NotSent(error).into()),
             Err(error) => return Err(error.into()),
         };
-        let sending = match send_ready(&mut body, &mut stream) {
-            Rest::Sent => None,
-            Rest::After(next) => {
-                Some(AbortOnDropHandle::new(self.tasks.spawn(send_rest(next, body, stream))))
-            }
-        };
+        let sending = send_body(body, stream).map(|rest| AbortOnDropHandle::new(self.tasks.spawn(rest)));
         Ok(ReplyFuture { reply, rest: Some((sending, guard)) })
     }
 }
@@ -141,64 +133,6 @@ impl SentRequest {
     pub(crate) fn may_reset(&self, now: Instant, age: Duration) -> bool {
         let at = now.saturating_duration_since(self.connection.opened);
         self.connection.cancels().take(at, age)
-    }
-}
-
-/// What is left of a request's body.
-enum Rest {
-    Sent,
-    /// This chunk is next, and what the body still gives.
-    After(Option<Bytes>),
-}
-
-/// Sends what the body gives without waiting. This is all of it if the request has one message.
-fn send_ready(body: &mut Body, stream: &mut SendStream<Bytes>) -> Rest {
-    let mut last = None;
-    // Whoever sends the rest polls it again, with a waker of its own.
-    let mut cx = Context::from_waker(Waker::noop());
-    while !body.is_end_stream() {
-        match Pin::new(&mut *body).poll_frame(&mut cx) {
-            Poll::Ready(Some(Ok(frame))) if last.is_none() => last = frame.into_data().ok(),
-            Poll::Ready(Some(Ok(frame))) => {
-                // h2 keeps what it cannot send yet. If this fails, so does the next chunk.
-                _ = stream.send_data(last.take().unwrap_or_default(), false);
-                return Rest::After(frame.into_data().ok());
-            }
-            Poll::Ready(Some(Err(_))) => {
-                stream.send_reset(Reason::INTERNAL_ERROR);
-                return Rest::Sent;
-            }
-            Poll::Ready(None) => break,
-            Poll::Pending => return Rest::After(last),
-        }
-    }
-    // This fails if the stream has ended. Then the reply says why.
-    _ = stream.send_data(last.unwrap_or_default(), true);
-    Rest::Sent
-}
-
-/// Sends `next`, and all that follows it.
-async fn send_rest(mut next: Option<Bytes>, mut body: Body, mut stream: SendStream<Bytes>) {
-    loop {
-        if let Some(data) = next.take().filter(|data| !data.is_empty())
-            && (!has_room(&mut stream).await || stream.send_data(data, false).is_err())
-        {
-            return;
-        }
-        let frame = select! {
-            biased;
-            // The server does not want the rest.
-            _ = poll_fn(|cx| stream.poll_reset(cx)) => return,
-            frame = body.frame() => frame,
-        };
-        match frame {
-            Some(Ok(frame)) => next = frame.into_data().ok(),
-            Some(Err(_)) => return stream.send_reset(Reason::INTERNAL_ERROR),
-            None => {
-                _ = stream.send_data(Bytes::new(), true);
-                return;
-            }
-        }
     }
 }
 

@@ -22,8 +22,8 @@ use crate::connection::{
 /// Connections to one server at a time. Most servers allow 100 streams on each.
 const MAX_CONNECTIONS: usize = 4;
 /// Calls in progress on a connection from which on another one is worth it, although streams are free: more
-/// threads share the work then.
-const BUSY: usize = 8;
+/// threads share the work then. With fewer calls, too few of them would share a write.
+const BUSY: usize = 24;
 /// An additional connection is closed if no call has used it for this long. The first one stays open.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Pause after an additional connection could not be opened. Calls wait for a free stream meanwhile.

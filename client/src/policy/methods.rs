@@ -64,7 +64,7 @@ impl Plan {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Methods {
     /// From the descriptors: which methods stream, and which are idempotent.
-    shapes: descriptors::Methods,
+    pub(crate) shapes: descriptors::Methods,
     /// Methods with a policy of their own.
     pub(crate) policies: HashMap<String, ReplicationPolicy>,
     /// Methods that were declared idempotent.

@@ -5,7 +5,6 @@
 use std::{
     collections::BTreeMap,
     env,
-    ffi::OsString,
     fs::File,
     future::Future,
     io::{Read as _, Seek as _, Write as _},
@@ -16,7 +15,7 @@ use std::{
 
 use tokio::process::Command;
 use wardkeep::supervisor::{Launch, LaunchKind, Supervisor, SupervisorBuilder};
-pub use wardkeep_kit::{FleetView, LocalNode, Process, Running, signal, within, within_time};
+pub use wardkeep_kit::{FleetView, LocalNode, Process, Running, python, signal, within, within_time};
 use wardkeep_node::NodeBuilder;
 use wardkeep_proto::v1::{Fleet, WardState};
 
@@ -93,42 +92,6 @@ pub fn pids(nodes: usize) -> impl Fn(&Fleet) -> Option<Vec<u32>> {
         let pids =
             fleet.nodes.iter().filter(|node| node.attending).filter_map(|node| Some(node.info.as_ref()?.pid));
         Some(pids.collect()).filter(|pids: &Vec<_>| up == nodes && pids.len() == nodes)
-    }
-}
-
-const IMPORTS: &str = "import grpc, grpc_health.v1, grpc_reflection.v1alpha, grpc_status, grpc_tools";
-
-/// Finds a Python that has the packages that our scripts need, or says why there is none.
-async fn find_python() -> Result<OsString, String> {
-    let python = env::var_os("WARDKEEP_PYTHON").unwrap_or_else(|| "python3".into());
-    let name = python.display();
-    let mut probe = Command::new(&python);
-    probe.args(["-c", IMPORTS]).kill_on_drop(true);
-    match in_time(60, "importing grpcio", probe.output()).await {
-        Err(error) => Err(format!("{name} cannot be started: {error}")),
-        Ok(probed) if probed.status.success() => Ok(python),
-        Ok(probed) => {
-            let error = String::from_utf8_lossy(&probed.stderr);
-            Err(format!("{name} lacks a package: {}", error.lines().last().unwrap_or_default()))
-        }
-    }
-}
-
-/// The Python to use. If there is none, prints that the test is skipped, and returns `None`. With
-/// `WARDKEEP_CI=1` it panics instead.
-pub async fn python() -> Option<OsString> {
-    match find_python().await {
-        Ok(python) => Some(python),
-        Err(why) if env::var_os("WARDKEEP_CI").is_some_and(|value| value == "1") => {
-            panic!("this test needs Python with grpcio: {why}")
-        }
-        Err(why) => {
-            // Not `eprintln`, whose output cargo hides if a test passes. A skipped test must not look like
-            // one that has run.
-            let line = format!("skipped: no Python peer: {why}\n");
-            std::io::stderr().write_all(line.as_bytes()).unwrap();
-            None
-        }
     }
 }
 

@@ -140,7 +140,9 @@ impl ControlLoop {
             } else if changed.contains(&ward.name())
                 && let Some(slot) = self.setup.host.slot(&name)
             {
-                self.setup.host.describe(slot, ward.clone(), restarts(&name));
+                let before = self.setup.host.services(slot).to_vec();
+                self.setup.host.describe(slot, ward.clone(), self.setup.routes.route(ward)?, restarts(&name));
+                self.reroute(slot, &before).await?;
                 self.announce_ward(slot);
             }
         }
@@ -204,7 +206,8 @@ impl ControlLoop {
         {
             let host = &self.setup.host;
             match host.slot(&ward).and_then(|slot| host.at(slot)).map(|hosted| hosted.phase) {
-                Some(Phase::Running) if host.outdated().contains(&ward) => {
+                // One that is still starting may never be ready with its old configuration.
+                Some(Phase::Running | Phase::Starting) if host.outdated().contains(&ward) => {
                     let cause = Cause::because("its configuration has changed");
                     let ward = WardId::new(self.name(), ward);
                     return self.tell_own_steward(Event::RestartWard { ward, cause });

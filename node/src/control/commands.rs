@@ -55,7 +55,13 @@ impl ControlLoop {
         let host = &mut self.setup.host;
         Some(match kind {
             Some(Kind::Start(start)) => host.start(start.slot, start.after_incarnation),
-            Some(Kind::Stop(stop)) => host.stop(stop.slot, stop.incarnation, wire::to_duration(stop.grace)),
+            Some(Kind::Stop(stop)) => host.stop_or_replace(
+                stop.slot,
+                stop.incarnation,
+                wire::to_duration(stop.grace),
+                stop.replaced,
+                stop.stalled,
+            ),
             Some(Kind::Hold(hold)) => {
                 let held = match hold.released {
                     true => host.release(hold.slot, hold.incarnation),

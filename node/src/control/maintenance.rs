@@ -13,7 +13,7 @@ use nix::{
     },
     unistd::{Pid, getpid},
 };
-use procfs::ProcResult;
+use procfs::{ProcResult, process::Process};
 use tokio::task::JoinSet;
 use wardkeep_proto::v1;
 
@@ -39,6 +39,8 @@ pub(crate) struct Maintenance {
     next_calls: Duration,
     scans: JoinSet<(ProcResult<ProcessStats>, Duration)>,
     orphans: Orphans,
+    /// The memory of this process in bytes, until a report takes it.
+    pub(crate) resident: Option<u64>,
 }
 
 impl Maintenance {
@@ -48,6 +50,8 @@ impl Maintenance {
         if now >= self.next_calls {
             self.next_calls = now + CHECK_INTERVAL;
             usages = host.measure_calls();
+            let pages = Process::myself().and_then(|us| us.statm());
+            self.resident = pages.ok().map(|pages| pages.resident * procfs::page_size());
         }
         if let Some(Ok((stats, took))) = self.scans.try_join_next() {
             self.next = now + CHECK_INTERVAL.max((took * PAUSE_FACTOR).min(MAX_PAUSE));

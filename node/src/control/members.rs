@@ -3,6 +3,8 @@
 //! The steward in charge is told of a removal before the ward is stopped. Otherwise it would take the end of
 //! the ward for a failure and restart it. The node forgets the ward when nothing of it is running any more.
 
+use std::sync::Arc;
+
 use tokio::time::timeout;
 use wardkeep_proto::{
     Error,
@@ -14,6 +16,7 @@ use wardkeep_steward::{Event, WardId};
 use crate::{
     control::{Answer, ControlLoop, HEALTH_TIMEOUT},
     error::NodeError,
+    serving::Offer,
     ward::Ward,
 };
 
@@ -30,7 +33,7 @@ impl ControlLoop {
     /// Adds a ward and tells the steward in charge, which starts it.
     pub(crate) async fn add_ward(&mut self, ward: Ward) -> Result<(), Error> {
         self.check(&ward)?;
-        let (serves, route) = (!ward.services().is_empty(), self.setup.routes.route(&ward)?);
+        let (serves, route) = (ward.answers_calls(), self.setup.routes.route(&ward)?);
         let slot = self.setup.host.add(ward, route);
         if serves && let Err(error) = self.setup.routes.lead_to(self.setup.host.routes()) {
             self.setup.host.forget(slot);
@@ -65,6 +68,42 @@ impl ControlLoop {
         self.publish();
     }
 
+    /// Leads calls to the services that a program has turned out to offer.
+    pub(crate) async fn offer(&mut self, slot: u32, offer: Arc<Offer>) {
+        let Some(before) = self.setup.host.replace_offer(slot, offer.clone()) else { return };
+        let routed = if offer == before { Ok(()) } else { self.reroute(slot, &before.services).await };
+        if routed.is_err() {
+            self.setup.host.replace_offer(slot, before);
+        } else if offer.services != before.services {
+            self.announce_ward(slot);
+        }
+        if let Some(hosted) = self.setup.host.at_mut(slot) {
+            let hint = "to offer only some services, list them in `serve = { services = [...] }`";
+            hosted.more().not_offered =
+                routed.err().map(|error| (offer, format!("{}; {hint}", error.what())));
+        }
+        self.setup.host.note(slot, None);
+    }
+
+    /// Updates the routes after a ward's services have changed. Those that it had `before`, and has no more, lose their
+    /// health status.
+    pub(crate) async fn reroute(&mut self, slot: u32, before: &[String]) -> Result<(), Error> {
+        self.setup.routes.lead_to(self.setup.host.routes())?;
+        // Another ward may have waited for one of these services.
+        let host = &mut self.setup.host;
+        let others = host.wards.iter().filter(|other| other.slot != slot);
+        host.offers.extend(
+            others.filter_map(|other| Some((other.slot, other.more.as_ref()?.not_offered.clone()?.0))),
+        );
+        for service in before {
+            if !self.setup.host.services(slot).contains(service) {
+                // With a timeout, as in `set_health`: the lock of the health service may never become free.
+                let _ = timeout(HEALTH_TIMEOUT, self.setup.health.clear_service_status(service)).await;
+            }
+        }
+        Ok(())
+    }
+
     /// Removes a ward. `answer` is told when it is gone.
     pub(crate) fn remove(&mut self, ward: &str, answer: Answer) {
         match self.setup.host.slot(ward) {
@@ -97,16 +136,10 @@ impl ControlLoop {
         let departed = self.setup.host.departed();
         for slot in &departed {
             let Some(ward) = self.setup.host.forget(*slot) else { continue };
-            if !ward.services().is_empty() {
-                if let Err(error) = self.setup.routes.lead_to(self.setup.host.routes()) {
-                    tracing::warn!(node = %self.name(), %error, "cannot update the routes after the removal of a ward");
-                }
-                for service in ward.services() {
-                    // With a timeout, as in `set_health`: the lock of the health service may never become
-                    // free.
-                    let cleared = self.setup.health.clear_service_status(service);
-                    let _ = timeout(HEALTH_TIMEOUT, cleared).await;
-                }
+            if ward.answers_calls()
+                && let Err(error) = self.reroute(*slot, ward.services()).await
+            {
+                tracing::warn!(node = %self.name(), %error, "cannot update the routes after the removal of a ward");
             }
             for (_, answer) in self.removal_answers.extract_if(.., |(of, _)| of == slot) {
                 let _ = answer.send(Ok(()));

@@ -205,6 +205,12 @@ impl ControlLoop {
                 Some(Down::Welcome(welcome)) => self.welcome(&welcome),
                 Some(Down::Command(command)) => self.handle_command(command).await,
                 Some(Down::ReadOutput(asked)) => self.output_requests.add(asked, self.now()),
+                Some(Down::FindAttempts(v1::FindAttempts { id, call_ids })) => {
+                    self.send(Up::Attempts(v1::FoundAttempts {
+                        id,
+                        attempts: self.setup.attempts.find(&call_ids),
+                    }));
+                }
                 Some(Down::Legacy(legacy)) => self.inherit(&legacy),
                 Some(Down::Rules(rules)) => self.setup.host.home.obey(rules),
                 Some(Down::Ping(v1::Ping { id })) => self.send(Up::Pong(v1::Pong { id })),
@@ -310,7 +316,9 @@ impl ControlLoop {
     }
 
     async fn show_health(&self, slot: u32, state: v1::WardState) {
-        let serving = serving(state == v1::WardState::Running && !self.setup.draining.load(Relaxed));
+        let copies = self.setup.host.at(slot).and_then(|hosted| hosted.copies());
+        let is_up = copies.map_or(state == v1::WardState::Running, |copies| copies.ready > 0);
+        let serving = serving(is_up && !self.setup.draining.load(Relaxed));
         for service in self.setup.host.services(slot) {
             self.set_health(service, serving).await;
         }

@@ -35,6 +35,7 @@ impl ControlLoop {
             leaked_threads: self.setup.host.leaked(),
             unlived_ms: u32::try_from(slept.as_millis()).unwrap_or(u32::MAX),
             at: Some(timestamp(Utc::now())),
+            resident_bytes: self.maintenance.resident.take().unwrap_or_default(),
             ..wire::report(&beats)
         };
         self.send(Up::Report(report));

@@ -9,7 +9,10 @@ use std::{
     time::Duration,
 };
 
-use futures_util::{Stream, future::BoxFuture};
+use futures_util::{
+    Stream,
+    future::{BoxFuture, OptionFuture},
+};
 use http::Uri;
 use tokio::{net::TcpStream, sync::mpsc, time::timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -21,7 +24,8 @@ use tower::{BoxError, Service, ServiceExt as _, retry::backoff::Backoff as _, se
 use wardkeep_proto::{
     Error,
     checked::Checked,
-    endpoint::{reconnect_backoff, tcp_connector},
+    endpoint::{address, endpoint, is_tls, reconnect_backoff, tcp_connector, tls_endpoint},
+    tls::{Server, Tls, connector, encrypts},
     v1::{
         ClaimNameRequest, DeadProcess, NodeInfo, NodeMessage, RequestRules, StewardMessage,
         node_message::Kind as Up, stewardship_client::StewardshipClient,
@@ -32,7 +36,7 @@ use wardkeep_server::{
     peer::{self, Peer},
 };
 
-use crate::error::root_cause;
+use crate::error::{NodeError, root_cause};
 
 /// Capacity of the queue of messages to the supervisor. If it is full, the supervisor has stopped reading,
 /// and the control loop drops the session.
@@ -150,22 +154,38 @@ async fn check_user(stream: &TcpStream) -> Result<(), BoxError> {
 pub(crate) struct Supervisor {
     endpoint: Endpoint,
     dial: Dial,
+    uri: Uri,
+    /// Its certificate is renewed over the connection of the session.
+    tls: Option<Arc<dyn Tls>>,
 }
 
 impl Supervisor {
     /// Connects over TCP if `dial` is `None`.
-    pub(crate) fn new(endpoint: Endpoint, dial: Option<Dial>) -> Self {
+    pub(crate) fn new(text: &str, dial: Option<Dial>, tls: Option<Arc<dyn Tls>>) -> Result<Self, Error> {
+        let uri = address(text)?;
+        let (endpoint, dial) = match &tls {
+            Some(tls) if encrypts(&uri).map_err(NodeError::Misconfigured)? => {
+                if dial.is_some() {
+                    return Err(NodeError::Misconfigured(
+                        "a node cannot have both TLS and a connector".to_owned(),
+                    )
+                    .into());
+                }
+                (tls_endpoint(text)?, dial_with(connector(tls.clone(), Server::Supervisor)))
+            }
+            _ => (endpoint(text)?, dial.unwrap_or_else(tcp)),
+        };
         let endpoint = endpoint
             .connect_timeout(CONNECT_TIMEOUT)
             .http2_keep_alive_interval(Duration::from_secs(1))
             .keep_alive_timeout(Duration::from_secs(2))
             .keep_alive_while_idle(true);
-        Self { endpoint, dial: dial.unwrap_or_else(tcp) }
+        Ok(Self { endpoint, dial, uri, tls })
     }
 
     /// Its host and port.
     pub(crate) fn address(&self) -> &str {
-        self.endpoint.uri().authority().map(|authority| authority.as_str()).unwrap_or_default()
+        self.uri.authority().map(|authority| authority.as_str()).unwrap_or_default()
     }
 
     async fn connect(&self) -> Result<Channel, transport::Error> {
@@ -227,7 +247,7 @@ async fn attend(
     events: &mpsc::Sender<SessionEvent>,
     welcomed: &mut bool,
 ) -> Result<Infallible, String> {
-    let uri = supervisor.endpoint.uri();
+    let uri = &supervisor.uri;
     let channel = supervisor.connect().await.map_err(|error| format!("{uri}: {}", root_cause(&error)))?;
     let (up, messages) = mpsc::channel(QUEUE);
     let queue = Outgoing { messages, error_buffer: error_buffer.clone() };
@@ -236,6 +256,8 @@ async fn attend(
     let node_has_ended = |_| "the node has ended".to_owned();
     events.send(SessionEvent::Connected(link)).await.map_err(node_has_ended)?;
     let describe = |status: Status| Error::from_status(&status).to_string();
+    let encrypted = is_tls(uri).then(|| channel.clone());
+    let renewing = OptionFuture::from(supervisor.tls.as_ref().map(|tls| tls.keep_renewed(encrypted)));
     let session = async {
         let mut client = StewardshipClient::new(Checked(channel));
         let opening = timeout(CONNECT_TIMEOUT, client.attend(Request::new(queue))).await;
@@ -258,6 +280,7 @@ async fn attend(
     };
     tokio::select! {
         ended = session => ended,
+        Some(never) = renewing => match never {},
         () = left => Err("the node dropped the session".to_owned()),
     }
 }
@@ -279,7 +302,7 @@ mod tests {
     async fn a_supervisor_of_another_user_is_refused() {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let uri = format!("http://{}", listener.local_addr().unwrap());
-        let supervisor = Supervisor::new(wardkeep_proto::endpoint::endpoint(&uri).unwrap(), None);
+        let supervisor = Supervisor::new(&uri, None, None).unwrap();
         let accept = |user: u32| {
             let listener = listener.try_clone().unwrap();
             std::thread::spawn(move || {

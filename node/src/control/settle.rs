@@ -11,6 +11,9 @@ impl ControlLoop {
     /// until there is nothing left to do. Starts and stops come first. Writing logs and the history comes
     /// after them.
     pub(crate) async fn settle(&mut self) {
+        for (slot, offer) in std::mem::take(&mut self.setup.host.offers) {
+            self.offer(slot, offer).await;
+        }
         let mut touched = false;
         loop {
             for change in std::mem::take(&mut self.setup.host.changes) {
@@ -76,8 +79,8 @@ fn act(host: &mut WardTable, action: Action) -> Option<Result<(), Error>> {
         Action::Start { ward, after_incarnation, .. } => {
             host.start(host.slot(&ward.ward)?, after_incarnation)
         }
-        Action::Stop { ward, incarnation, grace, .. } => {
-            host.stop(host.slot(&ward.ward)?, incarnation, Some(grace))
+        Action::Stop { ward, incarnation, grace, replaced, stalled, .. } => {
+            host.stop_or_replace(host.slot(&ward.ward)?, incarnation, Some(grace), replaced, stalled)
         }
         Action::Hold { ward, incarnation, quarantined } => {
             host.hold(host.slot(&ward.ward)?, incarnation, quarantined)

@@ -53,6 +53,8 @@ impl ControlLoop {
                 self.settle().await;
             }
         }
+        let left = by.map_or(patience, |by| by.saturating_duration_since(Instant::now()));
+        let _ = timeout(left, self.setup.host.close_pools()).await;
         // The last snapshot does not wait.
         self.setup.snapshots.next = Instant::now();
         self.publish();

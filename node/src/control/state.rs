@@ -18,6 +18,7 @@ use wardkeep_server::{error_buffer::ErrorBuffer, http2::Ending};
 use wardkeep_steward::Action;
 
 use crate::{
+    attempts::AttemptRegistry,
     config::{ConfigFile, NodeConfig},
     control::{
         Leadership, Maintenance, OutputRequests, RuntimeWatch, SessionEvent, SessionLink, Symbolizer, session,
@@ -128,6 +129,7 @@ pub(crate) struct Setup {
     /// Start of the clock that the steward is given.
     pub(crate) origin: Instant,
     pub(crate) symbolizer: Symbolizer,
+    pub(crate) attempts: Arc<AttemptRegistry>,
     pub(crate) error_buffer: ErrorBuffer,
     #[cfg(any(test, feature = "testing"))]
     pub(crate) hooks: crate::control::hooks::Hooks,

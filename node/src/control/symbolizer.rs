@@ -23,7 +23,7 @@ impl Symbols {
         Err("the feature `symbols` is off".to_owned())
     }
 
-    fn name_functions(&mut self, _: &mut v1::Hop) {}
+    fn name_functions(&mut self, _: &mut v1::Error) {}
 }
 
 /// Debug information is dropped if it has not been used for this long, because it takes tens of megabytes.
@@ -82,13 +82,12 @@ impl Symbolizer {
 /// Adds names to the records that were made by this binary. The last hop of a record is where its error
 /// occurred.
 fn name_all(message: &mut v1::ErrorRecords, symbols: &mut Option<Symbols>) {
-    let hops = message.records.iter_mut().filter_map(|record| record.hops.last_mut());
-    for hop in hops.filter(|hop| is_of_this_build(hop)) {
+    for record in message.records.iter_mut().filter(|it| it.hops.last().is_some_and(is_of_this_build)) {
         if symbols.is_none() {
             *symbols = Symbols::of_this_process().ok();
         }
         let Some(symbols) = symbols else { return };
-        symbols.name_functions(hop);
+        symbols.name_functions(record);
     }
 }
 

@@ -120,20 +120,22 @@ impl CallFile {
 
     /// Returns the requests that this run of a ward is working on, and forgets them.
     pub(crate) fn unfinished(&mut self, run: Run) -> Vec<v1::RequestId> {
-        let mut found = Vec::new();
-        for number in 0..SLOTS as u16 {
-            let slot = &self.map[at(number)..][..SLOT];
-            let Some(request) = read(slot).filter(|_| run_of(slot) == run) else { continue };
-            self.map[at(number)..][..8].fill(0);
-            // From now on, only requests that end after this death count as harmless.
-            let ended = &mut self.map[ended_at(request.hash)..][..8];
-            if *ended == request.hash.to_le_bytes() {
-                ended.fill(0);
-            } else {
-                found.push(request);
-            }
+        let of_run = |number: &u16| run_of(&self.map[at(*number)..][..SLOT]) == run;
+        let numbers: Vec<_> = (0..SLOTS as u16).filter(of_run).collect();
+        numbers.into_iter().filter_map(|number| self.cut_off(number)).collect()
+    }
+
+    /// Forgets a request whose process or ward has died. Returns it, unless an equal one has done no harm.
+    pub(crate) fn cut_off(&mut self, number: u16) -> Option<v1::RequestId> {
+        let request = read(&self.map[at(number)..][..SLOT])?;
+        self.map[at(number)..][..8].fill(0);
+        // From now on, only requests that end after this death count as harmless.
+        let ended = &mut self.map[ended_at(request.hash)..][..8];
+        if *ended == request.hash.to_le_bytes() {
+            ended.fill(0);
+            return None;
         }
-        found
+        Some(request)
     }
 }
 

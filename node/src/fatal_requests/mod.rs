@@ -182,6 +182,13 @@ pub(crate) struct NotedRequest {
     hash: u64,
 }
 
+impl NotedRequest {
+    /// See [`CallFile::cut_off`].
+    pub(crate) fn cut_off(&self) -> Option<v1::RequestId> {
+        self.requests.file().as_mut()?.cut_off(self.slot)
+    }
+}
+
 impl fmt::Debug for NotedRequest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("NotedRequest").field(&self.slot).finish()

@@ -39,7 +39,7 @@ const GROWTH: f64 = 0.05;
 
 /// Longest wait if callers send too much, in seconds, or as a share of the time that a call usually takes. The longer
 /// of the two counts.
-const STANDING: f64 = 0.015;
+const STANDING: f64 = 0.01;
 
 const STANDING_SHARE: f64 = 0.5;
 
@@ -64,7 +64,7 @@ const OWN_SHARE: f64 = 0.25;
 /// If so few calls end that a measurement takes this many times as long as a call usually does, it ends early.
 const OVERDUE: f64 = 5.0;
 
-/// If calls wait and none ends for this time, in seconds, more are let in: first one, then two, and so on. If calls take
+/// If calls wait and none ends for this time, in seconds, more are let in: first one, then two, four and so on. If calls take
 /// longer, it is [`OVERDUE`] times as long as they usually take.
 const STUCK: f64 = 0.1;
 
@@ -160,6 +160,8 @@ pub(crate) struct Admission<T> {
     pub(crate) totals: Totals,
     /// Moving average of the time that a call spends inside, in seconds; 0 until the first call has ended.
     pub(crate) mean_duration: f64,
+    /// See [`Window::quick`]. A moving average.
+    quick: f64,
 }
 
 /// The times of a call that has ended.
@@ -190,6 +192,7 @@ impl<T> Admission<T> {
             probes: 0,
             totals: Totals::default(),
             mean_duration: 0.0,
+            quick: 0.0,
         }
     }
 
@@ -393,6 +396,8 @@ impl<T> Admission<T> {
         (self.last_end, self.probes) = (self.at, 0);
         self.sums.delays += delay;
         self.sums.durations += work;
+        let is_quick = work < f64::max(self.usual_duration() * 2.0, self.mean_duration / 4.0);
+        self.quick += (f64::from(u8::from(is_quick)) - self.quick) / MEAN_WEIGHT;
         let weight = if self.mean_duration == 0.0 { 1.0 } else { MEAN_WEIGHT };
         self.mean_duration += (delay + work - self.mean_duration) / weight;
     }
@@ -428,8 +433,8 @@ impl<T> Admission<T> {
         if waits == 0.0 {
             (self.last_end, self.probes) = (now, 0);
         } else if now - self.last_end > patience * f64::from(self.probes + 1) {
+            let needed = self.inside + 2_usize.saturating_pow(self.probes).min(self.waiting.len());
             self.probes += 1;
-            let needed = self.inside + self.probes as usize;
             return self.change_limit(|limit| limit.admit_more(needed), 0.0);
         }
         self.settles &= self.limit().is_some_and(|limit| self.inside > limit);
@@ -459,6 +464,7 @@ impl<T> Admission<T> {
                 delay: delays / ended_or_one,
                 // Those that were refused would have waited.
                 waited: if refused { 1.0 } else { waited / span },
+                quick: if is_overdue && pile_up { 0.0 } else { self.quick },
             };
             self.window = Some(window);
             self.sums = Sums { since: now, ..Sums::default() };

@@ -1,14 +1,15 @@
 //! Limits that people have set, in the node's own program or in the file of its supervisor. The file takes
 //! precedence. It can change while calls are in progress.
 
-use std::sync::Arc;
+use std::{collections::HashMap, sync::Arc};
 
-use arc_swap::{ArcSwapOption, Guard};
+use arc_swap::{ArcSwap, ArcSwapOption, Guard};
 use tokio::sync::watch;
 use wardkeep_proto::v1::{self, rate::Most};
 use wardkeep_server::wire::to_duration;
 
 use super::tenants::{Rate, TenantLimits, TenantTable, Tenants};
+use crate::allow::AllowList;
 
 /// See the [module](self).
 #[derive(Debug, Default)]
@@ -17,6 +18,8 @@ pub(crate) struct ConfiguredLimits {
     own: Option<Arc<TenantTable>>,
     /// Tenants as they are now; `None` if the node does not distinguish any.
     tenants: ArcSwapOption<TenantTable>,
+    /// Who may call wards, by their names, as far as the supervisor's file says.
+    pub(crate) allow: ArcSwap<HashMap<String, AllowList>>,
     /// What the supervisor says.
     file: watch::Sender<v1::CallLimits>,
 }
@@ -26,7 +29,7 @@ impl ConfiguredLimits {
     /// See [`Tenants::check`].
     pub(crate) fn new(own: Option<Tenants>) -> Result<Self, String> {
         let own = own.map(TenantTable::new).transpose()?.map(Arc::new);
-        Ok(Self { tenants: ArcSwapOption::new(own.clone()), own, file: watch::Sender::default() })
+        Ok(Self { tenants: ArcSwapOption::new(own.clone()), own, ..Self::default() })
     }
 
     pub(crate) fn tenants(&self) -> Guard<Option<Arc<TenantTable>>> {
@@ -48,6 +51,18 @@ impl ConfiguredLimits {
             if (&before.tenant_header, &before.tenants) != (&now.tenant_header, &now.tenants) {
                 self.tenants.store(self.table(&now));
             }
+            let with_rules = now.services.iter().filter(|service| !service.allow.is_empty());
+            let allow = with_rules.map(|service| {
+                let rules = AllowList::new(&service.allow).unwrap_or_else(|why| {
+                    tracing::error!(
+                        ward = service.ward,
+                        "nobody may call this ward, because a rule is not valid: {why}"
+                    );
+                    AllowList::nobody()
+                });
+                (service.ward.clone(), rules)
+            });
+            self.allow.store(Arc::new(allow.collect()));
             *before = now;
             true
         });

@@ -4,7 +4,7 @@
 //!
 //! * All its calls begin late, although they have been admitted, and the ward itself keeps the threads busy.
 //!   The limit then becomes the number of calls that have begun.
-//! * Calls take much longer than before, more of them are in progress, and yet no more of them end. They wait
+//! * Nearly all calls take much longer than before, more of them are in progress, and yet no more of them end. They wait
 //!   for something that the ward cannot see, such as a lock or a database. The limit then becomes what was
 //!   enough when the ward was calm.
 //!
@@ -21,6 +21,11 @@ const CONTENDED: f64 = 0.6;
 
 /// So many more calls than usual can be in progress by chance.
 const FEW_CALLS: f64 = 8.0;
+
+/// While this share of calls is quick, the ward may have so many slow ones in progress.
+const OVERTAKING: f64 = 0.2;
+
+const SLOW_CALLS: f64 = 256.0;
 
 /// So many calls tell how long they usually take.
 const MANY_CALLS: f64 = 10.0;
@@ -68,6 +73,8 @@ pub(crate) struct Window {
     pub(crate) delay: f64,
     /// Share of the time during which calls waited for admission.
     pub(crate) waited: f64,
+    /// Share of the latest calls that took at most twice as long as usual, or a small part of the mean.
+    pub(crate) quick: f64,
 }
 
 impl Window {
@@ -298,7 +305,9 @@ impl AdaptiveLimit {
         let slow = now.duration > 2.0 * calm.duration && now.delay * 4.0 < now.duration;
         let more_inside = now.inside / calm.inside;
         let more_end = now.throughput() > more_inside.max(1.0).sqrt() * calm.throughput();
-        if slow && now.inside > 3.0 * calm.inside + FEW_CALLS && !more_end {
+        // Calls that wait in one line are all slow. If some overtake, the others may simply take long.
+        let harmless = if now.quick > OVERTAKING { SLOW_CALLS } else { FEW_CALLS };
+        if slow && now.inside > 3.0 * calm.inside + harmless && !more_end {
             // By Little's law, this many calls were in progress when they did not hinder each other.
             let needed = (now.throughput() * calm.duration).max(calm.inside);
             let current = Level { limit: now.inside.ceil(), ended: now.ended, span: now.span };

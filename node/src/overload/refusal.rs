@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use tonic::body::Body;
 
 /// How long a reply is used again.
-const SHARED_FOR: Duration = Duration::from_millis(20);
+const SHARED_FOR: Duration = Duration::from_millis(100);
 
 /// The latest refusal. See the [module](self).
 #[derive(Debug, Default)]

@@ -16,7 +16,7 @@ use super::{
 };
 
 use Step::{Compute, Share, Wait};
-use Time::{Fixed, Random};
+use Time::{Fixed, Mixed, Random};
 
 /// What a call does, step by step. Times are in seconds.
 #[derive(Clone, Copy, Debug)]
@@ -34,6 +34,8 @@ enum Time {
     Fixed(f64),
     /// Exponentially distributed, with this mean.
     Random(f64),
+    /// This long for one call in five, and a hundredth of it for the others.
+    Mixed(f64),
 }
 
 #[derive(Clone, Debug)]
@@ -56,7 +58,7 @@ impl Service {
 
     /// Calls per second that it can carry.
     fn capacity(&self) -> f64 {
-        let mean = |(Time::Fixed(mean) | Time::Random(mean))| mean;
+        let mean = |(Time::Fixed(mean) | Time::Random(mean) | Time::Mixed(mean))| mean;
         let (mut computing, mut sharing) = (0.0, 0.0);
         for step in &self.steps {
             match *step {
@@ -167,6 +169,13 @@ impl Simulation {
     fn draw(&mut self, time: Time) -> f64 {
         match time {
             Time::Fixed(time) => time,
+            Time::Mixed(time) => {
+                if self.rng.u8(..5) == 0 {
+                    time
+                } else {
+                    time / 100.0
+                }
+            }
             Time::Random(mean) => -(1.0 - self.rng.f64()).ln() * mean,
         }
     }
@@ -444,7 +453,7 @@ fn callers_that_wait_for_their_answers_are_not_refused() {
             // Now they ask for something that takes much longer.
             for step in &mut simulation.service.steps {
                 let (Compute(time) | Share(time) | Wait(time)) = step;
-                let (Fixed(time) | Random(time)) = time;
+                let (Fixed(time) | Random(time) | Mixed(time)) = time;
                 *time *= 10.0;
             }
             simulation.run(60.0, 0.0);
@@ -467,6 +476,21 @@ fn callers_that_race_two_nodes_are_not_refused() {
             simulation.run(30.0, 0.0);
             assert_eq!(simulation.refused.len(), 0, "{name}, {callers} callers");
         }
+    }
+}
+
+#[test]
+fn slow_calls_among_quick_ones_are_no_overload() {
+    for (rate, slow) in [(150.0, 0.3), (250.0, 0.3), (1_000.0, 0.3), (250.0, 2.0)] {
+        let refused = |seed| {
+            let mut simulation =
+                adaptive(&Service::new(2, 1, &[Compute(Fixed(0.0002)), Wait(Fixed(slow / 100.0))]), seed);
+            simulation.run(2.0, rate);
+            simulation.service.steps[1] = Wait(Mixed(slow));
+            simulation.run(12.0, rate);
+            simulation.refused.len()
+        };
+        assert_eq!((0..30).map(refused).sum::<usize>(), 0, "{rate} calls a second, some of {slow} s");
     }
 }
 
@@ -512,6 +536,23 @@ fn calls_that_simply_take_long_do_not_hold_up_others() {
         }
         assert!(held_up < 0.15, "held up for {held_up} s: {slow} slow calls, and a short one every {gap} s");
     }
+}
+
+/// Long polls that all arrive at once look like an overload on a slow machine.
+#[test]
+fn a_thousand_calls_that_never_end_all_begin_within_seconds() {
+    let mut limit = super::AdaptiveLimit::default();
+    limit.begins_late(100, 1);
+    let mut admission = Admission::new(Limit::Adaptive(limit), 1);
+    for _ in 0..1_000 {
+        admission.arrive(Duration::ZERO, Priority::Normal, None, || ());
+    }
+    assert!(admission.waiting() > 900);
+    for tenths in 0..120 {
+        admission.advance(seconds(f64::from(tenths) / 10.0));
+        while admission.admit_next().is_some() {}
+    }
+    assert_eq!(admission.waiting(), 0);
 }
 
 #[test]

@@ -55,6 +55,11 @@ impl Tenants {
         Self { header: header.into(), others: TenantLimits::new(), named: HashMap::new() }
     }
 
+    /// Each caller with a certificate is a tenant, with a name such as `client/web-1`. No caller can claim another name.
+    pub fn by_identity() -> Self {
+        Self::named_by(wardkeep_proto::headers::CALLER.as_str())
+    }
+
     /// Sets the limits of each tenant that has none of its own.
     pub fn others(self, limits: TenantLimits) -> Self {
         Self { others: limits, ..self }

@@ -10,7 +10,7 @@ use std::{
     sync::Arc,
 };
 
-use http::{HeaderMap, HeaderValue};
+use http::HeaderMap;
 use wardkeep_proto::headers::{PRIORITY, find_header};
 
 use super::tenants::Tenant;
@@ -30,15 +30,21 @@ pub enum Priority {
 }
 
 impl Priority {
-    /// The priority that a request asks for. `attempt` is its number among the copies of the same call.
-    pub(crate) fn of(headers: &HeaderMap, attempt: u32) -> Self {
+    /// The priority that a request asks for, if any. `attempt` is its number among the copies of the same call.
+    pub(crate) fn of(headers: &HeaderMap, attempt: u32) -> Option<Self> {
         if attempt > 1 {
-            return Self::Copy;
+            return Some(Self::Copy);
         }
-        match find_header(headers, &PRIORITY).map(HeaderValue::as_bytes) {
-            Some(b"critical") => Self::Critical,
-            Some(b"batch") => Self::Batch,
-            _ => Self::Normal,
+        Self::named(find_header(headers, &PRIORITY)?.to_str().ok()?)
+    }
+
+    /// Reads `critical`, `normal` or `batch`.
+    pub fn named(word: &str) -> Option<Self> {
+        match word {
+            "critical" => Some(Self::Critical),
+            "normal" => Some(Self::Normal),
+            "batch" => Some(Self::Batch),
+            _ => None,
         }
     }
 }

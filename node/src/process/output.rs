@@ -11,8 +11,13 @@ use std::{
 };
 
 use chrono::Utc;
+use futures_util::{
+    FutureExt as _,
+    future::{BoxFuture, Fuse, join},
+};
 use tokio::{
     io::{AsyncBufReadExt as _, AsyncRead, BufReader},
+    process::Child,
     time::{Instant, sleep_until, timeout_at},
 };
 use wardkeep_proto::{cut, text::clean, timestamp, v1};
@@ -114,11 +119,13 @@ impl Tail {
 
     /// The last lines that an incarnation printed to standard error, or to standard output if standard error
     /// is empty.
-    pub(crate) fn last_words(&self, incarnation: u64) -> LastWords {
+    pub(crate) fn last_words(&self, source: Source<'_>) -> LastWords {
         let kept = self.kept();
         let of = |stream| {
             let lines = kept.lines.iter().rev();
-            let its = lines.filter(|line| line.incarnation == incarnation && line.stream() == stream);
+            let its = lines.filter(|line| {
+                (line.incarnation, line.copy) == (source.incarnation, source.copy) && line.stream() == stream
+            });
             LastWords::new(its.map(|line| &*line.text))
         };
         let errors = of(v1::OutputStream::Stderr);
@@ -159,6 +166,19 @@ impl Tail {
 pub(crate) struct Source<'a> {
     pub(crate) ward: &'a str,
     pub(crate) incarnation: u64,
+    /// 0 unless the program serves.
+    pub(crate) copy: u64,
+}
+
+/// Reads both output streams of a program until they end.
+pub(crate) fn read_both<'a>(
+    child: &mut Child,
+    source: Source<'a>,
+    tail: &'a Tail,
+) -> Fuse<BoxFuture<'a, ()>> {
+    let out = read(child.stdout.take(), v1::OutputStream::Stdout, source, tail);
+    let err = read(child.stderr.take(), v1::OutputStream::Stderr, source, tail);
+    join(out, err).map(drop).boxed().fuse()
 }
 
 /// Reads one output stream of a program until it ends.
@@ -296,13 +316,14 @@ impl Lines<'_> {
         if self.pace.suppressed() == 0 {
             let Self { source, stream, .. } = self;
             tracing::info!(target: "ward", ward = %source.ward, incarnation = source.incarnation,
-                stream = name(*stream), "{}", clean(&text));
+                copy = (source.copy > 0).then_some(source.copy), stream = name(*stream), "{}", clean(&text));
         }
         text.shrink_to_fit();
         self.tail.push(v1::OutputLine {
             sequence: 0,
             at: Some(timestamp(Utc::now())),
             incarnation: self.source.incarnation,
+            copy: self.source.copy,
             stream: self.stream.into(),
             text,
             cut,

@@ -15,7 +15,7 @@ use wardkeep_proto::Error;
 
 use crate::{
     error::NodeError,
-    process::{OutputLimits, Probe, parent_death, sd_notify},
+    process::{Listen, OutputLimits, Probe, Serve, parent_death, sd_notify},
 };
 
 /// An external program and how to run it, for [`Ward::process`](crate::Ward::process) and
@@ -41,6 +41,7 @@ pub struct Program {
     pub(crate) output: OutputLimits,
     pub(crate) captures: usize,
     pub(crate) probe: Option<Probe>,
+    pub(crate) serve: Option<Serve>,
 }
 
 /// Signals that do not end a program by default.
@@ -87,6 +88,7 @@ impl Program {
             output: OutputLimits::default(),
             captures: 16 * 1024 * 1024,
             probe: None,
+            serve: None,
         }
     }
 
@@ -214,6 +216,29 @@ impl Program {
         Ok(self)
     }
 
+    /// The program serves gRPC, and gets its calls through the node, like a [service ward](crate::Ward::service). It is
+    /// ready when its health service or its reflection answers.
+    #[must_use]
+    pub fn serves(mut self, serve: Serve) -> Self {
+        self.serve = Some(serve);
+        self
+    }
+
+    /// Whether an argument or a variable contains this placeholder.
+    pub(crate) fn mentions(&self, placeholder: &str) -> bool {
+        self.args.iter().chain(self.env.values()).any(|text| text.to_string_lossy().contains(placeholder))
+    }
+
+    /// Replaces a placeholder in all arguments and variables.
+    pub(crate) fn filled(mut self, placeholder: &str, value: &str) -> Self {
+        for text in self.args.iter_mut().chain(self.env.values_mut()) {
+            if let Some(filled) = text.to_str().map(|text| text.replace(placeholder, value)) {
+                *text = filled.into();
+            }
+        }
+        self
+    }
+
     /// The pulse timeout of its ward, if none is set.
     pub(crate) fn default_pulse_timeout(&self) -> Option<Duration> {
         self.probe.as_ref().map(|probe| probe.max_pulse_gap().saturating_mul(3))
@@ -255,6 +280,19 @@ impl Program {
     /// Checks the settings, also against the pulse timeout of the ward.
     pub(crate) fn check(&self, pulse_timeout: Option<Duration>) -> Result<(), String> {
         self.check_strings()?;
+        if let Some(serve) = &self.serve {
+            if self.notify || self.probe.is_some() {
+                return Err(
+                    "serve makes the node check the program's health; remove `notify` and `probe`".into()
+                );
+            }
+            if self.mentions("{socket}") && (serve.listen != Listen::Socket || self.mentions("{port}")) {
+                return Err(
+                    "command has {socket}, but the program is to listen on a port; use one of the two".into(),
+                );
+            }
+            serve.check()?;
+        }
         let Some(probe) = &self.probe else { return Ok(()) };
         if self.notify {
             return Err(
@@ -280,7 +318,7 @@ impl Program {
     /// is killed when the thread that has started it ends.
     pub(crate) fn command(&self, notify: Option<&sd_notify::Socket>) -> Command {
         let mut command = self.base_command();
-        if let Some(timeout) = self.watchdog.filter(|_| self.probe.is_none()) {
+        if let Some(timeout) = self.watchdog.filter(|_| self.probe.is_none() && self.serve.is_none()) {
             command.env("WATCHDOG_USEC", timeout.as_micros().to_string());
         }
         if let Some(socket) = notify {

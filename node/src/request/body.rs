@@ -8,10 +8,7 @@
 
 use std::{
     pin::Pin,
-    sync::{
-        Arc, Mutex, MutexGuard, PoisonError, Weak,
-        atomic::{AtomicBool, Ordering::Relaxed},
-    },
+    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak, atomic::Ordering::Relaxed},
     task::{Context, Poll, Waker, ready},
     time::Duration,
 };
@@ -27,10 +24,11 @@ use wardkeep_server::panics;
 
 use crate::{
     error::NodeError,
-    fatal_requests::{NotedRequest, Recognised, Recogniser},
+    fatal_requests::{Recognised, Recogniser},
     overload::{CallPermit, Tenant},
     request::{Call, Registration},
-    ward::{EndOnDrop, WorkGuard},
+    stall::Tracked,
+    ward::{CallProgress, EndOnDrop},
 };
 
 /// How long to wait before trying again to drop a body that another thread is polling.
@@ -43,42 +41,6 @@ pub(crate) struct CallGuard {
     pub(crate) progress: Arc<CallProgress>,
     pub(crate) permit: Option<Arc<CallPermit>>,
     pub(crate) _registration: Registration,
-}
-
-/// State of a call that its request body, its handler and its response body share.
-#[derive(Debug)]
-pub(crate) struct CallProgress {
-    pub(crate) work: WorkGuard,
-    /// The caller disconnected before it had sent the whole request.
-    pub(crate) caller_gone: AtomicBool,
-    noted: Mutex<Noted>,
-}
-
-/// What the call is about, from its first message until the handler answers.
-#[derive(Debug, Default)]
-struct Noted {
-    request: Option<NotedRequest>,
-    /// The first message may arrive after the answer has begun.
-    answered: bool,
-}
-
-impl CallProgress {
-    pub(crate) fn new(work: WorkGuard) -> Arc<Self> {
-        Arc::new(Self { work, caller_gone: AtomicBool::new(false), noted: Mutex::default() })
-    }
-
-    fn note(&self, request: Option<NotedRequest>) {
-        let mut noted = self.noted.lock().unwrap_or_else(PoisonError::into_inner);
-        if !noted.answered {
-            noted.request = request;
-        }
-    }
-
-    /// The handler has answered, so the request does not count any more if something dies.
-    pub(crate) fn answered(&self) {
-        let mut noted = self.noted.lock().unwrap_or_else(PoisonError::into_inner);
-        *noted = Noted { request: None, answered: true };
-    }
 }
 
 /// A request body. While the handler waits for more of it, the unit of work does not age, and other calls may
@@ -117,7 +79,7 @@ impl Drop for Inbound {
     /// The handler does not wait for its caller any more.
     fn drop(&mut self) {
         if self.is_waiting {
-            self.progress.work.resume();
+            self.progress.resume();
             if let Some(permit) = self.permit.as_ref().and_then(Weak::upgrade) {
                 permit.resume();
             }
@@ -135,9 +97,9 @@ impl http_body::Body for Inbound {
     ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
         let polled = Pin::new(&mut self.inner).poll_frame(cx);
         if polled.is_pending() {
-            self.progress.work.pause()
+            self.progress.pause()
         } else {
-            self.progress.work.resume()
+            self.progress.resume()
         }
         if let Poll::Ready(Some(Ok(frame))) = &polled
             && let Some(data) = frame.data_ref()
@@ -253,7 +215,7 @@ impl CallBody {
     /// the rest of the body at the deadline.
     fn pause_for_caller(&mut self) {
         if let Some(body) = lock(&self.body).as_ref() {
-            body.guard.progress.work.pause();
+            body.guard.progress.pause();
         }
         if !self.finished {
             self.start_watchdog();
@@ -263,10 +225,11 @@ impl CallBody {
     /// Polls the ward's body within the call's context. Panics and errors become well-formed trailers.
     fn poll_ward(&mut self, cx: &mut Context<'_>) -> Poll<Option<Frame<Bytes>>> {
         let polled: Option<Result<Polled, Error>> = lock(&self.body).as_mut().map(|body| {
-            body.guard.progress.work.resume();
+            body.guard.progress.resume();
             let inner = Pin::new(&mut body.inner);
             let poll =
-                || self.call.live.metered(self.call.attempt(), self.call.tenant(), || inner.poll_frame(cx));
+                || Tracked::poll(body.guard.progress.tracked.as_deref(), cx, |cx| inner.poll_frame(cx));
+            let poll = || self.call.live.metered(self.call.attempt(), self.call.tenant(), poll);
             self.call.within(|| panics::contain(poll))
         });
         let Some(polled) = polled else { return Poll::Ready(Some(self.end_early())) };
@@ -307,7 +270,7 @@ impl CallBody {
     /// dropped at the deadline if the caller does not read on.
     fn read_ahead(&mut self, cx: &mut Context<'_>) {
         if let Some(body) = lock(&self.body).as_ref() {
-            body.guard.progress.work.renew();
+            body.guard.progress.renew();
         }
         match self.poll_ward(cx) {
             Poll::Ready(Some(frame)) => self.next = Some(frame),

@@ -62,7 +62,8 @@ impl Call {
     /// The shared run of a deduplicated call. It can outlive the call that started it, because other attempts
     /// may wait for its reply.
     pub(crate) fn for_shared_run(first: &Self, cancellation: CancellationToken) -> Self {
-        let parts = CallParts::new(first.context().clone(), Some(cancellation), None);
+        let parts =
+            CallParts::new(first.context().clone(), first.parts.caller.clone(), Some(cancellation), None);
         let (live, span, answered) = (first.live.clone(), first.span.clone(), AtomicBool::new(false));
         let (priority, tenant) = (first.priority, first.tenant.clone());
         Self { live, parts, span, is_tied: false, priority, tenant, answered }
@@ -210,7 +211,7 @@ impl Call {
     /// the error says that the outcome is unknown, so that clients do not retry.
     pub(crate) fn error_after_start(&self) -> Error {
         let method = &self.context().method;
-        let may_repeat = self.live.record.idempotent.contains(&**method);
+        let may_repeat = self.live.record.method(method).is_some_and(|method| method.idempotent);
         self.within(|| match self.end_reason() {
             why @ (NodeError::Stopped(_) | NodeError::DeadlineExceeded { .. }) if !may_repeat => {
                 NodeError::OutcomeUnknown { method: method.to_string(), source: Box::new(why) }.into()

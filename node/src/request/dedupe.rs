@@ -130,12 +130,14 @@ async fn find(
     let Some(body) = read(body, reply_cache.max_bytes, &method).await? else {
         return Ok(FoundReply::CallerGone);
     };
-    let hash = reply_cache.hasher.hash_one(&body);
+    // With the caller, so that nobody gets a reply that was meant for somebody else.
+    let hash = reply_cache.hasher.hash_one((&body, &call.parts.caller));
     let key = (id, method);
     let request = Request::from_parts(parts, Body::new(Full::new(body)));
     let incarnation = call.incarnation();
     // With this, the run can be withdrawn as a whole.
-    let ticket = detached.and_then(|(_, calls)| calls.enter((id, 0)));
+    let ticket = detached
+        .and_then(|(_, calls)| calls.enter((id, 0), &call.context().method, tokio::time::Instant::now()));
     let abort = incarnation.abort_token();
     let run = Arc::new(SharedRun {
         stage: watch::Sender::new(Stage::Queued),

@@ -8,7 +8,7 @@ use std::{
 };
 
 use futures_util::FutureExt as _;
-use http::{Request, Response};
+use http::{HeaderMap, Request, Response};
 use tonic::body::Body;
 use tracing::Instrument as _;
 use wardkeep_proto::{Error, context, headers};
@@ -20,8 +20,9 @@ use wardkeep_server::{
 use crate::{
     error::NodeError,
     overload::CallPermit,
-    request::{Call, CallBody, CallGuard, CallProgress, Inbound, Registration, isolated, turns::Turn},
-    ward::{EndOnDrop, WardContext},
+    request::{Call, CallBody, CallGuard, Inbound, Registration, isolated, turns::Turn},
+    stall::{Code, Tracked},
+    ward::{CallProgress, EndOnDrop, WardContext},
 };
 
 impl Call {
@@ -34,8 +35,9 @@ impl Call {
     ) -> impl Future<Output = Response<Body>> + Send + use<> {
         let incarnation = self.incarnation();
         let work = incarnation.heart.work();
-        let progress = CallProgress::new(work);
         let method = &self.context().method;
+        let tracked = incarnation.track(|| Code::Call(method.clone()));
+        let progress = CallProgress::new(work, tracked.clone());
         let recogniser = incarnation.home.fatal_requests.recognise(method, incarnation.run());
         let waiting_permit = permit.as_ref().map(Arc::downgrade);
         let mut not_begun = permit.clone();
@@ -58,6 +60,9 @@ impl Call {
         };
         let mut request = request.map(|body| Body::new(inbound(body)));
         request.extensions_mut().insert(WardContext::of_call(incarnation.clone(), self.parts.clone()));
+        if self.live.forwards {
+            request.extensions_mut().insert(guard.progress.clone());
+        }
         let (live, parts, tenant) = (self.live.clone(), self.parts.clone(), self.tenant().cloned());
         let mut serving = Contained::new(live.service.serve(request));
         let mut turn = Turn::new(incarnation.home.turns.clone());
@@ -66,7 +71,8 @@ impl Call {
                 if let Some(permit) = not_begun.take() {
                     permit.begin(now);
                 }
-                live.metered(parts.attempt.as_deref(), tenant.as_ref(), || serving.poll_unpin(cx))
+                let poll = || Tracked::poll(tracked.as_deref(), cx, |cx| serving.poll_unpin(cx));
+                live.metered(parts.attempt.as_deref(), tenant.as_ref(), poll)
             })
         });
         // `handle` is not an `async fn`: its future would reserve space for the request until the handler
@@ -104,6 +110,10 @@ impl Call {
         let answered = guarded.instrument(self.span.clone()).await;
         // What a stream does from now on is not noted. Otherwise subscriptions would be in progress at every death.
         guard.progress.answered();
+        if let Some(attempt) = self.attempt() {
+            let is_error = |head: &HeaderMap| head.len() > 1 && head.contains_key(headers::GRPC_STATUS);
+            attempt.answered(answered.as_ref().is_ok_and(|response| !is_error(response.headers())));
+        }
         match answered {
             // The caller disconnected before it had sent the whole request. Nobody reads this response, and
             // an error in it is not the ward's fault, so it is dropped without a log line.
@@ -124,7 +134,9 @@ impl Call {
                     }
                     // A handler may forward headers that it got from another node. This one was about that
                     // other call.
-                    head.headers.remove(headers::REFUSED);
+                    if !self.live.forwards {
+                        head.headers.remove(headers::REFUSED);
+                    }
                 }
                 incarnation.sign(&mut head.headers);
                 let body = CallBody::new(body, guard, self.clone());

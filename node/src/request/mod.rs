@@ -3,6 +3,7 @@
 //! Read this file from top to bottom: the numbered steps run in that order. [`Router::call`] finds the ward,
 //! and [`serve`] runs the call in the ward's current incarnation.
 
+pub(crate) mod access;
 pub(crate) mod admission;
 pub(crate) mod audience;
 pub(crate) mod body;
@@ -39,10 +40,13 @@ use tower::Service;
 use uuid::Uuid;
 use wardkeep_proto::{
     context::{self, RequestContext},
-    headers, trace,
+    headers,
+    tls::Caller,
+    trace,
 };
 use wardkeep_server::{
     boxed_service::BoxedService,
+    redact::hide_details,
     well_formed::{self, Place, service_of},
 };
 
@@ -81,11 +85,23 @@ impl Service<Request<Body>> for Router {
         Poll::Ready(Ok(()))
     }
 
-    /// 1. For untrusted callers, removes internal headers from the request, and the details of errors from
-    ///    the reply.
+    /// 1. Denies the call if its caller has no right to it. For untrusted callers, removes internal headers from
+    ///    the request, and the details of errors from the reply.
     fn call(&mut self, mut request: Request<Body>) -> Self::Future {
-        match self.0.audience {
-            Audience::Trusted => self.0.route(request).map(Ok as fn(_) -> _),
+        // The reply to a job goes to the supervisor, so this comes before `delegate`.
+        let audience = self.0.audience.of(request.extensions().get());
+        access::delegate(&mut request);
+        let (routes, place) = (self.0.routes.load(), &self.0.place);
+        let target = routes.get(service_of(&request)).or_else(|| routes.get(NOT_KNOWN_YET));
+        if let Some(caller) = request.extensions().get::<Caller>()
+            && let Err(mut denied) = access::check(caller, &request, target, &self.0.limits)
+        {
+            denied.hides_details |= audience == Audience::Untrusted;
+            let status = denied.status(&place.served_by.node, &place.error_buffer);
+            return ready(well_formed::unbegun(status.into_http())).boxed().map(Ok);
+        }
+        match audience {
+            Audience::Trusted => self.0.route(target, request).map(Ok as fn(_) -> _),
             Audience::Untrusted => {
                 let node = self.0.place.served_by.node.clone();
                 // Only our own programs may say which way a request has come, how important it
@@ -99,7 +115,7 @@ impl Service<Request<Body>> for Router {
                 if let Some(tenants) = &*self.0.limits.tenants() {
                     request.headers_mut().remove(&tenants.header);
                 }
-                let redacted = self.0.route(request).map(|answer| hide_details(answer, node));
+                let redacted = self.0.route(target, request).map(|answer| hide_details(answer, node));
                 (Box::pin(redacted) as BoxFuture<'static, _>).map(Ok)
             }
         }
@@ -107,12 +123,16 @@ impl Service<Request<Body>> for Router {
 }
 
 impl Routing {
-    /// 2. Finds the target of the call: a ward, or a service of the node itself (health, reflection,
+    /// 2. Passes the call to its target: a ward, or a service of the node itself (health, reflection,
     ///    withdrawals).
     //
     // Not an `async fn`: its future would reserve space for the request at every level of nesting.
-    fn route(&self, request: Request<Body>) -> BoxFuture<'static, Response<Body>> {
-        match self.routes.load().get(service_of(&request)) {
+    fn route(
+        &self,
+        target: Option<&RouteTarget>,
+        request: Request<Body>,
+    ) -> BoxFuture<'static, Response<Body>> {
+        match target {
             Some(RouteTarget::BuiltIn(service)) => {
                 well_formed::serve(self.place.clone(), &**service, request)
             }
@@ -145,11 +165,16 @@ fn serve(
     live: Arc<Live>,
     calls: &Arc<AttemptRegistry>,
     tenants: Option<&TenantTable>,
-    request: Request<Body>,
+    mut request: Request<Body>,
 ) -> BoxFuture<'static, Response<Body>> {
     let now = Instant::now();
     let (call, registration, id) = register(live, calls, &request, now);
     if let Some(tenants) = tenants {
+        if tenants.header == headers::CALLER {
+            let name = call.parts.caller.as_ref().and_then(|caller| caller.to_string().parse().ok());
+            request.headers_mut().remove(headers::CALLER);
+            request.headers_mut().extend(name.map(|name| (headers::CALLER, name)));
+        }
         match tenants.enter(request.headers(), now) {
             Ok(entered) => _ = call.tenant.set(Arc::new(entered)),
             Err(over) => return Box::pin(ready(call.reject(over.into()))),
@@ -158,7 +183,10 @@ fn serve(
 
     // 5. If the ward deduplicates this method, a repeated call gets the reply of the first attempt.
     let record = &call.live.record;
-    let cache = record.reply_cache.as_ref().filter(|cache| cache.covers(&call.context().method));
+    let cache = record
+        .reply_cache
+        .as_ref()
+        .filter(|_| record.method(&call.context().method).is_some_and(ReplyCache::covers));
     let detached = Detached::of(request.headers()).map(|detached| (detached, calls.clone()));
     let cache =
         cache.or_else(|| detached.as_ref().map(|_| record.detached.get_or_init(ReplyCache::of_detached)));
@@ -215,17 +243,17 @@ fn register(
     let mut context = RequestContext::from_headers(request.uri().path(), headers, now);
     let id = context::call_id(headers, &context);
     let is_tied = context.identified && headers.get(headers::TIED).is_some_and(|value| value == "1");
-    let priority = Priority::of(headers, context.attempt);
+    let priority = Priority::of(headers, context.attempt).unwrap_or_else(|| live.priority(&context.method));
     context.enter(incarnation.place().served_by.clone(), now);
     let span = tracing::info_span!(target: trace::CALLS, "ward.call", otel.name = %context.method, otel.kind = "server",
         rpc.system = "grpc", ward = %incarnation.ward, incarnation = incarnation.number,
         request = %context.request_id, attempt = context.attempt);
     trace::follow(&span, headers);
 
-    let ticket = id.and_then(|id| calls.enter((id, context.attempt)));
+    let ticket = id.and_then(|id| calls.enter((id, context.attempt), &context.method, now));
     let attempt = ticket.as_ref().map(|ticket| ticket.attempt.clone());
     let registration = Registration { _token: incarnation.work().token(), _ticket: ticket };
-    let parts = CallParts::new(Arc::new(context), None, attempt);
+    let parts = CallParts::new(Arc::new(context), access::identity(request).cloned(), None, attempt);
     let (tenant, answered) = Default::default();
     let call = Arc::new(Call { live, parts, span, is_tied, priority, tenant, answered });
     (call, registration, id)

@@ -19,6 +19,10 @@ use crate::{
 /// Targets by the full name of their gRPC service.
 pub(crate) type Targets = HashMap<String, RouteTarget>;
 
+/// Stands for the services of a program that has not been ready yet. Its callers must hear that it does not run, and not
+/// that their service does not exist.
+pub(crate) const NOT_KNOWN_YET: &str = " ";
+
 fn built_in_targets(services: Services) -> Targets {
     services.into_map().into_iter().map(|(name, service)| (name, RouteTarget::BuiltIn(service))).collect()
 }
@@ -44,10 +48,10 @@ impl RouteTable {
     /// Fails if a descriptor set cannot be read, or with [`NodeError::Misconfigured`] if the ward
     /// deduplicates calls and no descriptor set describes its service.
     pub(crate) fn route(&self, ward: &Ward) -> Result<Option<Arc<Route>>, Error> {
-        if ward.services().is_empty() {
+        if !ward.answers_calls() {
             return Ok(None);
         }
-        let methods = Methods::read(self.descriptors.iter().chain(ward.described()).copied())
+        let methods = Methods::read(self.descriptors.iter().copied().chain(ward.described()))
             .map_err(ServerError::from)?;
         Ok(ward.route(&methods).map_err(NodeError::Misconfigured)?)
     }
@@ -86,11 +90,17 @@ impl RouteTable {
         replaced: impl Fn(&str, &str),
     ) -> Result<Targets, Error> {
         let mut descriptors = self.descriptors.clone();
-        descriptors.extend(wards.clone().flat_map(|(ward, _)| ward.described().iter().copied()));
+        descriptors.extend(wards.clone().flat_map(|(ward, _)| ward.described()));
         let mut table = built_in_targets(Services::new().reflecting(&descriptors)?);
         table.extend(self.built_in.clone());
         for (ward, route) in wards {
             let Some(route) = route else { continue };
+            if ward.serve().is_some()
+                && ward.services().is_empty()
+                && let Some(never_open) = self.route(ward)?
+            {
+                table.insert(NOT_KNOWN_YET.to_owned(), RouteTarget::Ward(never_open));
+            }
             for service in ward.services() {
                 let wrong = match table.insert(service.clone(), RouteTarget::Ward(route.clone())) {
                     None => continue,

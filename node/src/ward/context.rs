@@ -15,6 +15,7 @@ use tokio_util::sync::CancellationToken;
 use wardkeep_proto::{
     Error,
     context::{self, RequestContext},
+    identity::Identity,
 };
 use wardkeep_server::panics;
 
@@ -23,6 +24,7 @@ use crate::{
     error::NodeError,
     overload::CallPermit,
     process::{Program, ProgramOutput, subprocess},
+    stall::Code,
     ward::{Incarnation, WorkGuard},
 };
 
@@ -42,6 +44,7 @@ pub struct WardContext {
 #[derive(Debug)]
 pub(crate) struct CallParts {
     pub(crate) request: Arc<RequestContext>,
+    pub(crate) caller: Option<Arc<Identity>>,
     /// Set for the shared run of a deduplicated call. Cancelled when nobody waits for it.
     pub(crate) run: Option<CancellationToken>,
     pub(crate) ended: AtomicBool,
@@ -57,11 +60,12 @@ pub(crate) struct CallParts {
 impl CallParts {
     pub(crate) fn new(
         request: Arc<RequestContext>,
+        caller: Option<Arc<Identity>>,
         run: Option<CancellationToken>,
         attempt: Option<Arc<Attempt>>,
     ) -> Arc<Self> {
         let (ended, token, permit) = Default::default();
-        Arc::new(Self { request, run, ended, token, attempt, permit })
+        Arc::new(Self { request, caller, run, ended, token, attempt, permit })
     }
 
     /// Cancelled when the call must end early: its incarnation is aborted, it is withdrawn, or nobody waits
@@ -148,6 +152,12 @@ impl WardContext {
     /// The request that is being served; `None` outside a call.
     pub fn request(&self) -> Option<&RequestContext> {
         self.call.as_ref().map(|call| &*call.request)
+    }
+
+    /// Who makes the call, as its certificate says. For a job, who added it. `None` outside a call, and if the caller needs
+    /// no certificate: the node has no TLS, or it is root or the node's own user on this machine.
+    pub fn caller(&self) -> Option<&Identity> {
+        self.call.as_ref()?.caller.as_deref()
     }
 
     /// The time until the call's deadline; `None` outside a call, and if the call has no deadline.
@@ -314,12 +324,14 @@ impl WardContext {
         let permit = self.call.as_ref().and_then(|call| call.permit.get()?.upgrade());
         let held = (self.incarnation.heart.work(), permit, self.incarnation.work().token());
         let span = tracing::Span::current();
+        let tracked = self.incarnation.track(|| Code::Blocking(self.request().map(|it| it.method.clone())));
         let run = self.incarnation.home.runtime.spawn_blocking(move || {
             let _held = held;
             let _entered = span.enter();
             // A panic becomes an error within the request's context, so that the error records the request's
             // hops.
             let run = || panics::contain(|| metered(context.attempt().as_deref(), || work(&context)));
+            let run = || if let Some(tracked) = tracked { tracked.run(run) } else { run() };
             match &context.call {
                 Some(call) => context::sync_scope(call.request.clone(), run),
                 None => run(),

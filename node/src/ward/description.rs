@@ -9,7 +9,9 @@ use wardkeep_proto::{Error, descriptors::Methods, v1};
 use wardkeep_steward::{Restart, WardSpec};
 
 use crate::{
-    process::Program,
+    overload::Priority,
+    process::{Program, Serve},
+    serving::Offer,
     ward::{CacheLimits, Concurrency, OnPanic, Route, ServiceDescription, ServiceFactory, WardContext, task},
 };
 
@@ -29,8 +31,9 @@ pub struct Ward {
 #[derive(Clone)]
 pub(crate) enum Work {
     Task(Arc<dyn task::Launch>),
-    Service(Arc<ServiceDescription>),
-    Process(Arc<Program>),
+    Service(Arc<ServiceFactory>, Arc<ServiceDescription>),
+    /// With the services that it was last seen to offer.
+    Process(Arc<Program>, Arc<Offer>),
 }
 
 impl Ward {
@@ -77,7 +80,8 @@ impl Ward {
         B: http_body::Body<Data = Bytes, Error: Into<BoxError>> + Send + 'static,
     {
         let factory: ServiceFactory = Arc::new(move |context| Arc::new(factory(context)));
-        ServiceWard(Self::new(name, Work::Service(Arc::new(ServiceDescription::new(S::NAME, factory)))))
+        let description = ServiceDescription { names: vec![S::NAME.to_owned()], ..Default::default() };
+        ServiceWard(Self::new(name, Work::Service(Arc::new(factory), Arc::new(description))))
     }
 
     /// Declares a task ward: a background loop. `Ok` means that it is done, `Err` or a panic that it failed.
@@ -95,7 +99,7 @@ impl Ward {
     /// Declares a process ward: an external program. It runs in a process group of its own.
     pub fn process(name: impl Into<Arc<str>>, program: Program) -> ProcessWard {
         let pulse_timeout = program.default_pulse_timeout();
-        let mut ward = Self::new(name, Work::Process(Arc::new(program)));
+        let mut ward = Self::new(name, Work::Process(Arc::new(program), Arc::default()));
         ward.spec = Arc::new(WardSpec { pulse_timeout, in_process: false, ..WardSpec::new("") });
         ProcessWard(ward)
     }
@@ -104,22 +108,40 @@ impl Ward {
         Self { name: name.into(), spec: Arc::new(WardSpec::new("")), work }
     }
 
-    /// Creates the route that leads calls to the ward; `None` if it is not a service ward.
+    /// Creates the route that leads calls to the ward; `None` if it answers none.
     ///
     /// # Errors
     /// Says in one line why the ward cannot deduplicate its calls.
     pub(crate) fn route(&self, methods: &Methods) -> Result<Option<Arc<Route>>, String> {
-        let Work::Service(service) = &self.work else { return Ok(None) };
-        let route = Route::new(self.name.clone(), service, methods);
+        let route = match (&self.work, self.serve()) {
+            (Work::Service(_, service), _) => Route::new(self.name.clone(), service, methods),
+            (_, Some(serve)) => {
+                Route::new(self.name.clone(), &ServiceDescription::of_program(serve), methods)
+            }
+            _ => return Ok(None),
+        };
         route.map(Some).map_err(|what| format!("ward {}: {what}", self.name()))
     }
 
     /// See [`ServiceWard::descriptors`].
-    pub(crate) fn described(&self) -> &[&'static [u8]] {
+    pub(crate) fn described(&self) -> Vec<&[u8]> {
         match &self.work {
-            Work::Service(service) => &service.descriptors,
-            _ => &[],
+            Work::Service(_, service) => service.descriptors.clone(),
+            Work::Process(_, offer) => offer.descriptors.iter().map(|set| &**set).collect(),
+            Work::Task(_) => Vec::new(),
         }
+    }
+
+    /// Set if it is a program that serves.
+    pub(crate) fn serve(&self) -> Option<&Serve> {
+        match &self.work {
+            Work::Process(program, _) => program.serve.as_ref(),
+            _ => None,
+        }
+    }
+
+    pub(crate) fn answers_calls(&self) -> bool {
+        matches!(self.work, Work::Service(..)) || self.serve().is_some()
     }
 
     /// The ward's name.
@@ -146,30 +168,46 @@ impl Ward {
             return Err(format!("{what} must be greater than zero; leave it out for no limit"));
         }
         match &self.work {
-            Work::Process(program) => program.check(*pulse_timeout),
-            Work::Service(service) => service.check().map_err(str::to_owned),
+            Work::Process(program, _) => {
+                program.check(*pulse_timeout)?;
+                match &program.serve {
+                    Some(serve) => Ok(ServiceDescription::of_program(serve).check()?),
+                    None if stall_timeout.is_some() => {
+                        Err("stall_timeout is about calls, so it needs `serve`; or use pulse_timeout".into())
+                    }
+                    None => Ok(()),
+                }
+            }
+            Work::Service(_, service) => service.check().map_err(str::to_owned),
             Work::Task(_) => Ok(()),
         }
     }
 
-    /// Full names of the gRPC services that it answers; empty unless it is a service ward.
+    /// Full names of the gRPC services that it answers.
     pub(crate) fn services(&self) -> &[String] {
         match &self.work {
-            Work::Service(service) => &service.names,
-            _ => &[],
+            Work::Service(_, service) => &service.names,
+            Work::Process(_, offer) => &offer.services,
+            Work::Task(_) => &[],
         }
     }
 
-    /// The specification, with the ward's own name in it.
+    /// The specification for stewards, with the ward's own name in it.
     pub(crate) fn named_spec(&self) -> WardSpec {
-        WardSpec { name: self.name.clone(), ..(*self.spec).clone() }
+        let spec = WardSpec { name: self.name.clone(), ..(*self.spec).clone() };
+        // For a program that serves, these two apply to each copy, and not to the ward.
+        if self.serve().is_some() {
+            WardSpec { pulse_timeout: None, start_timeout: None, ..spec }
+        } else {
+            spec
+        }
     }
 
     pub(crate) fn kind(&self) -> v1::WardKind {
         match &self.work {
             Work::Task(_) => v1::WardKind::Task,
-            Work::Service(_) => v1::WardKind::Service,
-            Work::Process(_) => v1::WardKind::Process,
+            Work::Service(..) => v1::WardKind::Service,
+            Work::Process(..) => v1::WardKind::Process,
         }
     }
 }
@@ -297,6 +335,33 @@ impl ServiceWard {
         self.set(|service| service.queue = Some(calls))
     }
 
+    /// Sets who may call the ward on a node with [TLS](crate::NodeBuilder::tls), by role and name. A name can end in `*`.
+    /// Default: `operator/*`. Rules for this ward in the supervisor's file replace all that you set here.
+    ///
+    /// ```
+    /// # fn example(orders: wardkeep_node::ServiceWard) {
+    /// let orders = orders.allow(["client/web-*", "operator/*"]).allow_method("Refund", ["client/billing"]);
+    /// # }
+    /// ```
+    pub fn allow(self, callers: impl IntoIterator<Item: Into<String>>) -> Self {
+        self.allow_method("", callers)
+    }
+
+    /// Sets who may call one method, such as `"Refund"`. It replaces [`allow`](Self::allow) for that method.
+    pub fn allow_method(self, method: &str, callers: impl IntoIterator<Item: Into<String>>) -> Self {
+        let rule = v1::AccessRule {
+            method: method.to_owned(),
+            callers: callers.into_iter().map(Into::into).collect(),
+        };
+        self.set(|service| service.allow.push(rule))
+    }
+
+    /// Sets the priority of calls to a method, such as `"BuildReport"`. An overloaded ward refuses the least
+    /// important calls first. Trusted callers can ask for another priority. Default: [`Priority::Normal`].
+    pub fn priority(self, method: impl Into<String>, priority: Priority) -> Self {
+        self.set(|service| _ = service.priorities.insert(method.into(), priority))
+    }
+
     /// Runs a call only once, even if clients send it several times.
     ///
     /// Calls with the same ID (see [`CALL_ID`](wardkeep_proto::headers::CALL_ID)), method and request share
@@ -328,7 +393,7 @@ impl ServiceWard {
     }
 
     fn set(mut self, set: impl FnOnce(&mut ServiceDescription)) -> Self {
-        if let Work::Service(service) = &mut self.0.work {
+        if let Work::Service(_, service) = &mut self.0.work {
             set(Arc::make_mut(service));
         }
         self
@@ -351,11 +416,17 @@ impl TaskWard {
 }
 
 impl ProcessWard {
+    /// Restarts a program that [serves](Program::serves) if a call takes longer than this. The copy that is stuck is
+    /// stopped at once, and the others are replaced one by one. Default: no limit.
+    pub fn stall_timeout(self, timeout: Duration) -> Self {
+        self.set_spec(|spec| spec.stall_timeout = Some(timeout))
+    }
+
     /// Restarts the ward if it does not pulse at least this often. A pulse is `WATCHDOG=1` from the program
     /// (sd_notify), or a successful health probe.
     pub fn pulse_timeout(mut self, timeout: Duration) -> Self {
         Arc::make_mut(&mut self.0.spec).pulse_timeout = Some(timeout);
-        if let Work::Process(program) = &mut self.0.work {
+        if let Work::Process(program, _) = &mut self.0.work {
             Arc::make_mut(program).watchdog = Some(timeout);
         }
         self

@@ -14,6 +14,7 @@ use wardkeep_steward::{Phase, WardReport};
 use crate::{
     error::NodeError,
     process::{Tail, Usage},
+    serving::{Offer, PoolHandle},
     ward::{Incarnation, Route, Sweep, Ward, Work, task},
 };
 
@@ -64,6 +65,11 @@ pub(crate) struct More {
     pub(crate) calls: Option<v1::CallLoad>,
     /// The latest output of the ward's program. Process wards have one.
     pub(crate) tail: Option<Arc<Tail>>,
+    /// The processes of a program that serves. They can outlive an incarnation.
+    pub(crate) pool: Option<PoolHandle>,
+    pub(crate) copies: Option<v1::Copies>,
+    /// Services of the program that cannot be offered, and why.
+    pub(crate) not_offered: Option<(Arc<Offer>, String)>,
 }
 
 /// How to stop a running incarnation.
@@ -71,7 +77,9 @@ pub(crate) enum Control {
     /// A task ward, which reports its own end. `None` once it has been told to stop.
     Task(Option<task::Running>),
     /// A service or program, which a task of the node runs. The value is the grace.
-    Watched(watch::Sender<Option<Duration>>),
+    Watched(watch::Sender<Option<crate::ward::StopOrder>>),
+    /// A program that serves. See [`More::pool`].
+    Pool,
 }
 
 impl More {
@@ -83,7 +91,7 @@ impl More {
 impl HostedWard {
     pub(crate) fn new(slot: u32, ward: Ward, route: Option<Arc<Route>>) -> Self {
         let tail = match &ward.work {
-            Work::Process(program) => Some(Arc::new(Tail::new(program.output))),
+            Work::Process(program, _) => Some(Arc::new(Tail::new(program.output))),
             _ => None,
         };
         let more = route.is_some() || tail.is_some();
@@ -122,7 +130,24 @@ impl HostedWard {
 
     /// The process group of the ward's program, while it runs.
     pub(crate) fn process_group(&self) -> Option<i32> {
-        self.incarnation.as_ref().filter(|_| self.control.is_some())?.program_group()
+        match self.control.as_ref()? {
+            Control::Pool => self.pool()?.copies.first_group(),
+            _ => self.incarnation.as_ref()?.program_group(),
+        }
+    }
+
+    pub(crate) fn pool(&self) -> Option<&PoolHandle> {
+        self.more.as_ref()?.pool.as_ref()
+    }
+
+    /// Set if it is a program that serves.
+    pub(crate) fn copies(&self) -> Option<v1::Copies> {
+        let more = self.more.as_ref().filter(|more| more.pool.is_some())?;
+        let copies = more.copies.clone()?;
+        Some(v1::Copies {
+            problem: more.not_offered.clone().map_or(copies.problem, |(_, why)| why),
+            ..copies
+        })
     }
 
     pub(crate) fn other_incarnation(&self, asked: u64) -> Error {
@@ -149,6 +174,7 @@ impl HostedWard {
             held: self.held,
             failed: self.failed,
             usage: self.usage(),
+            copies: self.copies(),
             fenced_replies: self.fenced(),
             ..Default::default()
         };

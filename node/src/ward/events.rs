@@ -28,6 +28,7 @@ impl WardTable {
                         return WardEvent::Ended(incarnation, ended);
                     }
                 }
+                Some(_) = self.pools.join_next() => {}
                 Some(_) = self.leftovers.join_next() => return WardEvent::LeftoverEnded,
             }
         }
@@ -45,6 +46,16 @@ impl WardTable {
                 }
             }
             WardEvent::Ended(incarnation, ended) => self.ended(&incarnation, ended),
+            WardEvent::Copies { slot, copies, exit } => {
+                let Some(hosted) = self.at_mut(slot) else { return };
+                hosted.more().copies = Some(copies);
+                self.note(slot, None);
+                if let Some((change, exit)) = self.changes.last_mut().zip(exit) {
+                    let error = exit.error.map(|error| shorten(Error::from_proto(error)));
+                    change.copy_exit = Some(v1::CopyExit { error, ..*exit });
+                }
+            }
+            WardEvent::Offers(slot, offer) => self.offers.push((slot, offer)),
             WardEvent::LeftoverEnded => {}
         }
     }
@@ -64,7 +75,7 @@ impl WardTable {
             more.oldest_work = None;
             // The run has done this already, unless it panicked. Calls must not reach an incarnation that has
             // ended.
-            if let Some(route) = &more.route {
+            if let (Some(route), None) = (&more.route, &more.pool) {
                 route.current.store(None);
             }
         }
@@ -88,8 +99,8 @@ impl WardTable {
             };
             status.clone_into(&mut hosted.more().status);
         }
-        // A failed call was logged when it failed. The failure of a task or program was not.
-        if hosted.ward.kind() != v1::WardKind::Service {
+        // The panic of a call was logged when it happened.
+        if hosted.ward.kind() != v1::WardKind::Service || ended.kind != v1::ExitKind::Panicked {
             self.unwritten.extend(error.clone());
         }
         let exit = v1::Exit {
@@ -113,6 +124,8 @@ impl WardTable {
             at: Some(timestamp(Utc::now())),
             fenced_replies: hosted.fenced(),
             start_extension: None,
+            copies: hosted.copies(),
+            copy_exit: None,
         });
     }
 }
@@ -124,5 +137,6 @@ fn shorten(error: Error) -> v1::Error {
     record.causes.truncate(MAX_CAUSES);
     limit_texts(&mut record, MAX_ERROR_BYTES);
     record.output.clear();
+    record.activities.clear();
     record
 }

@@ -158,6 +158,12 @@ impl WorkGuard {
         self.ring.leave(self.slice.swap(slice, Relaxed));
     }
 
+    /// Whether the unit counts in this slice of this heartbeat.
+    pub(crate) fn is_in(&self, heart: &Heartbeat, slice: usize) -> bool {
+        self.slice.load(Relaxed) == slice
+            && heart.work.get().is_some_and(|ring| Arc::ptr_eq(ring, &self.ring))
+    }
+
     /// Ends a pause, with a new age. A unit that is not paused keeps its age.
     pub(crate) fn resume(&self) {
         if self.slice.load(Relaxed) == PAUSED {
@@ -185,6 +191,7 @@ pub(crate) struct Sweep {
 struct SliceTimes {
     closed_at: [Duration; SLICES],
     opened_at: Duration,
+    swept_at: Duration,
     begun: u64,
     ended: u64,
 }
@@ -195,8 +202,15 @@ impl Sweep {
         let Some(ring) = heart.work.get() else { return };
         let first = self.work.is_none();
         let times = self.work.get_or_insert_with(|| {
-            Box::new(SliceTimes { closed_at: [now; SLICES], opened_at: now, begun: 0, ended: 0 })
+            Box::new(SliceTimes {
+                closed_at: [now; SLICES],
+                opened_at: now,
+                swept_at: now,
+                begun: 0,
+                ended: 0,
+            })
         });
+        times.swept_at = now;
         // The first slice is closed at once, so that the units in it have an age from now on.
         if !first && now.saturating_sub(times.opened_at) < Duration::from_millis(heart.slice_ms.into()) {
             return;
@@ -220,6 +234,23 @@ impl Sweep {
             .filter(|i| ring.slices[*i].load(Relaxed) > 0)
             .map(|i| if i == current { Duration::ZERO } else { now.saturating_sub(closed_at(i)) })
             .max()
+    }
+
+    /// Lets the units in progress count for the next incarnation, with their age.
+    pub(crate) fn hand_over(&mut self, from: &Heartbeat, to: &Heartbeat) {
+        to.work.get_or_init(|| from.work.get_or_init(Arc::default).clone());
+        // The next report says that they have begun.
+        self.work.iter_mut().for_each(|times| times.begun = times.ended);
+    }
+
+    /// The slice with the oldest units, if they are older than `age`.
+    pub(crate) fn overdue_slice(&self, heart: &Heartbeat, age: Duration) -> Option<usize> {
+        let (ring, times) = (heart.work.get()?, self.work.as_ref()?);
+        let closed =
+            (0..SLICES).filter(|i| *i != ring.current.load(Relaxed) && ring.slices[*i].load(Relaxed) > 0);
+        closed
+            .min_by_key(|i| times.closed_at[*i])
+            .filter(|i| times.swept_at.saturating_sub(times.closed_at[*i]) > age)
     }
 
     /// Whether the ward has pulsed since the last call, or is waiting.

@@ -20,17 +20,20 @@ use tokio::{
         mpsc::{self, UnboundedReceiver, UnboundedSender},
         watch,
     },
-    time::timeout,
+    time::{Instant, timeout},
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use wardkeep_proto::{Error, context::ServedBy, cut, headers::SERVED_BY, v1};
 use wardkeep_server::{error_buffer::ErrorBuffer, well_formed::Place};
 
 use crate::{
+    error::NodeError,
     fatal_requests::{FatalRequests, call_file::Run},
     overload::ConfiguredLimits,
-    process::Guard,
+    process::{Guard, inspect::INSPECTION_TIME},
     request::turns::Turns,
+    serving::Offer,
+    stall::{Code, Tracked, Tracker},
     utilisation::Utilisation,
     ward::Heartbeat,
 };
@@ -49,7 +52,7 @@ pub(crate) struct Home {
     pub(crate) runtime: Handle,
     /// Logs the wards' errors and keeps them for the supervisor.
     pub(crate) error_buffer: ErrorBuffer,
-    /// To the ward table. This queue needs no limit: each incarnation sends one event at most.
+    /// To the ward table. This queue needs no limit: an incarnation sends one event, or a few for each process.
     pub(crate) events: UnboundedSender<WardEvent>,
     /// Kills the programs if the node is killed.
     pub(crate) guard: Arc<Guard>,
@@ -98,6 +101,14 @@ impl Home {
 pub(crate) enum WardEvent {
     Ready(Arc<Incarnation>),
     Ended(Arc<Incarnation>, Ended),
+    /// The copies of a program that serves have changed.
+    Copies {
+        slot: u32,
+        copies: v1::Copies,
+        exit: Option<Box<v1::CopyExit>>,
+    },
+    /// The program in this slot offers these services.
+    Offers(u32, Arc<Offer>),
     /// What was left of an old incarnation has ended.
     LeftoverEnded,
 }
@@ -111,8 +122,12 @@ pub(crate) struct Incarnation {
     pub(crate) ward: Arc<str>,
     pub(crate) number: u64,
     pub(crate) heart: Heartbeat,
+    /// Set if its Rust code can stall.
+    pub(crate) tracker: Option<Box<Tracker>>,
     pub(crate) slot: u32,
     stopped: AtomicBool,
+    /// It is being inspected, and will be stopped then.
+    pub(crate) has_stalled: AtomicBool,
     aborted: AtomicBool,
     stopping: Notify,
     parts: OnceLock<Box<LazyParts>>,
@@ -153,14 +168,17 @@ impl Incarnation {
         slot: u32,
         number: u64,
         stall_timeout: Option<Duration>,
+        can_stall: bool,
     ) -> Arc<Self> {
         Arc::new(Self {
             home,
             ward,
             number,
             heart: Heartbeat::new(stall_timeout),
+            tracker: can_stall.then(Box::default),
             slot,
             stopped: AtomicBool::new(false),
+            has_stalled: AtomicBool::new(false),
             aborted: AtomicBool::new(false),
             stopping: Notify::new(),
             parts: OnceLock::new(),
@@ -186,6 +204,18 @@ impl Incarnation {
                 start_extension: AtomicU64::new(0),
             })
         })
+    }
+
+    /// Makes code show up if the ward stalls, until the result is dropped.
+    pub(crate) fn track(&self, code: impl FnOnce() -> Code) -> Option<Arc<Tracked>> {
+        Some(self.tracker.as_ref()?.track(code()))
+    }
+
+    /// The error of a ward whose Rust code has stalled, with what it is doing.
+    pub(crate) async fn inspect(&self) -> Option<Error> {
+        let activities = self.tracker.as_ref()?.inspect(Instant::now() + INSPECTION_TIME).await;
+        let error = Error::from(NodeError::Stalled(activities.first()?.what.clone()));
+        Some(error.of_program(&self.ward, Vec::new()).doing(activities))
     }
 
     /// Tells the ward table that the ward is ready.
@@ -337,16 +367,35 @@ impl Incarnation {
     }
 }
 
-/// Tells an incarnation to stop: `None` until then, and then its grace.
-pub(crate) type StopSignal = watch::Receiver<Option<Duration>>;
+/// The order to stop an incarnation.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct StopOrder {
+    pub(crate) grace: Duration,
+    /// It has stalled. It is inspected first, and ends with the result as its error.
+    pub(crate) stalled: bool,
+}
 
-/// Waits for the order to stop. Returns the grace.
-pub(crate) async fn stop_order(signal: &mut StopSignal) -> Duration {
-    match signal.wait_for(Option::is_some).await {
-        Ok(grace) => grace.unwrap_or_default(),
-        // The table of wards is gone, so the node has ended.
-        Err(_) => Duration::ZERO,
+impl StopOrder {
+    /// Inspects the incarnation if it has stalled. Returns the result, and what is left of the grace: at least half.
+    pub(crate) async fn begin(
+        self,
+        inspection: impl Future<Output = Option<Error>>,
+    ) -> (Option<Error>, Duration) {
+        if !self.stalled {
+            return (None, self.grace);
+        }
+        let begun = Instant::now();
+        (inspection.await, self.grace - begun.elapsed().min(self.grace / 2))
     }
+}
+
+/// Tells an incarnation to stop. `None` until then.
+pub(crate) type StopSignal = watch::Receiver<Option<StopOrder>>;
+
+/// Waits for the order to stop.
+pub(crate) async fn stop_order(signal: &mut StopSignal) -> StopOrder {
+    // Without a table of wards, the node has ended.
+    signal.wait_for(Option::is_some).await.ok().and_then(|order| *order).unwrap_or_default()
 }
 
 /// How an incarnation ended.
@@ -362,6 +411,12 @@ pub(crate) struct Ended {
 impl Ended {
     pub(crate) fn new(kind: v1::ExitKind) -> Self {
         Self { kind, error: None, traceparent: None, leftover: None }
+    }
+
+    /// The stall is the cause, even if the stop has led to another error.
+    pub(crate) fn after(self, stall: Option<Error>) -> Self {
+        self.error.iter().filter(|_| stall.is_some()).for_each(Error::log);
+        Self { error: stall.or(self.error), ..self }
     }
 
     pub(crate) fn with_error(mut self, error: Error) -> Self {

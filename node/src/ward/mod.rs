@@ -25,6 +25,7 @@ pub(crate) mod heartbeat;
 pub(crate) mod incarnation;
 pub(crate) mod notify_state;
 pub(crate) mod process;
+pub(crate) mod progress;
 pub(crate) mod reply_cache;
 pub(crate) mod report;
 pub(crate) mod service;
@@ -34,4 +35,6 @@ pub(crate) mod table;
 pub(crate) mod task;
 
 pub use self::{context::*, description::*, service::*};
-pub(crate) use self::{entry::*, heartbeat::*, incarnation::*, notify_state::*, reply_cache::*, table::*};
+pub(crate) use self::{
+    entry::*, heartbeat::*, incarnation::*, notify_state::*, progress::*, reply_cache::*, table::*,
+};

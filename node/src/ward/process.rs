@@ -15,8 +15,8 @@ use wardkeep_proto::{Error, v1};
 
 use crate::{
     error::NodeError,
-    process::{Group, LastWords, Message, Program, Socket, StartError, Tail, output},
-    ward::{Ended, Incarnation, NotifyState, StopSignal, health, stop_order},
+    process::{Group, LastWords, Message, Program, Socket, StartError, Tail, inspect, output},
+    ward::{Ended, Incarnation, NotifyState, StopOrder, StopSignal, health, stop_order},
 };
 
 /// How long to wait for a process after SIGKILL. The kernel ends it at once, unless it hangs in a system
@@ -32,19 +32,18 @@ const OUTPUT_TIMEOUT: Duration = Duration::from_millis(200);
 const STOPPING_PULSE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A running program.
-struct Running<'a> {
-    program: &'a Program,
-    incarnation: &'a Incarnation,
-    child: Child,
-    group: Group,
-    socket: Option<Socket>,
+pub(crate) struct Running<'a> {
+    pub(crate) program: &'a Program,
+    pub(crate) incarnation: &'a Incarnation,
+    pub(crate) child: Child,
+    pub(crate) group: Group,
+    pub(crate) socket: Option<Socket>,
 }
 
 /// Why the node stopped waiting for a program to exit.
 enum Outcome {
     Ended(io::Result<ExitStatus>),
-    /// It was told to stop, with this grace.
-    Stop(Duration),
+    Stop(StopOrder),
     Failed(NodeError),
 }
 
@@ -70,12 +69,8 @@ pub(crate) async fn run(
         Err(source) => return failure.start_failed(StartError::new(&program, source)),
     };
     incarnation.set_program_group(group.id().as_raw());
-    let source = output::Source { ward: &incarnation.ward, incarnation: incarnation.number };
-    let output = futures_util::future::join(
-        output::read(child.stdout.take(), v1::OutputStream::Stdout, source, &tail),
-        output::read(child.stderr.take(), v1::OutputStream::Stderr, source, &tail),
-    );
-    let mut output = Box::pin(output.map(drop).fuse());
+    let source = output::Source { ward: &incarnation.ward, incarnation: incarnation.number, copy: 0 };
+    let mut output = output::read_both(&mut child, source, &tail);
     if !program.notify && program.probe.is_none() {
         incarnation.report_ready();
     }
@@ -115,28 +110,27 @@ pub(crate) async fn run(
             }
             () = &mut output => {}
             () = &mut probing => {}
-            grace = stop_order(&mut stop) => break Outcome::Stop(grace),
+            order = stop_order(&mut stop) => break Outcome::Stop(order),
         }
     };
     match outcome {
         Outcome::Ended(status) => {
-            // This kills what is left of the group.
-            drop(running);
-            if !output.is_terminated() {
-                let _ = timeout(OUTPUT_TIMEOUT, &mut output).await;
-            }
-            // This keeps an unfinished last line.
-            drop(output);
-            failure.classify_exit(status, || tail.last_words(incarnation.number))
+            running.finish(output).await;
+            failure.classify_exit(status, || tail.last_words(source))
         }
-        Outcome::Stop(grace) => {
+        Outcome::Stop(order) => {
+            let (stall, grace) = tokio::select! {
+                inspected = order.begin(failure.stalled(&tail, source)) => inspected,
+                // Python prints its stacks.
+                never = (&mut output).then(|()| std::future::pending()) => never,
+            };
             incarnation.stop();
-            running.stop(grace, &mut stop, output).await
+            running.stop(grace, &mut stop, output).await.after(stall)
         }
         Outcome::Failed(error) => {
             incarnation.stop();
             let ended = running.stop(grace, &mut stop, output).await;
-            let error = failure.with_output(error.into(), tail.last_words(incarnation.number));
+            let error = failure.with_output(error.into(), tail.last_words(source));
             Ended { kind: v1::ExitKind::Failed, ..ended }.with_error(error)
         }
     }
@@ -164,8 +158,16 @@ fn extended(by: Instant, time: Duration) -> Instant {
 }
 
 impl Running<'_> {
+    /// After the program has exited: kills what is left of its group, and reads the rest of its output.
+    pub(crate) async fn finish(self, output: impl FusedFuture<Output = ()>) {
+        drop(self);
+        if !output.is_terminated() {
+            let _ = timeout(OUTPUT_TIMEOUT, output).await;
+        }
+    }
+
     /// Stops the program. Meanwhile it may ask for more time, and another stop order may shorten the grace.
-    async fn stop(
+    pub(crate) async fn stop(
         mut self,
         grace: Duration,
         stop: &mut StopSignal,
@@ -192,7 +194,7 @@ impl Running<'_> {
                 },
                 changed = stop.changed(), if more_orders => {
                     more_orders = changed.is_ok();
-                    let sooner = stop.borrow_and_update().and_then(|grace| Instant::now().checked_add(grace));
+                    let sooner = stop.borrow_and_update().and_then(|order| Instant::now().checked_add(order.grace));
                     by = by.into_iter().chain(sooner).min();
                 }
                 () = sleep_until(by.unwrap_or_else(Instant::now)), if by.is_some() => break false,
@@ -216,21 +218,34 @@ impl Running<'_> {
 }
 
 /// Turns the failure of a program into the end of an incarnation.
-struct FailureReport<'a> {
-    program: &'a Program,
-    incarnation: &'a Incarnation,
+pub(crate) struct FailureReport<'a> {
+    pub(crate) program: &'a Program,
+    pub(crate) incarnation: &'a Incarnation,
 }
 
 impl FailureReport<'_> {
-    fn with_output(&self, error: Error, output: LastWords) -> Error {
+    pub(crate) fn with_output(&self, error: Error, output: LastWords) -> Error {
         error.of_program(&format!("{} ({})", self.incarnation.ward, self.program.name()), output.0)
     }
 
-    fn start_failed(&self, error: StartError) -> Ended {
+    /// The error of a program that has stalled, with what it is doing.
+    async fn stalled(&self, tail: &Tail, source: output::Source<'_>) -> Option<Error> {
+        let (group, output) = (self.incarnation.program_group()?, tail.last_words(source));
+        let found = inspect::program(group, self.program, tail, source).await;
+        let does = found.does.as_deref().unwrap_or("it could not be inspected in time");
+        let error = NodeError::Stalled(format!("{does}{}", found.at));
+        Some(self.with_output(error.into(), output).doing(found.activities))
+    }
+
+    pub(crate) fn start_failed(&self, error: StartError) -> Ended {
         Ended::new(v1::ExitKind::StartFailed).with_error(self.with_output(error.into(), LastWords::default()))
     }
 
-    fn classify_exit(&self, status: io::Result<ExitStatus>, output: impl FnOnce() -> LastWords) -> Ended {
+    pub(crate) fn classify_exit(
+        &self,
+        status: io::Result<ExitStatus>,
+        output: impl FnOnce() -> LastWords,
+    ) -> Ended {
         let (program, status) = match status {
             Ok(status) if self.program.ended_well(status) => return Ended::new(v1::ExitKind::Done),
             Ok(status) => match StartError::behind_exit(self.program, status.code()) {

@@ -4,7 +4,7 @@
 //! [`CallMemory`] does no I/O and reads no clock.
 
 use std::{
-    collections::{HashMap, HashSet, VecDeque},
+    collections::{HashMap, VecDeque},
     hash::RandomState,
     sync::{Arc, Mutex, MutexGuard, PoisonError, atomic::AtomicUsize},
     time::Duration,
@@ -17,7 +17,7 @@ use tokio::{sync::watch, time::Instant};
 use tokio_util::sync::CancellationToken;
 use tonic::body::Body;
 use uuid::Uuid;
-use wardkeep_proto::descriptors::Methods;
+use wardkeep_proto::descriptors::{Method, Methods};
 use wardkeep_server::well_formed::refuse;
 
 use crate::error::NodeError;
@@ -160,8 +160,6 @@ impl<R: Clone, P: Clone> CallMemory<R, P> {
 /// The deduplicated methods of a ward, and the calls to them that it remembers.
 #[derive(Debug)]
 pub(crate) struct ReplyCache {
-    /// Paths of the deduplicated methods.
-    paths: HashSet<String>,
     memory: Mutex<CallMemory<Arc<SharedRun>, Arc<CachedReply>>>,
     pub(crate) max_bytes: usize,
     pub(crate) hasher: RandomState,
@@ -200,7 +198,7 @@ impl ReplyCache {
     /// Creates the cache for calls that go on without their callers.
     pub(crate) fn of_detached() -> Arc<Self> {
         let (memory, hasher) = (Mutex::new(CallMemory::new(DETACHED_LIMITS)), RandomState::new());
-        Arc::new(Self { paths: HashSet::new(), memory, max_bytes: DETACHED_LIMITS.bytes, hasher })
+        Arc::new(Self { memory, max_bytes: DETACHED_LIMITS.bytes, hasher })
     }
 
     /// Creates the cache for a ward that answers these services.
@@ -212,7 +210,6 @@ impl ReplyCache {
         services: &[String],
         methods: &Methods,
     ) -> Result<Arc<Self>, String> {
-        let mut paths = HashSet::new();
         for service in services {
             let mut known = methods.of(service).peekable();
             if known.peek().is_none() {
@@ -223,17 +220,16 @@ impl ReplyCache {
             for (path, shape) in known.filter(|(_, shape)| !shape.no_side_effects) {
                 if shape.streams() {
                     tracing::info!("calls of {path} are not deduplicated, because it is a streaming method");
-                } else {
-                    paths.insert(path.to_owned());
                 }
             }
         }
         let memory = Mutex::new(CallMemory::new(limits));
-        Ok(Arc::new(Self { paths, memory, max_bytes: limits.bytes, hasher: RandomState::new() }))
+        Ok(Arc::new(Self { memory, max_bytes: limits.bytes, hasher: RandomState::new() }))
     }
 
-    pub(crate) fn covers(&self, path: &str) -> bool {
-        self.paths.contains(path)
+    /// Whether calls to a method are deduplicated.
+    pub(crate) fn covers(method: Method) -> bool {
+        !method.no_side_effects && !method.streams()
     }
 
     pub(crate) fn memory(&self) -> MutexGuard<'_, CallMemory<Arc<SharedRun>, Arc<CachedReply>>> {

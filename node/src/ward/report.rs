@@ -19,7 +19,8 @@ impl WardTable {
         for hosted in self.wards.iter_mut().filter(|hosted| !hosted.leaving) {
             let Some(group) = hosted.process_group() else { continue };
             let slot = hosted.slot;
-            let mut usage = stats.usage(group);
+            let mut usage =
+                hosted.pool().map_or_else(|| stats.usage(group), |pool| pool.copies.measure(stats));
             let more = hosted.more();
             // The total must not fall: the CPU time of a process is lost if it exits and nobody waits for it.
             usage.cpu = usage.cpu.max(more.usage.map(|(before, _)| before.cpu).unwrap_or_default());

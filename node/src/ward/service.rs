@@ -4,7 +4,8 @@
 //! grace, and are dropped after it. Work that does not return even then is abandoned.
 
 use std::{
-    collections::HashSet,
+    collections::HashMap,
+    convert::Infallible,
     future::{pending, ready},
     sync::{
         Arc, OnceLock,
@@ -13,15 +14,21 @@ use std::{
     time::Duration,
 };
 
-use arc_swap::ArcSwapOption;
+use arc_swap::{ArcSwap, ArcSwapOption};
 use futures_util::FutureExt as _;
 use tokio::time::timeout;
-use wardkeep_proto::{descriptors::Methods, v1};
+use wardkeep_proto::{
+    descriptors::{Method, Methods},
+    v1,
+};
 use wardkeep_server::{boxed_service::BoxedService, panics::Contained};
 
 use crate::{
+    allow::AllowList,
     attempts::{self, Attempt},
-    overload::{AdaptiveLimit, CallQueue, Limit, Refusal, Tenant},
+    error::NodeError,
+    overload::{AdaptiveLimit, CallQueue, Limit, Priority, Refusal, Tenant},
+    process::Serve,
     ward::{
         ABORT_TIMEOUT, CacheLimits, Ended, Incarnation, Panicked, ReplyCache, StopSignal, WardContext,
         stop_order,
@@ -34,10 +41,9 @@ const DRAIN_TIMEOUT_AFTER_PANIC: Duration = Duration::from_secs(5);
 /// Creates the tonic server of an incarnation.
 pub(crate) type ServiceFactory = Arc<dyn Fn(WardContext) -> BoxedService + Send + Sync>;
 
-/// What a service ward runs, and its settings.
-#[derive(Clone)]
+/// The settings of a ward that answers calls.
+#[derive(Clone, Default)]
 pub(crate) struct ServiceDescription {
-    factory: ServiceFactory,
     /// Full names of the gRPC services that it answers.
     pub(crate) names: Vec<String>,
     /// See [`ServiceWard::descriptors`](crate::ServiceWard::descriptors).
@@ -46,18 +52,19 @@ pub(crate) struct ServiceDescription {
     pub(crate) concurrency: Concurrency,
     pub(crate) queue: Option<usize>,
     pub(crate) dedupe: Option<CacheLimits>,
+    pub(crate) allow: Vec<v1::AccessRule>,
+    /// By the name of a method, without its service.
+    pub(crate) priorities: HashMap<String, Priority>,
 }
 
 impl ServiceDescription {
-    pub(crate) fn new(name: &str, factory: ServiceFactory) -> Self {
+    /// The settings of a program that serves.
+    pub(crate) fn of_program(serve: &Serve) -> Self {
         Self {
-            factory,
-            names: vec![name.to_owned()],
-            descriptors: Vec::new(),
-            on_panic: OnPanic::default(),
-            concurrency: Concurrency::Adaptive,
-            queue: None,
-            dedupe: None,
+            concurrency: serve.concurrency.map_or(Concurrency::Adaptive, Concurrency::Limited),
+            queue: serve.queue,
+            dedupe: serve.dedupe.map(|window| CacheLimits { window, entries: 10_000, bytes: 16 << 20 }),
+            ..Self::default()
         }
     }
 
@@ -74,9 +81,16 @@ impl ServiceDescription {
         }
     }
 
+    /// The priorities of its methods. `configured` takes precedence.
+    fn priorities(&self, configured: Option<&v1::ServiceLimits>) -> HashMap<String, Priority> {
+        let words = configured.into_iter().flat_map(|limits| &limits.priorities);
+        let configured = words.filter_map(|(method, word)| Some((method.clone(), Priority::named(word)?)));
+        self.priorities.clone().into_iter().chain(configured).collect()
+    }
+
     /// How many calls the ward works on at a time; `None` if any number. `configured` takes precedence.
     fn limit(&self, configured: Option<&v1::ServiceLimits>) -> Option<Limit> {
-        let (concurrency, queue) = match configured {
+        let (concurrency, queue) = match configured.filter(|it| it.adaptive || it.concurrency.is_some()) {
             None => (self.concurrency, self.queue),
             Some(limits) => {
                 let concurrency = match limits.concurrency {
@@ -95,10 +109,16 @@ impl ServiceDescription {
     }
 }
 
+/// The last part of `/package.Service/Method`.
+pub(crate) fn method_of(path: &str) -> &str {
+    path.rsplit_once('/').map_or(path, |(_, method)| method)
+}
+
 /// How many calls a service ward works on at the same time.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Concurrency {
     /// As many as help.
+    #[default]
     Adaptive,
     Limited(usize),
     Unlimited,
@@ -119,6 +139,10 @@ pub enum OnPanic {
 /// Leads calls to the current incarnation of a service ward.
 pub(crate) struct Route {
     pub(crate) ward: Arc<str>,
+    /// Who may call it, as its program says.
+    pub(crate) allow: AllowList,
+    /// The names of its methods. Empty if no descriptors have them.
+    methods: Vec<String>,
     /// `None` while the ward does not run.
     pub(crate) current: ArcSwapOption<Live>,
     pub(crate) record: Arc<ServiceRecord>,
@@ -130,16 +154,21 @@ pub(crate) struct ServiceRecord {
     pub(crate) reply_cache: Option<Arc<ReplyCache>>,
     /// Calls that go on without their callers. See [`DETACHED`](wardkeep_proto::headers::DETACHED).
     pub(crate) detached: OnceLock<Arc<ReplyCache>>,
-    /// Paths of the methods that are declared idempotent. Clients may repeat a call to them, whatever became
-    /// of it.
-    pub(crate) idempotent: HashSet<String>,
+    /// What descriptors say about its methods. Those of a program change with its version.
+    pub(crate) methods: ArcSwap<Methods>,
     /// Number of replies that came from an aborted incarnation. They were dropped.
     pub(crate) fenced: AtomicU64,
 }
 
+impl ServiceRecord {
+    pub(crate) fn method(&self, path: &str) -> Option<Method> {
+        self.methods.load().get(path).copied()
+    }
+}
+
 impl Route {
     /// # Errors
-    /// Says in one line why the ward cannot deduplicate its calls.
+    /// Says in one line which setting does not fit the methods of the ward.
     pub(crate) fn new(
         ward: Arc<str>,
         service: &ServiceDescription,
@@ -147,15 +176,33 @@ impl Route {
     ) -> Result<Arc<Self>, String> {
         let ServiceDescription { names, dedupe, .. } = service;
         let reply_cache = dedupe.map(|limits| ReplyCache::new(limits, names, methods)).transpose()?;
-        let known = names.iter().flat_map(|service| methods.of(service));
-        let idempotent = known.filter(|(_, shape)| shape.idempotent).map(|(path, _)| path.to_owned());
         let record = ServiceRecord {
             reply_cache,
             detached: OnceLock::new(),
-            idempotent: idempotent.collect(),
+            methods: ArcSwap::from_pointee(methods.clone()),
             fenced: AtomicU64::new(0),
         };
-        Ok(Arc::new(Self { ward, current: ArcSwapOption::empty(), record: Arc::new(record) }))
+        let allow = AllowList::new(&service.allow).map_err(|why| format!("allow: {why}"))?;
+        let methods =
+            names.iter().flat_map(|service| methods.of(service)).map(|(path, _)| method_of(path).to_owned());
+        let route = Self {
+            ward,
+            allow,
+            methods: methods.collect(),
+            current: ArcSwapOption::empty(),
+            record: Arc::new(record),
+        };
+        if let Some(name) = route.unknown_method(service.priorities.keys().chain(route.allow.methods())) {
+            return Err(format!("it has no method {name:?}, only {}", route.methods.join(", ")));
+        }
+        Ok(Arc::new(route))
+    }
+
+    /// The first of these names that is certainly not a method of the ward.
+    fn unknown_method<'a>(&self, mut names: impl Iterator<Item = &'a String>) -> Option<&'a String> {
+        names.find(|name| {
+            name.contains(['/', '.']) || !self.methods.is_empty() && !self.methods.contains(name)
+        })
     }
 }
 
@@ -165,14 +212,25 @@ pub(crate) struct Live {
     pub(crate) service: BoxedService,
     pub(crate) on_panic: OnPanic,
     pub(crate) call_queue: Option<Arc<CallQueue>>,
+    priorities: HashMap<String, Priority>,
     /// The reply to calls for which the queue has no room.
     pub(crate) refusal: Refusal,
     /// Whether each call runs in a task of its own.
     pub(crate) isolated: bool,
+    /// Whether `service` is our own, and passes calls on to a program.
+    pub(crate) forwards: bool,
     pub(crate) record: Arc<ServiceRecord>,
 }
 
 impl Live {
+    /// The priority of calls to this path that do not ask for one.
+    pub(crate) fn priority(&self, path: &str) -> Priority {
+        if self.priorities.is_empty() {
+            return Priority::Normal;
+        }
+        self.priorities.get(method_of(path)).copied().unwrap_or_default()
+    }
+
     /// Runs a part of a call's work, and measures it if somebody wants to know how long it takes.
     pub(crate) fn metered<T>(
         &self,
@@ -196,6 +254,7 @@ impl Live {
 
 /// Runs one incarnation until it crashes or is stopped. `isolated`: each call runs in a task of its own.
 pub(crate) async fn run(
+    factory: ServiceFactory,
     description: Arc<ServiceDescription>,
     isolated: bool,
     route: Arc<Route>,
@@ -203,7 +262,7 @@ pub(crate) async fn run(
     mut stop: StopSignal,
 ) -> Ended {
     // The factory is the ward's code and may panic or block, so it runs on the wards' runtime.
-    let (factory, context) = (description.factory.clone(), WardContext::of_ward(incarnation.clone()));
+    let context = WardContext::of_ward(incarnation.clone());
     let mut building = incarnation.home.runtime.spawn(Contained::new(async move { factory(context) }));
     let service = tokio::select! {
         built = &mut building => match built {
@@ -219,45 +278,26 @@ pub(crate) async fn run(
             };
         }
     };
-    let threads = incarnation.home.runtime.metrics().num_workers();
-    let go_live = |limits: Option<&v1::ServiceLimits>| {
-        let live = Live {
-            incarnation: incarnation.clone(),
-            service: service.clone(),
-            on_panic: description.on_panic,
-            call_queue: description.limit(limits).map(|limit| CallQueue::new(limit, threads)),
-            refusal: Refusal::default(),
-            isolated,
-            record: route.record.clone(),
-        };
-        route.current.store(Some(Arc::new(live)));
-    };
-    let mut configured = incarnation.home.limits.follow();
-    let mut limits = limits_of(&route.ward, &configured.borrow_and_update());
-    go_live(limits.as_ref());
+    let handler = if isolated { Handler::Isolated } else { Handler::Inline };
+    let follow_limits = open_route(description, route.clone(), incarnation.clone(), service, handler);
     incarnation.report_ready();
-    let follow_limits = async {
-        while configured.changed().await.is_ok() {
-            let now = limits_of(&route.ward, &configured.borrow_and_update());
-            if now != limits {
-                // Calls that have arrived stay in the old queue.
-                go_live(now.as_ref());
-                limits = now;
-            }
-        }
-        pending().await
-    };
     let end = tokio::select! {
         panicked = incarnation.crashed() => Err(panicked),
-        grace = stop_order(&mut stop) => Ok(grace),
-        never = follow_limits => never,
+        order = stop_order(&mut stop) => Ok(order),
+        never = follow_limits => match never {},
     };
     route.current.store(None);
-    incarnation.stop();
     match end {
-        Ok(grace) if drain(&incarnation, grace).await => Ended::new(v1::ExitKind::Stopped),
-        Ok(_) => incarnation.abandon(ready(())),
+        Ok(order) => {
+            let (stall, grace) = order.begin(incarnation.inspect()).await;
+            incarnation.stop();
+            let is_drained = drain(&incarnation, grace).await;
+            let ended =
+                if is_drained { Ended::new(v1::ExitKind::Stopped) } else { incarnation.abandon(ready(())) };
+            ended.after(stall)
+        }
         Err(Panicked { error, traceparent }) => {
+            incarnation.stop();
             // The next incarnation starts at once. Calls in progress may still finish.
             let leftover = async move {
                 if !drain(&incarnation, DRAIN_TIMEOUT_AFTER_PANIC).await {
@@ -267,6 +307,64 @@ pub(crate) async fn run(
             let leftover = Some(leftover.boxed());
             Ended { kind: v1::ExitKind::Panicked, error: Some(error), traceparent, leftover }
         }
+    }
+}
+
+/// Where the calls of a ward run.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Handler {
+    Inline,
+    /// Each in a task of its own.
+    Isolated,
+    Program,
+}
+
+/// Leads the calls of a route to `service` from now on. The future applies changes of the supervisor's limits.
+pub(crate) fn open_route(
+    description: Arc<ServiceDescription>,
+    route: Arc<Route>,
+    incarnation: Arc<Incarnation>,
+    service: BoxedService,
+    handler: Handler,
+) -> impl Future<Output = Infallible> {
+    let threads = incarnation.home.runtime.metrics().num_workers();
+    let (ward, mut configured) = (route.ward.clone(), incarnation.home.limits.follow());
+    let go_live = move |limits: Option<&v1::ServiceLimits>| {
+        if let Some(limits) = limits {
+            let with_rules = limits.allow.iter().map(|rule| &rule.method).filter(|method| !method.is_empty());
+            if let Some(name) = route.unknown_method(limits.priorities.keys().chain(with_rules)) {
+                let what = format!(
+                    "the supervisor's file has a rule for {name:?}, but ward {} has no such method",
+                    route.ward
+                );
+                WardContext::of_ward(incarnation.clone()).report(NodeError::Misconfigured(what).into());
+            }
+        }
+        let live = Live {
+            incarnation: incarnation.clone(),
+            service: service.clone(),
+            on_panic: description.on_panic,
+            call_queue: description.limit(limits).map(|limit| CallQueue::new(limit, threads)),
+            priorities: description.priorities(limits),
+            refusal: Refusal::default(),
+            isolated: handler == Handler::Isolated,
+            forwards: handler == Handler::Program,
+            record: route.record.clone(),
+        };
+        route.current.store(Some(Arc::new(live)));
+    };
+    let mut limits = limits_of(&ward, &configured.borrow_and_update());
+    go_live(limits.as_ref());
+    async move {
+        while configured.changed().await.is_ok() {
+            let now = limits_of(&ward, &configured.borrow_and_update());
+            if now != limits {
+                // Calls that have arrived stay in the old queue.
+                go_live(now.as_ref());
+                limits = now;
+            }
+        }
+        pending().await
     }
 }
 

@@ -8,6 +8,7 @@ use wardkeep_proto::{Error, v1};
 use wardkeep_server::panics::Contained;
 use wardkeep_steward::Phase;
 
+use crate::serving::{self, Order, Run};
 use crate::ward::{
     Control, Ended, Incarnation, StopSignal, Sweep, WardEvent, WardTable, Work, process, service,
 };
@@ -35,9 +36,14 @@ impl WardTable {
         // It has heartbeats of its own, so the work of an abandoned incarnation does not count against it.
         let (stall_timeout, grace) = (hosted.ward.spec.stall_timeout, hosted.ward.spec.grace);
         let name = hosted.ward.name.clone();
-        let incarnation = Incarnation::new(home, name, hosted.slot, hosted.number, stall_timeout);
-        hosted.incarnation = Some(incarnation.clone());
-        hosted.sweep = Sweep::default();
+        let has_limit = stall_timeout.or(hosted.ward.spec.pulse_timeout).is_some();
+        let can_stall = has_limit && hosted.ward.kind() != v1::WardKind::Process;
+        let incarnation = Incarnation::new(home, name, hosted.slot, hosted.number, stall_timeout, can_stall);
+        match hosted.incarnation.replace(incarnation.clone()) {
+            // Calls to a program go on across a restart.
+            Some(last) if hosted.pool().is_some() => hosted.sweep.hand_over(&last.heart, &incarnation.heart),
+            _ => hosted.sweep = Sweep::default(),
+        }
         match hosted.ward.work.clone() {
             Work::Task(factory) => {
                 hosted.control = Some(Control::Task(Some(factory.launch(incarnation.clone()))));
@@ -46,15 +52,31 @@ impl WardTable {
                 self.settle(WardEvent::Ready(incarnation));
                 return Ok(());
             }
-            Work::Service(service) => {
+            Work::Service(factory, service) => {
                 // Every service ward has a route.
                 let Some(route) = hosted.more().route.clone() else { return Ok(()) };
                 let isolated = stall_timeout.is_some();
                 self.run(&incarnation, |stop| {
-                    service::run(service, isolated, route, incarnation.clone(), stop)
+                    service::run((*factory).clone(), service, isolated, route, incarnation.clone(), stop)
                 });
             }
-            Work::Process(program) => {
+            Work::Process(program, _) if program.serve.is_some() => {
+                hosted.control = Some(Control::Pool);
+                let (spec, more) = (hosted.ward.spec.clone(), hosted.more());
+                let (Some(route), Some(tail)) = (more.route.clone(), more.tail.clone()) else {
+                    return Ok(());
+                };
+                let run = Run::new(incarnation, program, spec, route, tail);
+                if let Some(pool) = &more.pool {
+                    pool.order(Order::Start(run));
+                } else {
+                    let (pool, task) = serving::start(run);
+                    more.pool = Some(pool);
+                    self.pools.spawn(task);
+                }
+            }
+            Work::Process(program, _) => {
+                hosted.more().pool = None;
                 let tail = hosted.more().tail.clone().unwrap_or_default();
                 self.run(&incarnation, |stop| process::run(program, incarnation.clone(), stop, tail, grace));
             }

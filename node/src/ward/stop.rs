@@ -1,13 +1,25 @@
 //! Stops wards, and keeps them down until an operator starts them.
 
-use std::time::Duration;
+use std::{sync::atomic::Ordering::SeqCst, time::Duration};
 
 use wardkeep_proto::Error;
 use wardkeep_steward::Phase;
 
-use crate::ward::{Control, WardTable, task};
+use crate::{
+    serving::Order,
+    ward::{Control, StopOrder, WardTable, task},
+};
+
+/// How far the age of work at the last sweep may be behind the age that the steward has computed.
+const SWEEP_LAG: Duration = Duration::from_millis(150);
 
 impl WardTable {
+    /// Stops the copies that still wait for the next incarnation of their ward.
+    pub(crate) async fn close_pools(&mut self) {
+        self.wards.iter_mut().filter_map(|hosted| hosted.more.as_mut()).for_each(|more| more.pool = None);
+        while self.pools.join_next().await.is_some() {}
+    }
+
     /// Stops this incarnation. Without `grace`, the ward's own grace applies. Does nothing if the ward does
     /// not run.
     ///
@@ -15,25 +27,54 @@ impl WardTable {
     /// Fails with [`NodeError::OtherIncarnation`](crate::NodeError::OtherIncarnation) if `incarnation` is not
     /// the latest one.
     pub(crate) fn stop(&mut self, slot: u32, incarnation: u64, grace: Option<Duration>) -> Result<(), Error> {
+        self.stop_or_replace(slot, incarnation, grace, false, false)
+    }
+
+    /// Like [`stop`](Self::stop). If the incarnation is `replaced`, a program that serves keeps its healthy copies for the
+    /// next one.
+    pub(crate) fn stop_or_replace(
+        &mut self,
+        slot: u32,
+        incarnation: u64,
+        grace: Option<Duration>,
+        replaced: bool,
+        stalled: bool,
+    ) -> Result<(), Error> {
         let hosted = self.get(slot)?;
         if hosted.number != incarnation {
             return Err(hosted.other_incarnation(incarnation));
         }
         let grace = grace.unwrap_or(hosted.ward.spec.grace);
+        let order = StopOrder { grace, stalled };
         let Some(current) = hosted.incarnation.clone() else { return Ok(()) };
         let running = match &mut hosted.control {
             None => return Ok(()),
             Some(Control::Task(running)) => running.take(),
+            Some(Control::Pool) => {
+                let limit = hosted.ward.spec.stall_timeout;
+                let stuck = limit.and_then(|limit| {
+                    hosted.sweep.overdue_slice(&current.heart, limit.saturating_sub(SWEEP_LAG))
+                });
+                let goes_on = replaced && hosted.ward.serve().is_some() && !hosted.held;
+                let order = if goes_on { Order::HandOver { grace, stuck } } else { Order::Stop(grace) };
+                if let Some(pool) = hosted.pool() {
+                    pool.order(order);
+                }
+                None
+            }
             Some(Control::Watched(stop)) => {
-                stop.send_replace(Some(grace));
+                stop.send_replace(Some(order));
                 None
             }
         };
         hosted.phase = Phase::Stopping;
         if let Some(running) = running {
-            current.stop();
+            current.has_stalled.store(stalled, SeqCst);
+            if !stalled {
+                current.stop();
+            }
             let current = current.clone();
-            self.runs.spawn(async move { (current.clone(), task::stop(running, current, grace).await) });
+            self.runs.spawn(async move { (current.clone(), task::stop(running, current, order).await) });
         }
         self.note(slot, None);
         #[cfg(any(test, feature = "testing"))]
@@ -55,6 +96,9 @@ impl WardTable {
             return Err(hosted.other_incarnation(incarnation));
         }
         (hosted.held, hosted.quarantined) = (true, quarantined);
+        if let Some(pool) = hosted.pool() {
+            pool.order(Order::NoSuccessor);
+        }
         if hosted.control.is_none() {
             hosted.phase = hosted.phase_when_down();
         }

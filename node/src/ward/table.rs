@@ -16,6 +16,7 @@ use crate::{
     error::NodeError,
     overload::ConfiguredLimits,
     process::Tail,
+    serving::Offer,
     ward::{Ended, Home, HostedWard, Incarnation, Route, Ward, WardEvent, Work},
 };
 
@@ -34,8 +35,12 @@ pub(crate) struct WardTable {
     pub(crate) runs: JoinSet<(Arc<Incarnation>, Ended)>,
     /// What is left of incarnations that have ended: calls that may still finish, and blocked threads.
     pub(crate) leftovers: JoinSet<()>,
+    /// They run the copies of programs that serve.
+    pub(crate) pools: JoinSet<()>,
     /// Changes of wards that are still to be reported, in order.
     pub(crate) changes: Vec<v1::WardChange>,
+    /// Services of programs that are still to be routed, by slot.
+    pub(crate) offers: Vec<(u32, Arc<Offer>)>,
     /// Errors that are still to be logged.
     pub(crate) unwritten: Vec<Error>,
     /// A deliberate bug for tests: reports a ward as stopped before it has ended.
@@ -69,7 +74,9 @@ impl WardTable {
             events,
             runs: JoinSet::new(),
             leftovers: JoinSet::new(),
+            pools: JoinSet::new(),
             changes: Vec::new(),
+            offers: Vec::new(),
             unwritten: Vec::new(),
             #[cfg(any(test, feature = "testing"))]
             hurries: false,
@@ -88,14 +95,28 @@ impl WardTable {
 
     /// Replaces the description of a ward. A changed program takes effect with the next incarnation,
     /// everything else at once. `outdated` says whether the running incarnation needs a restart for that.
-    pub(crate) fn describe(&mut self, slot: u32, ward: Ward, outdated: bool) {
+    pub(crate) fn describe(&mut self, slot: u32, mut ward: Ward, route: Option<Arc<Route>>, outdated: bool) {
         let Some(hosted) = self.at_mut(slot) else { return };
         let tail = hosted.more.as_ref().and_then(|more| more.tail.as_ref());
-        if let (Some(tail), Work::Process(program)) = (tail, &ward.work) {
+        if let (Some(tail), Work::Process(program, _)) = (tail, &ward.work) {
             tail.limit(program.output);
         }
         hosted.outdated |= outdated && hosted.control.is_some();
+        if let Some(route) = route {
+            hosted.more().route.get_or_insert(route);
+            if let (Work::Process(_, known), Work::Process(_, offer)) = (&hosted.ward.work, &mut ward.work) {
+                *offer = known.clone();
+            }
+        }
         hosted.ward = ward;
+    }
+
+    /// Sets the services of a program that serves, and returns those that it had.
+    pub(crate) fn replace_offer(&mut self, slot: u32, offer: Arc<Offer>) -> Option<Arc<Offer>> {
+        match &mut self.at_mut(slot).filter(|hosted| !hosted.leaving)?.ward.work {
+            Work::Process(program, known) if program.serve.is_some() => Some(std::mem::replace(known, offer)),
+            _ => None,
+        }
     }
 
     /// Begins to remove a ward: it is not started again and no longer shown. The caller must stop it.

@@ -6,14 +6,19 @@
 //! There may be very many task wards, so each one costs a single tokio task, which reports its own end. Only
 //! while it is being stopped does a second task wait for it.
 
-use std::{future::ready, sync::Arc, time::Duration};
+use std::{
+    future::{poll_fn, ready},
+    sync::{Arc, atomic::Ordering::SeqCst},
+    time::Duration,
+};
 
 use futures_util::FutureExt as _;
 use tokio::{task::JoinHandle, time::timeout};
 use wardkeep_proto::{Error, v1};
 use wardkeep_server::panics::Contained;
 
-use crate::ward::{ABORT_TIMEOUT, Ended, Incarnation, WardContext, WardEvent};
+use crate::stall::{Code, Tracked};
+use crate::ward::{ABORT_TIMEOUT, Ended, Incarnation, StopOrder, WardContext, WardEvent};
 
 /// What the ward's code returned; the outer error is a panic.
 type Outcome = Result<Result<(), Error>, Error>;
@@ -39,7 +44,11 @@ where
         let end = TaskEnd(Some(incarnation.clone()));
         // Combinators, because an `async` block would keep space for values that it has already moved out.
         let body = futures_util::future::lazy(move |_| (self.0)(context)).flatten();
-        incarnation.home.runtime.spawn(Contained::new(body).map(move |outcome| end.report(outcome)))
+        let (run, runtime) =
+            (Contained::new(body).map(move |outcome| end.report(outcome)), &incarnation.home.runtime);
+        let Some(tracked) = incarnation.track(|| Code::Task) else { return runtime.spawn(run) };
+        let mut run = Box::pin(run);
+        runtime.spawn(poll_fn(move |cx| Tracked::poll(Some(&tracked), cx, |cx| run.poll_unpin(cx))))
     }
 }
 
@@ -49,7 +58,8 @@ struct TaskEnd(Option<Arc<Incarnation>>);
 impl TaskEnd {
     fn report(mut self, outcome: Outcome) -> Option<Outcome> {
         let incarnation = self.0.take()?;
-        if incarnation.is_stopped() {
+        // The signal that asks a thread for its stack may end the system call in which it was stuck.
+        if incarnation.is_stopped() || incarnation.has_stalled.load(SeqCst) {
             return Some(outcome);
         }
         ended_by_itself(
@@ -90,9 +100,16 @@ fn ended_by_itself(incarnation: Arc<Incarnation>, mut ended: Ended) {
     let _ = incarnation.home.events.clone().send(WardEvent::Ended(incarnation, ended));
 }
 
+/// Stops a task.
+pub(crate) async fn stop(running: Running, incarnation: Arc<Incarnation>, order: StopOrder) -> Ended {
+    let (stall, grace) = order.begin(incarnation.inspect()).await;
+    incarnation.stop();
+    wait_for_end(running, incarnation, grace).await.after(stall)
+}
+
 /// Waits for a task that was told to stop. Aborts it after `grace`, and abandons it if it still does not
 /// return.
-pub(crate) async fn stop(mut running: Running, incarnation: Arc<Incarnation>, grace: Duration) -> Ended {
+async fn wait_for_end(mut running: Running, incarnation: Arc<Incarnation>, grace: Duration) -> Ended {
     let mut returned = timeout(grace, &mut running).await;
     if returned.is_err() {
         running.abort();

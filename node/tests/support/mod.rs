@@ -337,7 +337,7 @@ pub async fn serve(services: Services) -> (String, Running) {
     let uri = format!("http://{}", listener.local_addr().unwrap());
     let limits = Limits { shutdown_grace: Duration::from_millis(10), ..Limits::default() };
     let running = Running::new(|stop| async move {
-        http2::serve(listener, services.into_service("test"), limits, stop).await;
+        http2::serve(listener, services.into_service("test"), limits, stop, None).await;
         Ok(())
     });
     (uri, running)

@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use tonic::Code;
-use wardkeep_node::{Audience, Node, Rate, TenantLimits, Tenants};
+use wardkeep_node::{Audience, Node, Priority, Rate, TenantLimits, Tenants};
 use wardkeep_proto::v1;
 
 use crate::{
-    Caller, failure,
+    Caller, failure, is_full,
     support::{Insides, start, trouble, well_formed, with},
-    text,
+    text, with_caller,
 };
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -71,4 +71,23 @@ async fn limits_that_admit_no_calls_are_refused_before_the_node_starts() {
     let refused = node.bind("127.0.0.1:0").await.err().unwrap();
     assert_eq!(refused.reason(), "MISCONFIGURED");
     assert!(refused.to_string().contains("tenant acme: concurrency 0 admits no calls"), "{refused}");
+}
+
+#[tokio::test]
+async fn a_call_has_the_priority_of_its_method_unless_it_asks_for_another() {
+    let insides = Insides::default();
+    let ward = trouble(&insides).concurrency(1).queue(1).priority("StartWard", Priority::Batch);
+    with_caller(ward, async |_, caller| {
+        let first = caller.end_of("gate", &[]);
+        insides.started.reaches(1).await;
+        let batch = caller.end_of("ok", &[]);
+        is_full(&caller).await;
+        let normal = caller.end_of("ok", &[("wardkeep-priority", "normal".to_owned())]);
+        assert_eq!(failure(&batch.await.unwrap()).0, Code::ResourceExhausted);
+        insides.gate.open();
+        for call in [first, normal] {
+            assert_eq!(failure(&call.await.unwrap()).0, Code::Ok);
+        }
+    })
+    .await;
 }

@@ -180,7 +180,7 @@ async fn the_load_is_sent_to_callers_with_a_request_id_unless_they_are_untrusted
 #[tokio::test]
 async fn thousands_are_withdrawn_at_once_and_their_connection_goes_on() {
     let insides = Insides::default();
-    with_caller(trouble(&insides), async |_, caller| {
+    with_caller(trouble(&insides).unlimited(), async |_, caller| {
         let id = Uuid::now_v7();
         let calls: Vec<_> = (0..1_000).map(|attempt| caller.end_of("forever", &named(id, attempt))).collect();
         insides.started.reaches(1_000).await;

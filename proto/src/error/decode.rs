@@ -42,7 +42,8 @@ const MAX_HASH_LEN: usize = 64;
 const MAX_CLOCK_AHEAD: TimeDelta = TimeDelta::days(1);
 
 /// How the message begins when gRPC's Python library reports an exception that no handler caught.
-const PYTHON_UNCAUGHT: [&str; 2] = ["Exception calling application: ", "Exception iterating responses: "];
+const PYTHON_UNCAUGHT: [&str; 3] =
+    ["Exception calling application: ", "Unexpected <class '", "Exception iterating responses: "];
 
 impl Error {
     /// Reads the error that a status carries. A status without one is *adopted*: it becomes an error with an
@@ -297,6 +298,7 @@ mod tests {
             (bad_request, "x", false),
             (Status::internal("the password is 1234"), plain, true),
             (Status::unknown(""), plain, true),
+            (Status::unknown("Unexpected <class 'KeyError'>: 'DATABASE_URL'"), plain, true),
             (Status::unknown("Exception calling application: 'DATABASE_URL'"), plain, true),
             (Status::from_error(Box::new(std::fmt::Error)), plain, true),
         ] {

@@ -159,6 +159,7 @@ fn size(any: &prost_types::Any) -> usize {
 /// Cuts lists to the length that readers accept.
 fn limit_lists(e: &mut v1::Error) {
     e.output.clear();
+    e.activities.clear();
     let mut cut = vec![
         keep_first(&mut e.causes, MAX_LIST_LEN, "causes"),
         keep_first(&mut e.related_ids, MAX_LIST_LEN, "related_ids"),

@@ -7,7 +7,7 @@ use chrono::{DateTime, Utc};
 use crate::{
     context::{self, RequestContext},
     convert::{machine_name, new_id, timestamp},
-    error::{Code, Frames, build_id, details, exact_hash, group_hash, logical_site},
+    error::{Code, Frames, build_id, details, exact_hash, group_hash, logical_site, stack::MAX_FRAMES},
     v1,
 };
 
@@ -290,6 +290,19 @@ impl Error {
             hop.frames.clear();
             hop.build_id.clear();
         }
+        self.rehash();
+        self
+    }
+
+    /// Adds what a ward was doing when it stalled. The first stack among them becomes the stack of this error.
+    #[must_use]
+    pub fn doing(mut self, activities: Vec<v1::Activity>) -> Self {
+        let first = activities.iter().find(|activity| !activity.frames.is_empty());
+        if let Some((hop, first)) = self.0.record.hops.last_mut().zip(first) {
+            hop.frames = first.frames.iter().copied().take(MAX_FRAMES).collect();
+            build_id().clone_into(&mut hop.build_id);
+        }
+        self.0.record.activities = activities;
         self.rehash();
         self
     }

@@ -62,6 +62,13 @@ impl Frames {
         Self(frames)
     }
 
+    /// Converts return addresses in this process. Those outside the main module are left out.
+    pub fn of(addresses: impl IntoIterator<Item = usize>) -> Self {
+        let Some(module) = module() else { return Self::default() };
+        let calls = addresses.into_iter().map(|address| (address as u64).saturating_sub(1));
+        Self(calls.filter(|at| module.code.contains(at)).map(|at| at - module.bias).collect())
+    }
+
     /// The addresses, innermost first.
     pub fn into_vec(self) -> Vec<u64> {
         self.0

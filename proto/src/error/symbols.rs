@@ -13,8 +13,7 @@ use object::{Object as _, ObjectSegment as _};
 
 use crate::{
     error::{hash, logical_site, stack},
-    prefix,
-    v1::Hop,
+    prefix, v1,
 };
 
 /// Maximum number of names in the cache.
@@ -74,13 +73,16 @@ impl Symbols {
         name
     }
 
-    /// Adds the names of the functions to the place where an error arose. A stripped file has no names, and
-    /// changes nothing.
-    pub fn name_functions(&mut self, hop: &mut Hop) {
-        let names: Vec<_> = hop.frames.iter().map(|frame| self.name(*frame)).collect();
-        if names.iter().any(Option::is_some) {
-            let short = |name: Option<String>| prefix(&name.unwrap_or_default(), MAX_NAME_LEN).to_owned();
-            hop.functions = names.into_iter().map(short).collect();
+    /// Adds the names of the functions to the stacks of an error that arose in this build. A stripped file has no
+    /// names, and changes nothing.
+    pub fn name_functions(&mut self, error: &mut v1::Error) {
+        let origin = error.hops.last_mut().map(|hop| (&hop.frames, &mut hop.functions));
+        let activities = error.activities.iter_mut().map(|it| (&it.frames, &mut it.lines));
+        for (frames, functions) in activities.chain(origin) {
+            let names: Vec<_> = frames.iter().map(|frame| self.name(*frame)).collect();
+            if names.iter().any(Option::is_some) {
+                *functions = names.into_iter().map(|name| short(&name.unwrap_or_default())).collect();
+            }
         }
     }
 
@@ -111,6 +113,36 @@ impl Symbols {
         let parts: Vec<_> = parts.collect();
         (!parts.is_empty()).then(|| parts.join(" < "))
     }
+}
+
+/// Whether a part of a [name](Symbols::name) is in the source of Rust, of a library that wardkeep uses, or of wardkeep.
+pub fn is_in_library(function: &str) -> bool {
+    const LIBRARIES: [&str; 13] = [
+        "core",
+        "std",
+        "alloc",
+        "tokio",
+        "futures",
+        "tracing",
+        "tower",
+        "tonic",
+        "http",
+        "backtrace",
+        "node",
+        "server",
+        "proto",
+    ];
+    let file = function.rsplit_once(" (").map_or("std", |(_, file)| file);
+    file.split(['/', '-']).next().is_some_and(|name| LIBRARIES.contains(&name))
+}
+
+/// Cuts a name. Inlined functions of libraries go first.
+fn short(name: &str) -> String {
+    let Some((inlined, function)) = name.rsplit_once(" < ").filter(|_| name.len() > MAX_NAME_LEN) else {
+        return prefix(name, MAX_NAME_LEN).to_owned();
+    };
+    let own: Vec<_> = inlined.split(" < ").filter(|part| !is_in_library(part)).chain([function]).collect();
+    prefix(&own.join(" < "), MAX_NAME_LEN).to_owned()
 }
 
 /// `core::ptr::read<alloc::string::String>::h0123456789abcdef` -> `core::ptr::read`.

@@ -187,6 +187,7 @@ fn record(u: &mut Unstructured<'_>, code: i32) -> Result<v1::Error> {
         help_url: text(u, "")?,
         output: vec![text(u, "printed")?; count(u)?],
         said_by: text(u, "")?,
+        activities: Vec::new(),
     })
 }
 

@@ -23,6 +23,7 @@ use tracing_subscriber::{
     filter::{FilterExt as _, LevelFilter, filter_fn},
     fmt::{MakeWriter, format::Format},
     layer::SubscriberExt as _,
+    registry::LookupSpan as _,
     util::SubscriberInitExt as _,
 };
 
@@ -69,6 +70,15 @@ pub fn init(service: &str, format: LogFormat, verbose: u8) -> Result<Telemetry, 
         #[cfg(feature = "otlp")]
         _export: export,
     })
+}
+
+/// The names of the spans that this thread is in, the outermost first.
+pub fn current_spans() -> Vec<&'static str> {
+    let names = tracing::Span::current().with_subscriber(|(id, subscriber)| {
+        let span = subscriber.downcast_ref::<Registry>()?.span(id)?;
+        Some(span.scope().from_root().map(|span| span.name()).collect())
+    });
+    names.flatten().unwrap_or_default()
 }
 
 type BoxedLayer = Box<dyn Layer<Registry> + Send + Sync>;

@@ -51,11 +51,13 @@ impl Steward {
             return;
         }
         let Some(ward) = self.ward_mut(id).filter(|ward| ward.live) else { return };
-        let incarnation = ward.incarnation;
+        let (incarnation, is_temporary) = (ward.incarnation, ward.spec().restart == Restart::Temporary);
         let Some(order) = ward.order.as_mut().filter(|order| order.sent.is_none()) else { return };
         order.sent = Some(active_now);
         let (grace, cause) = (order.grace, order.cause.clone());
-        self.out.push(Action::Stop { ward: id.clone(), incarnation, grace, cause });
+        let stalled = order.then == AfterStop::Fail;
+        let replaced = order.then == AfterStop::Restart || stalled && !is_temporary;
+        self.out.push(Action::Stop { ward: id.clone(), incarnation, grace, replaced, stalled, cause });
     }
 
     /// Whether a message is about the current incarnation or a newer one. A newer one is accepted as the

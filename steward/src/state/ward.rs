@@ -246,7 +246,12 @@ impl Ward {
     pub(crate) fn time_limit(&self, runtime_stalled: bool, pulsed: Time) -> Option<TimeLimit> {
         let spec = self.spec();
         let (what, allowed, used, at) = match (self.phase, self.oldest()) {
-            (Phase::Running, Some((age, at))) if spec.stall_timeout.is_some() => {
+            // The old copies of a program take calls while it starts.
+            (phase, Some((age, at)))
+                if spec.stall_timeout.is_some()
+                    && (phase == Phase::Running
+                        || phase == Phase::Starting && self.live && !spec.in_process) =>
+            {
                 ("work", spec.stall_timeout, age, at)
             }
             _ if runtime_stalled => return None,

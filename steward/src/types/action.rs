@@ -25,6 +25,11 @@ pub enum Action {
         incarnation: u64,
         /// How long the ward may take before it is stopped by force.
         grace: Duration,
+        /// Somebody has asked for a restart, or the ward has stalled. Parts of it that still work may go on until the
+        /// next incarnation replaces them, or [`Hold`](Self::Hold) follows.
+        replaced: bool,
+        /// It has exceeded a time limit.
+        stalled: bool,
         /// Why.
         cause: Cause,
     },

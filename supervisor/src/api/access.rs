@@ -1,21 +1,36 @@
-//! Decides who may change things. On a loopback address that is root and the supervisor's own user. Other
-//! users of the machine may only look. On an address that was opened to other machines (`--insecure`) the
-//! supervisor does not know who connects, and accepts changes from everyone who reaches it.
+//! Decides who may do what.
+//!
+//! * With TLS, [one table](wardkeep_server::access) says what each role may call. Root and the supervisor's own user on its
+//!   machine need no certificate.
+//! * Without TLS, these two may do everything, and other users of the machine may only look.
+//! * With `--insecure`, the supervisor does not know who connects, and accepts changes from everyone who reaches it.
 
-use std::{convert::Infallible, net::SocketAddr, sync::Arc};
+use std::{convert::Infallible, sync::Arc};
 
-use futures_util::future::{Either, Ready, ready};
+use futures_util::future::{BoxFuture, FutureExt as _, TryFutureExt as _, ready};
 use http::{Request, Response};
 use tonic::{Status, body::Body};
 use tower::{Service, service_fn, util::ServiceFn};
 use wardkeep_node::{ErrorBuffer, Peer, own_users, user_name, users_are_known};
-use wardkeep_proto::{Error, FILE_DESCRIPTOR_SET, descriptors::Methods};
-use wardkeep_server::error::ServerError;
+use wardkeep_proto::{Error, FILE_DESCRIPTOR_SET, descriptors::Methods, identity::Identity, tls::Caller};
+use wardkeep_server::{access::Allowed, error::ServerError, redact::hide_details};
 
-use crate::{error::SupervisorError, fleet::errors::report};
+use crate::{
+    error::{NAME, SupervisorError},
+    fleet::errors::report,
+};
 
-/// Who else may change things, apart from root and the supervisor's own user, in words. `None`: nobody.
-pub(crate) fn open_to(address: SocketAddr, insecure: bool) -> Option<&'static str> {
+tokio::task_local! {
+    static CALLER: Arc<Identity>;
+}
+
+/// Who makes the call that this task serves. `None` if the caller has no certificate.
+pub(crate) fn caller() -> Option<Arc<Identity>> {
+    CALLER.try_with(Clone::clone).ok()
+}
+
+/// Who may change things at a supervisor without TLS, apart from root and its own user, in words. `None`: nobody.
+pub(crate) fn open_to(address: std::net::SocketAddr, insecure: bool) -> Option<&'static str> {
     if insecure || !address.ip().is_loopback() {
         Some("everyone who can reach it (--insecure)")
     } else if !users_are_known() {
@@ -26,28 +41,41 @@ pub(crate) fn open_to(address: SocketAddr, insecure: bool) -> Option<&'static st
 }
 
 /// The future of an answer: that of the service, or a refusal.
-type Answer<F> = Either<F, Ready<Result<Response<Body>, Infallible>>>;
+type Answer = BoxFuture<'static, Result<Response<Body>, Infallible>>;
 
-/// Puts a check in front of a service that is always ready. Other users may look, but their changes are
-/// refused. If `is_open`, everyone may change things.
+/// Puts a check in front of a service that is always ready. If `is_open`, everyone may change things.
 ///
 /// # Errors
 /// Fails if the supervisor's own protobuf descriptors cannot be decoded.
-#[expect(clippy::type_complexity, reason = "the closure has no name")]
 pub(crate) fn guarded<S>(
     mut inner: S,
     is_open: bool,
     error_buffer: ErrorBuffer,
-) -> Result<ServiceFn<impl FnMut(Request<Body>) -> Answer<S::Future> + Clone>, Error>
+) -> Result<ServiceFn<impl FnMut(Request<Body>) -> Answer + Clone>, Error>
 where
-    S: Service<Request<Body>, Response = Response<Body>, Error = Infallible> + Clone,
+    S: Service<Request<Body>, Response = Response<Body>, Error = Infallible, Future: Send + 'static> + Clone,
 {
     let methods = Arc::new(Methods::read([FILE_DESCRIPTOR_SET]).map_err(ServerError::from)?);
-    Ok(service_fn(move |request| {
-        let refusal = if is_open { None } else { refusal(&request, &methods) };
-        let Some(refusal) = refusal else { return Either::Left(inner.call(request)) };
-        let refusal = report(refusal, &error_buffer);
-        Either::Right(ready(Ok(Status::from(refusal).into_http())))
+    Ok(service_fn(move |request: Request<Body>| {
+        let caller = request.extensions().get::<Caller>();
+        let refusal = match caller {
+            Some(caller) => {
+                let denied = Allowed::of(request.uri().path()).check(caller, &request).err();
+                denied.map(|denied| denied.status(NAME, &error_buffer))
+            }
+            None if is_open => None,
+            None => refusal(&request, &methods).map(|error| Status::from(report(error, &error_buffer))),
+        };
+        if let Some(refusal) = refusal {
+            return ready(Ok(refusal.into_http())).boxed();
+        }
+        match caller.cloned() {
+            Some(Caller::Known { identity, .. }) => CALLER.scope(identity, inner.call(request)).boxed(),
+            Some(Caller::Unknown(_)) => {
+                inner.call(request).map_ok(|reply| hide_details(reply, NAME.into())).boxed()
+            }
+            None => inner.call(request).boxed(),
+        }
     }))
 }
 

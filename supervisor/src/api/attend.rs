@@ -14,10 +14,11 @@ use wardkeep_proto::{
     Error,
     v1::{self, node_message::Kind as Up, stewardship_server::Stewardship},
 };
+use wardkeep_server::access::Denied;
 
 use crate::{
-    api::{Answer, truncate},
-    error::SupervisorError,
+    api::{Answer, access, truncate},
+    error::{NAME, SupervisorError},
     fleet::{
         errors::report,
         messages::{Attach, Claim, FleetMessage, SessionId},
@@ -53,6 +54,21 @@ impl Attend {
     ) -> Self {
         Self { fleet, seats: Arc::new(Semaphore::new(sessions)), sessions, error_buffer, rules }
     }
+
+    /// Refuses a node that is not who its certificate says.
+    fn speaks_as_itself(&self, node: &v1::NodeInfo, method: &str) -> Result<(), Status> {
+        let Some(caller) = access::caller() else { return Ok(()) };
+        let why = if caller.name() != node.name {
+            format!("it calls itself {}; use the name in its certificate", node.name)
+        } else if !node.uri.starts_with("https://") {
+            // With `http://127.0.0.1`, it could make others call servers on their own machines, with their own rights.
+            "it must advertise an address with https://".to_owned()
+        } else {
+            return Ok(());
+        };
+        Err(Denied::known(&caller, &format!("wardkeep.v1.Stewardship/{method}"), &why)
+            .status(NAME, &self.error_buffer))
+    }
 }
 
 /// Logs an error of a session, and turns it into the status that the node gets.
@@ -71,6 +87,7 @@ impl Stewardship for Attend {
         let node = node.unwrap_or_default();
         died.iter_mut().for_each(truncate::dead_process);
         let boot = validate::node(&node).map_err(|what| refuse(protocol(what), &self.error_buffer))?;
+        self.speaks_as_itself(&node, "ClaimName")?;
         let (answer, answered) = oneshot::channel();
         let claim = FleetMessage::Claim(Box::new(Claim { node, boot, died, answer }));
         let ending = || Error::from(SupervisorError::ShuttingDown);
@@ -86,6 +103,7 @@ impl Stewardship for Attend {
         let refused = |error: Error| refuse(error, &self.error_buffer);
         let mut hello = first_message(&mut up).await.map_err(refused)?;
         let boot = validate::check(&hello).map_err(|what| refused(protocol(what)))?;
+        self.speaks_as_itself(hello.node.get_or_insert_default(), "Attend")?;
         truncate::hello(&mut hello);
         let seat = self.seats.clone().try_acquire_owned().map_err(|_| {
             refused(SupervisorError::Full { what: "node sessions", most: self.sessions }.into())
@@ -174,6 +192,7 @@ fn bounded(mut kind: Up) -> Option<Up> {
         Up::CommandDone(done) => done.error.iter_mut().for_each(truncate::error),
         Up::Errors(errors) => truncate::errors(errors),
         Up::Output(output) => truncate::output(output),
+        Up::Attempts(found) => truncate::attempts(&mut found.attempts),
         Up::Usages(usages) => truncate::usages(usages),
         Up::Report(report) => {
             let columns = [&report.worked, &report.work_begun, &report.work_ended, &report.oldest_work_ms];

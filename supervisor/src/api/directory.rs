@@ -6,9 +6,10 @@ use futures_util::{Stream, StreamExt as _};
 use tokio::sync::watch;
 use tokio_stream::wrappers::WatchStream;
 use tonic::{Request, Response, Status};
+use wardkeep_node::Peer;
 use wardkeep_proto::v1::{self, directory_server::Directory};
 
-use crate::api::Answer;
+use crate::api::{Answer, access};
 
 pub(crate) struct Watch(pub(crate) watch::Receiver<Arc<v1::DirectoryView>>);
 
@@ -17,8 +18,17 @@ impl Directory for Watch {
     type WatchStream = std::pin::Pin<Box<dyn Stream<Item = Result<v1::DirectoryView, Status>> + Send>>;
 
     async fn watch(&self, request: Request<v1::WatchDirectoryRequest>) -> Answer<Self::WatchStream> {
+        // Nodes without a certificate are on loopback. On another machine, any program could listen at that address.
+        let needs_tls =
+            access::caller().is_some() && !matches!(request.extensions().get(), Some(Peer::User(_)));
         let service = request.into_inner().service;
-        let views = WatchStream::new(self.0.clone()).map(move |view| Ok(only(&view, &service)));
+        let views = WatchStream::new(self.0.clone()).map(move |view| {
+            let mut view = only(&view, &service);
+            view.members.retain(|member| {
+                !needs_tls || member.node.as_ref().is_some_and(|it| it.uri.starts_with("https://"))
+            });
+            Ok(view)
+        });
         Ok(Response::new(Box::pin(views)))
     }
 }

@@ -3,24 +3,28 @@
 use std::time::Duration;
 
 use chrono::Utc;
-use tokio::time::timeout;
+use tokio::{sync::mpsc, time::timeout};
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response};
 use uuid::Uuid;
 use wardkeep_node::ErrorBuffer;
 use wardkeep_proto::{
-    Error, date, new_id,
+    Error, date,
+    identity::Role,
+    new_id,
     v1::{self, JobPriority},
 };
 use wardkeep_server::wire::to_duration;
 
 use crate::{
-    api::Answer,
+    api::{Answer, access},
     error::SupervisorError,
-    fleet::errors::report,
+    fleet::{errors::report, messages::FleetMessage},
     jobs::{
         Jobs,
-        store::{Found, JobStore, service_of},
+        book::{Found, JobBook},
+        job_state,
+        store::service_of,
     },
 };
 
@@ -43,6 +47,7 @@ const LOOK_INTERVAL: Duration = Duration::from_secs(10);
 pub(crate) struct Api {
     /// `None`: there is no data directory.
     pub(crate) jobs: Option<Jobs>,
+    pub(crate) fleet: mpsc::Sender<FleetMessage>,
     pub(crate) error_buffer: ErrorBuffer,
     /// Ends the waits of callers.
     pub(crate) stop: CancellationToken,
@@ -58,6 +63,7 @@ fn checked(mut job: v1::NewJob) -> Result<v1::NewJob, Error> {
         Ok(id) => job.id = id.to_string(),
         Err(_) => return refuse(format!("the ID {:?} is not a UUID", job.id)),
     }
+    job.owner = access::caller().map(|caller| caller.uri()).unwrap_or_default();
     job.method = job.method.trim_start_matches('/').to_owned();
     let is_name =
         |part: &str| !part.is_empty() && part.chars().all(|c| c.is_ascii_alphanumeric() || "._".contains(c));
@@ -110,6 +116,45 @@ fn checked_change(change: v1::ChangeQueueRequest) -> Result<v1::ChangeQueueReque
     Err(SupervisorError::BadJob(what.to_owned()).into())
 }
 
+/// The owner whose jobs the caller may see and change. `None`: all jobs.
+fn only_owner() -> Option<String> {
+    access::caller()
+        .filter(|caller| !matches!(caller.role(), Role::Operator | Role::Supervisor))
+        .map(|caller| caller.uri())
+}
+
+/// Hides a job of another owner.
+fn visible(found: Found, only: Option<&String>) -> Found {
+    match found {
+        Found::One(record) if only.is_some() && only != record.job.as_ref().map(|job| &job.owner) => {
+            Found::Nothing
+        }
+        found => found,
+    }
+}
+
+/// Removes the details of a job's error for the role `client`. The node may not trust clients with them.
+fn redacted(mut job: v1::Job) -> v1::Job {
+    if access::caller().is_some_and(|caller| caller.role() == Role::Client) {
+        job.error = job.error.map(|full| {
+            let status = Error::from_proto(full.clone()).to_untrusted_status(&full.node);
+            let (v1::Error { id, occurred_at, code, domain, kind, .. }, what) =
+                (full, status.message().to_owned());
+            v1::Error {
+                id,
+                occurred_at,
+                code,
+                domain,
+                kind,
+                user_message: what.clone(),
+                what,
+                ..Default::default()
+            }
+        });
+    }
+    job
+}
+
 fn one(found: Found, id: &str) -> Result<v1::JobRecord, Error> {
     match found {
         Found::One(record) => Ok(*record),
@@ -127,18 +172,41 @@ impl Api {
         result.map(Response::new).map_err(|error| report(error, &self.error_buffer).into())
     }
 
+    /// Puts a change by an operator into the history. What programs do with their own jobs would flood it.
+    async fn record(&self, what: String, mut actor: String) {
+        crate::api::truncate::id(&mut actor);
+        let actor = access::caller().map_or(actor, |caller| caller.to_string());
+        if !actor.is_empty() && only_owner().is_none() {
+            let text = format!("{what} (requested by {actor})");
+            // This fails only while the supervisor shuts down.
+            let _ = self
+                .fleet
+                .send(FleetMessage::Record { kind: v1::EventKind::Operator, node: None, text, actor })
+                .await;
+        }
+    }
+
     async fn add(&self, request: v1::AddJobsRequest) -> Result<v1::JobList, Error> {
         let jobs = self.jobs()?;
         let new = request.jobs.into_iter().map(checked).collect::<Result<Vec<_>, _>>()?;
         let now = Utc::now();
-        let notify = jobs.added.clone();
-        let add = move |store: &mut JobStore| {
+        let (notify, room) = (jobs.added.clone(), jobs.room());
+        let add = move |store: &mut JobBook| {
+            room()?;
+            if let Some(why) = store.refuse_queues(new.iter().map(|job| &job.queue))? {
+                return Ok(Err(why));
+            }
             // Here, so that it happens even if the caller has gone.
             notify.notify_one();
-            new.into_iter().map(|job| store.add(job, now)).collect()
+            new.into_iter().map(|job| store.add(job, now)).collect::<Result<_, _>>().map(Ok)
         };
-        let added = jobs.store(add).await?;
-        Ok(v1::JobList { jobs: added, queues: Vec::new() })
+        let added: Vec<v1::Job> = jobs.store(add).await?.map_err(SupervisorError::BadJob)?;
+        if let Some(taken) = only_owner().and_then(|only| added.iter().find(|job| job.owner != only)) {
+            return Err(
+                SupervisorError::BadJob(format!("another caller has used the ID {}", taken.id)).into()
+            );
+        }
+        Ok(v1::JobList { jobs: added.into_iter().map(redacted).collect(), queues: Vec::new() })
     }
 
     async fn get(&self, request: v1::GetJobRequest) -> Result<v1::JobRecord, Error> {
@@ -146,9 +214,12 @@ impl Api {
         let mut ends = jobs.ends.subscribe();
         loop {
             let id = request.id.clone();
-            let record = one(jobs.store(move |store| store.find(&id)).await?, &request.id)?;
+            let record = one(
+                visible(jobs.store(move |store| store.find(&id)).await?, only_owner().as_ref()),
+                &request.id,
+            )?;
             let Some(job) = record.job.as_ref().filter(|job| request.wait && job.ended_at.is_none()) else {
-                return Ok(record);
+                return Ok(v1::JobRecord { job: record.job.map(redacted), ..record });
             };
             let ended = async { while ends.recv().await.is_ok_and(|id| *id != *job.id) {} };
             tokio::select! {
@@ -179,14 +250,14 @@ impl Api {
     /// Changes one job.
     async fn change(
         &self,
-        id: String,
-        change: impl FnOnce(&mut JobStore, v1::Job) -> Result<v1::Job, crate::database::StoreError>
+        v1::JobRequest { id, actor }: v1::JobRequest,
+        change: impl FnOnce(&mut JobBook, v1::Job) -> Result<v1::Job, crate::database::StoreError>
         + Send
         + 'static,
     ) -> Result<v1::Job, Error> {
         let jobs = self.jobs()?;
-        let wanted = id.clone();
-        let changed = jobs.store(move |store| match store.find(&wanted)? {
+        let (wanted, only) = (id.clone(), only_owner());
+        let changed = jobs.store(move |store| match visible(store.find(&wanted)?, only.as_ref()) {
             Found::One(record) => change(store, record.job.unwrap_or_default()).map(Ok),
             other => Ok(Err(other)),
         });
@@ -196,7 +267,8 @@ impl Api {
                     self.stop_run(jobs, &job).await;
                 }
                 jobs.added.notify_one();
-                Ok(job)
+                self.record(format!("job {} is {}", job.id, job_state(job.state())), actor).await;
+                Ok(redacted(job))
             }
             Err(found) => one(found, &id).map(|record| record.job.unwrap_or_default()),
         }
@@ -219,20 +291,25 @@ impl v1::jobs_server::Jobs for Api {
     }
 
     async fn retry_job(&self, request: Request<v1::JobRequest>) -> Answer<v1::Job> {
-        let retry = |store: &mut JobStore, job| store.retry(job, Utc::now());
-        self.answer(self.change(request.into_inner().id, retry).await)
+        let retry = |store: &mut JobBook, job| store.retry(job, Utc::now());
+        self.answer(self.change(request.into_inner(), retry).await)
     }
 
     async fn cancel_job(&self, request: Request<v1::JobRequest>) -> Answer<v1::Job> {
-        let cancel = |store: &mut JobStore, job| store.cancel(job, Utc::now());
-        self.answer(self.change(request.into_inner().id, cancel).await)
+        let cancel = |store: &mut JobBook, job| store.cancel(job, Utc::now());
+        self.answer(self.change(request.into_inner(), cancel).await)
     }
 
     async fn change_queue(&self, request: Request<v1::ChangeQueueRequest>) -> Answer<v1::JobQueue> {
         let change = async {
             let (jobs, change) = (self.jobs()?, checked_change(request.into_inner())?);
-            let changed = jobs.store(move |store| store.change_queue(change)).await?;
+            let change = move |store: &mut JobBook| match store.refuse_queues([&change.name])? {
+                Some(why) => Ok(Err(why)),
+                None => store.change_queue(change).map(Ok),
+            };
+            let changed = jobs.store(change).await?.map_err(SupervisorError::BadJob)?;
             jobs.added.notify_one();
+            self.record(format!("the settings of queue {} have changed", changed.name), String::new()).await;
             Ok(changed)
         };
         self.answer(change.await)

@@ -2,7 +2,9 @@
 
 pub(crate) mod access;
 pub(crate) mod attend;
+pub(crate) mod certificates;
 pub(crate) mod directory;
+pub(crate) mod http1;
 pub(crate) mod jobs;
 pub(crate) mod metrics;
 pub(crate) mod operator;

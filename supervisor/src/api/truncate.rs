@@ -15,6 +15,12 @@ const ID: usize = 128;
 /// Maximum encoded size of an error, in bytes. A larger one is reduced to what an operator needs first.
 const ERROR: usize = 8 * 1024;
 
+/// Maximum size of what a stalled ward was doing, in bytes. It does not count for [`ERROR`].
+const ACTIVITIES: usize = 48 * 1024;
+
+/// Maximum number of attempts in a message.
+const ATTEMPTS: usize = 32;
+
 /// Maximum number of errors in a message.
 const ERRORS: usize = 256;
 
@@ -69,6 +75,7 @@ pub(crate) fn error(error: &mut v1::Error) {
     let places = [&mut error.machine, &mut error.node, &mut error.ward];
     let traces = [&mut error.exact_hash, &mut error.trace_id, &mut error.request_id];
     labels.into_iter().chain(places).chain(traces).for_each(id);
+    let mut activities = std::mem::take(&mut error.activities);
     if error.encoded_len() > ERROR {
         error.hops.iter_mut().for_each(|hop| hop.functions = Vec::new());
     }
@@ -78,6 +85,17 @@ pub(crate) fn error(error: &mut v1::Error) {
         error.related_ids = Vec::new();
         error.truncated = ["hops", "causes", "related_ids"].map(str::to_owned).into();
     }
+    let mut bytes = 0;
+    let fit = activities.iter().take_while(|activity| {
+        bytes += activity.encoded_len() + size_of::<v1::Activity>();
+        bytes <= ACTIVITIES
+    });
+    let fit = fit.count();
+    if fit < activities.len() {
+        activities = activities[..fit].to_vec();
+        error.truncated.push("activities".to_owned());
+    }
+    error.activities = activities;
 }
 
 /// Limits the errors that a node reports. The oldest are dropped first.
@@ -91,6 +109,12 @@ pub(crate) fn errors(received: &mut v1::ErrorRecords) {
     received.tallies.iter_mut().for_each(|tally| id(&mut tally.group_hash));
 }
 
+/// Limits the attempts that a node has found.
+pub(crate) fn attempts(received: &mut Vec<v1::EndedAttempt>) {
+    received.truncate(ATTEMPTS);
+    received.iter_mut().flat_map(|it| [&mut it.call_id, &mut it.method]).for_each(id);
+}
+
 /// Limits a page of output.
 pub(crate) fn output(received: &mut v1::Output) {
     received.lines.truncate(LINES);
@@ -101,6 +125,12 @@ pub(crate) fn output(received: &mut v1::Output) {
 /// Limits a change of a ward.
 pub(crate) fn change(change: &mut v1::WardChange) {
     sentence(&mut change.status);
+    change.copies.iter_mut().for_each(|copies| sentence(&mut copies.problem));
+    if let Some(exit) = &mut change.copy_exit {
+        sentence(&mut exit.text);
+        exit.error.iter_mut().for_each(error);
+        requests(&mut exit.requests);
+    }
     if let Some(exit) = &mut change.exit {
         traceparent(&mut exit.traceparent);
         exit.error.iter_mut().for_each(error);
@@ -123,6 +153,7 @@ pub(crate) fn dead_process(died: &mut v1::DeadProcess) {
 /// Limits what a node says about a ward, apart from its spec.
 pub(crate) fn ward(ward: &mut v1::Ward) {
     sentence(&mut ward.status);
+    ward.copies.iter_mut().for_each(|copies| sentence(&mut copies.problem));
     id(&mut ward.last_error_id);
 }
 

@@ -2,14 +2,17 @@
 //! idempotent method can be sent to several nodes at once.
 
 use std::{
-    collections::VecDeque,
+    collections::BTreeMap,
     fs::File,
     io::{self, BufRead as _, BufWriter, Write as _},
     path::Path,
     time::Duration,
 };
 
-use futures_util::{StreamExt as _, TryFutureExt as _, stream::FuturesOrdered};
+use futures_util::{
+    StreamExt as _, TryFutureExt as _,
+    stream::{FuturesOrdered, FuturesUnordered},
+};
 use http::uri::PathAndQuery;
 use prost_reflect::{DynamicMessage, MethodDescriptor, ServiceDescriptor};
 use tokio::{
@@ -18,7 +21,7 @@ use tokio::{
     time::Instant,
 };
 use tonic::{Response, Status, client::Grpc, codec::CompressionEncoding};
-use wardkeep_client::{HedgeDelay, HedgingLimits, Member, Replicated, ReplicationPolicy, Winner};
+use wardkeep_client::{HedgingLimits, Member, Replicated, ReplicationPolicy, Winner};
 use wardkeep_proto::{
     headers::SERVED_BY,
     v1::{self, WatchDirectoryRequest, directory_client::DirectoryClient},
@@ -26,10 +29,10 @@ use wardkeep_proto::{
 
 use crate::cli::{
     args::{CallArgs, PolicyArg},
-    connect::{MAX_REPLY_BYTES, Session, address},
+    connect::{MAX_REPLY_BYTES, Session},
     dynamic::DynamicCodec,
     exit::{Exit, Failure},
-    human::count,
+    human::{count, short_duration},
     json,
     reflect::Reflection,
     resolve,
@@ -58,7 +61,7 @@ pub(crate) async fn run(session: &Session, args: &CallArgs) -> Result<Exit, Fail
     let (service, method) = split(&args.method)?;
     let policy = policy(args)?;
     let target = match &args.address {
-        Some(given) => at_address(session, &address(given)?, service).await?,
+        Some(given) => at_address(session, &session.address(given)?, service).await?,
         None => in_directory(session, service).await?,
     };
     let method = find(&target.service, method)?;
@@ -76,6 +79,8 @@ pub(crate) async fn run(session: &Session, args: &CallArgs) -> Result<Exit, Fail
     }
     let mut types = Types::of(&method, session, target.described_by);
     let path = format!("/{}/{}", target.service.full_name(), method.name());
+    let credentials =
+        target.members.iter().find_map(|it| session.credentials(&it.uri).transpose()).transpose()?;
     let mut builder = Replicated::builder()
         .members(target.members)
         .descriptors(&method.parent_pool().encode_to_vec())
@@ -84,6 +89,9 @@ pub(crate) async fn run(session: &Session, args: &CallArgs) -> Result<Exit, Fail
         .hedging_limits(HedgingLimits::default().step_down(false))
         .default_deadline(session.timeout)
         .max_reply_bytes(MAX_REPLY_BYTES);
+    if let Some(credentials) = credentials {
+        builder = builder.tls(credentials);
+    }
     if repeatable {
         builder = builder.idempotent(&path).policy_for(&path, policy);
     }
@@ -134,33 +142,12 @@ pub(crate) fn split(name: &str) -> Result<(&str, &str), Failure> {
 }
 
 fn policy(args: &CallArgs) -> Result<ReplicationPolicy, Failure> {
-    use PolicyArg::{All, Hedged, Quorum, Single, Tied};
-    let wanted = args.policy.unwrap_or(if args.copies.is_some_and(|n| n > 1) { All } else { Single });
-    let refuse = |what: &str| Err(Failure::usage(what.to_owned()));
-    if args.delay.is_some() && !matches!(wanted, Hedged | Tied) {
-        return refuse("--delay needs --policy hedged or tied");
-    }
-    if args.equal.is_some() && wanted != Quorum {
-        return refuse("--equal needs --policy quorum");
-    }
-    let n = args.copies.unwrap_or(if wanted == Quorum { 3 } else { 2 });
-    let delay = |default| HedgeDelay::Fixed(args.delay.unwrap_or(default));
-    Ok(match wanted {
-        Single if args.copies.is_some_and(|n| n > 1) => {
-            return refuse(&format!("--policy single and -n {n} contradict each other"));
-        }
-        Single => ReplicationPolicy::Single,
-        All => ReplicationPolicy::All(n),
-        Hedged => ReplicationPolicy::Hedged { delay: delay(Duration::from_millis(50)), max_attempts: n },
-        Tied => ReplicationPolicy::Tied { delay: delay(Duration::from_millis(2)), max_attempts: n },
-        Quorum => {
-            let equal = args.equal.unwrap_or(n / 2 + 1);
-            if equal > n {
-                return refuse(&format!("{n} nodes cannot give {equal} equal replies: raise -n"));
-            }
-            ReplicationPolicy::Quorum { equal, of: n }
-        }
-    })
+    let several = args.copies.is_some_and(|n| n > 1);
+    let wanted = args.policy.unwrap_or(if several { PolicyArg::All } else { PolicyArg::Single });
+    let delay = args.delay.or((wanted == PolicyArg::Hedged).then_some(Duration::from_millis(50)));
+    wanted
+        .with(args.copies, delay, args.equal, ["--policy", "-n", "--delay", "--equal"])
+        .map_err(Failure::usage)
 }
 
 pub(crate) fn is_idempotent(method: &MethodDescriptor) -> bool {
@@ -199,6 +186,9 @@ pub(crate) async fn in_directory(session: &Session, wanted: &str) -> Result<Targ
         let message = format!("none of the nodes that offer {wanted} is ready: {}", resolve::list(names));
         return Err(Failure::new(Exit::Unreachable, message));
     }
+    session
+        .node_names
+        .get_or_init(|| ready.iter().map(|node| (node.uri.clone(), node.name.clone())).collect());
     // All nodes describe the service in the same way, so the first one that answers is enough.
     let mut last = Failure::new(Exit::Unreachable, format!("no node could describe {wanted}"));
     for node in &ready {
@@ -278,7 +268,7 @@ async fn send(
     Ok(Exit::Ok)
 }
 
-/// Sends one request for each line of a file, several at a time, and prints the replies in the same order. Requests that
+/// Sends one request for each line of a file, several at a time, and prints the replies. Requests that
 /// fail are reported on stderr. Ctrl-C sends no more of them, and waits for the answers to those in progress.
 async fn each(
     session: &Session,
@@ -309,12 +299,15 @@ async fn each(
     let mut unanswered = Unanswered::create(args.unanswered.as_deref(), file)?;
     let mut interrupts = signal(SignalKind::interrupt()).map_err(unreadable)?;
     let mut ends = signal(SignalKind::terminate()).map_err(unreadable)?;
-    let (mut running, mut sent) = (FuturesOrdered::new(), VecDeque::new());
+    let (mut ordered, mut unordered, mut sent) =
+        (FuturesOrdered::new(), FuturesUnordered::new(), BTreeMap::new());
+    // The length of a pipe is not known.
+    let (length, mut bytes_done) = (file.metadata().map_or(0, |file| file.len()) as f64, 0.0);
     let (mut answered, mut failed) = (0, 0);
     let (begun, mut told, mut stops) = (Instant::now(), Instant::now(), false);
     loop {
         while !stops
-            && running.len() < usize::from(args.jobs)
+            && sent.len() < usize::from(args.jobs)
             && let Some((number, line)) = lines.next()
         {
             let line = line.map_err(unreadable)?;
@@ -323,8 +316,12 @@ async fn each(
             }
             match types.request(method, &line).await {
                 Ok(message) => {
-                    running.push_back(call(number, message));
-                    sent.push_back(line);
+                    if args.unordered {
+                        unordered.push(call(number, message))
+                    } else {
+                        ordered.push_back(call(number, message))
+                    }
+                    sent.insert(number, line);
                 }
                 Err(failure) => {
                     failed += 1;
@@ -334,7 +331,8 @@ async fn each(
             }
         }
         let next = tokio::select! {
-            next = running.next() => next,
+            next = ordered.next(), if !args.unordered => next,
+            next = unordered.next(), if args.unordered => next,
             _ = ends.recv() => {
                 stops = true;
                 break;
@@ -344,13 +342,14 @@ async fn each(
                     break;
                 }
                 stops = true;
-                let waiting = count(running.len(), "answer");
+                let waiting = count(sent.len(), "answer");
                 session.out.progress(&format!("waiting for {waiting}; press Ctrl-C again to stop at once"));
                 continue;
             }
         };
         let Some((number, answer)) = next else { break };
-        let line = sent.pop_front().unwrap_or_default();
+        let line = sent.remove(&number).unwrap_or_default();
+        bytes_done += line.len() as f64 + 1.0;
         match answer {
             Ok(reply) => {
                 answered += 1;
@@ -365,14 +364,22 @@ async fn each(
         }
         if told.elapsed() > PROGRESS_INTERVAL {
             told = Instant::now();
+            let left = (length / bytes_done - 1.0) * begun.elapsed().as_millis() as f64;
+            let left = if left > 0.0 {
+                format!(", about {} left", short_duration(Some(left as u64)))
+            } else {
+                String::new()
+            };
             let rate = f64::from(answered) / begun.elapsed().as_secs_f64();
-            session.out.progress(&format!("({answered} answered, {failed} failed, {rate:.0} a second)"));
+            session
+                .out
+                .progress(&format!("({answered} answered, {failed} failed, {rate:.0} a second{left})"));
         }
     }
     let took = begun.elapsed().as_secs_f64();
     session.out.progress(&format!("{answered} answered, {failed} failed in {took:.1} s"));
     if stops {
-        for line in sent {
+        for line in sent.into_values() {
             unanswered.add(&line)?;
         }
         let mut next = None;

@@ -93,7 +93,7 @@ pub(crate) async fn each(
                 results[i] = Some(ended);
             }
         }
-        Ok(())
+        Ok::<_, Failure>(())
     };
     tokio::select! {
         ended = change_all => ended?,

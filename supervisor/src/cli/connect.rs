@@ -1,16 +1,24 @@
 //! Connections to the supervisor and to other servers. A connection is opened before the first request, so
 //! that an unreachable server is reported as such. Every request has a deadline.
 
-use std::time::Duration;
+use std::{
+    collections::HashMap,
+    path::{Path, PathBuf},
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 use wardkeep_proto::error::Code;
 
 use futures_util::TryStreamExt as _;
 use tonic::{Request, Response, Status, Streaming, transport::Channel};
 use wardkeep_proto::{
     checked::Checked,
+    endpoint::tls_endpoint,
     machine_name,
+    tls::{Server, connector, encrypts},
     v1::{Fleet, GetFleetRequest, Node, Ward, operator_client::OperatorClient},
 };
+use wardkeep_tls::{Credentials, TlsError, authority::AuthorityFile, has_certificate, joined_supervisor};
 
 use crate::cli::{
     args::{DEFAULT_SUPERVISOR, Global},
@@ -41,6 +49,10 @@ pub(crate) struct Session {
     pub(crate) supervisor: String,
     /// How long to wait for an answer, or for a change to take effect.
     pub(crate) timeout: Duration,
+    /// Where the certificate of this user is, if there is one.
+    pub(crate) tls_dir: PathBuf,
+    /// The nodes of the directory by their addresses, once it was read. With TLS, each has to prove its name.
+    pub(crate) node_names: OnceLock<HashMap<String, String>>,
 }
 
 impl Session {
@@ -49,8 +61,32 @@ impl Session {
     /// # Errors
     /// Fails if the address of the supervisor is not valid.
     pub(crate) fn new(global: &Global) -> Result<Self, Failure> {
-        let supervisor = global.supervisor.as_deref().unwrap_or(DEFAULT_SUPERVISOR);
-        Ok(Self { out: Out::new(global.output), supervisor: address(supervisor)?, timeout: global.timeout })
+        let tls_dir = global.tls_dir.clone().unwrap_or_else(wardkeep_tls::default_dir);
+        let supervisor = address(
+            &global.supervisor.clone().unwrap_or_else(|| default_supervisor(&tls_dir)),
+            has_certificate(&tls_dir),
+        )?;
+        Ok(Self {
+            out: Out::new(global.output),
+            supervisor,
+            timeout: global.timeout,
+            tls_dir,
+            node_names: OnceLock::new(),
+        })
+    }
+
+    /// Completes and checks an address that the user has typed.
+    pub(crate) fn address(&self, text: &str) -> Result<String, Failure> {
+        address(text, has_certificate(&self.tls_dir))
+    }
+
+    /// The certificate for a connection to this address. `None` if it needs none.
+    ///
+    /// # Errors
+    /// Fails if there is none, or its files cannot be used.
+    pub(crate) fn credentials(&self, address: &str) -> Result<Option<Credentials>, Failure> {
+        let credentials = address.starts_with("https://").then(|| Credentials::open(&self.tls_dir));
+        credentials.transpose().map_err(|why| Failure::usage(format!("cannot use TLS: {why}")))
     }
 
     /// Connects to the supervisor.
@@ -71,9 +107,7 @@ impl Session {
         let mut operator = self.operator().await?;
         let request = self.request(GetFleetRequest {});
         let mut fleet = self.answer(&self.supervisor, operator.get_fleet(request)).await?;
-        fleet.nodes.sort_by(|a, b| name_of(a).cmp(name_of(b)));
-        // The sort is stable, so the wards of a node stay in start order.
-        fleet.wards.sort_by(|a, b| a.node.cmp(&b.node));
+        sort(&mut fleet);
         Ok((operator, fleet))
     }
 
@@ -85,19 +119,41 @@ impl Session {
         let timeout = self.timeout.min(CONNECT_TIMEOUT);
         // Other servers close the connection of a client that checks it as often as ours allow.
         let is_ours = address == self.supervisor;
-        let endpoint = if is_ours { wardkeep_client::node_endpoint } else { wardkeep_client::endpoint };
+        let credentials = self.credentials(address)?;
+        let endpoint = match (&credentials, is_ours) {
+            (Some(_), _) => tls_endpoint,
+            (None, true) => wardkeep_client::node_endpoint,
+            (None, false) => wardkeep_client::endpoint,
+        };
         let endpoint = endpoint(address)
             .map_err(|_| Failure::usage(format!("{address} is not an address: use http://HOST:PORT")))?
             .connect_timeout(timeout);
+        let connect = async {
+            let Some(credentials) = &credentials else { return endpoint.connect().await };
+            let server = match self.node_names.get().and_then(|names| names.get(address)) {
+                _ if is_ours => Server::Supervisor,
+                Some(name) => Server::Node(name.clone()),
+                None => Server::at(endpoint.uri()),
+            };
+            endpoint.connect_with_connector(connector(Arc::new(credentials.clone()), server)).await
+        };
         // `connect_timeout` does not cover a listener that accepts the connection and then stays silent.
-        match tokio::time::timeout(timeout + GRACE, endpoint.connect()).await {
-            Ok(connected) => connected.map(Checked).map_err(|e| Failure::unreachable(address, &e)),
-            Err(_) => {
-                let within = humantime::format_duration(timeout);
-                let why = format!("cannot reach {address}: no connection within {within}");
-                Err(Failure::new(Exit::Unreachable, why))
-            }
+        let Ok(connected) = tokio::time::timeout(timeout + GRACE, Box::pin(connect)).await else {
+            let within = humantime::format_duration(timeout);
+            return Err(Failure::new(
+                Exit::Unreachable,
+                format!("cannot reach {address}: no connection within {within}"),
+            ));
+        };
+        let channel = connected.map_err(|e| Failure::unreachable(address, &e))?;
+        // People have no daemon that renews their certificates. If the supervisor refuses, the command itself says why.
+        if let Some(credentials) = credentials.filter(|_| is_ours)
+            && let Ok(Err(why @ TlsError::File { .. })) =
+                tokio::time::timeout(timeout, Box::pin(credentials.renew(&channel))).await
+        {
+            self.out.progress(&format!("(cannot renew your certificate: {why})"));
         }
+        Ok(Checked(channel))
     }
 
     /// Makes a request with a deadline.
@@ -187,6 +243,21 @@ impl Session {
     }
 }
 
+/// The supervisor that this machine has joined, or else the one on this machine.
+fn default_supervisor(tls_dir: &Path) -> String {
+    let local = || {
+        let authority = AuthorityFile::of(tls_dir).read().ok()?;
+        Some(format!("http://127.0.0.1:{}", authority.address().rsplit_once(':')?.1))
+    };
+    joined_supervisor(tls_dir).or_else(local).unwrap_or_else(|| DEFAULT_SUPERVISOR.to_owned())
+}
+
+/// Sorts nodes by name, and wards by their node. The wards of a node stay in start order.
+pub(crate) fn sort(fleet: &mut Fleet) {
+    fleet.nodes.sort_by(|a, b| name_of(a).cmp(name_of(b)));
+    fleet.wards.sort_by(|a, b| a.node.cmp(&b.node));
+}
+
 /// The wards of a node, in start order. The fleet must be sorted as [`Session::fleet`] returns it.
 pub(crate) fn wards_of<'a>(fleet: &'a Fleet, node: &str) -> &'a [Ward] {
     let from = fleet.wards.partition_point(|ward| ward.node.as_str() < node);
@@ -208,17 +279,25 @@ pub(crate) fn actor() -> String {
     format!("{user}@{}", machine_name())
 }
 
-/// Completes and checks an address: `host:port` means `http://host:port`.
+/// Completes and checks an address: `host:port` means `http://host:port`, or `https://` if it is another machine and
+/// the user has a certificate.
 ///
 /// # Errors
-/// Fails if it is not an address, has a path, or needs TLS.
-pub(crate) fn address(text: &str) -> Result<String, Failure> {
+/// Fails if it is not an address, or has a path.
+fn address(text: &str, has_certificate: bool) -> Result<String, Failure> {
     let bad = |why: &str| Failure::usage(format!("{text:?} is not an address ({why}): use http://HOST:PORT"));
-    let full = if text.contains("://") { text.to_owned() } else { format!("http://{text}") };
+    let is_remote = || format!("http://{text}").parse().is_ok_and(|uri| encrypts(&uri).is_err());
+    let scheme = if text.contains("://") {
+        ""
+    } else if has_certificate && is_remote() {
+        "https://"
+    } else {
+        "http://"
+    };
+    let full = format!("{scheme}{text}");
     let uri: http::Uri = full.parse().map_err(|e: http::uri::InvalidUri| bad(&e.to_string()))?;
     match uri.scheme_str() {
-        Some("http") => {}
-        Some("https") => return Err(bad("TLS is not supported yet")),
+        Some("http" | "https") => {}
         _ => return Err(bad("unknown scheme")),
     }
     if uri.host().is_none_or(str::is_empty) {
@@ -243,10 +322,11 @@ mod tests {
 
     #[test]
     fn addresses_are_completed_and_checked() {
-        assert_eq!(address("127.0.0.1:7400").unwrap(), "http://127.0.0.1:7400");
-        assert_eq!(address("http://h:1/").unwrap(), "http://h:1");
-        for bad in ["", "https://h:1", "ftp://h", "http://", "http://h:1/path", "a b", "http://h:99999999"] {
-            assert_eq!(address(bad).unwrap_err().exit, Exit::Usage, "{bad}");
+        assert_eq!(address("127.0.0.1:7400", true).unwrap(), "http://127.0.0.1:7400");
+        assert_eq!([false, true].map(|has| address("h:1", has).unwrap()), ["http://h:1", "https://h:1"]);
+        assert_eq!(address("http://h:1/", true).unwrap(), "http://h:1");
+        for bad in ["", "ftp://h", "http://", "http://h:1/path", "a b", "http://h:99999999"] {
+            assert_eq!(address(bad, false).unwrap_err().exit, Exit::Usage, "{bad}");
         }
     }
 }

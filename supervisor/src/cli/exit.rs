@@ -10,6 +10,7 @@ use wardkeep_proto::{
     error::{UNEXPECTED_LINE, UNEXPECTED_LINE_WITHOUT_ID},
     text::clean,
 };
+use wardkeep_tls::TlsError;
 
 use crate::cli::view::word;
 
@@ -69,7 +70,21 @@ pub struct Failure {
     pub details: Box<[Json]>,
 }
 
+impl From<TlsError> for Failure {
+    fn from(error: TlsError) -> Self {
+        Self::new(
+            if matches!(error, TlsError::Refused(_)) { Exit::Usage } else { Exit::Failed },
+            one_line(&error.to_string()),
+        )
+    }
+}
+
 impl Failure {
+    /// Whether a server was reached, but the TLS handshake with it failed.
+    pub(crate) fn is_handshake(&self) -> bool {
+        self.message.contains(wardkeep_tls::HANDSHAKE_FAILED)
+    }
+
     /// A failure that this program found itself.
     pub fn new(exit: Exit, message: impl Into<String>) -> Self {
         Self {
@@ -142,7 +157,7 @@ impl Failure {
         let mut line = format!("wardkeep: {}", self.message);
         let mut more: Vec<String> =
             self.what.iter().cloned().chain(self.details.iter().filter_map(brief)).collect();
-        more.retain(|text| *text != self.message);
+        more.retain(|text| !self.message.contains(text));
         more.dedup();
         if !more.is_empty() {
             line.push_str(&format!(" ({})", more.join("; ")));

@@ -5,13 +5,17 @@ use chrono::{DateTime, Utc};
 use serde_json::{Value as Json, json};
 use wardkeep_proto::{
     date, duration,
-    v1::{Event, Fleet, Group, GroupSpec, Ward, WardKind, WardState, WatchEventsRequest},
+    v1::{
+        Event, EventKind, Fleet, GetErrorRequest, Group, GroupSpec, Verdict, Ward, WardKind, WardState,
+        WatchEventsRequest,
+    },
 };
 use wardkeep_steward::{INTENSITY, MAX_DEPTH, PERIOD};
 
 use crate::cli::{
     args::{ExplainArgs, Format},
     connect::{Session, name_of},
+    error::show,
     events::since,
     exit::{Exit, Failure, one_line},
     human::{age, id_prefix, node_state, now, short_duration, state_phrase, ward_state},
@@ -66,6 +70,15 @@ pub(crate) async fn run(session: &Session, args: &ExplainArgs) -> Result<Exit, F
     let is_ward = name.contains('/');
     let budgets = budgets(&fleet, &name, ward);
     let story = tell::story(&events, is_ward);
+    let stall = match last_stall(&events).filter(|_| is_ward) {
+        // Its record may not have arrived yet.
+        Some(id) => session
+            .answer(&session.supervisor, operator.get_error(session.request(GetErrorRequest { id })))
+            .await
+            .ok(),
+        None => None,
+    };
+    let stall = stall.filter(|error| !error.activities.is_empty());
     let sentences = story.iter().map(|sentence| {
         json!({
             "at": rfc3339(sentence.at),
@@ -84,18 +97,35 @@ pub(crate) async fn run(session: &Session, args: &ExplainArgs) -> Result<Exit, F
         "budget": budgets.first().map(budget),
         "outer_budgets": budgets.iter().skip(1).map(budget).collect::<Json>(),
         "story": sentences.collect::<Json>(),
+        "stall": stall.as_ref().map(|error| json!({ "error_id": error.id, "activities": view::activities(error) })),
         "history": view::history(&fleet.supervisor.clone().unwrap_or_default()),
     });
     let out = &session.out;
     let mut head = Table::bare();
     headline(&fleet, &name, subject, &budgets).lines().for_each(|line| head.row([line.into()]));
-    let text = format!("{}\n{}", head.render(out), table(&story, &events, now(&fleet), out).render(out));
+    let mut text = format!("{}\n{}", head.render(out), table(&story, &events, now(&fleet), out).render(out));
+    if let Some(error) = stall {
+        text.push_str(&format!(
+            "\nWHAT IT WAS DOING (incarnation {})\n{}",
+            error.incarnation,
+            show::doing(&error, out)
+        ));
+    }
     out.result(&document, [&name], &text)
+}
+
+/// The ID of the error that says what a ward was doing at its latest stall: the first one after the verdict.
+pub(crate) fn last_stall(events: &[Event]) -> Option<String> {
+    let verdict = events
+        .iter()
+        .rposition(|it| it.kind() == EventKind::WardVerdict && it.verdict() == Verdict::Stalled)?;
+    let mut after = events[verdict..].iter();
+    after.find_map(|event| some(&event.error.as_ref()?.id)).map(str::to_owned)
 }
 
 /// The groups whose restart budgets a ward uses, innermost first. A ward without a group has its own budget,
 /// as if it were a group without a name.
-fn budgets(fleet: &Fleet, path: &str, ward: Option<&Ward>) -> Vec<Group> {
+pub(crate) fn budgets(fleet: &Fleet, path: &str, ward: Option<&Ward>) -> Vec<Group> {
     let named = |name: &str| fleet.groups.iter().find(|group| group_name(group) == name);
     let up = |group: &&Group| named(&group.spec.as_ref()?.parent);
     let innermost = fleet.groups.iter().find(|group| group.members.iter().any(|member| member == path));
@@ -133,7 +163,7 @@ fn left(group: &Group, spec: &GroupSpec) -> u32 {
     if group.gave_up { 0 } else { spec.intensity.saturating_sub(group.recent_restarts) }
 }
 
-fn headline(fleet: &Fleet, name: &str, subject: Option<Subject<'_>>, budgets: &[Group]) -> String {
+pub(crate) fn headline(fleet: &Fleet, name: &str, subject: Option<Subject<'_>>, budgets: &[Group]) -> String {
     let mut text = match subject {
         Some(Subject::Ward(ward)) => {
             let host = fleet.nodes.iter().find(|node| name_of(node) == ward.node);
@@ -188,7 +218,7 @@ fn running(path: &str, ward: &Ward, now: DateTime<Utc>) -> String {
     text
 }
 
-fn table(story: &[Sentence], events: &[Event], now: DateTime<Utc>, out: &Out) -> Table {
+pub(crate) fn table(story: &[Sentence], events: &[Event], now: DateTime<Utc>, out: &Out) -> Table {
     // On a terminal a short ID fits on one line, and `error show` accepts it.
     let whole = out.format == Format::Wide || out.width.is_none();
     // Show the date unless all events are from today.

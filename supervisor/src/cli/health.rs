@@ -8,7 +8,7 @@ use tonic_health::pb::{
 
 use crate::cli::{
     args::HealthArgs,
-    connect::{Session, address},
+    connect::Session,
     exit::{Exit, Failure},
 };
 
@@ -18,7 +18,7 @@ use crate::cli::{
 /// # Errors
 /// Fails if the server does not answer, or does not know the service.
 pub(crate) async fn run(session: &Session, args: &HealthArgs) -> Result<Exit, Failure> {
-    let address = args.address.as_deref().map(address).transpose()?;
+    let address = args.address.as_deref().map(|text| session.address(text)).transpose()?;
     let address = address.as_deref().unwrap_or(&session.supervisor);
     let mut client = HealthClient::new(session.channel(address).await?);
     let request = session.request(HealthCheckRequest { service: args.service.clone() });

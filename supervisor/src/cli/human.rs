@@ -38,7 +38,7 @@ pub(crate) fn short_duration(millis: Option<u64>) -> String {
 }
 
 /// A number with two digits or more: `0.21`, `3.5`, `850`.
-fn rough(number: f64) -> String {
+pub(crate) fn rough(number: f64) -> String {
     match number {
         0.0 => "0".to_owned(),
         ..1.0 => format!("{number:.2}"),

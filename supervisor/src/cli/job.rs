@@ -15,7 +15,7 @@ use crate::{
     cli::{
         args::{Format, JobAddArgs, JobCommand, JobLimitArgs, JobListArgs, JobPriorityArg, JobStateArg},
         call::{find, in_directory, is_idempotent, lines, request, split},
-        connect::{CheckedChannel, MAX_REPLY_BYTES, Session},
+        connect::{CheckedChannel, MAX_REPLY_BYTES, Session, actor},
         exit::{Exit, Failure},
         human::{age, count, job_rate, state_cell},
         json,
@@ -309,6 +309,7 @@ fn document(job: &v1::Job) -> Json {
         "ended_at": rfc3339(job.ended_at),
         "deliveries": job.deliveries,
         "failures": job.failures,
+        "owner": some(&job.owner),
         "served_by": some(&job.served_by),
         "why": some(&job.why),
         "error": job.error.as_ref().map(view::error),
@@ -332,6 +333,7 @@ async fn show(session: &Session, record: v1::JobRecord) -> Result<Exit, Failure>
     facts.fact("queue", if job.method.starts_with(&format!("{}/", job.queue)) { "" } else { &job.queue });
     facts.fact("priority", priority(&job).unwrap_or_default());
     facts.fact("added", rfc3339(job.added_at).unwrap_or_default());
+    facts.fact("owner", &job.owner);
     facts.fact("not before", rfc3339(job.due_at).unwrap_or_default());
     facts.fact("began", rfc3339(job.began_at).unwrap_or_default());
     facts.fact("ended", rfc3339(job.ended_at).unwrap_or_default());
@@ -437,7 +439,8 @@ fn limits(queue: &v1::JobQueue) -> String {
 
 async fn change(session: &Session, mut client: Client, ids: &[String], retry: bool) -> Result<Exit, Failure> {
     for id in ids {
-        let request = session.request(v1::JobRequest { id: id.trim_end_matches('…').to_owned() });
+        let request =
+            session.request(v1::JobRequest { id: id.trim_end_matches('…').to_owned(), actor: actor() });
         let job = match retry {
             true => session.answer(&session.supervisor, client.retry_job(request)).await?,
             false => session.answer(&session.supervisor, client.cancel_job(request)).await?,

@@ -87,7 +87,7 @@ fn show(page: &WardOutput, out: &Out) -> Result<(), Failure> {
     out.text(&text)
 }
 
-fn line_text(line: &OutputLine, out: &Out) -> String {
+pub(crate) fn line_text(line: &OutputLine, out: &Out) -> String {
     let at = if out.format == Format::Wide {
         rfc3339(line.at).unwrap_or_default()
     } else {
@@ -99,7 +99,8 @@ fn line_text(line: &OutputLine, out: &Out) -> String {
         OutputStream::Unspecified => "?",
     };
     let cut = if line.cut { "…" } else { "" };
-    format!("{at} #{} {stream} {}{cut}\n", line.incarnation, harmless(line, out))
+    let copy = if line.copy > 0 { format!(" copy {}", line.copy) } else { String::new() };
+    format!("{at} #{}{copy} {stream} {}{cut}\n", line.incarnation, harmless(line, out))
 }
 
 /// Removes control characters, which could drive the operator's terminal. With `-o name` into a pipe or file,

@@ -32,6 +32,7 @@ pub(crate) mod select;
 pub(crate) mod status;
 pub(crate) mod table;
 pub(crate) mod tell;
+pub(crate) mod tls;
 pub(crate) mod types;
 pub(crate) mod view;
 pub(crate) mod ward;
@@ -115,7 +116,9 @@ pub fn fail(failure: Failure, json: bool) -> Exit {
 async fn dispatch(cli: Cli) -> Result<Exit, Failure> {
     let session = Session::new(&cli.global)?;
     match &cli.command {
-        Command::Serve(_) => Err(Failure::usage("`serve` is not a client command")),
+        Command::Serve(_) | Command::Proxy(_) | Command::Top | Command::Web { .. } => {
+            Err(Failure::usage("`serve`, `proxy`, `top` and `web` have entry points of their own"))
+        }
         Command::Status { all } => status::run(&session, *all).await,
         Command::Node(command) => node::run(&session, command).await,
         Command::Ward(command) => ward::run(&session, command).await,
@@ -126,6 +129,8 @@ async fn dispatch(cli: Cli) -> Result<Exit, Failure> {
         Command::Events(args) => events::run(&session, args).await,
         Command::Call(args) => call::run(&session, args).await,
         Command::Job(command) => job::run(&session, command).await,
+        Command::Tls(command) => tls::run(&session, command).await,
+        Command::Join(args) => tls::join(&session, args).await,
         Command::Health(args) => health::run(&session, args).await,
         Command::Named(verb) => named::run(&session, verb).await,
         Command::Completions { shell } => completions(&session.out, *shell),

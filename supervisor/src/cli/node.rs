@@ -121,7 +121,7 @@ async fn show(session: &Session, wanted: &str) -> Result<Exit, Failure> {
     out.result(&document, [name_of(node)], &text)
 }
 
-fn details(node: &Node, now: DateTime<Utc>) -> Table {
+pub(crate) fn details(node: &Node, now: DateTime<Utc>) -> Table {
     let info = node.info.clone().unwrap_or_default();
     let heard = date(node.last_report_at);
     let heard = heard.map(|at| format!("{:.1} s ago", (now - at).as_seconds_f64().max(0.0)));

@@ -6,7 +6,7 @@ use chrono::{DateTime, SecondsFormat, TimeDelta, Utc};
 use prost_types::Timestamp;
 use wardkeep_proto::{
     date,
-    v1::{Fleet, JobState, Node, Restart, Ward, WardState},
+    v1::{Fleet, JobState, MemoryGrowth, Node, Restart, Ward, WardState},
 };
 use wardkeep_steward::{INTENSITY, PERIOD};
 
@@ -32,9 +32,60 @@ const BEHIND: TimeDelta = TimeDelta::minutes(1);
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Findings {
     /// Something that should run is down, or may not work.
-    pub(crate) problems: Vec<String>,
+    pub(crate) problems: Vec<Finding>,
     /// Nothing is wrong, but the operator may want to know.
-    pub(crate) notices: Vec<String>,
+    pub(crate) notices: Vec<Finding>,
+}
+
+/// A problem or a notice.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Finding {
+    /// With `subject`, it stays the same for as long as this lasts.
+    pub(crate) kind: &'static str,
+    pub(crate) subject: About,
+    pub(crate) text: String,
+}
+
+/// What a finding is about.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Deserialize, serde::Serialize)]
+pub(crate) enum About {
+    Supervisor,
+    Node(String),
+    /// `NODE/WARD`.
+    Ward(String),
+    Group(String),
+    Queue(String),
+    Certificate(String),
+    /// The ID of the error with which it was blocked.
+    Request(String),
+}
+
+impl About {
+    pub(crate) fn name(&self) -> &str {
+        match self {
+            Self::Supervisor => "supervisor",
+            Self::Node(name)
+            | Self::Ward(name)
+            | Self::Group(name)
+            | Self::Queue(name)
+            | Self::Certificate(name)
+            | Self::Request(name) => name,
+        }
+    }
+
+    fn is(&self, kind: &'static str, text: impl AsRef<str>) -> Finding {
+        Finding { kind, subject: self.clone(), text: one_line(text.as_ref()) }
+    }
+}
+
+pub(crate) fn texts(findings: &[Finding]) -> Vec<&str> {
+    findings.iter().map(|finding| finding.text.as_str()).collect()
+}
+
+/// "3 nodes, 9 wards".
+pub(crate) fn size(fleet: &Fleet) -> String {
+    let nodes = fleet.nodes.iter().filter(|node| !node.left).count();
+    format!("{}, {}", count(nodes, "node"), count(fleet.wards.len(), "ward"))
 }
 
 /// Examines the whole fleet. Wards of a node that is down are not reported one by one.
@@ -42,6 +93,15 @@ pub(crate) fn findings(fleet: &Fleet) -> Findings {
     let mut found = Findings::default();
     found.history(fleet);
     found.jobs(fleet, now(fleet));
+    if let Some(supervisor) = &fleet.supervisor {
+        found
+            .notices
+            .extend(supervisor.notify_failures.iter().map(|text| About::Supervisor.is("notify", text)));
+        // Their texts do not change while they last.
+        let certificate = |text: &String| About::Certificate(text.clone()).is("certificate", text);
+        found.problems.extend(supervisor.certificate_problems.iter().map(certificate));
+        found.notices.extend(supervisor.certificate_notices.iter().map(certificate));
+    }
     let mut down = Vec::new();
     for node in &fleet.nodes {
         if !found.node(node, now(fleet)) {
@@ -59,17 +119,20 @@ pub(crate) fn findings(fleet: &Fleet) -> Findings {
     }
     for (blocked, ward) in blocked.values() {
         let what = blocked_request(blocked, now(fleet));
-        found.problems.push(format!("{what}; to accept it again: wardkeep ward unblock {ward}"));
+        found.problems.push(
+            About::Request(blocked.error_id.clone())
+                .is("request_blocked", format!("{what}; to accept it again: wardkeep ward unblock {ward}")),
+        );
     }
     for group in fleet.groups.iter().filter(|group| group.gave_up) {
         let most = group.spec.as_ref().map(|spec| spec.intensity).unwrap_or_default();
         let (name, restarts) = (group_name(group), count(most as usize, "restart"));
-        found.problems.push(format!(
-            "group {name} gave up after {restarts}; to start its wards again: wardkeep group start {name}"
+        found.problems.push(About::Group(name.to_owned()).is(
+            "group_gave_up",
+            format!(
+                "group {name} gave up after {restarts}; to start its wards again: wardkeep group start {name}"
+            ),
         ));
-    }
-    for text in found.problems.iter_mut().chain(&mut found.notices) {
-        *text = one_line(text);
     }
     found
 }
@@ -79,28 +142,35 @@ impl Findings {
         let history = fleet.supervisor.as_ref().and_then(|s| s.history.as_ref());
         if let Some(history) = history.filter(|history| history.not_written_since.is_some()) {
             let since = rfc3339(history.not_written_since).unwrap_or_default();
-            self.problems.push(format!("history: not written since {since} ({})", history.not_written_why));
+            self.problems.push(
+                About::Supervisor.is(
+                    "history",
+                    format!("history: not written since {since} ({})", history.not_written_why),
+                ),
+            );
         }
     }
 
     fn jobs(&mut self, fleet: &Fleet, now: DateTime<Utc>) {
         let jobs = |number: u64, noun| count(usize::try_from(number).unwrap_or(usize::MAX), noun);
         for queue in fleet.supervisor.iter().flat_map(|supervisor| &supervisor.job_queues) {
-            let name = &queue.name;
+            let (name, it) = (&queue.name, About::Queue(queue.name.clone()));
             let of = |state| queue.counts.iter().filter(move |count| count.state() == state);
             let sum = |state| of(state).map(|count| count.jobs).sum::<u64>();
             let (dead, waiting, running) =
                 (sum(JobState::Dead), sum(JobState::Waiting), sum(JobState::Running));
             if dead > 0 {
-                self.problems.push(format!(
+                self.problems.push(it.is("dead_jobs", format!(
                     "{} in queue {name}: see `wardkeep job ls --state dead`, then `wardkeep job retry ID` or `cancel ID`",
                     jobs(dead, "dead job")
-                ));
+                )));
             }
             if queue.paused && waiting > 0 {
                 let waiting = jobs(waiting, "waiting job");
-                self.notices
-                    .push(format!("queue {name} is paused, with {waiting}: wardkeep job resume {name}"));
+                self.notices.push(it.is(
+                    "paused",
+                    format!("queue {name} is paused, with {waiting}: wardkeep job resume {name}"),
+                ));
                 continue;
             }
             let offers = |service: &String| {
@@ -113,8 +183,9 @@ impl Findings {
             for count in of(JobState::Waiting).filter(|count| !offers(&count.service)) {
                 offered = false;
                 let (waiting, service) = (jobs(count.jobs, "waiting job"), &count.service);
-                self.notices.push(format!(
-                    "{waiting} for {service}, which no ward offers: start one, or cancel them"
+                self.notices.push(it.is(
+                    "not_offered",
+                    format!("{waiting} for {service}, which no ward offers: start one, or cancel them"),
                 ));
             }
             let is_old = date(queue.waiting_since).is_some_and(|since| now - since > BEHIND);
@@ -127,8 +198,9 @@ impl Findings {
                     None => "its wards are not ready".to_owned(),
                 };
                 let oldest = age(queue.waiting_since, now);
-                self.notices.push(format!(
-                    "queue {name} falls behind, its oldest job has waited for {oldest}: {why}"
+                self.notices.push(it.is(
+                    "behind",
+                    format!("queue {name} falls behind, its oldest job has waited for {oldest}: {why}"),
                 ));
             }
         }
@@ -137,33 +209,38 @@ impl Findings {
     /// Reports problems of a node. Returns whether its wards should be examined, too.
     fn node(&mut self, node: &Node, now: DateTime<Utc>) -> bool {
         let name = name_of(node);
+        let it = About::Node(name.to_owned());
         if let (Some(one), Some(other)) = (&node.info, &node.conflict) {
             let ago = age(other.at, now);
-            self.problems.push(format!(
+            self.problems.push(it.is("name_conflict", format!(
                 "two nodes are named {name}: PID {} on {} is connected, PID {} on {} was refused {ago} ago; give one of them another name",
                 one.pid, one.machine, other.pid, other.machine
-            ));
+            )));
         }
         if node.attending && node.clock_ahead_ms != 0 {
             let far = short_duration(Some(node.clock_ahead_ms.unsigned_abs()));
             let way = if node.clock_ahead_ms > 0 { "ahead of" } else { "behind" };
-            self.notices.push(format!("the clock of node {name} is {far} {way} the supervisor's"));
+            self.notices
+                .push(it.is("clock", format!("the clock of node {name} is {far} {way} the supervisor's")));
+        }
+        if let Some(growth) = node.memory_growth.as_ref().filter(|_| node.attending) {
+            self.notices.push(it.is("memory", grows(&format!("node {name}"), growth)));
         }
         let (state, tone) = node_state(node);
         match state.as_str() {
             "left" => return false,
-            "missing" => self.problems.push(missing(node, now)),
-            "runtime_stalled" => self.problems.push(format!(
+            "missing" => self.problems.push(it.is("node_down", missing(node, now))),
+            "runtime_stalled" => self.problems.push(it.is("node_down", format!(
                 "the async runtime of node {name} is stuck, none of its services answers; if this lasts: wardkeep node restart {name}"
-            )),
+            ))),
             state if tone == Tone::Bad => {
-                self.problems.push(format!("node {name} is {}", state.replace('_', "-")));
+                self.problems.push(it.is("node_down", format!("node {name} is {}", state.replace('_', "-"))));
             }
             _ if node.leaked_threads > 0 => {
                 let threads = count(node.leaked_threads as usize, "thread");
-                self.problems.push(format!(
+                self.problems.push(it.is("leaked_threads", format!(
                     "node {name} has leaked {threads}; to free them: wardkeep node restart {name}"
-                ));
+                )));
             }
             _ => {}
         }
@@ -173,6 +250,7 @@ impl Findings {
     fn ward(&mut self, ward: &Ward, now: DateTime<Utc>) {
         let spec = ward.spec.clone().unwrap_or_default();
         let (path, status) = (path(ward), some(&ward.status));
+        let it = About::Ward(path.clone());
         let (state, tone) = ward_state(ward);
         if tone == Tone::Bad {
             // The verdict of a ward that is down is an old one. "healthy" would mislead.
@@ -186,15 +264,20 @@ impl Findings {
                 "quarantined" if why.is_empty() => format!("is quarantined with its group {}", spec.group),
                 state => format!("is {}", state_phrase(state)),
             };
-            self.problems.push(format!("{path} {is}{why}"));
+            self.problems.push(it.is(
+                if state == "quarantined" { "ward_gave_up" } else { "ward_down" },
+                format!("{path} {is}{why}"),
+            ));
             return;
         }
         if let Some(growth) = &ward.memory_growth {
-            let (more, over) = (bytes(growth.bytes), short_duration(millis(growth.over)));
-            self.notices.push(format!("the memory of {path} grows steadily: {more} more in {over}"));
+            self.notices.push(it.is("memory", grows(&path, growth)));
         }
         if let Some(refusal) = ward.calls.as_ref().and_then(|calls| refusal(calls, now)) {
-            self.problems.push(format!("{path} {refusal}"));
+            self.problems.push(it.is("overload", format!("{path} {refusal}")));
+        }
+        if let Some(problem) = ward.copies.as_ref().and_then(|copies| some(&copies.problem)) {
+            return self.problems.push(it.is("copies", format!("{path}: {problem}")));
         }
         let since = |at| date(at).map(|at| (now - at).num_milliseconds().max(0).unsigned_abs());
         match ward.state() {
@@ -203,19 +286,25 @@ impl Findings {
                 if long > millis(spec.start_timeout).unwrap_or(SLOW_START_MS) {
                     let why = status.map(|status| format!(" ({status})")).unwrap_or_default();
                     let long = short_duration(Some(long));
-                    self.problems.push(format!("{path} has been starting for {long}{why}"));
+                    self.problems
+                        .push(it.is("ward_down", format!("{path} has been starting for {long}{why}")));
                 }
             }
             WardState::Stopped if ward.held && spec.restart() == Restart::Permanent => {
-                self.notices.push(format!("{path} is stopped: an operator stopped it"));
+                self.notices.push(it.is("stopped", format!("{path} is stopped: an operator stopped it")));
             }
             WardState::Running if ward.stalled_at.is_some() => {
                 let ago = age(ward.stalled_at, now);
-                self.notices.push(format!("{path} runs, but stalled {ago} ago"));
+                self.notices.push(it.is("stalled", format!("{path} runs, but stalled {ago} ago")));
             }
             _ => {}
         }
     }
+}
+
+fn grows(name: &str, growth: &MemoryGrowth) -> String {
+    let (more, over) = (bytes(growth.bytes), short_duration(millis(growth.over)));
+    format!("the memory of {name} grows steadily: {more} more in {over}")
 }
 
 /// Describes a node that is not connected.
@@ -273,7 +362,7 @@ mod tests {
     fn of(node: Node, ward: Ward) -> [String; 2] {
         let fleet = Fleet { at: ago(0), nodes: vec![node], wards: vec![ward], ..Default::default() };
         let Findings { problems, notices } = findings(&fleet);
-        [problems.join("; "), notices.join("; ")]
+        [problems, notices].map(|found| texts(&found).join("; "))
     }
 
     fn problem(text: &str) -> [String; 2] {

@@ -10,10 +10,10 @@ use crate::{
         connect::{Session, name_of},
         events,
         exit::{Exit, Failure},
-        human::{age, count, now},
+        human::{age, now},
         out::Out,
         overview::overview,
-        problems::{Findings, findings},
+        problems::{Findings, findings, size, texts},
         resolve, tell,
         view::{self, rfc3339},
     },
@@ -41,8 +41,8 @@ pub(crate) async fn run(session: &Session, all: bool) -> Result<Exit, Failure> {
         "schema": "wardkeep.status/v1",
         "at": rfc3339(fleet.at),
         "healthy": is_healthy,
-        "problems": findings.problems,
-        "notices": findings.notices,
+        "problems": texts(&findings.problems),
+        "notices": texts(&findings.notices),
         "supervisor": view::supervisor(&session.supervisor, &fleet.supervisor.clone().unwrap_or_default()),
         "nodes": fleet.nodes.iter().map(view::node).collect::<Json>(),
         "wards": fleet.wards.iter().map(view::ward).collect::<Json>(),
@@ -69,11 +69,12 @@ fn latest(mut events: Vec<Event>) -> Vec<Event> {
 }
 
 fn not_running(failure: Failure, address: &str) -> Failure {
-    if failure.exit != Exit::Unreachable {
+    if failure.exit != Exit::Unreachable || failure.is_handshake() {
         return failure;
     }
+    let place = if address.starts_with("https://") { " there" } else { "" };
     let message = format!(
-        "not running: nothing answers at {address}; start one with `wardkeep serve supervisor`, \
+        "not running: nothing answers at {address}; start one{place} with `wardkeep serve supervisor`, \
          or name another with --supervisor"
     );
     let why = failure.message.trim_start_matches(&format!("cannot reach {address}: ")).to_owned();
@@ -82,10 +83,10 @@ fn not_running(failure: Failure, address: &str) -> Failure {
 
 fn headline(session: &Session, fleet: &Fleet, findings: &Findings, all: bool) -> String {
     let (out, address) = (&session.out, &session.supervisor);
-    let Findings { problems, notices } = findings;
+    let (problems, notices) = (&texts(&findings.problems), &texts(&findings.notices));
     let left = fleet.nodes.iter().filter(|node| node.left).count();
     let draining = fleet.nodes.iter().filter(|node| node.draining && !node.left).count();
-    let size = format!("{}, {}", count(fleet.nodes.len() - left, "node"), count(fleet.wards.len(), "ward"));
+    let size = size(fleet);
     let aside = [(draining, "draining"), (left, "left")].into_iter().filter(|(n, _)| *n > 0);
     let aside: Vec<_> = aside.map(|(n, word)| format!("{n} {word}")).collect();
     let aside = if aside.is_empty() { String::new() } else { format!(" ({})", aside.join(", ")) };
@@ -128,7 +129,7 @@ fn headline(session: &Session, fleet: &Fleet, findings: &Findings, all: bool) ->
 }
 
 /// The first of these lines, or all of them with `--all` and `-o wide`.
-fn list(lines: &[String], all: bool, out: &Out) -> String {
+fn list(lines: &[&str], all: bool, out: &Out) -> String {
     let most = if all || out.format == Format::Wide { usize::MAX } else { MAX_PROBLEMS };
     let shown = lines.iter().take(most).map(|line| out.paragraph(line, 2)).collect::<String>();
     match lines.len().saturating_sub(most) {

@@ -49,8 +49,8 @@ impl Tone {
 /// One cell.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Cell {
-    text: String,
-    tone: Tone,
+    pub(crate) text: String,
+    pub(crate) tone: Tone,
 }
 
 impl Cell {
@@ -69,8 +69,8 @@ impl<T: AsRef<str>> From<T> for Cell {
 /// A table. Add rows, then [`render`](Self::render) it.
 #[derive(Debug, Default)]
 pub(crate) struct Table {
-    heading: Vec<Cell>,
-    rows: Vec<Vec<Cell>>,
+    pub(crate) heading: Vec<Cell>,
+    pub(crate) rows: Vec<Vec<Cell>>,
     optional: &'static [&'static str],
     wide_only: &'static [&'static str],
     min_widths: Vec<usize>,

@@ -81,6 +81,8 @@ fn sentence(event: &Event, before: &[Event]) -> String {
         EventKind::DiedAtWork
         | EventKind::RequestBlocked
         | EventKind::RequestUnblocked
+        | EventKind::Denied
+        | EventKind::Certificate
         | EventKind::Operator
         | EventKind::Steward
         | EventKind::Unspecified => text.clone(),

@@ -76,6 +76,11 @@ pub(crate) fn ward(ward: &v1::Ward) -> Json {
             "cpu_cores": usage.cpu_cores,
         })),
         "calls": ward.calls.as_ref().map(call_load),
+        "copies": ward.copies.as_ref().map(|copies| json!({
+            "wanted": copies.wanted,
+            "ready": copies.ready,
+            "problem": some(&copies.problem),
+        })),
         "blocked_requests": ward.blocked_requests.iter().map(|blocked| json!({
             "method": blocked.request.as_ref().map(|request| &request.method),
             "until": rfc3339(blocked.until),
@@ -254,10 +259,16 @@ pub(crate) fn error(error: &v1::Error) -> Json {
         "trace_id": error.trace_id,
         "causes": error.causes.iter().map(|cause| cause.what.as_str()).collect::<Json>(),
         "output": error.output,
+        "activities": activities(error),
         "hops": error.hops.iter().map(hop).collect::<Json>(),
         "related_ids": error.related_ids,
         "truncated": error.truncated,
     })
+}
+
+/// What a ward was doing when it stalled.
+pub(crate) fn activities(error: &v1::Error) -> Json {
+    error.activities.iter().map(|it| json!({ "what": it.what, "lines": it.lines })).collect()
 }
 
 /// One machine's part of the stack of an error: the fields of `wardkeep.v1.Hop`.

@@ -119,7 +119,7 @@ async fn show(session: &Session, wanted: &str) -> Result<Exit, Failure> {
     session.out.result(&document, [resolve::path(ward)], &text)
 }
 
-fn details(ward: &Ward, now: DateTime<Utc>) -> Table {
+pub(crate) fn details(ward: &Ward, now: DateTime<Utc>) -> Table {
     let spec = ward.spec.clone().unwrap_or_default();
     let limit = |limit| millis(limit).map_or("none".to_owned(), |ms| short_duration(Some(ms)));
     let limits = format!(
@@ -151,6 +151,10 @@ fn details(ward: &Ward, now: DateTime<Utc>) -> Table {
         if let Some(refusal) = refusal(calls, now) {
             table.fact("overload", refusal);
         }
+    }
+    if let Some(copies) = &ward.copies {
+        let problem = some(&copies.problem).map(|problem| format!("; {problem}")).unwrap_or_default();
+        table.fact("copies", format!("{} of {} ready{problem}", copies.ready, copies.wanted));
     }
     for blocked in &ward.blocked_requests {
         table.fact("blocked", blocked_request(blocked, now));

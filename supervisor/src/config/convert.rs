@@ -4,9 +4,13 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use humantime::format_duration;
-use wardkeep_node::{Backoff, GroupSpec, NodeConfig, ProcessWard, Program, Restart, Tenants, Ward};
+use wardkeep_node::{
+    Backoff, GroupSpec, Listen, NodeConfig, Priority, ProcessWard, Program, Recycle, Restart, Serve, Tenants,
+    Ward,
+};
 use wardkeep_proto::{
     duration,
+    identity::Pattern,
     v1::{self, rate::Most},
 };
 use wardkeep_server::wire;
@@ -156,10 +160,25 @@ impl SupervisorFile {
             steward: self.steward()?,
             mandate_grace: self.mandate_grace.unwrap_or(file::MANDATE_GRACE),
             memory_window: self.memory_window()?,
+            block_after_deaths: self.block_after_deaths.unwrap_or(file::BLOCK_AFTER_DEATHS),
             history: self.history.retention()?,
             groups: groups(&self.group)?,
             launches: self.launches()?,
             limits: self.limits()?,
+            notify: convert(
+                ("notify", "[[notify]] entries"),
+                &self.notify,
+                |entry| &entry.name,
+                |entry| {
+                    if entry.command.first().is_none_or(String::is_empty) {
+                        return Err(r#"[[notify]] needs a program: command = ["./page-me"]"#.to_owned());
+                    }
+                    if entry.timeout.is_zero() {
+                        return Err("the timeout of [[notify]] must be longer than 0".to_owned());
+                    }
+                    Ok(entry.clone())
+                },
+            )?,
             entries: self.entries(given)?,
         })
     }
@@ -270,17 +289,44 @@ impl ServiceEntry {
     fn limits(&self) -> Result<v1::ServiceLimits, String> {
         let refuse = |what: &str| Err(format!("service {}: {what}", self.name));
         let concurrency = match self.concurrency {
-            ConcurrencyValue::Calls(0) => {
+            Some(ConcurrencyValue::Calls(0)) => {
                 return refuse("concurrency 0 admits no calls; write \"off\" for any number");
             }
-            ConcurrencyValue::Calls(calls) => Some(calls),
-            ConcurrencyValue::Word(ConcurrencyWord::Adaptive) => None,
-            ConcurrencyValue::Word(ConcurrencyWord::Off) => Some(0),
+            Some(ConcurrencyValue::Calls(calls)) => Some(calls),
+            None | Some(ConcurrencyValue::Word(ConcurrencyWord::Adaptive)) => None,
+            Some(ConcurrencyValue::Word(ConcurrencyWord::Off)) => Some(0),
         };
         if self.queue.is_some() && concurrency.is_none_or(|calls| calls == 0) {
             return refuse("queue is only possible with a number as concurrency");
         }
-        Ok(v1::ServiceLimits { ward: self.name.clone(), concurrency, queue: self.queue })
+        if let Some(word) = self.priority.values().find(|word| Priority::named(word).is_none()) {
+            return refuse(&format!("priority {word:?} does not exist; use critical, normal or batch"));
+        }
+        let is_name =
+            |name: &&String| !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
+        if let Some(name) = self.priority.keys().chain(self.allow_method.keys()).find(|name| !is_name(name)) {
+            return refuse(&format!("{name:?} is not the name of a method; write it without its service"));
+        }
+        let rules = self
+            .allow
+            .clone()
+            .map(|callers| (String::new(), callers))
+            .into_iter()
+            .chain(self.allow_method.clone());
+        let allow: Vec<_> = rules.map(|(method, callers)| v1::AccessRule { method, callers }).collect();
+        if let Some(why) =
+            allow.iter().flat_map(|rule| &rule.callers).find_map(|text| text.parse::<Pattern>().err())
+        {
+            return refuse(&format!("allow: {why}"));
+        }
+        Ok(v1::ServiceLimits {
+            allow,
+            ward: self.name.clone(),
+            concurrency,
+            queue: self.queue,
+            adaptive: self.concurrency.is_some() && concurrency.is_none(),
+            priorities: self.priority.clone().into_iter().collect(),
+        })
     }
 }
 
@@ -384,6 +430,7 @@ impl WardEntry {
         }
         ward = with(ward, self.group.as_deref(), ProcessWard::group);
         ward = with(ward, self.pulse_timeout, ProcessWard::pulse_timeout);
+        ward = with(ward, self.stall_timeout, ProcessWard::stall_timeout);
         ward = with(ward, self.start_timeout, ProcessWard::start_timeout);
         ward = with(ward, self.grace, ProcessWard::grace);
         let ward = Ward::from(if self.manual_start { ward.manual_start() } else { ward });
@@ -417,7 +464,44 @@ impl WardEntry {
             let timeout = probe.timeout.unwrap_or(PROBE_TIMEOUT);
             program = program.probes_every(interval, timeout).map_err(wrong)?;
         }
-        Ok(program)
+        Ok(with(program, self.serve()?, Program::serves))
+    }
+
+    fn serve(&self) -> Result<Option<Serve>, String> {
+        let Some(entry) = &self.serve else {
+            let keys = [
+                ("copies", self.copies.is_some()),
+                ("recycle", self.recycle.is_some()),
+                ("dedupe", self.dedupe.is_some()),
+            ];
+            let set = keys.into_iter().find(|(_, is_set)| *is_set);
+            return set.map_or(Ok(None), |(key, _)| Err(format!("{key} needs `serve = true`")));
+        };
+        let listen = match (&entry.address, entry.port) {
+            (Some(_), true) => return Err("serve has `address` and `port`; use one of the two".to_owned()),
+            (Some(address), false) => {
+                let plain = address
+                    .trim_start_matches("http://")
+                    .trim_end_matches('/')
+                    .replace("localhost", "127.0.0.1");
+                Listen::Fixed(plain.parse().map_err(|_| {
+                    format!("serve has the address {address:?}; write one like \"http://127.0.0.1:9000\"")
+                })?)
+            }
+            (None, true) => Listen::Port,
+            (None, false) => Listen::Socket,
+        };
+        let limits = self.recycle.unwrap_or_default();
+        Ok(Some(Serve {
+            listen,
+            services: entry.services.clone(),
+            descriptors: entry.descriptors.clone(),
+            copies: self.copies.unwrap_or(1),
+            recycle: Recycle { memory: limits.memory, calls: limits.calls, age: limits.age },
+            concurrency: entry.concurrency,
+            queue: entry.queue,
+            dedupe: self.dedupe,
+        }))
     }
 }
 
@@ -430,8 +514,8 @@ impl NodeFile {
         let uris = [("supervisor", &self.supervisor), ("advertise", &self.advertise)];
         for (key, uri) in uris.into_iter().filter(|(key, _)| !given.contains(key)) {
             let Some(uri) = uri else { continue };
-            let right = wardkeep_client::endpoint(&uri.replace("{hostname}", "h"));
-            right.map_err(|error| format!("{key}: {}", error.what()))?;
+            let right = wardkeep_proto::endpoint::address(&uri.replace("{hostname}", "h"));
+            right.map_err(|error| format!("{key}: {error}"))?;
         }
         if let Some(listen) = self.listen.as_ref().filter(|_| !given.contains(&"listen"))
             && listen

@@ -3,6 +3,8 @@
 use std::time::Duration;
 
 use humantime::format_duration;
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
+
 use serde::Serialize;
 use serde_json::{Value, json};
 use wardkeep_node::Rate;
@@ -12,32 +14,40 @@ use wardkeep_steward::{Config, GroupSpec, WardSpec};
 
 use crate::{
     config::file::{
-        Given, GoodExit, GroupEntry, HTTP_ADDRESS, LaunchEntry, MANDATE_GRACE, MEMORY_WINDOW, NODE_ADDRESS,
-        NodeFile, OutputEntry, PROBE_INTERVAL, PROBE_TIMEOUT, ProbeEntry, RateEntry, SUPERVISOR_ADDRESS,
-        ServiceEntry, SupervisorFile, TenantEntry, WardEntry,
+        BLOCK_AFTER_DEATHS, Given, GoodExit, GroupEntry, HTTP_ADDRESS, LaunchEntry, MANDATE_GRACE,
+        MEMORY_WINDOW, NODE_ADDRESS, NodeFile, NotifyEntry, OutputEntry, PROBE_INTERVAL, PROBE_TIMEOUT,
+        ProbeEntry, RateEntry, SUPERVISOR_ADDRESS, ServiceEntry, SupervisorFile, TenantEntry, WardEntry,
     },
     launcher::{COMMAND_TIMEOUT, docker::SOCKET, spec::LaunchKind},
 };
 
 /// What a change to a key does: the part of a file, the effect, and the keys that have it.
-const ON_CHANGE: [(&str, ConfigEffect, &[&str]); 16] = [
+const ON_CHANGE: [(&str, ConfigEffect, &[&str]); 20] = [
     ("node", Refused, &["name", "listen", "supervisor", "advertise", "insecure"]),
     ("node", Refused, &["machine", "zone", "labels"]),
-    ("supervisor", Refused, &["listen", "http_listen", "data_dir", "insecure", "pulse_interval"]),
+    (
+        "supervisor",
+        Refused,
+        &["listen", "http_listen", "data_dir", "insecure", "public_metrics", "pulse_interval"],
+    ),
     ("timings", Live, &["silence_ceiling", "relaunch_after", "attend_timeout", "forget_left_after"]),
-    ("timings", Live, &["memory_window", "history", "tenant_header"]),
+    ("timings", Live, &["memory_window", "history", "tenant_header", "block_after_deaths"]),
     ("sessions", Live, &["mandate_grace"]),
     ("launch", Live, &["launcher", "program", "container", "socket", "timeout", "env"]),
     ("group", Live, &["strategy", "intensity", "period", "backoff_first", "backoff_max", "backoff_reset"]),
     ("group", Live, &["parent", "restart", "significant", "auto_shutdown", "escalate"]),
+    ("notify", Live, &["command", "after", "pause", "timeout"]),
     ("tenant", Live, &["share", "concurrency", "rates"]),
-    ("service", Live, &["concurrency", "queue"]),
+    ("service", Live, &["concurrency", "queue", "priority", "allow", "allow_method"]),
     ("ward", Restarts, &["command", "env", "dir", "notify", "probe", "stop_signal", "stop_to"]),
-    ("ward", Restarts, &["success_exit_status"]),
-    ("ward", Live, &["output", "group", "restart", "start_timeout", "grace", "manual_start", "significant"]),
+    ("ward", Restarts, &["success_exit_status", "serve", "copies", "recycle", "stall_timeout"]),
+    ("ward", Refused, &["dedupe"]),
+    ("ward", Live, &["output", "group", "restart", "manual_start", "significant"]),
     // The program finds its pulse timeout in its environment.
     ("ward with notify", Restarts, &["pulse_timeout"]),
-    ("ward without notify", Live, &["pulse_timeout"]),
+    ("ward without notify", Live, &["pulse_timeout", "start_timeout", "grace"]),
+    ("ward with notify", Live, &["start_timeout", "grace"]),
+    ("ward that serves", Restarts, &["pulse_timeout", "start_timeout", "grace"]),
 ];
 
 /// Adds the keys of a part of a file to an entry. `unset` has the values of keys that the file leaves out, so
@@ -101,6 +111,12 @@ fn ward(entry: &WardEntry) -> Result<Entry, String> {
         let timeout = time(timeout.unwrap_or(PROBE_TIMEOUT));
         keys["probe"] = format!("{address} {service:?} every {interval} within {timeout}").into();
     }
+    for key in ["serve", "recycle"] {
+        if let Value::Object(table) = &mut keys[key] {
+            table.retain(|_, value| ![Value::Null, json!(false), json!([])].contains(value));
+            keys[key] = if table.is_empty() { "true".into() } else { keys[key].to_string().into() };
+        }
+    }
     let exits = entry.success_exit_status.iter().map(|exit| match exit {
         GoodExit::Status(status) => status.to_string(),
         GoodExit::Signal(name) => name.clone(),
@@ -109,13 +125,20 @@ fn ward(entry: &WardEntry) -> Result<Entry, String> {
     keys["success_exit_status"] = exits.join(", ").into();
     let unset = json!({
         "dir": "the node's",
+        "copies": 1,
         "stop_signal": "SIGTERM",
         "pulse_timeout": entry.probe.as_ref().map(|_| "from the probe"),
         "grace": time(WardSpec::new("").grace),
     });
     let shown = Entry::new("ward", &entry.name).notes("is started", "", "is stopped");
     let shown = with_keys(shown, "ward", &keys, &unset);
-    let pulse = if entry.notify { "ward with notify" } else { "ward without notify" };
+    let pulse = if entry.serve.is_some() {
+        "ward that serves"
+    } else if entry.notify {
+        "ward with notify"
+    } else {
+        "ward without notify"
+    };
     Ok(with_keys(shown, pulse, &keys, &unset))
 }
 
@@ -145,10 +168,20 @@ fn tenant(entry: &TenantEntry) -> Result<Entry, String> {
     Ok(with_keys(Entry::new("tenant", &entry.name), "tenant", &keys, &json!({ "share": 1.0 })))
 }
 
+fn notify(entry: &NotifyEntry) -> Result<Entry, String> {
+    let mut keys = values(entry)?;
+    // Changes go into the history, and the address of a web hook is a secret.
+    let (program, hash) =
+        (entry.command.first(), BuildHasherDefault::<DefaultHasher>::new().hash_one(&entry.command));
+    keys["command"] =
+        format!("{} (arguments #{:08x})", program.map_or("", String::as_str), hash >> 32).into();
+    Ok(with_keys(Entry::new("notify", &entry.name), "notify", &keys, &Value::Null))
+}
+
 fn service(entry: &ServiceEntry) -> Result<Entry, String> {
-    let removed = "its limit is as in its program";
+    let removed = "its settings are as in its program";
     let shown = Entry::new("service", &entry.name).notes("", "", removed);
-    let unset = json!({ "queue": "as long as concurrency" });
+    let unset = json!({ "concurrency": "as in its program", "queue": "as long as concurrency" });
     Ok(with_keys(shown, "service", &values(entry)?, &unset))
 }
 
@@ -182,6 +215,7 @@ impl SupervisorFile {
             "forget_left_after": time(default.forget_left_after),
             "mandate_grace": time(MANDATE_GRACE),
             "memory_window": time(MEMORY_WINDOW),
+            "block_after_deaths": BLOCK_AFTER_DEATHS,
         });
         let keys = values(self)?;
         let own = [
@@ -193,7 +227,7 @@ impl SupervisorFile {
         let own = own.into_iter().zip(parts).map(|(entry, part)| with_keys(entry, part, &keys, &unset));
         let entries = self.group.iter().map(group).chain(self.node.iter().map(launch));
         let limits = self.tenant.iter().map(tenant).chain(self.service.iter().map(service));
-        let entries = entries.chain(limits);
+        let entries = entries.chain(limits).chain(self.notify.iter().map(notify));
         own.map(|entry| Ok(entry.without(given))).chain(entries).collect()
     }
 }
@@ -225,6 +259,7 @@ mod tests {
             (&["group"], values(&group)),
             (&["tenant"], values(&toml::from_str::<TenantEntry>("name = \"t\"").unwrap())),
             (&["service"], values(&toml::from_str::<ServiceEntry>("name = \"s\"").unwrap())),
+            (&["ward", "ward that serves"], entry(WARD)),
             (&["ward", "ward with notify"], entry(WARD)),
             (&["ward", "ward without notify"], entry(WARD)),
         ] {

@@ -19,12 +19,14 @@ pub(crate) const MIN_MEMORY_WINDOW: Duration = Duration::from_secs(12);
 pub struct SupervisorFile {
     /// The address to listen on, as `host:port`.
     pub listen: Option<String>,
-    /// The address for metrics, as `host:port`, or `off`.
+    /// The address for the page and metrics, as `host:port`, or `off`.
     pub http_listen: Option<String>,
     /// Directory for everything that must survive a restart.
     pub data_dir: Option<PathBuf>,
     /// Allows plaintext on addresses that other machines can reach.
     pub insecure: bool,
+    /// Everyone who reaches the HTTP port may read the metrics.
+    pub public_metrics: bool,
     /// Interval at which nodes report.
     #[serde(with = "duration")]
     pub pulse_interval: Option<Duration>,
@@ -46,6 +48,8 @@ pub struct SupervisorFile {
     /// How long the memory of a program must grow steadily before `wardkeep status` reports it.
     #[serde(with = "duration")]
     pub memory_window: Option<Duration>,
+    /// A request is refused on all nodes after it was in progress at this many deaths. 0: never.
+    pub block_after_deaths: Option<usize>,
     /// The request header that names the tenant of a call.
     pub tenant_header: Option<String>,
     /// How much of the history is kept.
@@ -62,6 +66,34 @@ pub struct SupervisorFile {
     /// How many calls service wards work on.
     #[serde(skip_serializing)]
     pub service: Vec<ServiceEntry>,
+    /// Programs that are told about problems.
+    #[serde(skip_serializing)]
+    pub notify: Vec<NotifyEntry>,
+}
+
+/// A `[[notify]]` in a supervisor's file.
+#[derive(Clone, Debug, Deserialize, Serialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct NotifyEntry {
+    #[serde(skip_serializing)]
+    pub(crate) name: String,
+    /// Program and arguments.
+    pub(crate) command: Vec<String>,
+    /// How long a problem must last to count, and how long it must be gone to have ended.
+    #[serde(with = "duration")]
+    pub(crate) after: Duration,
+    /// Least time between two runs.
+    #[serde(with = "duration")]
+    pub(crate) pause: Duration,
+    #[serde(with = "duration")]
+    pub(crate) timeout: Duration,
+}
+
+impl Default for NotifyEntry {
+    fn default() -> Self {
+        let [after, pause, timeout] = [10, 60, 30].map(Duration::from_secs);
+        Self { name: "default".into(), command: Vec::new(), after, pause, timeout }
+    }
 }
 
 /// The table `[history]` in a supervisor's file.
@@ -109,9 +141,16 @@ pub struct ServiceEntry {
     /// The name of a service ward, on any node.
     #[serde(skip_serializing)]
     pub(crate) name: String,
-    #[serde(default)]
-    pub(crate) concurrency: ConcurrencyValue,
+    pub(crate) concurrency: Option<ConcurrencyValue>,
     pub(crate) queue: Option<u32>,
+    /// By the name of a method.
+    #[serde(default)]
+    pub(crate) priority: BTreeMap<String, String>,
+    /// Who may call it, such as `client/web-*`.
+    pub(crate) allow: Option<Vec<String>>,
+    /// The same for single methods.
+    #[serde(default)]
+    pub(crate) allow_method: BTreeMap<String, Vec<String>>,
 }
 
 /// How many calls a service ward works on at a time: a number, `"adaptive"` or `"off"`.
@@ -127,12 +166,6 @@ pub(crate) enum ConcurrencyValue {
 pub(crate) enum ConcurrencyWord {
     Adaptive,
     Off,
-}
-
-impl Default for ConcurrencyValue {
-    fn default() -> Self {
-        Self::Word(ConcurrencyWord::Adaptive)
-    }
 }
 
 impl Default for HistoryEntry {
@@ -235,6 +268,14 @@ pub struct WardEntry {
     #[serde(default)]
     pub(crate) notify: bool,
     pub(crate) probe: Option<ProbeEntry>,
+    #[serde(default, deserialize_with = "serve")]
+    pub(crate) serve: Option<ServeEntry>,
+    pub(crate) copies: Option<usize>,
+    pub(crate) recycle: Option<RecycleEntry>,
+    #[serde(default, with = "duration")]
+    pub(crate) dedupe: Option<Duration>,
+    #[serde(default, with = "duration")]
+    pub(crate) stall_timeout: Option<Duration>,
     /// Name of the signal, such as `SIGINT`.
     pub(crate) stop_signal: Option<String>,
     #[serde(default)]
@@ -258,6 +299,43 @@ pub struct WardEntry {
     /// Its end counts for its group's `auto_shutdown`.
     #[serde(default)]
     pub(crate) significant: bool,
+}
+
+/// The key `serve` of a ward. See [`wardkeep_node::Serve`].
+#[derive(Debug, Default, Deserialize, Serialize)]
+#[serde(deny_unknown_fields, default)]
+pub(crate) struct ServeEntry {
+    pub(crate) address: Option<String>,
+    pub(crate) port: bool,
+    pub(crate) services: Vec<String>,
+    pub(crate) descriptors: Option<PathBuf>,
+    pub(crate) concurrency: Option<usize>,
+    pub(crate) queue: Option<usize>,
+}
+
+/// Parses `true`, `false` or a table.
+fn serve<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<ServeEntry>, D::Error> {
+    use serde::de::Error as _;
+    match toml::Value::deserialize(deserializer)? {
+        toml::Value::Boolean(serves) => Ok(serves.then(ServeEntry::default)),
+        toml::Value::Table(table) => {
+            table.try_into().map(Some).map_err(|error| D::Error::custom(error.message()))
+        }
+        _ => Err(D::Error::custom(
+            "serve must be true, or a table such as { address = \"http://127.0.0.1:9000\" }",
+        )),
+    }
+}
+
+/// The key `recycle` of a ward.
+#[derive(Clone, Copy, Debug, Default, Deserialize, Serialize)]
+#[serde(deny_unknown_fields, default)]
+pub(crate) struct RecycleEntry {
+    #[serde(deserialize_with = "bytes")]
+    pub(crate) memory: Option<u64>,
+    pub(crate) calls: Option<u64>,
+    #[serde(with = "duration")]
+    pub(crate) age: Option<Duration>,
 }
 
 /// The key `probe` of a ward.
@@ -347,7 +425,7 @@ enum RestartWord {
 }
 
 /// Durations as text, such as `"500ms"`.
-mod duration {
+pub(crate) mod duration {
     use std::time::Duration;
 
     use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error};
@@ -360,10 +438,12 @@ mod duration {
         duration.map(|duration| humantime::format_duration(duration).to_string()).serialize(serializer)
     }
 
-    pub(super) fn deserialize<'de, D: Deserializer<'de>, T: From<Duration>>(
+    pub(crate) fn deserialize<'de, D: Deserializer<'de>, T: From<Duration>>(
         deserializer: D,
     ) -> Result<T, D::Error> {
-        let text = String::deserialize(deserializer)?;
+        let text = String::deserialize(deserializer).map_err(|_| {
+            D::Error::custom("a duration needs quotes and a unit, such as \"500ms\" or \"2s\"")
+        })?;
         humantime::parse_duration(&text).map(T::from).map_err(|e| {
             D::Error::custom(format!("{text:?} is not a duration such as \"500ms\" or \"2s\" ({e})"))
         })
@@ -402,6 +482,9 @@ pub const HISTORY_BYTES: u64 = 256 << 20;
 /// Default of `mandate_grace`.
 pub const MANDATE_GRACE: Duration = Duration::from_secs(2);
 
+/// Default of `block_after_deaths`.
+pub const BLOCK_AFTER_DEATHS: usize = 2;
+
 /// Default of `memory_window`.
 pub const MEMORY_WINDOW: Duration = Duration::from_secs(120);
 
@@ -414,6 +497,8 @@ pub struct SupervisorConfig {
     pub mandate_grace: Duration,
     /// How long the memory of a program must grow steadily before it is reported.
     pub memory_window: Duration,
+    /// A request is refused on all nodes after it was in progress at this many deaths. 0: never.
+    pub block_after_deaths: usize,
     /// How long the history is kept, and how many bytes it may use.
     pub history: (Duration, u64),
     /// Settings of groups.
@@ -422,6 +507,8 @@ pub struct SupervisorConfig {
     pub launches: Vec<Launch>,
     /// How many calls nodes take on.
     pub limits: v1::CallLimits,
+    /// Programs that are told about problems.
+    pub notify: Vec<NotifyEntry>,
     /// All keys of the file, to compare it with a later version.
     pub entries: Vec<Entry>,
 }

@@ -4,6 +4,7 @@
 pub mod convert;
 pub(crate) mod entries;
 pub mod file;
+pub mod proxy;
 
 pub use file::{NodeFile, SupervisorFile};
 

@@ -131,7 +131,7 @@ impl Fleet {
                 let hold = v1::HoldWard { slot: 0, incarnation, quarantined: false, released: true };
                 self.command_hold(&ward, latest, hold);
             }
-            Action::Stop { ward, incarnation, grace, cause } => {
+            Action::Stop { ward, incarnation, grace, replaced, stalled, cause } => {
                 // A stop that is part of a pending restart needs no intent of its own. Any other stop replaces
                 // the restart.
                 let restarts =
@@ -141,7 +141,7 @@ impl Fleet {
                 }
                 let grace = Some(duration(grace));
                 self.command_ward(&ward, &cause, |slot| {
-                    command::Kind::Stop(v1::StopWard { slot, incarnation, grace })
+                    command::Kind::Stop(v1::StopWard { slot, incarnation, grace, replaced, stalled })
                 });
             }
             Action::RestartNode { node, cause } => {

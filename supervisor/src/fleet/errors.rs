@@ -39,12 +39,17 @@ pub(crate) struct Totals {
     pub(crate) seen: u64,
     /// How many of them were malformed.
     pub(crate) malformed: u64,
+    /// How many of them were denied calls.
+    pub(crate) denied: u64,
     /// Errors that were counted without a record.
     pub(crate) dropped: u64,
 }
 
 impl Totals {
-    fn count(&mut self, errors: u64, malformed: bool) {
+    fn count(&mut self, errors: u64, malformed: bool, domain: &str) {
+        if domain == wardkeep_server::access::DOMAIN {
+            self.denied = self.denied.saturating_add(errors);
+        }
         self.seen = self.seen.saturating_add(errors);
         if malformed {
             self.malformed = self.malformed.saturating_add(errors);
@@ -96,7 +101,7 @@ impl ErrorStore {
                     self.clock += 1;
                     group.seen = self.clock;
                     group.summary.count = group.summary.count.saturating_add(tally.count);
-                    self.totals.count(tally.count, group.summary.malformed);
+                    self.totals.count(tally.count, group.summary.malformed, &group.summary.domain);
                     group.summary.last_at = clock.to_local(tally.last_at).or(group.summary.last_at);
                 }
                 // The group has been forgotten since.
@@ -112,7 +117,7 @@ impl ErrorStore {
             return false;
         }
         self.clock += 1;
-        self.totals.count(1, record.malformed);
+        self.totals.count(1, record.malformed, &record.domain);
         if !self.groups.contains_key(&record.group_hash) && self.groups.len() == MAX_GROUPS {
             self.evict_quietest_group();
         }
@@ -208,7 +213,10 @@ mod tests {
         store.add(v1::ErrorRecords { tallies, ..Default::default() }, &Clock::default());
         let list = store.list();
         assert_eq!((list.groups[0].count, list.dropped), (100_000, 99_999));
-        assert_eq!(store.totals(), Totals { groups: 1, seen: 100_000, malformed: 0, dropped: 99_999 });
+        assert_eq!(
+            store.totals(),
+            Totals { groups: 1, seen: 100_000, denied: 0, malformed: 0, dropped: 99_999 }
+        );
     }
 
     #[test]

@@ -11,13 +11,8 @@ use tokio::sync::watch;
 use uuid::Uuid;
 use wardkeep_proto::{date, timestamp, v1};
 
-/// A request is blocked if it was in progress at this many deaths.
-const DEATHS: usize = 2;
-
-/// If more requests than [`FEW`] have that in common, most of them are innocent, for example because clients sent them
-/// all to the next node. Then it takes so many deaths.
-const MANY_DEATHS: usize = 4;
-
+/// If more requests than this were in progress at the same deaths, most of them are innocent, for example because
+/// clients sent them all to the next node. Then it takes twice as many deaths.
 const FEW: usize = 3;
 
 /// Most requests that are blocked at a time. Nodes get all of them at each change.
@@ -31,6 +26,8 @@ const MOST: usize = 16_384;
 
 /// See the [module](self).
 pub(crate) struct FatalRequests {
+    /// A request is blocked if it was in progress at this many deaths. 0: never.
+    pub(crate) deaths: usize,
     /// By the hash of the request.
     suspects: HashMap<u64, Vec<Death>>,
     /// What nodes have to know.
@@ -47,8 +44,8 @@ struct Death {
 
 impl FatalRequests {
     /// `rules` has the key with which nodes hash requests.
-    pub(crate) fn new(rules: watch::Sender<v1::RequestRules>) -> Self {
-        Self { suspects: HashMap::new(), rules }
+    pub(crate) fn new(rules: watch::Sender<v1::RequestRules>, deaths: usize) -> Self {
+        Self { deaths, suspects: HashMap::new(), rules }
     }
 
     /// Restores what an earlier supervisor knew, from its latest events.
@@ -95,12 +92,12 @@ impl FatalRequests {
             if deaths.last().is_none_or(|death| death.process != process) {
                 deaths.push(Death { at, process: process.to_owned(), place: place.to_owned() });
                 let deaths = deaths.len();
-                if deaths >= DEATHS && !self.is_blocked(request.hash) {
+                if (1..=deaths).contains(&self.deaths) && !self.is_blocked(request.hash) {
                     fatal.push((deaths, request.clone()));
                 }
             }
         }
-        let needed = if fatal.len() > FEW { MANY_DEATHS } else { DEATHS };
+        let needed = if fatal.len() > FEW { 2 * self.deaths } else { self.deaths };
         fatal.retain(|(deaths, _)| *deaths >= needed);
         Some(fatal.into_iter().map(|(_, request)| request).collect())
     }
@@ -213,7 +210,7 @@ mod tests {
     }
 
     fn fatal_requests() -> FatalRequests {
-        FatalRequests::new(watch::Sender::default())
+        FatalRequests::new(watch::Sender::default(), 2)
     }
 
     #[test]
@@ -247,6 +244,15 @@ mod tests {
         assert_eq!(requests.expired(now + MEMORY), from_ref(&fatal));
         requests.unblock(from_ref(&fatal));
         assert_eq!(requests.died(now, "d", "shop-1", &[fatal]), Some(vec![]), "it begins from the start");
+    }
+
+    #[test]
+    fn the_number_of_deaths_is_a_setting() {
+        for (deaths, expected) in [(3, [0, 0, 1]), (0, [0, 0, 0])] {
+            let mut requests = FatalRequests { deaths, ..fatal_requests() };
+            let blocked = |process| requests.died(Utc::now(), process, "n", &[request(1)]).unwrap().len();
+            assert_eq!(["a", "b", "c"].map(blocked), expected);
+        }
     }
 
     #[test]

@@ -23,23 +23,30 @@ const WARMUP_SLICES: usize = 3;
 /// Growth below this many bytes is not reported.
 const MIN_GROWTH: u64 = 16 << 20;
 
+/// The same for the shortest window, which finds leaks that would fill a machine within minutes.
+const MIN_FAST_GROWTH: u64 = 128 << 20;
+
 /// Growth below this part of the memory in use (one tenth) is not reported either.
 const MIN_GROWTH_DIVISOR: u64 = 10;
 
-/// The longer window, which finds slow leaks, is this many times as long as the shorter one.
+/// The longest window, which finds slow leaks, is this many times as long as the middle one.
 const LONG_WINDOW_FACTOR: u32 = 30;
 
 /// After a gap of more than this many slices, earlier measurements no longer count.
 const MAX_GAP_SLICES: u32 = 4;
 
-/// The memory of one run of a program, observed in two windows.
+/// The memory of one run of a program, observed in three windows.
 #[derive(Debug)]
-pub(crate) struct Trend([Window; 2]);
+pub(crate) struct Trend([Window; 3]);
 
 impl Trend {
-    /// `window` is the length of the shorter window.
+    /// `window` is the length of the middle one.
     pub(crate) fn new(window: Duration) -> Self {
-        Self([window, window.saturating_mul(LONG_WINDOW_FACTOR)].map(Window::new))
+        Self([
+            Window::new(window, MIN_GROWTH),
+            Window::new(window.saturating_mul(LONG_WINDOW_FACTOR), MIN_GROWTH),
+            Window::new(window / 4, MIN_FAST_GROWTH),
+        ])
     }
 
     /// Adds a measurement, taken `at` this time since the first one. Returns the growth if it is steady.
@@ -65,12 +72,13 @@ struct Window {
     warmup_left: usize,
     /// The highest value before the window.
     peak_before: u64,
+    min_growth: u64,
 }
 
 impl Window {
-    fn new(window: Duration) -> Self {
+    fn new(window: Duration, min_growth: u64) -> Self {
         let slice = window / u32::try_from(STEPS).unwrap_or(1);
-        Self { slice, slices: VecDeque::new(), warmup_left: WARMUP_SLICES, peak_before: 0 }
+        Self { slice, slices: VecDeque::new(), warmup_left: WARMUP_SLICES, peak_before: 0, min_growth }
     }
 
     fn add(&mut self, at: Duration, bytes: u64) {
@@ -112,7 +120,7 @@ impl Window {
         let (early, late) = (middle - first.least, last.least - middle);
         let bytes = early + late;
         let steady = late.saturating_mul(3) >= early.saturating_mul(2);
-        let matters = bytes >= MIN_GROWTH.max(first.least / MIN_GROWTH_DIVISOR);
+        let matters = bytes >= self.min_growth.max(first.least / MIN_GROWTH_DIVISOR);
         let over = Some(duration(last.began.saturating_sub(first.began)));
         (steady && matters).then_some(v1::MemoryGrowth { bytes, over })
     }
@@ -140,8 +148,10 @@ mod tests {
     #[test]
     fn a_leak_is_reported_within_minutes_and_a_slow_one_within_hours() {
         let (at, growth) = named(1, |second| 10.0 + 4.0 * second).expect("4 MiB a second");
+        assert_eq!((at.as_secs(), growth.bytes >> 20), (60, 144));
+        let (at, growth) = named(1, |second| 10.0 + second).expect("1 MiB a second");
         assert!(at <= Duration::from_secs(240), "{at:?}");
-        assert_eq!((growth.bytes >> 20, growth.over), (480, Some(duration(WINDOW))));
+        assert_eq!((growth.bytes >> 20, growth.over), (120, Some(duration(WINDOW))));
         let (at, growth) = named(4, |second| 200.0 + second / 60.0).expect("1 MiB a minute");
         assert!(at <= Duration::from_secs(2 * 3_600), "{at:?}");
         assert_eq!(growth.over, Some(duration(WINDOW * LONG_WINDOW_FACTOR)));

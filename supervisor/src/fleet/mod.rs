@@ -45,9 +45,11 @@ use std::{
 use chrono::Utc;
 use tokio::{sync::mpsc, time::Instant};
 use wardkeep_proto::{machine_name, timestamp, v1};
+use wardkeep_server::access;
 use wardkeep_steward::{Cause, Event, Steward};
 
 use crate::{
+    error::NAME,
     fleet::{
         clock::Clock,
         decision::Decision,
@@ -105,6 +107,7 @@ impl Fleet {
             sessions: HashMap::new(),
             outbox,
             errors: ErrorStore::recall(state.errors),
+            denied_events: Default::default(),
             tally: Tally::default(),
             lateness: Histogram::new(LATENESS_BUCKETS),
             pending_restarts: PendingRestarts::default(),
@@ -184,6 +187,13 @@ impl Fleet {
 
     fn keep_errors(&mut self, records: v1::ErrorRecords, clock: &Clock) {
         for error in self.errors.add(records, clock) {
+            let throttle =
+                &mut self.denied_events[usize::from(error.code == tonic::Code::PermissionDenied as i32)];
+            if error.domain == access::DOMAIN && throttle.admits(&error.what, Instant::now()) {
+                let node = error.node.clone();
+                let (at, kind) = (Some(timestamp(Utc::now())), v1::EventKind::Denied.into());
+                self.add_event(v1::Event { at, kind, node, text: error.what.clone(), ..Default::default() });
+            }
             self.outbox.error(error);
         }
     }
@@ -267,6 +277,10 @@ impl Fleet {
             FleetMessage::ReadOutput { wanted, answer } => {
                 self.read_output(&wanted, answer);
             }
+            FleetMessage::FindAttempts { call_ids, answers } => self.find_attempts(&call_ids, &answers),
+            FleetMessage::Record { kind, node, text, actor } => {
+                self.record_event(kind, node.as_deref().unwrap_or(NAME), text, &actor)
+            }
             FleetMessage::Shutdown => {}
         }
     }
@@ -312,8 +326,8 @@ impl Fleet {
             history: Some(self.outbox.status()),
             config_file: self.settings.file.as_ref().map(|file| file.path.clone()).unwrap_or_default(),
             open_to: self.settings.open_to.to_owned(),
-            // They are filled in when somebody asks.
-            job_queues: Vec::new(),
+            // Jobs and certificates are filled in when somebody asks.
+            ..Default::default()
         };
         self.snapshots.publish(view::fleet(supervisor, self, self.now()), begun);
     }

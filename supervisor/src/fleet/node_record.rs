@@ -74,6 +74,9 @@ pub(crate) struct NodeRecord {
     pub(crate) groups: Vec<GroupSpec>,
     pub(crate) draining: bool,
     pub(crate) leaked_threads: u32,
+    pub(crate) resident_bytes: u64,
+    pub(crate) memory_growth: Option<v1::MemoryGrowth>,
+    memory: Option<(Instant, Trend)>,
     pub(crate) last_report_at: Option<DateTime<Utc>>,
     pub(crate) clock: Clock,
     /// Since when it has been disconnected.
@@ -141,11 +144,40 @@ pub(crate) struct Session {
     last_request: u64,
     output_reads: HashMap<u64, oneshot::Sender<OutputAnswer>>,
     config_requests: HashMap<u64, ConfigRequest>,
+    /// Where the answers to searches for attempts go.
+    searches: HashMap<u64, mpsc::Sender<Vec<v1::EndedAttempt>>>,
 }
 
 impl Session {
     pub(crate) fn new(id: SessionId, down: mpsc::Sender<Result<v1::StewardMessage, Status>>) -> Self {
-        Self { id, down, last_request: 0, output_reads: HashMap::new(), config_requests: HashMap::new() }
+        Self {
+            id,
+            down,
+            last_request: 0,
+            output_reads: HashMap::new(),
+            config_requests: HashMap::new(),
+            searches: HashMap::new(),
+        }
+    }
+
+    /// Asks the node for attempts of these calls, unless it has yet to answer a few such questions. They must not fill its queue.
+    pub(crate) fn find_attempts(
+        &mut self,
+        call_ids: &[String],
+        answers: &mpsc::Sender<Vec<v1::EndedAttempt>>,
+    ) {
+        self.searches.retain(|_, answers| !answers.is_closed());
+        if self.searches.len() >= 4 || self.down.capacity() < self.down.max_capacity() / 2 {
+            return;
+        }
+        let id = self.next_request();
+        let kind = Some(v1::steward_message::Kind::FindAttempts(v1::FindAttempts {
+            id,
+            call_ids: call_ids.to_vec(),
+        }));
+        if self.down.try_send(Ok(v1::StewardMessage { kind })).is_ok() {
+            self.searches.insert(id, answers.clone());
+        }
     }
 
     /// The ID for the next command or question.
@@ -393,6 +425,25 @@ impl NodeRecord {
         }
     }
 
+    /// Applies a measurement of the node's own memory.
+    pub(crate) fn apply_memory(&mut self, bytes: u64, window: Duration) {
+        let (since, trend) = self.memory.get_or_insert_with(|| (Instant::now(), Trend::new(window)));
+        (self.resident_bytes, self.memory_growth) = (bytes, trend.add(since.elapsed(), bytes));
+    }
+
+    /// Passes on the attempts that the node has found.
+    pub(crate) fn answer_search(&mut self, mut found: v1::FoundAttempts) {
+        let Some(answers) = self.session.as_mut().and_then(|it| it.searches.remove(&found.id)) else {
+            return;
+        };
+        for attempt in &mut found.attempts {
+            (attempt.node, attempt.arrived_at) =
+                (self.info.name.clone(), self.clock.to_local(attempt.arrived_at));
+        }
+        // The operator may have given up.
+        let _ = answers.try_send(found.attempts);
+    }
+
     /// Applies a change that the node has reported about a ward.
     pub(crate) fn apply(&mut self, change: &v1::WardChange) {
         let Some(known) = self.wards.get_mut(&change.slot) else { return };
@@ -402,6 +453,7 @@ impl NodeRecord {
         // beginning.
         let begins = change.state() == v1::WardState::Starting && before.0 != change.incarnation;
         ward.status.clone_from(&change.status);
+        ward.copies.clone_from(&change.copies);
         ward.fenced_replies = change.fenced_replies;
         if begins || change.state() == v1::WardState::Stopped {
             (ward.usage, ward.calls, ward.memory_growth, known.memory) = (None, None, None, None);

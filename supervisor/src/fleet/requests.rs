@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use tokio::sync::oneshot;
+use tokio::sync::{mpsc, oneshot};
 use wardkeep_proto::{
     Error, duration,
     v1::{self, EventKind, command, steward_message::Kind as Down},
@@ -174,6 +174,17 @@ impl Fleet {
         }
     }
 
+    /// Asks all nodes for attempts of these calls.
+    pub(crate) fn find_attempts(
+        &mut self,
+        call_ids: &[String],
+        answers: &mpsc::Sender<Vec<v1::EndedAttempt>>,
+    ) {
+        for session in self.nodes.values_mut().filter_map(|record| record.session.as_mut()) {
+            session.find_attempts(call_ids, answers);
+        }
+    }
+
     // --- configuration files ---
 
     /// Applies the supervisor's own file. `now` is what it contains now.
@@ -196,6 +207,8 @@ impl Fleet {
         let (max_age, max_bytes) = now.history;
         self.outbox.retain(Retention { max_age, max_bytes });
         let before = std::mem::replace(&mut self.settings.config, now.clone());
+        self.fatal_requests.deaths = now.block_after_deaths;
+        self.settings.notify.send_replace(now.notify);
         if self.fatal_requests.set_limits(now.limits) {
             self.send_rules();
         }

@@ -154,6 +154,9 @@ impl Fleet {
                 let now = Utc::now();
                 record.last_report_at = Some(now);
                 self.snapshots.state_changed |= record.clock.observe(report.at, now);
+                if report.resident_bytes > 0 {
+                    record.apply_memory(report.resident_bytes, self.settings.config.memory_window);
+                }
                 let threads = report.leaked_threads;
                 let leaked = std::mem::replace(&mut record.leaked_threads, threads) != threads;
                 self.snapshots.counters_changed = true;
@@ -186,6 +189,7 @@ impl Fleet {
                 }
                 let id = WardId { node: name, ward };
                 self.cut_off(&id, &change);
+                self.copy_ended(&id, &change);
                 if let Some(event) = wire::ward_event(id, &change) {
                     self.step(event);
                 }
@@ -225,6 +229,7 @@ impl Fleet {
                 let clock = record.clock.clone();
                 self.keep_errors(records, &clock);
             }
+            Up::Attempts(found) => record.answer_search(found),
             Up::Output(output) => record.answer_output(output),
             Up::Usages(usages) => {
                 record.apply_usages(usages, self.settings.config.memory_window);
@@ -272,6 +277,23 @@ impl Fleet {
             ..Default::default()
         };
         self.suspect(stalled, "it stalled");
+    }
+
+    /// Records the end of one process of a program that serves.
+    fn copy_ended(&mut self, id: &WardId, change: &v1::WardChange) {
+        let Some(v1::CopyExit { copy, text, error, requests }) = change.copy_exit.clone() else { return };
+        let (node, ward, incarnation) = (id.node.to_string(), id.ward.to_string(), change.incarnation);
+        let event = v1::Event { node, ward, incarnation, ..Default::default() };
+        // Otherwise the incarnation ends with it, which has an event of its own.
+        if !text.is_empty() {
+            let (at, kind) = (Some(timestamp(Utc::now())), v1::EventKind::Steward.into());
+            self.add_event(v1::Event { at, kind, text, error, ..event.clone() });
+        }
+        if !requests.is_empty() {
+            let boot = self.nodes.get(&id.node).map(|record| record.boot).unwrap_or_default();
+            let boot_id = format!("{boot}/{}/copy-{copy}", id.ward);
+            self.suspect(v1::Event { boot_id, requests, ..event }, &format!("copy {copy} died"));
+        }
     }
 
     /// Something has died while it worked on requests. If one of them was in progress at other deaths, too, all nodes

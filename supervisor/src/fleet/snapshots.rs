@@ -97,6 +97,8 @@ fn directory_members(fleet: &v1::Fleet) -> Vec<v1::Member> {
 
 fn offers(ward: &v1::Ward, node_ready: bool) -> impl Iterator<Item = v1::Offer> + '_ {
     let up = ward.state() == v1::WardState::Running && ward.verdict() == v1::Verdict::Healthy;
+    // Copies go on while their ward restarts.
+    let up = ward.copies.as_ref().map_or(up, |copies| copies.ready > 0);
     ward.spec.iter().flat_map(move |spec| {
         spec.services.iter().map(move |service| v1::Offer {
             service: service.clone(),

@@ -10,10 +10,11 @@ use tokio::{
     time::Instant,
 };
 use wardkeep_node::ErrorBuffer;
+use wardkeep_server::throttle::Throttle;
 use wardkeep_steward::Steward;
 
 use crate::{
-    config::file::{ConfigFile, SupervisorConfig},
+    config::file::{ConfigFile, NotifyEntry, SupervisorConfig},
     fleet::{
         errors::ErrorStore,
         fatal_requests::FatalRequests,
@@ -44,6 +45,8 @@ pub(crate) struct Settings {
     pub(crate) open_to: &'static str,
     /// The supervisor's own errors.
     pub(crate) error_buffer: ErrorBuffer,
+    /// Passes on changes of `[[notify]]`.
+    pub(crate) notify: watch::Sender<Vec<NotifyEntry>>,
     pub(crate) jobs: watch::Receiver<JobStats>,
 }
 
@@ -56,6 +59,8 @@ pub(crate) struct Fleet {
     pub(crate) sessions: HashMap<SessionId, Arc<str>>,
     pub(crate) outbox: Outbox,
     pub(crate) errors: ErrorStore,
+    /// By their text, for unknown and for known callers. Denied calls must not push other events out of the history.
+    pub(crate) denied_events: [Throttle<32, 1, 600>; 2],
     pub(crate) tally: Tally,
     /// How late the loop handled the steward's timers.
     pub(crate) lateness: Histogram,

@@ -62,6 +62,8 @@ fn node(view: &NodeView<'_>, from: &Fleet) -> v1::Node {
         suspected: view.suspected,
         left: record.left && view.verdict != Verdict::Unreachable,
         away_since: record.away_since.map(timestamp),
+        resident_bytes: record.resident_bytes,
+        memory_growth: record.memory_growth,
         clock_ahead_ms: record.clock.ahead_ms(),
         conflict,
     }

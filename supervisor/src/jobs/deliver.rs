@@ -28,11 +28,13 @@ use wardkeep_proto::{
     v1::{self, replica_client::ReplicaClient},
 };
 use wardkeep_server::wire::to_duration;
+use wardkeep_tls::Credentials;
 
 use crate::jobs::{
     Jobs,
+    book::{Offers, Outcome, Place},
     codec::RawCodec,
-    store::{Delivery, Offers, Outcome, Place},
+    store::Delivery,
 };
 
 /// Longest pause between two looks at the jobs. Also how often old ones are removed.
@@ -55,6 +57,7 @@ const MAX_REPLY_BYTES: usize = 4 << 20;
 /// What was sent to nodes.
 #[derive(Default)]
 struct Deliveries {
+    tls: Option<Credentials>,
     running: JoinSet<Place>,
     /// How many of them there are on each node.
     on_node: HashMap<Place, usize>,
@@ -69,9 +72,10 @@ pub(crate) async fn run(
     jobs: Jobs,
     mut lost: mpsc::Receiver<v1::Job>,
     mut view: watch::Receiver<Arc<v1::DirectoryView>>,
+    tls: Option<Credentials>,
     stop: CancellationToken,
 ) {
-    let mut deliveries = Deliveries::default();
+    let mut deliveries = Deliveries { tls, ..Default::default() };
     let mut trim = interval(LOOK_INTERVAL);
     loop {
         let offers = deliveries.offers(&view.borrow_and_update());
@@ -113,7 +117,13 @@ impl Deliveries {
                 offers.entry(offer.service.clone()).or_default().push(place.clone());
             }
             self.channels.entry(place.clone()).or_insert_with(|| {
-                Replicated::from_static_members([Member::new(node.name.clone(), node.uri.clone())])
+                let member = [Member::new(node.name.clone(), node.uri.clone())];
+                let secure = self
+                    .tls
+                    .clone()
+                    .and_then(|tls| Replicated::builder().members(member.clone()).tls(tls).build().ok());
+                // Building fails only if the address is not valid. Then each call fails, and says so.
+                secure.unwrap_or_else(|| Replicated::from_static_members(member))
             });
             known.insert(place);
         }
@@ -265,6 +275,10 @@ async fn call(channel: Replicated, job: &v1::Job, message: Vec<u8>) -> Result<Ou
     let headers = request.metadata_mut();
     headers.insert("wardkeep-request-id", id(&job.id)?);
     headers.insert("wardkeep-call-id", id(&job.call_id)?);
+    headers.insert("wardkeep-delivery", job.deliveries.into());
+    if !job.owner.is_empty() {
+        headers.insert("wardkeep-on-behalf-of", id(&job.owner)?);
+    }
     let begins = if job.may_run { "join" } else { "run" };
     headers.insert("wardkeep-detached", MetadataValue::from_static(begins));
     let priority = match job.priority() {

@@ -1,14 +1,17 @@
 //! Jobs: calls that are stored first, and made when a node is ready. Any unary method can be one.
 //!
-//! * [`store`]: the jobs on disk, and what happens to them. [`retry`] decides what follows a failure, and [`rate`]
+//! * [`store`]: what a storage engine has to do. [`sqlite`] is one.
+//! * [`book`]: what happens to jobs. [`retry`] decides what follows a failure, and [`rate`]
 //!   how many may begin.
 //! * [`deliver`]: sends jobs to nodes.
 //! * This module: a thread that writes what many callers ask for in one transaction.
 
+pub(crate) mod book;
 mod codec;
 pub(crate) mod deliver;
 mod rate;
 mod retry;
+mod sqlite;
 pub(crate) mod store;
 
 use std::{
@@ -19,12 +22,13 @@ use std::{
 };
 
 use chrono::Utc;
+use nix::sys::statvfs::statvfs;
 use tokio::sync::{Notify, broadcast, mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 use wardkeep_proto::{Error, v1};
 
 use crate::{
-    database::StoreError, error::SupervisorError, failpoint, fleet::tally::Histogram, jobs::store::JobStore,
+    database::StoreError, error::SupervisorError, failpoint, fleet::tally::Histogram, jobs::book::JobBook,
 };
 
 /// File name in the data directory.
@@ -33,6 +37,9 @@ const FILE: &str = "jobs.db";
 /// Most requests that wait for the disk. Others wait until there is room.
 const QUEUE: usize = 1_024;
 
+/// New jobs are refused if the disk has less room than this, in bytes. The others need it to record how they end.
+const RESERVE: u64 = 16 << 20;
+
 /// Most requests in one transaction.
 const BATCH: usize = 1_000;
 
@@ -40,7 +47,7 @@ const BATCH: usize = 1_000;
 const ENDS: usize = 1_024;
 
 /// Does its work in a transaction, or gets the reason why there is none. What it returns is called after the commit.
-type Request = Box<dyn FnOnce(Result<&mut JobStore, StoreError>) -> Reply + Send>;
+type Request = Box<dyn FnOnce(Result<&mut JobBook, StoreError>) -> Reply + Send>;
 
 type Reply = Box<dyn FnOnce(Result<(), StoreError>)>;
 
@@ -56,6 +63,7 @@ pub(crate) struct JobStats {
 #[derive(Clone)]
 pub(crate) struct Jobs {
     requests: mpsc::Sender<Request>,
+    dir: Arc<Path>,
     /// Tells when jobs may have become ready.
     pub(crate) added: Arc<Notify>,
     /// IDs of jobs that have ended.
@@ -78,7 +86,9 @@ impl Jobs {
         let unusable =
             |what: String| SupervisorError::Jobs { what: format!("cannot use {}: {what}", path.display()) };
         let file = path.clone();
-        let opened = tokio::task::spawn_blocking(move || JobStore::open(&file, Utc::now())).await;
+        let opened =
+            tokio::task::spawn_blocking(move || JobBook::open(sqlite::Sqlite::open(&file)?, Utc::now()))
+                .await;
         let store = opened.map_err(|e| unusable(e.to_string()))?.map_err(|e| unusable(e.to_string()))?;
         let (requests, asked) = mpsc::channel(QUEUE);
         let (count, stats) = watch::channel(JobStats::default());
@@ -90,6 +100,7 @@ impl Jobs {
         let (lost, cancelled) = mpsc::channel(QUEUE);
         let jobs = Self {
             requests,
+            dir: data_dir.into(),
             stats,
             lost,
             added: Arc::default(),
@@ -105,10 +116,10 @@ impl Jobs {
     /// Fails if it cannot be written. Then nothing of it is stored.
     pub(crate) async fn store<T: Send + 'static>(
         &self,
-        work: impl FnOnce(&mut JobStore) -> Result<T, StoreError> + Send + 'static,
+        work: impl FnOnce(&mut JobBook) -> Result<T, StoreError> + Send + 'static,
     ) -> Result<T, Error> {
         let (answer, answered) = oneshot::channel();
-        let request = move |store: Result<&mut JobStore, StoreError>| -> Reply {
+        let request = move |store: Result<&mut JobBook, StoreError>| -> Reply {
             let done = store.and_then(|store| store.atomically(work));
             Box::new(move |committed| drop(answer.send(committed.and(done))))
         };
@@ -116,6 +127,26 @@ impl Jobs {
         self.requests.send(Box::new(request)).await.map_err(|_| ended())?;
         let done = answered.await.map_err(|_| ended())?;
         Ok(done.map_err(|e| SupervisorError::Jobs { what: format!("jobs cannot be stored: {e}") })?)
+    }
+
+    /// A check that fails if the disk is too full for new jobs. It may block.
+    pub(crate) fn room(&self) -> impl FnOnce() -> Result<(), StoreError> + use<> {
+        let dir = self.dir.clone();
+        move || match statvfs(&*dir) {
+            // Some file systems have no size.
+            Ok(disk)
+                if disk.blocks() > 0
+                    && u128::from(disk.blocks_available()) * u128::from(disk.fragment_size())
+                        < RESERVE.into() =>
+            {
+                Err(StoreError(format!(
+                    "the disk is full: {} has less than {} MiB left",
+                    dir.display(),
+                    RESERVE >> 20
+                )))
+            }
+            _ => Ok(()),
+        }
     }
 
     pub(crate) fn running(&self) -> MutexGuard<'_, HashMap<String, CancellationToken>> {
@@ -148,7 +179,7 @@ pub(crate) fn in_each_state<'a>(
 }
 
 /// Carries out requests, as many as are waiting in one transaction.
-fn write(mut store: JobStore, mut requests: mpsc::Receiver<Request>, count: &watch::Sender<JobStats>) {
+fn write(mut store: JobBook, mut requests: mpsc::Receiver<Request>, count: &watch::Sender<JobStats>) {
     while let Some(first) = requests.blocking_recv() {
         if let Err(error) = store.begin() {
             first(Err(error))(Ok(()));

@@ -62,6 +62,9 @@ pub(crate) fn after(job: &v1::Job, error: &Error, begun: bool, random: f64) -> A
     if ours && DEADLY.contains(&error.reason()) {
         return After::Never("processes have died of it".into());
     }
+    if ours && !begun && error.code() == Code::PermissionDenied {
+        return After::Never("its owner may not call the method".into());
+    }
     if may_run {
         // It counts when it turns out that its node has lost it.
         return After::Again { pause: LOST_PAUSE.mul_f64(1.0 + random / 2.0), counts: false };

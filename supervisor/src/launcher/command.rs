@@ -2,13 +2,16 @@
 
 use std::{process::Stdio, time::Duration};
 
-use futures_util::{FutureExt as _, future::FusedFuture as _};
+use futures_util::{
+    FutureExt as _,
+    future::{FusedFuture as _, join},
+};
 use nix::{
     sys::signal::{Signal, killpg},
     unistd::Pid,
 };
 use tokio::{
-    io::{AsyncRead, AsyncReadExt as _},
+    io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _},
     process::Command,
     time::{Instant, timeout},
 };
@@ -44,25 +47,35 @@ pub(crate) fn of(launch: &Launch, defaults: &[(&str, &str)]) -> Command {
     command
 }
 
-/// Runs the program until it ends, and returns what was done or why it failed. If the future is dropped, the
-/// whole process group is killed.
+/// Runs the program of a launch. Returns what was done or why it failed.
 pub(crate) async fn run(launch: Launch, reason: String, patience: Duration) -> Result<String, String> {
-    let program = launch.program.display();
-    let begun = Instant::now();
     let mut command = of(&launch, &[]);
     command.env("WARDKEEP_NODE", &launch.node).env("WARDKEEP_REASON", &reason);
-    command.stdout(Stdio::null()).stderr(Stdio::piped());
+    run_to_end(command, String::new(), patience).await
+}
+
+/// Runs a program with this standard input until it ends. If the future is dropped, its whole process group is killed.
+pub(crate) async fn run_to_end(
+    mut command: Command,
+    input: String,
+    patience: Duration,
+) -> Result<String, String> {
+    let program = command.as_std().get_program().display().to_string();
+    let begun = Instant::now();
+    command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped()).process_group(0);
     let mut child = command.spawn().map_err(|error| format!("cannot run {program}: {error}"))?;
     let group = child.id().map(|id| Group(Pid::from_raw(id.cast_signed())));
-    let stderr = child.stderr.take();
+    let (stdin, stderr) = (child.stdin.take(), child.stderr.take());
+    // The program need not read it.
+    let writing = async { stdin?.write_all(input.as_bytes()).await.ok() };
     let mut said = LastLine::default();
     let ended = {
-        let mut reading = std::pin::pin!(said.read(stderr).fuse());
+        let mut reading = std::pin::pin!(join(said.read(stderr), writing).fuse());
         let ended = timeout(patience, async {
             tokio::select! {
                 ended = child.wait() => ended,
                 // The program has closed its stderr, but may still run.
-                () = &mut reading => child.wait().await,
+                _ = &mut reading => child.wait().await,
             }
         });
         let ended = ended.await;

@@ -22,6 +22,8 @@ pub fn wardkeep() -> Command {
     for (key, _) in std::env::vars().filter(|(key, _)| key.starts_with("WARDKEEP") || key == "RUST_LOG") {
         command.env_remove(key);
     }
+    // The machine that runs the tests may have joined a fleet.
+    command.env("WARDKEEP_TLS_DIR", "/nonexistent");
     command.env("WARDKEEP_HTTP_LISTEN", "off").stdin(Stdio::null()).kill_on_drop(true);
     command
 }
@@ -116,5 +118,28 @@ impl Site {
     /// All events in the history.
     pub async fn events(&self) -> Vec<Event> {
         self.view().await.history().await
+    }
+}
+
+/// A small file system. It is unmounted when this is dropped.
+pub struct Tmpfs<'a>(&'a std::path::Path);
+
+impl<'a> Tmpfs<'a> {
+    /// Mounts one on a new directory. Says that the test is skipped if that is not allowed.
+    pub fn mount(dir: &'a std::path::Path, size: &str) -> Option<Self> {
+        fs::create_dir(dir).unwrap();
+        let args = ["-t", "tmpfs", "-o", &format!("size={size}"), "tmpfs"];
+        let mounted = std::process::Command::new("mount").args(args).arg(dir).output();
+        if !mounted.is_ok_and(|output| output.status.success()) {
+            eprintln!("skipped: nothing can be mounted here");
+            return None;
+        }
+        Some(Self(dir))
+    }
+}
+
+impl Drop for Tmpfs<'_> {
+    fn drop(&mut self) {
+        let _ = std::process::Command::new("umount").arg("-l").arg(self.0).status();
     }
 }

@@ -233,6 +233,21 @@ type Events = std::pin::Pin<Box<dyn Stream<Item = Result<Event, Status>> + Send>
 
 #[tonic::async_trait]
 impl Operator for Fake {
+    async fn poll_fleet(&self, _: Request<v1::GetFleetRequest>) -> Result<Response<v1::Fleet>, Status> {
+        Err(Status::unimplemented(""))
+    }
+
+    async fn get_trends(&self, _: Request<v1::GetTrendsRequest>) -> Result<Response<v1::Trends>, Status> {
+        Err(Status::unimplemented(""))
+    }
+
+    async fn list_attempts(
+        &self,
+        _: Request<v1::ListAttemptsRequest>,
+    ) -> Result<Response<v1::AttemptList>, Status> {
+        Err(Status::unimplemented(""))
+    }
+
     type WatchOutputStream = std::pin::Pin<Box<dyn Stream<Item = Result<v1::WardOutput, Status>> + Send>>;
 
     async fn watch_output(

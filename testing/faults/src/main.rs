@@ -253,6 +253,10 @@ async fn run_suite(args: Suite, capabilities: Capabilities, mut rows: Vec<Row>) 
     }
     if std::env::var_os(process::PARENT).is_none() {
         say(&format!("\n{}", suite::table(&rows)));
+        // Once more, because the end of a log is what people read.
+        for row in rows.iter().filter(|row| !row.ok) {
+            say(&format!("BROKEN {}: {}", row.fault, row.broken.join("; ")));
+        }
     }
     write_report(&args.report, &rows)?;
     Ok(if rows.iter().all(|row| row.ok) { ExitCode::SUCCESS } else { ExitCode::FAILURE })

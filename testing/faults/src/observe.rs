@@ -2,7 +2,7 @@
 
 use std::{
     sync::{Arc, Mutex, PoisonError},
-    time::Duration,
+    time::{Duration, SystemTime},
 };
 
 use tokio::{
@@ -18,6 +18,8 @@ use wardkeep_proto::v1::{self, EventKind, Verdict, operator_client::OperatorClie
 pub struct Seen {
     /// When it arrived.
     pub at: Instant,
+    /// How long before that it happened. An event is sent when it is on disk, and a busy disk takes its time.
+    pub delay: Duration,
     /// The event.
     pub event: v1::Event,
 }
@@ -46,7 +48,7 @@ impl Observer {
         self.seen.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Waits for an event that arrives after `since`, and returns how long after. `None` if there is none
+    /// Waits for an event that arrives after `since`, and returns how long after it happened. `None` if there is none
     /// within `patience`.
     pub async fn wait_for(
         &self,
@@ -60,7 +62,7 @@ impl Observer {
                 changed.mark_unchanged();
                 let all = self.all();
                 if let Some(seen) = all.iter().find(|seen| seen.at >= since && is(&seen.event)) {
-                    return Some(seen.at - since);
+                    return Some((seen.at - since).saturating_sub(seen.delay));
                 }
                 changed.changed().await.ok()?;
             }
@@ -106,7 +108,9 @@ async fn follow(mut operator: OperatorClient<Channel>, seen: Arc<Mutex<Vec<Seen>
             while let Ok(Some(event)) = events.message().await {
                 after_sequence = after_sequence.max(event.sequence);
                 let at = Instant::now();
-                seen.lock().unwrap_or_else(PoisonError::into_inner).push(Seen { at, event });
+                let delay =
+                    event.at.and_then(|at| SystemTime::try_from(at).ok()?.elapsed().ok()).unwrap_or_default();
+                seen.lock().unwrap_or_else(PoisonError::into_inner).push(Seen { at, delay, event });
                 tell.send_replace(());
             }
         }

@@ -30,7 +30,13 @@ unset WARDKEEP_SUPERVISOR WARDKEEP_LOG_FORMAT RUST_LOG
 # linking.
 build() {
   cargo build --locked --bin trouble --bin wardkeep
-  cargo build --locked --release --bin trouble
+  # The examples depend on these crates, but `trouble` runs none of their code. Optimising them takes long.
+  local crate unused=()
+  for crate in wardkeep wardkeep-tls bollard bollard-stubs libsqlite3-sys prost-reflect rustls toml x509-cert \
+    crossterm ratatui-core ratatui-widgets; do
+    unused+=(--config "profile.release.package.$crate.opt-level=0")
+  done
+  cargo build --locked --release --bin trouble "${unused[@]}"
   mkdir "$work/static"
   testing/interop/docker/static.sh "$work/static" trouble wardkeep
 }

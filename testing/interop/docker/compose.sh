@@ -84,10 +84,13 @@ docker info >/dev/null 2>&1 || { echo "skipped: Docker does not answer"; exit 0;
 docker image inspect wardkeep wardkeep-code-search >/dev/null 2>&1 || testing/interop/docker/images.sh
 
 supervisor=supervisor
-compose up --no-build --detach --scale scan=2 supervisor scan trigram sqlite >/dev/null 2>&1 || fail "cannot start the cluster"
+compose up --no-build --detach --scale scan=2 supervisor scan trigram sqlite proxy >/dev/null 2>&1 || fail "cannot start the cluster"
 until_so "four nodes, two of them alike" well 4
 until_so "a call" call
+until_so "a call through the sidecar, without a certificate" docker run --rm --network "container:$(container proxy)" --user 1000 \
+  wardkeep call wardkeep.examples.v1.Search/Search "$QUERY" --address http://127.0.0.1:7600
 wardkeep status
+[[ $(wardkeep tls ls -o name | grep -c '^node/') == 4 ]] || fail "not all four nodes have a certificate"
 compose stop --timeout 20 supervisor >/dev/null 2>&1
 compose rm --force supervisor >/dev/null 2>&1
 

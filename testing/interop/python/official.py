@@ -3,7 +3,8 @@
 
     python3 official.py call 127.0.0.1:7500     run the tests; ends with 1 if one fails
     python3 official.py last 127.0.0.1:7500 60  read a stream for this many seconds, without a deadline
-    python3 official.py serve                   print the address, and serve until standard input ends
+    python3 official.py serve                   print the address, and serve until standard input ends;
+                                                as a ward, serve where the node says
 
 Left out are tests that need TLS or credentials, and those that change compression within a request stream,
 which grpcio cannot do.
@@ -11,12 +12,14 @@ which grpcio cannot do.
 
 import concurrent.futures
 import importlib
+import os
 import queue
 import sys
 import tempfile
 import time
 
 import grpc
+from grpc_reflection.v1alpha import reflection
 
 from check import Failed, expect, generate, require
 
@@ -284,6 +287,11 @@ def echo_status(request, context):
 def serve(pb, stubs):
     server = grpc.server(concurrent.futures.ThreadPoolExecutor(16))
     stubs.add_TestServiceServicer_to_server(servicer(pb, stubs), server)
+    if address := os.environ.get("WARDKEEP_ADDRESS"):
+        reflection.enable_server_reflection(["grpc.testing.TestService"], server)
+        server.add_insecure_port(address)
+        server.start()
+        return server.wait_for_termination()
     port = server.add_insecure_port("127.0.0.1:0")
     server.start()
     print(f"listening on 127.0.0.1:{port}", flush=True)
@@ -296,13 +304,13 @@ def main(arguments):
     with tempfile.TemporaryDirectory(prefix="wardkeep-interop-") as out:
         generate(out)
         pb, stubs = (importlib.import_module(name) for name in ("official_pb2", "official_pb2_grpc"))
-        match arguments:
-            case ["call", address]:
-                return call(Client(address, pb, stubs))
-            case ["last", address, seconds]:
-                return last(Client(address, pb, stubs), int(seconds))
-            case ["serve"]:
-                return serve(pb, stubs)
+    match arguments:
+        case ["call", address]:
+            return call(Client(address, pb, stubs))
+        case ["last", address, seconds]:
+            return last(Client(address, pb, stubs), int(seconds))
+        case ["serve"]:
+            return serve(pb, stubs)
     print(__doc__, file=sys.stderr)
     return 2
 

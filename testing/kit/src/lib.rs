@@ -12,6 +12,7 @@
 
 mod fleet;
 mod local;
+mod peers;
 mod process;
 
 use std::time::Duration;
@@ -21,6 +22,7 @@ use tracing_subscriber::EnvFilter;
 
 pub use fleet::{Events, FleetView, node, ward};
 pub use local::{LocalNode, Running, find};
+pub use peers::{python, skip};
 pub use process::{Printed, Process, lives, signal};
 
 /// How long a test may take, or wait for something.

@@ -421,7 +421,10 @@ impl<M: Clone> Race<M> {
             let deliberate = refused && (self.rules.fatal.contains(code) || UNANIMOUS.contains(code));
             return if deliberate { self.agreed(outcome) } else { None };
         }
-        let over = self.rules.fatal.contains(code);
+        // A denial counts once a second node agrees.
+        let is_doubted =
+            outcome.is_denial() && self.ended.iter().filter(|(_, other)| other.is_denial()).count() < 2;
+        let over = self.rules.fatal.contains(code) && !is_doubted;
         over.then_some(if refused { Decision::Deliver(attempt) } else { Decision::GiveUp })
     }
 
@@ -437,6 +440,7 @@ impl<M: Clone> Race<M> {
         let repeatable = self.rules.repeatable && !throttled && !self.no_more_copies && !self.is_suspect();
         match outcome {
             _ if self.is_fatal() => false,
+            _ if outcome.is_denial() => !self.no_more_copies,
             Outcome::Good { .. } | Outcome::Unfit => false,
             Outcome::Lost { never_sent } => repeatable || never_sent,
             Outcome::Broken { unprocessed } => repeatable || unprocessed,

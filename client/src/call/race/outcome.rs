@@ -45,6 +45,15 @@ impl Outcome {
         }
     }
 
+    /// Whether a node has denied the call before it reached a ward. That may be the fault of this one node: its clock is
+    /// wrong, or it has not got the latest rules.
+    pub(crate) fn is_denial(self) -> bool {
+        matches!(
+            self,
+            Self::Refused { code: Code::PermissionDenied | Code::Unauthenticated, unbegun: true, .. }
+        )
+    }
+
     /// Whether this counts as a success for the throttle of gRFC A6, which stops further copies while too many
     /// attempts fail. `None` if it does not count.
     pub(crate) fn for_throttle(self, fatal: Codes) -> Option<bool> {

@@ -433,6 +433,16 @@ fn a_call_that_must_not_be_repeated_moves_on_if_its_member_has_not_begun() {
 }
 
 #[test]
+fn one_node_that_denies_a_call_does_not_end_it_but_two_do() {
+    let denied = Refused { code: Code::Unauthenticated, pushback: None, unbegun: true };
+    for second in [GOOD, denied] {
+        let mut once = race(Rules::once(FATAL), 3);
+        once.begin();
+        assert_eq!([ended(&mut once, 1, denied), ended(&mut once, 2, second)], [Start(1), Deliver(2)]);
+    }
+}
+
+#[test]
 fn a_call_that_breaks_every_connection_is_sent_at_most_five_times() {
     for broken in [BROKEN, CUT] {
         let mut race = race(Rules { rounds: 4, ..all(1) }, 3);

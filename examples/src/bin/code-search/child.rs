@@ -63,6 +63,9 @@ pub(crate) enum Child {
         /// Allow an address that other machines can reach. Nothing is encrypted
         #[arg(long)]
         insecure: bool,
+        /// Use TLS. Join with the token in this file, unless the node has a valid certificate
+        #[arg(long, env = "WARDKEEP_TOKEN_FILE")]
+        token_file: Option<PathBuf>,
     },
 }
 
@@ -135,6 +138,7 @@ async fn node(child: Child) -> Result<(), Failure> {
         advertise,
         chaos,
         insecure,
+        token_file,
     } = child
     else {
         return Ok(());
@@ -147,7 +151,7 @@ async fn node(child: Child) -> Result<(), Failure> {
         .await
         .map_err(Failure::failed)?
         .map_err(Failure::failed)?;
-    let name = name.unwrap_or_else(|| path.to_string());
+    let name = name.unwrap_or_else(|| path.to_string()).replace("{hostname}", wardkeep_proto::machine_name());
     let mut builder = search_node::builder(&name, engine, files, chaos).zone(zone);
     if let Some(supervisor) = supervisor {
         builder = builder.supervisor(supervisor);
@@ -157,6 +161,10 @@ async fn node(child: Child) -> Result<(), Failure> {
     }
     if let Some(machine) = machine {
         builder = builder.machine(machine);
+    }
+    if let Some(token) = token_file {
+        let joined = wardkeep_tls::join_if_needed(&token, &name, &wardkeep_tls::default_dir()).await;
+        builder = builder.tls(joined.map_err(Failure::failed)?);
     }
     if insecure {
         builder = builder.insecure();

@@ -42,16 +42,16 @@ pub(crate) struct Family {
 }
 
 /// A metric without series.
-fn metric(name: &'static str, help: &'static str) -> Family {
+pub(crate) fn metric(name: &'static str, help: &'static str) -> Family {
     Family { name, help, series: Vec::new() }
 }
 
 impl Family {
-    fn series(self, series: impl IntoIterator<Item = (Labels, Value)>) -> Self {
+    pub(crate) fn series(self, series: impl IntoIterator<Item = (Labels, Value)>) -> Self {
         Self { series: series.into_iter().collect(), ..self }
     }
 
-    fn gauge(self, value: f64) -> Self {
+    pub(crate) fn gauge(self, value: f64) -> Self {
         self.series([(Vec::new(), Value::Gauge(value))])
     }
 
@@ -294,6 +294,8 @@ fn errors(measured: &Measured) -> Vec<Family> {
     vec![
         metric("wardkeep_errors_total", "Errors reported; a malformed one is a bug")
             .series([count("false", well_formed), count("true", totals.malformed)]),
+        metric("wardkeep_denied_calls_total", "Calls that their callers were not allowed to make")
+            .counter(totals.denied),
         metric("wardkeep_error_groups", "Different failures among the errors that are known now")
             .gauge(number(totals.groups as u64)),
         metric("wardkeep_errors_dropped_total", "Errors that were counted without a record")
@@ -490,7 +492,7 @@ mod tests {
             jobs: JobStats { queues: vec![queue], waits: Some(Histogram::new(&[1.0])) },
             fleet: Arc::new(fleet),
             tally: Tally::default(),
-            errors: Totals { groups: 2, seen: 10, malformed: 1, dropped: 3 },
+            errors: Totals { groups: 2, seen: 10, malformed: 1, denied: 2, dropped: 3 },
             lateness,
             writes: Histogram::new(WRITE_BUCKETS),
             waiting: 5,

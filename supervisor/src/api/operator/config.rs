@@ -12,7 +12,7 @@ use wardkeep_proto::{
 };
 
 use crate::{
-    api::operator::{Api, cause_and_actor, deadline, find_ward},
+    api::operator::{Api, can_start, cause_and_actor, deadline, find_ward},
     error::SupervisorError,
     fleet::messages::{self, FleetMessage},
 };
@@ -98,7 +98,7 @@ impl Api {
                     Some(now) if now.state() == v1::WardState::Stopped && incarnation == 0 => {
                         Ok(now.spec.is_some_and(|spec| spec.manual_start).then_some(()))
                     }
-                    Some(_) => Ok(None),
+                    Some(now) => can_start(&now, incarnation).map(|()| None),
                     // A new ward appears in a later snapshot. A ward that was there before has been removed
                     // since.
                     None => Ok((incarnation > 0).then_some(())),

@@ -3,6 +3,7 @@
 
 pub(crate) mod config;
 pub(crate) mod output;
+pub(crate) mod trends;
 
 use std::{sync::Arc, time::Duration};
 
@@ -18,13 +19,13 @@ use tokio::{
 };
 use tonic::{Request, Response, Status};
 use wardkeep_proto::{
-    Error, context, timestamp,
+    Error, context, date, timestamp,
     v1::{self, WatchEventsRequest, WatchOutputRequest, operator_server::Operator},
 };
 use wardkeep_steward::{Cause, Event, WardId};
 
 use crate::{
-    api::{Answer, truncate},
+    api::{Answer, access, truncate},
     config::file,
     error::{self, SupervisorError},
     fleet::{
@@ -47,6 +48,12 @@ const DEADLINE_MARGIN: Duration = Duration::from_millis(150);
 /// How long to wait for an effect if the caller has no deadline.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// How long nodes may take to say which attempts they have had.
+const ATTEMPTS_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// Number of calls whose attempts are listed, unless the caller names one.
+const LATEST_CALLS: usize = 10;
+
 /// Events read from the history at a time.
 const PAGE: usize = 256;
 
@@ -61,6 +68,8 @@ pub(crate) struct Api {
     pub(crate) fleet: mpsc::Sender<FleetMessage>,
     pub(crate) snapshot: watch::Receiver<Arc<v1::Fleet>>,
     pub(crate) history: Reader,
+    pub(crate) notify_failures: watch::Receiver<Vec<String>>,
+    pub(crate) trends: watch::Receiver<trends::Trends>,
     /// Events that are still to come. Weak, so that the streams of followers end with the fleet.
     pub(crate) followers: broadcast::WeakSender<Arc<v1::Event>>,
     /// [`MAX_READERS`] permits, one per reader of output.
@@ -68,6 +77,7 @@ pub(crate) struct Api {
     /// Reads the supervisor's own configuration file. `None` if it has none.
     pub(crate) config: Option<file::Read>,
     pub(crate) jobs: watch::Receiver<JobStats>,
+    pub(crate) certificates: Option<Arc<crate::certificates::Certificates>>,
 }
 
 impl Api {
@@ -79,6 +89,41 @@ impl Api {
     /// A snapshot of the present. The latest published one may be a few milliseconds old.
     async fn fleet_now(&self) -> Result<Arc<v1::Fleet>, Error> {
         self.ask(|answer| FleetMessage::GetFleet { answer }).await
+    }
+
+    /// The latest snapshot. The fleet is not asked.
+    pub(crate) fn published(&self) -> v1::Fleet {
+        let fleet = self.snapshot.borrow().clone();
+        self.completed(&fleet)
+    }
+
+    /// Adds what the fleet does not know to a snapshot.
+    fn completed(&self, fleet: &v1::Fleet) -> v1::Fleet {
+        // The snapshot may be hours old if nothing has changed since. Ages are relative to `at`, so it has to
+        // be now.
+        let mut fleet = v1::Fleet { at: Some(timestamp(Utc::now())), ..fleet.clone() };
+        if let Some(supervisor) = &mut fleet.supervisor {
+            supervisor.notify_failures = self.notify_failures.borrow().clone();
+            supervisor.job_queues = self.jobs.borrow().queues.clone();
+            if let Some(certificates) = &self.certificates {
+                (supervisor.certificate_problems, supervisor.certificate_notices) =
+                    certificates.findings(&fleet.nodes);
+            }
+        }
+        fleet
+    }
+
+    /// The attempts of these calls, from the nodes that answer in time.
+    async fn attempts(&self, call_ids: Vec<String>) -> Result<v1::AttemptList, Error> {
+        let nodes = self.snapshot.borrow().nodes.iter().filter(|node| !node.left).count();
+        let (answers, mut answered) = mpsc::channel(nodes + 1);
+        let question = FleetMessage::FindAttempts { call_ids, answers };
+        self.fleet.send(question).await.map_err(|_| SupervisorError::ShuttingDown)?;
+        let (mut all, deadline) = (Vec::new(), Instant::now() + ATTEMPTS_TIMEOUT);
+        while let Ok(Some(found)) = timeout_at(deadline, answered.recv()).await {
+            all.push(found);
+        }
+        Ok(v1::AttemptList { attempts: all.concat(), silent_nodes: nodes.saturating_sub(all.len()) as u32 })
     }
 
     /// Sends a message to the fleet, and waits for the answer.
@@ -140,7 +185,7 @@ impl Api {
                 Some(now) if quarantined_again(&before, &now) => {
                     Err(format!("it ended again at once and is quarantined ({})", now.status))
                 }
-                Some(_) => Ok(None),
+                Some(now) => can_start(&now, before.incarnation).map(|()| None),
                 None => Err("its node has reconnected without it".to_owned()),
             }
         });
@@ -174,9 +219,11 @@ fn unreadable(what: String) -> Error {
     SupervisorError::Failed(format!("the history cannot be read: {what}")).into()
 }
 
-/// The cause of a request, as events and errors show it, and who made it.
+/// The cause of a request, as events and errors show it, and who made it. `actor` is what the caller says, and
+/// counts only if it has no certificate.
 fn cause_and_actor(reason: &str, actor: &str) -> (Cause, String) {
-    let (mut reason, mut actor) = (reason.to_owned(), actor.to_owned());
+    let mut reason = reason.to_owned();
+    let mut actor = access::caller().map_or_else(|| actor.to_owned(), |caller| caller.to_string());
     truncate::sentence(&mut reason);
     truncate::id(&mut actor);
     let asked = format!("requested by {}", if actor.is_empty() { "an operator" } else { &actor });
@@ -200,6 +247,15 @@ fn quarantined_again(before: &v1::Ward, now: &v1::Ward) -> bool {
     now.state() == v1::WardState::Quarantined && now.incarnation > before.incarnation
 }
 
+/// Fails if the copies of an incarnation after this one do not become ready.
+fn can_start(now: &v1::Ward, before: u64) -> Result<(), String> {
+    let Some(copies) = now.copies.as_ref().filter(|it| it.cannot_start && now.incarnation > before) else {
+        return Ok(());
+    };
+    let old = if copies.ready > 0 { ". The old copies keep serving" } else { "" };
+    Err(format!("{}{old}", copies.problem))
+}
+
 fn find_node(fleet: &v1::Fleet, name: &str) -> Option<v1::Node> {
     fleet.nodes.iter().find(|node| node.info.as_ref().is_some_and(|info| info.name == name)).cloned()
 }
@@ -211,14 +267,39 @@ fn boot(node: &v1::Node) -> &str {
 #[tonic::async_trait]
 impl Operator for Api {
     async fn get_fleet(&self, _: Request<v1::GetFleetRequest>) -> Answer<v1::Fleet> {
-        let fleet = self.fleet_now().await?;
-        // The snapshot may be hours old if nothing has changed since. Ages are relative to `at`, so it has to
-        // be now.
-        let mut fleet = v1::Fleet { at: Some(timestamp(Utc::now())), ..v1::Fleet::clone(&fleet) };
-        if let Some(supervisor) = &mut fleet.supervisor {
-            supervisor.job_queues = self.jobs.borrow().queues.clone();
+        Ok(Response::new(self.completed(&*self.fleet_now().await?)))
+    }
+
+    async fn poll_fleet(&self, _: Request<v1::GetFleetRequest>) -> Answer<v1::Fleet> {
+        // Either nothing has happened since, or the fleet task is stuck. That must not look like "all well".
+        if date(self.snapshot.borrow().at).is_none_or(|at| (Utc::now() - at).num_seconds() != 0) {
+            self.fleet_now().await?;
         }
-        Ok(Response::new(fleet))
+        Ok(Response::new(self.published()))
+    }
+
+    async fn get_trends(&self, _: Request<v1::GetTrendsRequest>) -> Answer<v1::Trends> {
+        Ok(Response::new(self.trends.borrow().message()))
+    }
+
+    async fn list_attempts(&self, request: Request<v1::ListAttemptsRequest>) -> Answer<v1::AttemptList> {
+        let mut id = request.into_inner().call_id;
+        truncate::id(&mut id);
+        let mut calls = vec![id];
+        if calls[0].is_empty() {
+            calls = self
+                .attempts(Vec::new())
+                .await?
+                .attempts
+                .into_iter()
+                .map(|attempt| attempt.call_id)
+                .collect();
+            // IDs begin with their time.
+            calls.sort_by(|a, b| b.cmp(a));
+            calls.dedup();
+            calls.truncate(LATEST_CALLS);
+        }
+        Ok(Response::new(self.attempts(calls).await?))
     }
 
     async fn start_ward(&self, request: Request<v1::WardRequest>) -> Answer<v1::WardOutcome> {
@@ -290,7 +371,27 @@ impl Operator for Api {
         let drain = request.drain_timeout;
         let restart = OperatorRequest::Order(CommandKind::RestartNode, request.node.clone(), drain);
         let seen = |before: &v1::Node, now: &v1::Node| now.attending && boot(now) != boot(before);
-        self.change_node(request, restart, "restart", seen).await
+        let (node, before) = (request.node.clone(), self.fleet_now().await?);
+        let outcome = self.change_node(request, restart, "restart", seen).await?;
+        // The caller may go on to the next node, so this one has to take its calls again.
+        let served = before
+            .wards
+            .iter()
+            .filter(|it| it.node == node && it.copies.as_ref().is_some_and(|it| it.ready > 0));
+        for ward in served.filter_map(|ward| ward.spec.as_ref()).filter(|_| outcome.get_ref().after.is_some())
+        {
+            let serves = |fleet: &v1::Fleet| match find_ward(fleet, &node, &ward.name) {
+                Some(now) if now.state() == v1::WardState::Quarantined => {
+                    Err(format!("it is quarantined ({})", now.status))
+                }
+                Some(now) if !matches!(now.state(), v1::WardState::Running | v1::WardState::Stopped) => {
+                    can_start(&now, 0).map(|()| None)
+                }
+                _ => Ok(Some(())),
+            };
+            self.wait(format!("start of {node}/{} after the restart of its node", ward.name), serves).await?;
+        }
+        Ok(outcome)
     }
 
     async fn drain_node(&self, request: Request<v1::NodeRequest>) -> Answer<v1::NodeOutcome> {

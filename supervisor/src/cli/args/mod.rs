@@ -3,9 +3,10 @@
 
 pub(crate) mod list;
 pub(crate) mod serve;
+pub(crate) mod tls;
 pub(crate) mod words;
 
-use std::time::Duration;
+use std::{path::PathBuf, time::Duration};
 
 use chrono::{DateTime, Utc};
 use clap::{Args, Parser, Subcommand, ValueEnum};
@@ -13,9 +14,11 @@ use wardkeep_proto::v1::{EventKind, JobRate};
 
 pub use crate::cli::args::{
     list::{ErrorListArgs, ErrorSort, GroupListArgs, GroupSort, ListArgs, OfNodes, Sort},
-    serve::{LogArgs, LogFormat, Serve, ServeNode, ServeSupervisor},
+    serve::{LogArgs, LogFormat, ProxyArgs, Serve, ServeNode, ServeSupervisor},
+    tls::{JoinArgs, TlsCommand, TokenArgs},
     words::understood,
 };
+pub use crate::config::proxy::PolicyArg;
 
 /// Address of the supervisor if neither `--supervisor` nor `WARDKEEP_SUPERVISOR` gives one.
 pub const DEFAULT_SUPERVISOR: &str = "http://127.0.0.1:7400";
@@ -32,7 +35,7 @@ Exit codes: 0 ok, 1 failed, 2 wrong usage or refused, 3 no supervisor (status), 
 #[command(name = "wardkeep", version, after_help = AFTER_HELP, infer_subcommands = true)]
 // Every command accepts the options for logs, because scripts may pass them. Only the help of `serve` shows
 // them, because only daemons log.
-#[command(mut_subcommand("serve", serve::with_log_args))]
+#[command(mut_subcommand("serve", serve::with_log_args), mut_subcommand("proxy", self::serve::with_log_args))]
 #[command(mut_arg("log_format", |arg| arg.hide(true)), mut_arg("verbose", |arg| arg.hide(true)))]
 pub struct Cli {
     /// Options of every command.
@@ -50,12 +53,15 @@ pub struct Cli {
 #[derive(Args, Clone, Debug)]
 #[command(next_help_heading = "Global options")]
 pub struct Global {
-    /// Address of the supervisor [default: http://127.0.0.1:7400; `serve node`: none]
+    /// Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]
     #[arg(long, global = true, value_name = "URL", env = "WARDKEEP_SUPERVISOR", hide_env_values = true)]
     pub supervisor: Option<String>,
     /// Output format
     #[arg(short = 'o', long = "output", global = true, value_enum, default_value_t, value_name = "FORMAT")]
     pub output: Format,
+    /// Directory with your certificate [default: ~/.config/wardkeep/tls; for root /etc/wardkeep/tls]
+    #[arg(long, global = true, value_name = "DIR", env = "WARDKEEP_TLS_DIR", hide_env_values = true)]
+    pub tls_dir: Option<PathBuf>,
     /// How long to wait for an answer, or for a change to take effect (500ms, 30s, 2m)
     #[arg(long, global = true, value_name = "DURATION", default_value = "30s", value_parser = duration)]
     pub timeout: Duration,
@@ -100,6 +106,14 @@ pub enum Command {
     /// Run a supervisor or a node
     #[command(subcommand)]
     Serve(Serve),
+    /// Give callers in any language replicated requests, on a local port
+    #[command(
+        after_help = "Point your gRPC client at the proxy. It finds the nodes that offer a service, and \
+        sends a call to more than one only if its method is marked as idempotent.\n\n\
+        Examples:\n  wardkeep proxy\n  wardkeep proxy --policy all -n 3\n  \
+        wardkeep proxy --config proxy.toml"
+    )]
+    Proxy(ProxyArgs),
     /// Show the whole fleet on one screen, problems first
     #[command(after_help = "Exits with 0 if all is well, 1 if not, 3 if no supervisor answers.\n\
         In a large fleet, healthy nodes and wards are only counted.\n\n\
@@ -108,6 +122,22 @@ pub enum Command {
         /// List every node and ward, even in a large fleet
         #[arg(short = 'a', long)]
         all: bool,
+    },
+    /// Watch the fleet live in the terminal
+    #[command(after_help = "The last line of the screen shows the keys.\n\nExamples:\n  wardkeep top")]
+    Top,
+    /// Watch and operate the fleet in a browser
+    #[command(
+        after_help = "Serves the page on this machine until Ctrl-C, and prints a link that works once. \
+        What you do on the page is done with your identity.\n\nExamples:\n  wardkeep web\n  wardkeep web --open"
+    )]
+    Web {
+        /// Port on 127.0.0.1 [default: any free one]
+        #[arg(long)]
+        port: Option<u16>,
+        /// Open the link in your browser
+        #[arg(long)]
+        open: bool,
     },
     /// List, show, restart, drain and forget nodes
     #[command(subcommand)]
@@ -143,6 +173,13 @@ pub enum Command {
     /// Add, list, show, retry and cancel jobs: calls that are stored until a node has carried them out
     #[command(subcommand)]
     Job(JobCommand),
+    /// Manage the certificates with which machines trust each other
+    #[command(subcommand)]
+    Tls(TlsCommand),
+    /// Get a certificate for this machine, with a token from `wardkeep tls token`
+    #[command(after_help = "Examples:\n  wardkeep join wk1.AUTHORITY.SECRET@sup.example.com:7400\n  \
+        wardkeep join TOKEN --name shop-1 --host shop-1.example.com")]
+    Join(JoinArgs),
     /// Check the gRPC health of a server
     #[command(after_help = "Exits with 0 if it is serving, 1 if it is not, 5 if it cannot be reached.\n\n\
         Examples:\n  wardkeep health\n  \
@@ -634,6 +671,9 @@ pub struct CallArgs {
     /// With --each: how many requests to have in progress at a time
     #[arg(short = 'j', long, value_name = "N", default_value_t = 16, value_parser = clap::value_parser!(u16).range(1..=1024))]
     pub jobs: u16,
+    /// With --each: print replies as they come, so that a slow request holds up no others
+    #[arg(long, requires = "each")]
+    pub unordered: bool,
     /// With --each: write the requests without an answer to this file, also after Ctrl-C, to send them again later
     #[arg(long, value_name = "FILE", requires = "each")]
     pub unanswered: Option<std::path::PathBuf>,
@@ -657,21 +697,6 @@ pub struct CallArgs {
     pub idempotent: bool,
 }
 
-/// Replication policies of `call`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub enum PolicyArg {
-    /// One node. Another one is tried only if the first cannot be reached.
-    Single,
-    /// Several nodes at once. The first good reply wins.
-    All,
-    /// One node first. The next one is tried if it is late or fails.
-    Hedged,
-    /// Like hedged, but once one node begins to work, the others drop the request.
-    Tied,
-    /// Several nodes at once. Enough of them must give the same reply.
-    Quorum,
-}
-
 /// Arguments of `health`.
 #[derive(Args, Debug)]
 pub struct HealthArgs {
@@ -687,8 +712,13 @@ impl Cli {
     /// Copies global options into the commands that need them: `--supervisor` into `serve node`.
     #[must_use]
     pub fn settled(mut self) -> Self {
-        if let Command::Serve(Serve::Node(node)) = &mut self.command {
-            node.supervisor = self.global.supervisor.clone();
+        let tls_dir = self.global.tls_dir.get_or_insert_with(wardkeep_tls::default_dir).clone();
+        match &mut self.command {
+            Command::Serve(Serve::Node(node)) => {
+                (node.supervisor, node.tls_dir) = (self.global.supervisor.clone(), tls_dir)
+            }
+            Command::Serve(Serve::Supervisor(supervisor)) => supervisor.tls_dir = tls_dir,
+            _ => {}
         }
         self
     }

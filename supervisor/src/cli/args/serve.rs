@@ -1,8 +1,10 @@
-//! Arguments of the daemons: `serve supervisor`, `serve node`, and how they log.
+//! Arguments of the daemons: `serve supervisor`, `serve node`, `proxy`, and how they log.
 
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueEnum};
+
+use crate::config::proxy::PolicyArg;
 
 /// The daemons.
 #[derive(Debug, Subcommand)]
@@ -23,7 +25,7 @@ pub struct ServeSupervisor {
     /// Configuration file (TOML)
     #[arg(long, value_name = "FILE", env = "WARDKEEP_CONFIG", hide_env_values = true)]
     pub config: Option<PathBuf>,
-    /// Address to listen on [default: 127.0.0.1:7400]
+    /// Address to listen on [default: 127.0.0.1:7400; with a certificate, all addresses]
     #[arg(long, value_name = "ADDR", env = "WARDKEEP_LISTEN", hide_env_values = true)]
     pub listen: Option<String>,
     /// Address for metrics over HTTP, or "off" [default: 127.0.0.1:7480, if it is free]
@@ -32,6 +34,12 @@ pub struct ServeSupervisor {
     /// Directory for the history [default: none; the history is lost when the supervisor ends]
     #[arg(long, value_name = "DIR", env = "WARDKEEP_DATA_DIR", hide_env_values = true)]
     pub data_dir: Option<PathBuf>,
+    /// The global `--tls-dir`, copied here by `Cli::settled`.
+    #[arg(skip)]
+    pub tls_dir: PathBuf,
+    /// Let everyone who reaches the HTTP port read the metrics, also without TLS
+    #[arg(long)]
+    pub public_metrics: bool,
     /// Allow an address that other machines can reach. Nothing is encrypted, and anyone who connects can make
     /// changes
     #[arg(long)]
@@ -47,17 +55,67 @@ pub struct ServeNode {
     /// Configuration file (TOML)
     #[arg(long, value_name = "FILE", env = "WARDKEEP_CONFIG", hide_env_values = true)]
     pub config: Option<PathBuf>,
-    /// Address to listen on [default: 127.0.0.1:7500]
+    /// Address to listen on [default: 127.0.0.1:7500; with a certificate, all addresses]
     #[arg(long, value_name = "ADDR", env = "WARDKEEP_LISTEN", hide_env_values = true)]
     pub listen: Option<String>,
     /// The global `--supervisor`, copied here by `Cli::settled`. `None`: the node has no supervisor and
     /// restarts its wards itself.
     #[arg(skip)]
     pub supervisor: Option<String>,
-    /// Name of the node [default: the name of the machine]
+    /// The global `--tls-dir`, copied here by `Cli::settled`.
+    #[arg(skip)]
+    pub tls_dir: PathBuf,
+    /// Join with the token in this file, unless the node has a valid certificate
+    #[arg(long, value_name = "FILE", env = "WARDKEEP_TOKEN_FILE", hide_env_values = true)]
+    pub token_file: Option<PathBuf>,
+    /// Name of the node [default: the name in its certificate, or that of the machine]
     #[arg(long, value_name = "NAME", env = "WARDKEEP_NAME", hide_env_values = true)]
     pub name: Option<String>,
     /// Allow an address that other machines can reach. Nothing is encrypted
+    #[arg(long)]
+    pub insecure: bool,
+    /// Check the configuration, then exit
+    #[arg(long)]
+    pub check: bool,
+}
+
+/// Arguments of `proxy`.
+#[derive(Args, Clone, Debug)]
+pub struct ProxyArgs {
+    /// Configuration file (TOML), with policies for single methods
+    #[arg(long, value_name = "FILE")]
+    pub config: Option<PathBuf>,
+    /// Address to listen on [default: 127.0.0.1:7600]
+    #[arg(long, value_name = "ADDR")]
+    pub listen: Option<String>,
+    /// Address of the supervisor that knows the nodes [default: as --supervisor]
+    #[arg(long, value_name = "URL")]
+    pub directory: Option<String>,
+    /// Pass on calls to this service only. Can be repeated [default: all]
+    #[arg(long = "service", value_name = "NAME")]
+    pub services: Vec<String>,
+    /// How to send calls that may be repeated [default: hedged]
+    #[arg(long, value_enum)]
+    pub policy: Option<PolicyArg>,
+    /// Most nodes that get the same call [default: 2; for quorum 3]
+    #[arg(short = 'n', long, value_name = "N")]
+    pub attempts: Option<u32>,
+    /// File with a gRPC service config (JSON, gRFC A6)
+    #[arg(long, value_name = "FILE")]
+    pub service_config: Option<PathBuf>,
+    /// Address for metrics over HTTP [default: none]
+    #[arg(long, value_name = "ADDR")]
+    pub http_listen: Option<String>,
+    /// Address for browsers, which speak gRPC-Web [default: none]
+    #[arg(long, value_name = "ADDR")]
+    pub web_listen: Option<String>,
+    /// Let pages of this origin make calls, such as `https://app.example.com`. Can be repeated
+    #[arg(long = "allow-origin", value_name = "URL")]
+    pub allow_origins: Vec<String>,
+    /// Join with the token in this file, unless there is a valid certificate
+    #[arg(long, value_name = "FILE", env = "WARDKEEP_TOKEN_FILE", hide_env_values = true)]
+    pub token_file: Option<PathBuf>,
+    /// Let everyone who reaches the proxy make calls with its rights, without TLS
     #[arg(long)]
     pub insecure: bool,
     /// Check the configuration, then exit

@@ -4,7 +4,7 @@
 use std::ffi::OsString;
 
 /// Global options whose value is the next word.
-const WITH_VALUE: [&str; 5] = ["-o", "--output", "--supervisor", "--timeout", "--log-format"];
+const WITH_VALUE: [&str; 6] = ["--tls-dir", "-o", "--output", "--supervisor", "--timeout", "--log-format"];
 
 /// Nouns, and their plurals.
 const NOUNS: [(&str, &str); 4] =
@@ -34,7 +34,8 @@ const SHORT: [(&str, &[&str]); 12] = [
     ("ls", &["ward", "ls"]),
     ("list", &["ward", "ls"]),
     ("ps", &["ward", "ls"]),
-    ("top", &["ward", "ls", "--sort", "cpu"]),
+    // `web` begins with the same letter.
+    ("w", &["ward"]),
     ("drain", &["node", "drain"]),
     ("undrain", &["node", "undrain"]),
     ("forget", &["node", "forget"]),
@@ -88,7 +89,7 @@ mod tests {
         for (typed, meant) in [
             ("logs x -f", "ward logs x -f"),
             ("-o json ps", "-o json ward ls"),
-            ("top", "ward ls --sort cpu"),
+            ("w ls", "ward ls"),
             ("nodes", "node ls"),
             ("nodes --sort age", "node ls --sort age"),
             ("wards show x", "ward show x"),

@@ -1,11 +1,14 @@
 //! `error show`: one error as text.
 
 use wardkeep_proto::{
-    date, prefix,
-    v1::{Error, Hop},
+    date,
+    error::symbols::is_in_library,
+    prefix,
+    v1::{Activity, Error, Hop},
 };
 
 use crate::cli::{
+    exit::one_line,
     human::{short_duration, short_id},
     out::Out,
     table::Table,
@@ -14,6 +17,54 @@ use crate::cli::{
 
 /// Everything that is known of the error, with its stack.
 pub(crate) fn text(error: &Error, out: &Out) -> String {
+    let facts = facts(error).render(out);
+    if !error.activities.is_empty() {
+        return format!("{facts}\nWHAT IT WAS DOING\n{}", doing(error, out));
+    }
+    let functions = error.hops.last().map(|origin| functions(origin, &error.id, out)).unwrap_or_default();
+    format!("{facts}\nSTACK, caller first\n{}{functions}", stack(&error.hops).render(out))
+}
+
+/// What a ward was doing when it stalled.
+pub(crate) fn doing(error: &Error, out: &Out) -> String {
+    let mut text = String::new();
+    for activity in &error.activities {
+        text.push_str(&out.paragraph(&one_line(&activity.what), 0));
+        text.extend(lines(activity).iter().map(|line| out.paragraph(line, 2)));
+    }
+    text
+}
+
+/// The details of an activity. Of a stack, those are the ward's own functions, and the one that they have called.
+pub(crate) fn lines(activity: &Activity) -> Vec<String> {
+    let Activity { frames, lines, .. } = activity;
+    if frames.is_empty() {
+        return lines.iter().map(|line| one_line(line)).collect();
+    }
+    if lines.is_empty() {
+        let addresses: Vec<_> = frames.iter().map(|frame| format!("{frame:#x}")).collect();
+        return vec![format!("{} (for names: wardkeep error symbolize)", addresses.join(" "))];
+    }
+    // In an optimised build, the ward's functions may be inlined into those of libraries.
+    let is_own =
+        |name: &&String| !is_library(name) || name.rsplit(" < ").skip(1).any(|part| !is_in_library(part));
+    let stack =
+        lines.iter().filter(|name| !name.contains("stall::stacks::") && !name.contains("backtrace::"));
+    let shown: Vec<_> = if stack.clone().any(|name| is_own(&name)) {
+        stack
+            .clone()
+            .take_while(|name| !is_own(name))
+            .last()
+            .into_iter()
+            .chain(stack.filter(is_own))
+            .collect()
+    } else {
+        stack.take(8).collect()
+    };
+    shown.into_iter().map(|name| one_line(name).replace("::{{closure}}", "")).collect()
+}
+
+pub(crate) fn facts(error: &Error) -> Table {
     let mut table = Table::bare();
     let mut row = |key: &str, value: &str| table.fact(key, value);
     row("error", &error.id);
@@ -45,9 +96,7 @@ pub(crate) fn text(error: &Error, out: &Out) -> String {
     row("trace", &error.trace_id);
     row("related", &error.related_ids.join(" "));
     row("truncated", &error.truncated.join(" "));
-    let functions = error.hops.last().map(|origin| functions(origin, &error.id, out)).unwrap_or_default();
-    let (table, stack) = (table.render(out), stack(&error.hops).render(out));
-    format!("{table}\nSTACK, caller first\n{stack}{functions}")
+    table
 }
 
 /// The functions on the stack where the error arose. Without symbols: their addresses, and how to get names.
@@ -72,7 +121,7 @@ fn functions(origin: &Hop, id: &str, out: &Out) -> String {
 }
 
 /// Whether a frame is in the runtime or a library, and not in the service's own code.
-fn is_library(name: &str) -> bool {
+pub(crate) fn is_library(name: &str) -> bool {
     // "inlined < function": the function itself comes last.
     let function = name.rsplit(" < ").next().unwrap_or_default();
     let path = function.trim_start_matches(['<', '&', '*']).trim_start_matches("dyn ");
@@ -80,8 +129,8 @@ fn is_library(name: &str) -> bool {
         Some((
             "core" | "std" | "alloc" | "tokio" | "tokio_util" | "tokio_stream" | "hyper" | "hyper_util"
             | "h2" | "tower" | "tonic" | "tonic_prost" | "futures_util" | "futures_core" | "http_body_util"
-            | "tracing" | "backtrace" | "wardkeep_proto" | "wardkeep_client" | "wardkeep_node" | "__rustc"
-            | "?",
+            | "tracing" | "backtrace" | "wardkeep_proto" | "wardkeep_client" | "wardkeep_node"
+            | "wardkeep_server" | "__rustc" | "?",
             _,
         )) => true,
         Some(_) => false,
@@ -100,7 +149,7 @@ fn place(error: &Error) -> String {
     parts.join(", ")
 }
 
-fn stack(hops: &[Hop]) -> Table {
+pub(crate) fn stack(hops: &[Hop]) -> Table {
     let mut table = Table::new(["#", "MACHINE", "NODE/WARD", "ENTERED", "METHOD AND SITES"]);
     for (n, hop) in hops.iter().enumerate() {
         let ward = match (hop.node.as_str(), hop.ward.as_str()) {

@@ -19,11 +19,10 @@ use crate::cli::{
 /// Names the functions if the error was made by the same build as this command. Nodes name theirs, but the
 /// supervisor does not spend its time on that.
 pub(crate) fn name_own(error: &mut Error) {
-    let origin = error.hops.last_mut();
-    if let Some(hop) = origin.filter(|hop| hop.functions.is_empty() && is_of_this_build(hop))
+    if error.hops.last().is_some_and(|hop| hop.functions.is_empty() && is_of_this_build(hop))
         && let Ok(mut symbols) = Symbols::of_this_process()
     {
-        symbols.name_functions(hop);
+        symbols.name_functions(error);
     }
 }
 

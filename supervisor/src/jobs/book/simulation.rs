@@ -7,6 +7,7 @@ use fastrand::Rng;
 use wardkeep_proto::error::Code;
 
 use super::*;
+use crate::jobs::sqlite::Sqlite;
 
 const SERVICE: &str = "a.B";
 
@@ -39,7 +40,7 @@ struct Sent {
 struct World {
     random: Rng,
     now: DateTime<Utc>,
-    store: Option<JobStore>,
+    store: Option<JobBook>,
     nodes: [Node; 3],
     sent: Vec<Sent>,
     /// The jobs that the supervisor has confirmed.
@@ -63,7 +64,7 @@ fn failed(reason: &str, code: Code) -> Outcome {
 impl World {
     fn new(seed: u64) -> Self {
         let now = DateTime::UNIX_EPOCH + chrono::TimeDelta::days(20_000);
-        let mut store = JobStore::opened(Database::in_memory(&SCHEMA).unwrap(), now).unwrap();
+        let mut store = JobBook::open(Sqlite::in_memory(), now).unwrap();
         let (name, concurrency) = ("q".into(), Some(CONCURRENCY));
         store.change_queue(v1::ChangeQueueRequest { name, concurrency, ..Default::default() }).unwrap();
         Self {
@@ -83,20 +84,18 @@ impl World {
         !self.is_peaceful && self.random.u32(..100) < percent
     }
 
-    fn store(&mut self) -> &mut JobStore {
+    fn store(&mut self) -> &mut JobBook {
         self.store.as_mut().unwrap()
     }
 
     /// Does work in a transaction. `None` if it was not written, or if nobody knows that it was.
-    fn write<T>(&mut self, work: impl FnOnce(&mut JobStore) -> Result<T, StoreError>) -> Option<T> {
+    fn write<T>(&mut self, work: impl FnOnce(&mut JobBook) -> Result<T, StoreError>) -> Option<T> {
         self.store().begin().unwrap();
-        let done = self.store().atomically(work).unwrap();
+        self.store().store.savepoint().unwrap();
+        let done = work(self.store()).unwrap();
         let (is_full, dies) = (self.chance(3), self.chance(3));
-        if is_full {
-            execute(&self.store().db.db, "ROLLBACK", []).unwrap();
-        } else {
-            self.store().commit().unwrap();
-        }
+        self.store().store.release(!is_full).unwrap();
+        self.store().commit().unwrap();
         if dies {
             self.supervisor_dies();
         }
@@ -106,8 +105,8 @@ impl World {
     fn supervisor_dies(&mut self) {
         self.deaths += 1;
         self.sent.clear();
-        let db = self.store.take().unwrap().db;
-        self.store = Some(JobStore::opened(db, self.now).unwrap());
+        let store = self.store.take().unwrap().store;
+        self.store = Some(JobBook::open(store, self.now).unwrap());
     }
 
     fn add(&mut self) {
@@ -258,7 +257,7 @@ fn run(seed: u64) {
         world.step();
     }
     for id in std::mem::take(&mut world.stored) {
-        let job = world.store().one(&id).unwrap().unwrap_or_else(|| panic!("a job is lost"));
+        let job = world.store().store.job(&id).unwrap().unwrap_or_else(|| panic!("a job is lost"));
         match job.state() {
             JobState::Done => assert!(world.begun.contains_key(&id), "it has never begun"),
             JobState::Cancelled => assert_eq!(job.why, REPLACED),

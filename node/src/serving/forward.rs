@@ -1,0 +1,329 @@
+//! Passes a call on to a copy, and to another one if that fails and the call may be repeated.
+
+use std::{
+    collections::VecDeque,
+    future::poll_fn,
+    pin::Pin,
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    task::{Context, Poll, ready},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use futures_util::{StreamExt as _, future::BoxFuture, stream};
+use h2::Reason;
+use http::{HeaderMap, Request, Response, StatusCode, header::CONTENT_TYPE, request::Parts};
+use http_body::{Body as _, Frame};
+use http_body_util::{BodyExt as _, Full, StreamBody};
+use tonic::{Status, body::Body};
+use wardkeep_proto::{
+    Error,
+    context::format_timeout,
+    descriptors::Method,
+    error::read_headers,
+    framing::Framing,
+    headers::{self, GRPC_STATUS, find_header},
+    trace,
+};
+use wardkeep_server::{
+    boxed_service::Serve,
+    well_formed::{refuse, unbegun},
+};
+
+use super::{
+    copies::{CallInProgress, Copies, Lease},
+    upstream::{Fault, ReplyBody},
+};
+use crate::{
+    error::NodeError,
+    ward::{CallProgress, ServiceRecord, WardContext},
+};
+
+/// A call that has failed in so many copies is not sent again: it may be what kills them.
+const MAX_LOSSES: usize = 2;
+
+/// How often a call is sent again that a healthy copy has not begun, for example because it renews its connections.
+const MAX_REFUSALS: usize = 3;
+
+/// Longest reply that is held back until it is complete, in bytes.
+const MAX_HELD: usize = 64 << 20;
+
+/// A program keeps the deadline with its own timer, which may run out a little before ours.
+const TIMER_SKEW: Duration = Duration::from_millis(50);
+
+/// The service of a program ward.
+pub(super) struct Forward {
+    pub(super) copies: Arc<Copies>,
+    pub(super) record: Arc<ServiceRecord>,
+}
+
+impl Serve for Forward {
+    fn serve(&self, request: Request<Body>) -> BoxFuture<'static, Response<Body>> {
+        let (mut head, body) = request.into_parts();
+        let (copies, method) = (self.copies.clone(), self.record.method(head.uri.path()));
+        let mut extensions = std::mem::take(&mut head.extensions);
+        let parts = extensions.remove().zip(extensions.remove());
+        Box::pin(async move {
+            // The request path has added both.
+            let Some((context, progress)) = parts else { return refuse(NodeError::Cancelled.into()) };
+            prepare(&mut head.headers, &context);
+            let call = Arc::new(Call {
+                head,
+                method,
+                context,
+                progress,
+                bad_request: OnceLock::new(),
+                is_open: false.into(),
+            });
+            match call.read_request(body).await {
+                Ok(payload) => call.run(&copies, payload).await,
+                Err(status) => status.into_http(),
+            }
+        })
+    }
+}
+
+/// Tells the program who calls, and removes what was meant for the node.
+fn prepare(sent: &mut HeaderMap, context: &WardContext) {
+    for name in [headers::CALLER, headers::CALL_ID, headers::DETACHED, headers::TIED] {
+        sent.remove(name);
+    }
+    let caller = context.caller().and_then(|caller| caller.to_string().parse().ok());
+    sent.extend(caller.map(|caller| (headers::CALLER, caller)));
+    trace::inject(&tracing::Span::current(), sent);
+}
+
+/// The body of a request.
+enum Payload {
+    Whole(Bytes),
+    /// `None` once a copy has it.
+    Stream(Option<Body>),
+}
+
+struct Call {
+    head: Parts,
+    /// `None` if no descriptors have it.
+    method: Option<Method>,
+    context: WardContext,
+    progress: Arc<CallProgress>,
+    /// Why a streamed request could not be read. That is not the program's fault.
+    bad_request: OnceLock<Status>,
+    /// The caller may send more messages.
+    is_open: AtomicBool,
+}
+
+impl Call {
+    fn may_repeat(&self) -> bool {
+        self.method.is_some_and(|method| method.idempotent)
+    }
+
+    /// Reads a request of one message, so that it can be sent again.
+    async fn read_request(self: &Arc<Self>, mut body: Body) -> Result<Payload, Status> {
+        let (mut chunks, mut framing) = (Vec::<Bytes>::new(), Framing::default());
+        while self.method.is_some_and(|method| !method.client_streaming) && framing.begun <= 1 {
+            let Some(frame) = body.frame().await.transpose()? else {
+                return Ok(Payload::Whole(if chunks.len() == 1 {
+                    chunks.remove(0)
+                } else {
+                    chunks.concat().into()
+                }));
+            };
+            chunks.extend(
+                frame.into_data().ok().filter(|chunk| !chunk.is_empty()).inspect(|chunk| framing.feed(chunk)),
+            );
+        }
+        let call = self.clone();
+        let rest = stream::poll_fn(move |cx| {
+            let polled = Pin::new(&mut body).poll_frame(cx);
+            call.is_open.store(!matches!(polled, Poll::Ready(None)), Relaxed);
+            polled.map_err(|status| call.bad_request.get_or_init(|| status).clone())
+        });
+        let frames = stream::iter(chunks).map(|chunk| Ok(Frame::data(chunk))).chain(rest);
+        Ok(Payload::Stream(Some(Body::new(StreamBody::new(frames)))))
+    }
+
+    async fn run(self: Arc<Self>, copies: &Copies, mut payload: Payload) -> Response<Body> {
+        let (mut tried, mut losses, mut refusals) = (Vec::new(), 0, 0);
+        let (mut last, mut request_id) = (None, None);
+        loop {
+            // Each copy has the whole stall timeout.
+            self.progress.work.pause();
+            copies.wait().await;
+            self.progress.work.renew();
+            let streams = self.method.is_some_and(|method| method.streams());
+            let counted = CallInProgress { progress: self.progress.clone(), streams };
+            let Some(lease) = copies.lease(self.head.uri.path(), &tried, counted) else { break };
+            let worker = lease.worker.clone();
+            let fault = match self.attempt(lease, &mut payload).await {
+                Ok(reply) => return reply,
+                Err(fault) => fault,
+            };
+            if let Some(status) = self.other_cause(&fault) {
+                return status.into_http();
+            }
+            if fault == Fault::Refused && refusals < MAX_REFUSALS {
+                refusals += 1;
+            } else {
+                if fault == Fault::Closed {
+                    request_id = request_id.or_else(|| self.progress.cut_off());
+                }
+                worker.failed(&fault, request_id.clone().filter(|_| fault == Fault::Closed));
+                tried.push(worker.number);
+            }
+            losses += usize::from(matches!(fault, Fault::Closed | Fault::Reset(_) | Fault::BadReply(_)));
+            last = Some(NodeError::NoAnswer { copy: worker.number, what: fault.to_string() });
+            if matches!(payload, Payload::Stream(None))
+                || losses >= if self.may_repeat() { MAX_LOSSES } else { 1 }
+            {
+                break;
+            }
+        }
+        let ward = self.context.ward().to_owned();
+        let error = last.unwrap_or(NodeError::WardNotRunning { ward, state: "not ready" });
+        if losses == 0 {
+            return unbegun(refuse(error.into()));
+        }
+        let mut reply = refuse(self.interrupted(error));
+        if !self.may_repeat() {
+            // gRFC A6: clients must not try again on their own.
+            reply.headers_mut().insert(headers::RETRY_PUSHBACK, (-1).into());
+        }
+        reply
+    }
+
+    /// Sends the call to one copy. A reply of one message is read to its end.
+    async fn attempt(self: &Arc<Self>, lease: Lease, payload: &mut Payload) -> Result<Response<Body>, Fault> {
+        let connection = lease.worker.upstream.connection().await?;
+        let body = match payload {
+            Payload::Whole(bytes) => Body::new(Full::new(bytes.clone())),
+            Payload::Stream(body) => body.take().unwrap_or_default(),
+        };
+        let mut request = Request::from_parts(self.head.clone(), body);
+        if let Some(left) = self.context.remaining() {
+            request.headers_mut().insert(headers::GRPC_TIMEOUT, format_timeout(left));
+        }
+        let (mut head, body) = connection.send(request).await?.into_parts();
+        // A program may pass on the headers of a call that it has made itself.
+        head.headers.remove(headers::REFUSED);
+        let framing = Framing::of(&head.headers);
+        if find_header(&head.headers, &GRPC_STATUS).is_some() {
+            return check_end(&head.headers, &framing).map(|()| Response::from_parts(head, Body::empty()));
+        }
+        let kind =
+            find_header(&head.headers, &CONTENT_TYPE).and_then(|kind| kind.to_str().ok()).unwrap_or("none");
+        if head.status != StatusCode::OK || !kind.starts_with("application/grpc") {
+            return Err(Fault::BadReply(format!(
+                "HTTP status {}, content type {kind:.60}",
+                head.status.as_u16()
+            )));
+        }
+        let mut reply =
+            Reply { held: VecDeque::new(), rest: Some((body, lease)), framing, call: self.clone() };
+        while self.method.is_some_and(|method| !method.server_streaming)
+            && reply.framing.begun <= 1
+            && reply.framing.longest <= MAX_HELD
+            && let Some(frame) = poll_fn(|cx| reply.poll_rest(cx)).await?
+        {
+            reply.held.push_back(frame);
+        }
+        Ok(Response::from_parts(head, Body::new(reply)))
+    }
+
+    /// The result of the call, if the program is not to blame for this fault.
+    fn other_cause(&self, fault: &Fault) -> Option<Status> {
+        let is_late = self.context.remaining().is_some_and(|left| left < TIMER_SKEW);
+        self.bad_request.get().cloned().or_else(|| match fault {
+            Fault::Reset(_) if is_late => Some(
+                self.interrupted(NodeError::DeadlineExceeded { method: self.head.uri.path().to_owned() })
+                    .into(),
+            ),
+            Fault::Reset(Reason::CANCEL) => Some(Status::cancelled("the program has cancelled the call")),
+            _ => None,
+        })
+    }
+
+    /// The error of a call that a copy may have worked on.
+    fn interrupted(&self, why: NodeError) -> Error {
+        if self.may_repeat() {
+            return why.into();
+        }
+        NodeError::OutcomeUnknown { method: self.head.uri.path().to_owned(), source: Box::new(why) }.into()
+    }
+}
+
+/// Checks the headers or trailers that end a reply.
+fn check_end(end: &HeaderMap, seen: &Framing) -> Result<(), Fault> {
+    let wrong = match find_header(end, &GRPC_STATUS) {
+        None => Some("its trailers have no grpc-status".to_owned()),
+        Some(status) if status == "0" => (!seen.is_whole()).then(|| "it ends inside a message".to_owned()),
+        Some(_) => {
+            let bad = read_headers(&mut end.clone())
+                .filter(|(error, _)| error.reason() == "BAD_DETAILS" && error.as_proto().node.is_empty());
+            bad.map(|(error, _)| format!("its trailers say {:.200}", error.what()))
+        }
+    };
+    wrong.map_or(Ok(()), |what| Err(Fault::BadReply(what)))
+}
+
+/// The body of a reply. It ends with valid trailers, or with an error of ours.
+struct Reply {
+    held: VecDeque<Frame<Bytes>>,
+    /// `None` after its end.
+    rest: Option<(ReplyBody, Lease)>,
+    framing: Framing,
+    call: Arc<Call>,
+}
+
+impl Reply {
+    fn poll_rest(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<Frame<Bytes>>, Fault>> {
+        let Some((body, _)) = &mut self.rest else { return Poll::Ready(Ok(None)) };
+        let frame = ready!(Pin::new(body).poll_frame(cx))
+            .ok_or_else(|| Fault::BadReply("it has no trailers".to_owned()))?;
+        // The program has begun the call, whatever it says now.
+        let frame = frame
+            .map_err(Fault::from)
+            .map_err(|fault| if fault == Fault::Refused { Fault::Closed } else { fault })?;
+        if let Some(chunk) = frame.data_ref() {
+            self.framing.feed(chunk);
+        } else if let Some(trailers) = frame.trailers_ref() {
+            check_end(trailers, &self.framing)?;
+            self.rest = None;
+        }
+        Poll::Ready(Ok(Some(frame)))
+    }
+}
+
+impl http_body::Body for Reply {
+    type Data = Bytes;
+    type Error = Status;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+        if let Some(frame) = self.held.pop_front() {
+            return Poll::Ready(Some(Ok(frame)));
+        }
+        // The program may be waiting for its caller.
+        if self.call.is_open.load(Relaxed) {
+            self.call.progress.work.pause();
+        }
+        Poll::Ready(match ready!(self.poll_rest(cx)) {
+            Ok(frame) => frame.map(Ok),
+            Err(fault) => self.rest.take().map(|(_, lease)| {
+                Err(self.call.other_cause(&fault).unwrap_or_else(|| {
+                    lease.worker.failed(&fault, None);
+                    self.call
+                        .interrupted(NodeError::NoAnswer {
+                            copy: lease.worker.number,
+                            what: fault.to_string(),
+                        })
+                        .into()
+                }))
+            }),
+        })
+    }
+}

@@ -1,0 +1,23 @@
+//! Programs that serve gRPC. To the request path, such a program is a service like any other.
+//!
+//! * [`forward`] is that service. It takes the least busy of the [`copies`], and sends the call over an [`upstream`]
+//!   connection.
+//! * [`pool`] starts and replaces copies, as [`plan`] says. [`process`] runs one of them.
+//! * [`offer`] asks a copy whether it is ready, and what it serves.
+//!
+//! The steward sees one ward. The pool replaces a copy that fails, as long as another one is ready. If none is, the
+//! incarnation has failed. At a restart, the next incarnation takes over the copies and replaces them one by one.
+
+mod copies;
+mod forward;
+mod offer;
+mod plan;
+mod pool;
+mod process;
+mod upstream;
+
+pub(crate) use self::{
+    offer::Offer,
+    pool::{Order, PoolHandle, start},
+    process::Run,
+};

@@ -1,0 +1,74 @@
+//! Decides which copy to start or retire next.
+
+/// How far a copy is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Stage {
+    Starting,
+    Ready,
+    /// It takes no new calls, and ends when it has finished those that it has.
+    Leaving,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Step {
+    Start,
+    /// The copy at this index has to leave.
+    Retire(usize),
+}
+
+/// The next step towards `wanted` ready copies of which none is outdated. `copies` has the stage of each, the oldest
+/// first, and whether it is outdated. `exclusive`: two copies cannot run at the same time.
+pub(super) fn next(copies: &[(Stage, bool)], wanted: usize, exclusive: bool) -> Option<Step> {
+    let count = |stage| copies.iter().filter(|copy| copy.0 == stage).count();
+    let outdated = |stage| copies.iter().position(|copy| *copy == (stage, true));
+    let [starting, ready, leaving] = [Stage::Starting, Stage::Ready, Stage::Leaving].map(count);
+    let surplus = outdated(Stage::Ready).filter(|_| ready > wanted || exclusive);
+    if let Some(index) = outdated(Stage::Starting).or(surplus) {
+        return Some(Step::Retire(index));
+    }
+    let replaces = outdated(Stage::Ready).is_some() && starting == 0 && leaving < wanted;
+    let starts = if exclusive { copies.is_empty() } else { starting + ready < wanted || replaces };
+    starts.then_some(Step::Start)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Stage::*, *};
+
+    #[test]
+    fn copies_are_replaced_one_at_a_time_and_enough_are_always_ready() {
+        for seed in 0..1_000 {
+            let mut rng = fastrand::Rng::with_seed(seed);
+            let wanted = rng.usize(1..6);
+            let mut copies = vec![(Ready, true); wanted];
+            for round in 0..400 {
+                while let Some(step) = next(&copies, wanted, false) {
+                    match step {
+                        Step::Start => copies.push((Starting, false)),
+                        Step::Retire(index) => copies[index].0 = Leaving,
+                    }
+                }
+                let count = |stage| copies.iter().filter(|copy| copy.0 == stage).count();
+                assert!(
+                    count(Ready) == wanted && count(Starting) <= 1 && copies.len() <= 2 * wanted,
+                    "{copies:?}"
+                );
+                let index = rng.usize(..copies.len());
+                match copies[index].0 {
+                    _ if round < 50 && rng.u8(..4) == 0 => copies[index].1 = true,
+                    Starting if round >= 50 || rng.bool() => copies[index].0 = Ready,
+                    Starting | Leaving => _ = copies.remove(index),
+                    Ready => {}
+                }
+            }
+            assert_eq!(copies, vec![(Ready, false); wanted], "seed {seed}");
+        }
+    }
+
+    #[test]
+    fn at_a_fixed_address_the_old_copy_ends_before_the_new_one_starts() {
+        assert_eq!(next(&[(Ready, true)], 1, true), Some(Step::Retire(0)));
+        assert_eq!(next(&[(Leaving, true)], 1, true), None);
+        assert_eq!(next(&[], 1, true), Some(Step::Start));
+    }
+}

@@ -1,0 +1,494 @@
+//! Keeps the copies of one ward running, from one incarnation to the next.
+
+use std::{convert::Infallible, future::pending, sync::Arc, time::Duration};
+
+use futures_util::{FutureExt as _, StreamExt as _, future::BoxFuture, stream::FuturesUnordered};
+use tokio::{
+    sync::{Notify, mpsc, watch},
+    time::{Instant, sleep},
+};
+use wardkeep_proto::v1::{self, ExitKind};
+
+use super::{
+    copies::{Copies, Worker},
+    forward::Forward,
+    offer::Offer,
+    plan::{self, Stage, Step},
+    process::{Leave, Run},
+    upstream::Fault,
+};
+use crate::{
+    process::Listen,
+    ward::{Ended, Handler, ServiceDescription, WardEvent, open_route},
+};
+
+const LOOK_INTERVAL: Duration = Duration::from_millis(100);
+
+/// How long a copy that is replaced may work on its last calls, at least.
+const LAST_CALLS: Duration = Duration::from_secs(600);
+
+/// How long copies go on between two incarnations. The steward may have decided that there is no next one.
+const SUCCESSOR_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The pause before the next start doubles with each copy that fails within [`STABLE_AFTER`] of being ready.
+const FIRST_PAUSE: Duration = Duration::from_millis(100);
+
+const LONGEST_PAUSE: Duration = Duration::from_secs(10);
+
+const STABLE_AFTER: Duration = Duration::from_secs(1);
+
+/// How long operators see a problem that was over at once.
+const SHOWN_FOR: Duration = Duration::from_secs(60);
+
+/// Failed checks are a problem when they last this long.
+const SHOWN_AFTER: Duration = Duration::from_secs(2);
+
+/// The same for a copy that has calls, and does not answer its checks.
+const BUSY_FOR: Duration = Duration::from_secs(15);
+
+/// How long a start may take before it is a problem, if the ward has no start timeout.
+const SLOW_START: Duration = Duration::from_secs(60);
+
+/// What the table of wards tells a pool.
+pub(crate) enum Order {
+    Start(Arc<Run>),
+    /// Stop all copies within this grace.
+    Stop(Duration),
+    /// End the incarnation, but keep its copies for the next one. Those with a call in the `stuck` slice of the
+    /// heartbeat are stopped within the grace.
+    HandOver {
+        grace: Duration,
+        stuck: Option<usize>,
+    },
+    /// No incarnation follows a hand-over.
+    NoSuccessor,
+}
+
+/// When this is dropped, the pool stops its copies and ends.
+pub(crate) struct PoolHandle {
+    /// Needs no limit: there are a few orders for each incarnation.
+    orders: mpsc::UnboundedSender<Order>,
+    pub(crate) copies: Arc<Copies>,
+}
+
+impl PoolHandle {
+    pub(crate) fn order(&self, order: Order) {
+        // The pool ends only after its handle.
+        let _ = self.orders.send(order);
+    }
+}
+
+/// Creates the pool of a ward. Run the future on the thread of the control loop.
+pub(crate) fn start(run: Arc<Run>) -> (PoolHandle, impl Future<Output = ()>) {
+    let (orders, received) = mpsc::unbounded_channel();
+    let handle = PoolHandle { orders, copies: Arc::default() };
+    handle.order(Order::Start(run.clone()));
+    let pool = Pool {
+        run,
+        phase: Phase::Down,
+        end: None,
+        copies: handle.copies.clone(),
+        members: Vec::new(),
+        processes: FuturesUnordered::new(),
+        leftovers: FuturesUnordered::new(),
+        limits: pending().boxed(),
+        changed: Arc::default(),
+        started: 0,
+        next_start: Instant::now(),
+        pause: FIRST_PAUSE,
+        failed_start: None,
+        last_failure: None,
+        incident: None,
+        reported: v1::Copies::default(),
+    };
+    (handle, pool.run(received))
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Phase {
+    /// Until a copy is ready, and none of an earlier incarnation takes calls.
+    Starting,
+    Running,
+    /// The copies have waited for the next incarnation since then.
+    HandingOver(Instant),
+    Down,
+}
+
+/// A copy, as its pool sees it.
+struct Member {
+    worker: Arc<Worker>,
+    incarnation: u64,
+    stage: Stage,
+    /// When it became ready, and what it offers.
+    ready: Option<(Instant, Arc<Offer>)>,
+    /// Why it is recycled.
+    worn_out: Option<String>,
+    orders: watch::Sender<Option<Leave>>,
+}
+
+impl Member {
+    fn is_stuck(&self) -> bool {
+        self.orders.borrow().is_some_and(|leave| leave.is_stuck)
+    }
+}
+
+struct Pool {
+    /// The latest incarnation.
+    run: Arc<Run>,
+    phase: Phase,
+    /// How it ends, once the copies that have to end with it have.
+    end: Option<Ended>,
+    copies: Arc<Copies>,
+    /// The oldest first.
+    members: Vec<Member>,
+    processes: FuturesUnordered<BoxFuture<'static, (u64, Ended)>>,
+    /// Processes that have not ended even after SIGKILL.
+    leftovers: FuturesUnordered<BoxFuture<'static, ()>>,
+    /// Applies the supervisor's limits to the route.
+    limits: BoxFuture<'static, Infallible>,
+    changed: Arc<Notify>,
+    /// Number of copies so far.
+    started: u64,
+    next_start: Instant,
+    pause: Duration,
+    /// Why the latest copy has not become ready.
+    failed_start: Option<String>,
+    last_failure: Option<Instant>,
+    /// See [`SHOWN_FOR`].
+    incident: Option<(String, Instant)>,
+    reported: v1::Copies,
+}
+
+impl Pool {
+    async fn run(mut self, mut orders: mpsc::UnboundedReceiver<Order>) {
+        let mut is_hosted = true;
+        while is_hosted || !self.members.is_empty() {
+            tokio::select! {
+                order = orders.recv(), if is_hosted => {
+                    is_hosted = order.is_some();
+                    self.obey(order.unwrap_or(Order::Stop(self.run.spec.grace)));
+                }
+                Some((number, ended)) = self.processes.next() => self.copy_ended(number, ended),
+                Some(()) = self.leftovers.next() => {}
+                () = self.changed.notified() => {}
+                () = sleep(LOOK_INTERVAL), if self.phase != Phase::Down => {}
+                never = &mut self.limits => match never {},
+            }
+            self.settle();
+        }
+    }
+
+    fn is_up(&self) -> bool {
+        matches!(self.phase, Phase::Starting | Phase::Running)
+    }
+
+    fn ready(&self) -> impl DoubleEndedIterator<Item = &Member> {
+        self.members.iter().filter(|member| member.stage == Stage::Ready)
+    }
+
+    fn tell(&self, event: WardEvent) {
+        // Without a table of wards, the node has ended.
+        let _ = self.run.incarnation.home.events.send(event);
+    }
+
+    fn obey(&mut self, order: Order) {
+        match order {
+            Order::Start(run) => {
+                let takes_over = self.phase != Phase::Down;
+                (self.run, self.phase, self.failed_start, self.incident) = (run, Phase::Starting, None, None);
+                (self.next_start, self.pause) = (Instant::now(), FIRST_PAUSE);
+                if takes_over {
+                    self.open();
+                }
+            }
+            Order::HandOver { grace, stuck } if self.is_up() && self.ready().next().is_some() => {
+                (self.phase, self.end) =
+                    (Phase::HandingOver(Instant::now()), Some(Ended::new(ExitKind::Stopped)));
+                for index in 0..self.members.len() {
+                    let (heart, worker) = (&self.run.incarnation.heart, &self.members[index].worker);
+                    if stuck.is_some_and(|slice| {
+                        worker.state().calls.values().any(|call| call.progress.work.is_in(heart, slice))
+                    }) {
+                        self.retire(index, grace, grace, true);
+                    }
+                }
+            }
+            // The order was repeated.
+            Order::HandOver { .. } if !self.is_up() => {}
+            Order::HandOver { grace, .. } | Order::Stop(grace) => {
+                self.stop(grace, Ended::new(ExitKind::Stopped))
+            }
+            Order::NoSuccessor if matches!(self.phase, Phase::HandingOver(_)) => {
+                self.obey(Order::Stop(self.run.spec.grace))
+            }
+            Order::NoSuccessor => {}
+        }
+    }
+
+    /// Leads the ward's calls to the latest incarnation.
+    fn open(&mut self) {
+        let Run { serve, route, incarnation, .. } = &*self.run;
+        let service = Arc::new(Forward { copies: self.copies.clone(), record: route.record.clone() });
+        let description = Arc::new(ServiceDescription::of_program(serve));
+        self.limits =
+            open_route(description, route.clone(), incarnation.clone(), service, Handler::Program).boxed();
+    }
+
+    /// Stops all copies. The incarnation then ends like this, unless it has ended already.
+    fn stop(&mut self, grace: Duration, end: Ended) {
+        if self.is_up() {
+            self.end = Some(end);
+        }
+        (self.phase, self.limits) = (Phase::Down, pending().boxed());
+        self.run.route.current.store(None);
+        self.run.incarnation.stop();
+        self.publish_ready();
+        (0..self.members.len()).for_each(|index| self.retire(index, grace, grace, false));
+    }
+
+    fn retire(&mut self, index: usize, grace: Duration, patience: Duration, is_stuck: bool) {
+        self.members[index].stage = Stage::Leaving;
+        self.publish_ready();
+        self.members[index].orders.send_replace(Some(Leave {
+            since: Instant::now(),
+            grace,
+            patience,
+            is_stuck,
+        }));
+    }
+
+    fn publish_ready(&self) {
+        self.copies.set(
+            (self.phase != Phase::Down).then(|| self.ready().map(|member| member.worker.clone()).collect()),
+        );
+    }
+
+    /// Tells the node what the ready copies offer together.
+    fn publish_offer(&self) {
+        let offer =
+            Offer::of_all(self.ready().rev().filter_map(|member| Some(member.ready.as_ref()?.1.clone())));
+        if !offer.services.is_empty() && self.is_up() {
+            self.run.route.record.methods.store(Arc::new(offer.methods.clone()));
+            self.tell(WardEvent::Offers(self.run.incarnation.slot, Arc::new(offer)));
+        }
+    }
+
+    /// Does what is due, and reports what has changed.
+    fn settle(&mut self) {
+        if matches!(self.phase, Phase::HandingOver(since) if since.elapsed() > SUCCESSOR_TIMEOUT) {
+            self.obey(Order::NoSuccessor);
+        }
+        let incarnation = self.run.incarnation.clone();
+        if self.is_up() {
+            self.look_at_copies();
+            self.follow_plan();
+        }
+        self.report(None);
+        if self.phase == Phase::Starting
+            && self.ready().next().is_some_and(|oldest| oldest.incarnation == incarnation.number)
+        {
+            self.phase = Phase::Running;
+            incarnation.report_ready();
+        }
+        if !self.members.iter().any(|member| self.phase == Phase::Down || member.is_stuck())
+            && let Some(end) = self.end.take()
+        {
+            self.tell(WardEvent::Ended(incarnation, end));
+        }
+    }
+
+    /// Finds copies that have become ready, have other services, or are to be recycled.
+    fn look_at_copies(&mut self) {
+        let mut has_news = false;
+        for member in self.members.iter_mut().filter(|member| member.stage != Stage::Leaving) {
+            let state = member.worker.state();
+            let Some(offer) = &state.offer else { continue };
+            let (since, known) = member.ready.get_or_insert_with(|| {
+                (member.stage, self.failed_start, has_news) = (Stage::Ready, None, true);
+                (Instant::now(), offer.clone())
+            });
+            if known.services != offer.services {
+                let (number, from, to) =
+                    (member.worker.number, known.services.join(", "), offer.services.join(", "));
+                let what = format!(
+                    "copy {number} has changed its services from [{from:.150}] to [{to:.150}] while it ran"
+                );
+                (self.incident, *known, has_news) = (Some((what, Instant::now())), offer.clone(), true);
+            }
+            if member.worn_out.is_none() {
+                member.worn_out =
+                    self.run.serve.recycle.reason(state.usage.resident, state.total_calls, since.elapsed());
+            }
+        }
+        if has_news {
+            self.publish_offer();
+            self.publish_ready();
+            if self.run.route.current.load().is_none() {
+                self.open();
+            }
+        }
+    }
+
+    fn follow_plan(&mut self) {
+        while self.is_up() {
+            let Run { serve, spec, incarnation, .. } = &*self.run;
+            let stage =
+                |it: &Member| (it.stage, it.worn_out.is_some() || it.incarnation != incarnation.number);
+            let (stages, exclusive) =
+                (Vec::from_iter(self.members.iter().map(stage)), matches!(serve.listen, Listen::Fixed(_)));
+            match plan::next(&stages, serve.copies, exclusive) {
+                Some(Step::Retire(index)) => {
+                    // At a fixed address, new calls wait meanwhile.
+                    let patience = if exclusive {
+                        spec.grace
+                    } else {
+                        LAST_CALLS.max(spec.grace).max(spec.stall_timeout.unwrap_or_default())
+                    };
+                    self.retire(index, spec.grace, patience, false);
+                    self.publish_offer();
+                }
+                Some(Step::Start) if Instant::now() >= self.next_start => self.start_copy(),
+                _ => return,
+            }
+        }
+    }
+
+    fn start_copy(&mut self) {
+        self.started += 1;
+        let (number, (orders, received)) = (self.started, watch::channel(None));
+        match self.run.clone().start(number, received, self.changed.clone()) {
+            Ok((worker, process)) => {
+                let incarnation = self.run.incarnation.number;
+                self.members.push(Member {
+                    worker,
+                    incarnation,
+                    stage: Stage::Starting,
+                    ready: None,
+                    worn_out: None,
+                    orders,
+                });
+                self.processes.push(process.map(move |ended| (number, ended)).boxed());
+            }
+            Err(ended) => self.copy_failed(v1::CopyExit { copy: number, ..Default::default() }, None, ended),
+        }
+    }
+
+    fn copy_ended(&mut self, number: u64, mut ended: Ended) {
+        let Some(index) = self.members.iter().position(|member| member.worker.number == number) else {
+            return;
+        };
+        let member = self.members.remove(index);
+        self.leftovers.extend(ended.leftover.take());
+        self.publish_ready();
+        let mut exit = v1::CopyExit { copy: number, ..Default::default() };
+        if member.stage == Stage::Leaving && ended.error.is_none() {
+            let recycled = |why| v1::CopyExit { text: format!("copy {number} was recycled: {why}"), ..exit };
+            return self.report(member.worn_out.map(recycled));
+        }
+        if member.worker.state().has_just_failed() {
+            exit.requests = std::mem::take(&mut member.worker.state().lost);
+        }
+        match &mut self.end {
+            // This is why the incarnation ends.
+            Some(end) if member.is_stuck() && end.error.is_none() => {
+                end.error = ended.error;
+                self.report(Some(exit));
+            }
+            _ if self.phase == Phase::Down => {}
+            _ => self.copy_failed(exit, member.ready.map(|(since, _)| since), ended),
+        }
+    }
+
+    /// A copy has ended on its own. If no other is ready, the incarnation ends with it, and the steward decides.
+    fn copy_failed(&mut self, mut exit: v1::CopyExit, ready_since: Option<Instant>, ended: Ended) {
+        if self.is_up() && self.ready().next().is_none() {
+            self.stop(self.run.spec.grace, ended);
+            return self.report(Some(exit));
+        }
+        let (now, of) = (Instant::now(), &self.run.incarnation);
+        let error = ended.error.map(|error| error.at(&of.home.node, &of.ward, of.number));
+        error.iter().for_each(|error| of.home.error_buffer.write(error));
+        let what = error.as_ref().map_or("it exited with code 0", |error| error.what());
+        exit.text = format!("copy {} has failed, and is replaced: {what:.400}", exit.copy);
+        if ready_since.is_none() {
+            self.failed_start = Some(format!("new copies fail to start: {what:.400}"));
+        } else if self.last_failure.replace(now).is_some_and(|last| now - last < SHOWN_FOR) {
+            self.incident = Some((format!("several copies have failed within a minute: {what:.400}"), now));
+        }
+        if ready_since.is_some_and(|since| now - since > STABLE_AFTER) {
+            self.pause = FIRST_PAUSE;
+        } else {
+            (self.next_start, self.pause) = (now + self.pause, LONGEST_PAUSE.min(self.pause * 2));
+        }
+        exit.error = error.map(|error| error.into_proto());
+        self.publish_offer();
+        self.report(Some(exit));
+    }
+
+    /// Tells the table of wards about the copies, if there is news.
+    fn report(&mut self, exit: Option<v1::CopyExit>) {
+        let is_out =
+            |(fault, since): &(Fault, Instant)| *fault != Fault::Silent && since.elapsed() > SHOWN_AFTER;
+        let ready =
+            self.ready().filter(|it| !it.worker.state().unhealthy.as_ref().is_some_and(is_out)).count();
+        let (wanted, slow) = (self.run.serve.copies, self.run.spec.start_timeout.unwrap_or(SLOW_START));
+        let of = |stage| self.members.iter().filter(move |member| member.stage == stage);
+        let failed = self.failed_start.clone().map(|why| (why, true));
+        let at_start = failed.or_else(|| of(Stage::Starting).find_map(|it| wrong_at_start(&it.worker, slow)));
+        let (problem, is_hopeless) = at_start.unzip();
+        let problem = problem.or_else(|| of(Stage::Ready).find_map(|it| wrong_in_service(&it.worker)));
+        let incident = || Some(self.incident.clone().filter(|(_, at)| at.elapsed() < SHOWN_FOR)?.0);
+        let problem = problem.or_else(incident).filter(|_| self.is_up()).unwrap_or_default();
+        let cannot_start = is_hopeless == Some(true) && self.is_up();
+        let copies = v1::Copies { wanted: wanted as u32, ready: ready as u32, problem, cannot_start };
+        if self.is_up() {
+            let waits_for = of(Stage::Starting).find_map(|it| Some(it.worker.state().unhealthy.clone()?.0));
+            self.run.incarnation.set_status(match waits_for.filter(|_| copies.problem.is_empty()) {
+                Some(Fault::NotListening(_)) => {
+                    format!("{ready} of {wanted} copies ready; a new one does not listen yet")
+                }
+                Some(fault) => format!("{ready} of {wanted} copies ready; a new one {fault}"),
+                None if wanted == 1 => String::new(),
+                None => format!("{ready} of {wanted} copies ready"),
+            });
+        }
+        if !copies.problem.is_empty() && copies.problem != self.reported.problem {
+            tracing::warn!(ward = %self.run.incarnation.ward, "{}", wardkeep_proto::text::clean(&copies.problem));
+        }
+        if copies != self.reported || exit.is_some() {
+            self.reported = copies.clone();
+            self.tell(WardEvent::Copies {
+                slot: self.run.incarnation.slot,
+                copies,
+                exit: exit.map(Box::new),
+            });
+        }
+    }
+}
+
+/// What is wrong with a copy that starts, and whether it is hopeless to wait for it.
+fn wrong_at_start(worker: &Worker, slow: Duration) -> Option<(String, bool)> {
+    let (fault, since) = worker.state().unhealthy.clone()?;
+    let (shown_after, hopeless_after) = match fault {
+        Fault::NotListening(_) | Fault::Silent | Fault::NotReady(_) | Fault::Closed => (slow, slow),
+        Fault::WrongPort { .. } => (SHOWN_AFTER, slow / 3),
+        _ => (SHOWN_AFTER, SHOWN_AFTER),
+    };
+    (since.elapsed() > shown_after)
+        .then(|| (format!("copy {} {fault}", worker.number), since.elapsed() > hopeless_after))
+}
+
+/// What is wrong with a copy that has been ready.
+fn wrong_in_service(worker: &Worker) -> Option<String> {
+    let state = worker.state();
+    // All its threads may be busy with calls.
+    let is_excused = |fault: &Fault, since: &Instant| {
+        *fault == Fault::Silent && !state.calls.is_empty() && since.elapsed() < BUSY_FOR
+    };
+    let unhealthy = state
+        .unhealthy
+        .as_ref()
+        .filter(|(fault, since)| since.elapsed() > SHOWN_AFTER && !is_excused(fault, since));
+    let (fault, _) = unhealthy.or(state.fault.as_ref().filter(|(_, at)| at.elapsed() < SHOWN_FOR))?;
+    Some(format!("copy {} {fault}", worker.number))
+}

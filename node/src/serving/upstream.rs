@@ -1,0 +1,212 @@
+//! HTTP/2 connections to one process of a program.
+
+use std::{
+    fmt, io,
+    net::SocketAddr,
+    path::PathBuf,
+    sync::{Arc, Mutex, PoisonError},
+    task::{Context, Poll, Waker},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use futures_util::FutureExt as _;
+use h2::{Ping, Reason, client::SendRequest};
+use http::{
+    Request, Response, Uri,
+    uri::{Authority, Scheme},
+};
+use tokio::{
+    net::{TcpStream, UnixStream},
+    time::timeout,
+};
+use tokio_util::task::AbortOnDropHandle;
+use tonic::body::Body;
+use wardkeep_proto::{
+    batched_writes::BatchedWrites,
+    endpoint,
+    http2::{ReceivedBody, send_body},
+    tls::Io,
+};
+
+/// Most connections. Another one is opened while all streams of the others are in use.
+const MAX_CONNECTIONS: usize = 64;
+
+/// A connection is replaced after so many calls. h2 would close it after some millions of cancelled ones.
+const RENEW_AFTER: u32 = 1_000_000;
+
+/// How long a process may take to accept a connection and answer on it.
+const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Where a process listens. It is shown as gRPC libraries write it.
+#[derive(Clone, Debug)]
+pub(super) enum Address {
+    Unix(PathBuf),
+    Tcp(SocketAddr),
+}
+
+impl fmt::Display for Address {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Unix(path) => write!(f, "unix:{}", path.display()),
+            Self::Tcp(address) => address.fmt(f),
+        }
+    }
+}
+
+/// What a process did instead of answering. The text continues "copy 3".
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum Fault {
+    #[error("does not listen on {0}")]
+    NotListening(String),
+    #[error(
+        "listens on port {port}, not on {expected}; make it listen on $WARDKEEP_ADDRESS, or set serve = {{ address = \"http://127.0.0.1:{port}\" }}"
+    )]
+    WrongPort { port: u16, expected: String },
+    #[error("cannot be reached: {0}")]
+    Unreachable(String),
+    #[error("does not answer")]
+    Silent,
+    #[error("answers with HTTP/1.1, TLS or another protocol; it has to serve gRPC without TLS")]
+    NotHttp2,
+    #[error("closes new connections without an answer; it has to serve gRPC without TLS")]
+    ClosesConnections,
+    /// It has not begun the call.
+    #[error("refused the call")]
+    Refused,
+    #[error("closed the connection during a call")]
+    Closed,
+    #[error("reset a call ({0:?})")]
+    Reset(Reason),
+    #[error("sent a reply that is not gRPC: {0}")]
+    BadReply(String),
+    #[error("{0}")]
+    NotReady(String),
+    #[error("{0}")]
+    Undescribed(String),
+}
+
+impl From<h2::Error> for Fault {
+    fn from(error: h2::Error) -> Self {
+        match error.reason() {
+            // h2 fails a stream with a GOAWAY only if the server has not processed it.
+            Some(reason) if error.is_remote() && (error.is_go_away() || reason == Reason::REFUSED_STREAM) => {
+                Self::Refused
+            }
+            Some(reason) if error.is_remote() => Self::Reset(reason),
+            Some(reason) => Self::BadReply(format!("it breaks the rules of HTTP/2 ({reason:?})")),
+            None => Self::Closed,
+        }
+    }
+}
+
+/// The body of a reply. It keeps its connection, and the task that sends the rest of the request.
+pub(super) type ReplyBody = ReceivedBody<(Arc<Connection>, Option<AbortOnDropHandle<()>>)>;
+
+/// See the [module](self). Connections run on the runtime that first needs them.
+pub(super) struct Upstream {
+    pub(super) address: Address,
+    /// With the number of calls that each has had.
+    open: Mutex<Vec<(Arc<Connection>, u32)>>,
+    opening: tokio::sync::Mutex<()>,
+}
+
+impl Upstream {
+    pub(super) fn new(address: Address) -> Self {
+        Self { address, open: Mutex::default(), opening: Default::default() }
+    }
+
+    /// A connection for one call.
+    pub(super) async fn connection(&self) -> Result<Arc<Connection>, Fault> {
+        if let Some(free) = self.free() {
+            return Ok(free);
+        }
+        let open = async {
+            let _alone = self.opening.lock().await;
+            if let Some(free) = self.free() {
+                return Ok(free);
+            }
+            let new = Arc::new(Connection::open(&self.address).await?);
+            self.open.lock().unwrap_or_else(PoisonError::into_inner).push((new.clone(), 1));
+            Ok(new)
+        };
+        Box::pin(timeout(OPEN_TIMEOUT, open)).await.unwrap_or(Err(Fault::Silent))
+    }
+
+    fn free(&self) -> Option<Arc<Connection>> {
+        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        open.retain(|(connection, calls)| *calls < RENEW_AFTER && connection.is_open());
+        let is_full = open.len() >= MAX_CONNECTIONS;
+        // The list has one reference, and each call another.
+        let (connection, calls) =
+            open.iter_mut().min_by_key(|(connection, _)| Arc::strong_count(connection))?;
+        *calls += 1;
+        let has_stream = Arc::strong_count(connection) <= connection.requests.current_max_send_streams();
+        // Without a free stream, h2 lets the call wait for one.
+        (has_stream || is_full).then(|| connection.clone())
+    }
+}
+
+pub(super) struct Connection {
+    requests: SendRequest<Bytes>,
+    _driver: AbortOnDropHandle<()>,
+}
+
+impl Connection {
+    async fn open(address: &Address) -> Result<Self, Fault> {
+        let io = connect(address).await.map_err(|error| match error.kind() {
+            io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused => {
+                Fault::NotListening(address.to_string())
+            }
+            _ => Fault::Unreachable(error.to_string()),
+        })?;
+        let fault = |error: h2::Error| if error.is_io() { Fault::ClosesConnections } else { Fault::NotHttp2 };
+        let (requests, mut driver) =
+            endpoint::http2().handshake(BatchedWrites::new(io)).await.map_err(fault)?;
+        // The answer to a ping comes after the server's SETTINGS, which say how many streams it allows.
+        if let Some(mut pings) = driver.ping_pong() {
+            tokio::select! {
+                biased;
+                ended = &mut driver => return Err(ended.map_or_else(fault, |()| Fault::ClosesConnections)),
+                Ok(_) = pings.ping(Ping::opaque()) => {}
+            }
+        }
+        Ok(Self { requests, _driver: spawn(driver.map(drop)) })
+    }
+
+    fn is_open(&self) -> bool {
+        !matches!(
+            self.requests.clone().poll_ready(&mut Context::from_waker(Waker::noop())),
+            Poll::Ready(Err(_))
+        )
+    }
+
+    /// Sends a request, and waits for the headers of the reply. Dropping the future or the reply cancels the call.
+    pub(super) async fn send(self: Arc<Self>, request: Request<Body>) -> Result<Response<ReplyBody>, Fault> {
+        let (mut head, body) = request.into_parts();
+        let mut target = head.uri.into_parts();
+        target.scheme = Some(Scheme::HTTP);
+        target.authority.get_or_insert_with(|| Authority::from_static("localhost"));
+        head.uri = Uri::from_parts(target).map_err(|_| Fault::Refused)?;
+        let sent = self.requests.clone().send_request(Request::from_parts(head, ()), false);
+        let (reply, stream) = sent.map_err(|_| Fault::Refused)?;
+        let rest = send_body(body, stream).map(spawn);
+        Ok(reply.await?.map(|stream| ReceivedBody::new(stream, (self, rest))))
+    }
+}
+
+/// Runs a task until its handle is dropped.
+fn spawn(task: impl Future<Output = ()> + Send + 'static) -> AbortOnDropHandle<()> {
+    AbortOnDropHandle::new(tokio::runtime::Handle::current().spawn(task))
+}
+
+async fn connect(address: &Address) -> io::Result<Box<dyn Io>> {
+    Ok(match address {
+        Address::Unix(path) => Box::new(UnixStream::connect(path).await?),
+        Address::Tcp(address) => {
+            let stream = TcpStream::connect(address).await?;
+            stream.set_nodelay(true)?;
+            Box::new(stream)
+        }
+    })
+}

@@ -1,0 +1,131 @@
+//! What servers and clients need of TLS. The crate `wardkeep-tls` implements it, so programs without TLS do not compile
+//! any cryptography.
+
+use std::{convert::Infallible, fmt, io, net::IpAddr, sync::Arc};
+
+use futures_util::future::BoxFuture;
+use http::Uri;
+use hyper_util::rt::TokioIo;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tonic::transport::Channel;
+use tower::{BoxError, ServiceExt as _, service_fn, util::BoxCloneSyncService};
+
+use crate::{
+    endpoint::{is_tls, tcp_connector},
+    identity::Identity,
+};
+
+/// A byte stream in both directions, such as a TCP connection.
+pub trait Io: AsyncRead + AsyncWrite + Unpin + Send + 'static {}
+
+impl<T: AsyncRead + AsyncWrite + Unpin + Send + 'static> Io for T {}
+
+/// Encrypts connections with the certificate of this process. Callers limit how long a handshake may take.
+pub trait Tls: fmt::Debug + Send + Sync + 'static {
+    /// Who this process is.
+    fn identity(&self) -> Identity;
+
+    /// The first host name or IP address in its certificate.
+    fn host(&self) -> Option<String>;
+
+    /// Encrypts a connection that a client has opened, for the protocol with this ALPN name (RFC 7301). This also
+    /// succeeds if the client has no valid certificate, so that you can tell it why.
+    fn accept(&self, io: Box<dyn Io>, protocol: &[u8]) -> BoxFuture<'static, io::Result<Accepted>>;
+
+    /// Encrypts a connection for HTTP/2. Fails if the other end is not `server`.
+    fn connect(&self, io: Box<dyn Io>, server: Server) -> BoxFuture<'static, io::Result<Box<dyn Io>>>;
+
+    /// Gets new certificates from the supervisor for as long as it is polled. Without a channel, it opens one.
+    fn keep_renewed(&self, supervisor: Option<Channel>) -> BoxFuture<'static, Infallible>;
+}
+
+/// Whom a client expects at the other end.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Server {
+    /// A supervisor, at any address.
+    Supervisor,
+    /// The node with this name, at any address.
+    Node(String),
+    /// A node or supervisor with this host name or IP address in its certificate.
+    Host(String),
+}
+
+impl Server {
+    /// The server that has the host of this address.
+    pub fn at(uri: &Uri) -> Self {
+        Self::Host(bare_host(uri).to_owned())
+    }
+}
+
+/// The host of an address, without the brackets of IPv6.
+pub fn bare_host(uri: &Uri) -> &str {
+    uri.host().unwrap_or_default().trim_matches(['[', ']'])
+}
+
+/// Whether a process that has a certificate encrypts its connection to this address.
+///
+/// # Errors
+/// Fails for `http://` on another machine: a wrong address must not turn encryption off.
+pub fn encrypts(uri: &Uri) -> Result<bool, String> {
+    let host = bare_host(uri);
+    if is_tls(uri) || host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback()) {
+        return Ok(is_tls(uri));
+    }
+    Err(format!("{uri} is not encrypted; with a certificate, use https:// for other machines"))
+}
+
+/// An encrypted connection that a client has opened.
+pub struct Accepted {
+    /// The decrypted stream. It fails once the client's key is revoked.
+    pub io: Box<dyn Io>,
+    /// Who the client is.
+    pub caller: Caller,
+    /// Completes when the client's certificate has expired, or its authority is no longer trusted.
+    pub outdated: BoxFuture<'static, ()>,
+}
+
+/// Who makes a call to a server with TLS. Requests have it as an extension, unless they are plaintext from root or the
+/// server's own user on the same machine.
+#[derive(Clone, Debug)]
+pub enum Caller {
+    /// It has a valid certificate.
+    Known {
+        /// Who it is.
+        identity: Arc<Identity>,
+        /// The SHA-256 hash of its public key, in hex.
+        key: Arc<str>,
+    },
+    /// It has none. The text says what is wrong, and what to do.
+    Unknown(Arc<str>),
+}
+
+impl Caller {
+    /// Who it is, if that is known.
+    pub fn identity(&self) -> Option<&Arc<Identity>> {
+        match self {
+            Self::Known { identity, .. } => Some(identity),
+            Self::Unknown(_) => None,
+        }
+    }
+}
+
+/// Opens encrypted connections for a [`tls_endpoint`](crate::endpoint::tls_endpoint).
+pub type Connector = BoxCloneSyncService<Uri, TokioIo<Box<dyn Io>>, BoxError>;
+
+/// A connector that accepts only `server` at the other end.
+pub fn connector(tls: Arc<dyn Tls>, server: Server) -> Connector {
+    connector_with(move |io| tls.connect(io, server.clone()))
+}
+
+/// A connector that opens a TCP connection, and passes it to `handshake`.
+pub fn connector_with(
+    handshake: impl Fn(Box<dyn Io>) -> BoxFuture<'static, io::Result<Box<dyn Io>>> + Clone + Send + Sync + 'static,
+) -> Connector {
+    Connector::new(service_fn(move |uri: Uri| {
+        let handshake = handshake.clone();
+        async move {
+            let tcp = tcp_connector().oneshot(uri).await?.into_inner();
+            Ok(TokioIo::new(handshake(Box::new(tcp)).await?))
+        }
+    }))
+}

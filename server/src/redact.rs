@@ -1,0 +1,49 @@
+//! Removes from replies what untrusted callers must not see.
+
+use std::sync::Arc;
+
+use http::{HeaderMap, HeaderName, Response, header};
+use http_body_util::BodyExt as _;
+use tonic::{Status, body::Body};
+use wardkeep_proto::{Error, error::read_headers, headers};
+
+/// The only headers and trailers that a failed reply to an untrusted caller keeps. The redacted error is
+/// added to them.
+const ALLOWED: [HeaderName; 4] = [
+    header::CONTENT_TYPE,
+    HeaderName::from_static("grpc-status"),
+    HeaderName::from_static("grpc-encoding"),
+    headers::RETRY_PUSHBACK,
+];
+
+/// Removed from every reply to an untrusted caller: they tell how busy the ward is.
+const INTERNAL: [HeaderName; 2] = [headers::LOAD, headers::FATE];
+
+/// Redacts a reply to an untrusted caller.
+pub fn hide_details(response: Response<Body>, node: Arc<str>) -> Response<Body> {
+    let (mut head, body) = response.into_parts();
+    hide_failure(&mut head.headers, &node);
+    // Successful replies must not name the node or the ward either.
+    head.headers.remove(headers::SERVED_BY);
+    let node_of_error = node.clone();
+    let body = body
+        .map_frame(move |mut frame| {
+            frame.trailers_mut().into_iter().for_each(|trailers| hide_failure(trailers, &node));
+            frame
+        })
+        .map_err(move |status: Status| Error::from_status(&status).to_untrusted_status(&node_of_error));
+    Response::from_parts(head, Body::new(body))
+}
+
+/// Removes internal headers. If the headers (or trailers) report a failure, replaces the error by its
+/// redacted form.
+fn hide_failure(headers: &mut HeaderMap, node: &str) {
+    INTERNAL.iter().for_each(|key| _ = headers.remove(key));
+    let Some((error, _)) = read_headers(headers) else { return };
+    let removed: Vec<_> = headers.keys().filter(|key| !ALLOWED.contains(key)).cloned().collect();
+    for key in removed {
+        headers.remove(key);
+    }
+    // Our own header values are always valid.
+    let _ = error.to_untrusted_status(node).add_header(headers);
+}

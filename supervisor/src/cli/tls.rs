@@ -1,0 +1,282 @@
+//! `tls` and `join`. Only `join` and `tls renew` talk to the supervisor. The others use the files of this machine.
+
+use std::time::{Duration, SystemTime};
+
+use serde_json::json;
+use tokio::time::timeout;
+use wardkeep_proto::{identity::Role, machine_name};
+use wardkeep_tls::{
+    Credentials, TlsError, Token,
+    authority::{Authority, AuthorityFile, Grant},
+    has_certificate, joined_supervisor, utc,
+};
+
+use crate::cli::{
+    args::{JoinArgs, TlsCommand, TokenArgs},
+    connect::{Session, actor},
+    exit::{Exit, Failure},
+    resolve,
+    table::Table,
+};
+
+const DAY: Duration = Duration::from_secs(86_400);
+
+/// Runs a subcommand of `tls`.
+///
+/// # Errors
+/// Fails if a file cannot be read or written, or if the request is refused.
+pub(crate) async fn run(session: &Session, command: &TlsCommand) -> Result<Exit, Failure> {
+    match command {
+        TlsCommand::Init { name, lifetime, token } => init(session, name, *lifetime, token),
+        TlsCommand::Token { role, name, token: args } => token(session, role, name.as_deref(), args, ""),
+        TlsCommand::Ls => ls(session),
+        TlsCommand::Revoke { id } => revoke(session, id),
+        TlsCommand::Rotate { finish: false, .. } => {
+            change(session, |authority, now| authority.rotate(&actor(), now))?;
+            let text = "There is a new authority, and all tokens are revoked. Machines that run get new certificates \
+                within seconds. When `wardkeep tls ls` shows none with the old authority, run \
+                `wardkeep tls rotate --finish`, and make a new backup.";
+            done(session, text)
+        }
+        TlsCommand::Rotate { finish: true, force } => finish_rotation(session, *force),
+        TlsCommand::Renew => renew(session).await,
+        TlsCommand::Status => status(session).await,
+    }
+}
+
+fn authority(session: &Session) -> Result<AuthorityFile, Failure> {
+    Some(AuthorityFile::of(&session.tls_dir)).filter(AuthorityFile::exists).ok_or_else(|| {
+        let why = format!(
+            "you have no authority in {}; run this on the supervisor's machine, as the user who ran `wardkeep tls init`",
+            session.tls_dir.display()
+        );
+        Failure::new(Exit::NotFound, why)
+    })
+}
+
+fn change<T>(
+    session: &Session,
+    change: impl FnOnce(&mut Authority, SystemTime) -> Result<T, TlsError>,
+) -> Result<T, Failure> {
+    let now = SystemTime::now();
+    Ok(authority(session)?.change(now, |authority| change(authority, now))?)
+}
+
+fn done(session: &Session, text: &str) -> Result<Exit, Failure> {
+    let document = json!({ "schema": "wardkeep.tls-change/v1", "text": text });
+    session.out.result(&document, None::<&str>, &session.out.paragraph(text, 0))
+}
+
+fn init(session: &Session, name: &str, lifetime: Duration, args: &TokenArgs) -> Result<Exit, Failure> {
+    let (file, now) = (AuthorityFile::of(&session.tls_dir), SystemTime::now());
+    let is_new = file.create(&Authority::new(name, lifetime, now)?, now)?;
+    let state = if is_new { "Created the authority" } else { "The authority exists already:" };
+    let lines = [
+        format!("{state} {}. Back it up, and keep it secret.", file.path().display()),
+        "Start or restart `wardkeep serve supervisor`. Then run the line below on the machine of a node. \
+         `wardkeep tls token` prints one for each further machine."
+            .to_owned(),
+    ];
+    token(
+        session,
+        Role::Node.name(),
+        None,
+        args,
+        &lines.map(|line| session.out.paragraph(&line, 0) + "\n").concat(),
+    )
+}
+
+/// Creates a token, and prints `preamble` and the command that uses it.
+fn token(
+    session: &Session,
+    role: &str,
+    name: Option<&str>,
+    args: &TokenArgs,
+    preamble: &str,
+) -> Result<Exit, Failure> {
+    let ttl = args.ttl.unwrap_or(DAY);
+    if !(Duration::from_secs(1)..=DAY * 366).contains(&ttl) {
+        return Err(Failure::usage("--ttl must be between a second and a year"));
+    }
+    let until = SystemTime::now() + ttl;
+    let grant =
+        Grant { role: role.to_owned(), name: name.map(str::to_owned), until, reusable: args.ttl.is_some() };
+    let token = change(session, |authority, _| {
+        let token = authority.token(grant, &actor())?;
+        args.token_file.iter().try_for_each(|file| token.write(file)).map(|()| token.to_string())
+    })?;
+    let (token, argument) = match &args.token_file {
+        Some(file) => (None, format!("--token-file {}", file.display())),
+        None => (Some(token.clone()), token),
+    };
+    let command =
+        format!("wardkeep join {argument}{}", name.map(|name| format!(" --name {name}")).unwrap_or_default());
+    let document =
+        json!({ "schema": "wardkeep.tls-token/v1", "token": token, "command": command, "until": utc(until) });
+    session.out.result(&document, token, &format!("{preamble}{command}\n"))
+}
+
+fn ls(session: &Session) -> Result<Exit, Failure> {
+    let (authority, now) = (authority(session)?.read()?, SystemTime::now());
+    let members = authority.members(now).map(|(name, member)| {
+        let note = match member.has_old_root {
+            _ if member.until < now => "expired",
+            true => "old authority",
+            false => "",
+        };
+        [name.clone(), "certificate".to_owned(), utc(member.until), note.to_owned()]
+    });
+    let tokens = authority.tokens(now).map(|(id, Grant { role, name, until, reusable })| {
+        let note = format!(
+            "for {role}/{}, {}",
+            name.as_deref().unwrap_or("*"),
+            if *reusable { "reusable" } else { "once" }
+        );
+        [id.to_owned(), "token".to_owned(), utc(*until), note]
+    });
+    let rows: Vec<_> = members.chain(tokens).collect();
+    let text = || {
+        let mut table = Table::new(["ID", "KIND", "VALID UNTIL", "NOTE"]).optional(&["KIND", "VALID UNTIL"]);
+        rows.iter().for_each(|row| table.row(row.clone().map(Into::into)));
+        if rows.is_empty() { "no certificates or tokens\n".to_owned() } else { table.render(&session.out) }
+    };
+    let entries = rows.iter().map(|[id, kind, until, note]| {
+        (id.clone(), json!({ "id": id, "kind": kind, "until": until, "note": note }))
+    });
+    let document = |entries| json!({ "schema": "wardkeep.tls-entries/v1", "entries": entries });
+    session.out.list(entries, "wardkeep.tls-entry/v1", document, text)
+}
+
+fn revoke(session: &Session, id: &str) -> Result<Exit, Failure> {
+    let missing = || {
+        Failure::new(
+            Exit::NotFound,
+            format!("no token or certificate has the ID {id:?}; see `wardkeep tls ls`"),
+        )
+    };
+    done(session, &change(session, |authority, _| Ok(authority.revoke(id, &actor())))?.ok_or_else(missing)?)
+}
+
+fn finish_rotation(session: &Session, force: bool) -> Result<Exit, Failure> {
+    let revoked = change(session, |authority, now| match authority.not_rotated(now) {
+        None => Err(TlsError::Refused(
+            "no rotation is in progress; begin one with `wardkeep tls rotate`".to_owned(),
+        )),
+        Some(waiting) if !waiting.is_empty() && !force => Err(TlsError::Refused(format!(
+            "the old authority is still used by {}; run `wardkeep tls renew` there, or revoke them with --force",
+            resolve::list(waiting)
+        ))),
+        Some(_) => Ok(authority.finish_rotation(&actor())),
+    })?;
+    let revoked =
+        if revoked.is_empty() { String::new() } else { format!(" Revoked: {}", revoked.join(", ")) };
+    done(session, &format!("The old authority is no longer trusted.{revoked}"))
+}
+
+async fn renew(session: &Session) -> Result<Exit, Failure> {
+    let credentials = Credentials::open(&session.tls_dir)?;
+    let before = credentials.details();
+    if AuthorityFile::of(&session.tls_dir).exists() {
+        change(session, |_, _| Ok(()))?;
+    } else if joined_supervisor(&session.tls_dir).is_some() {
+        ask_for_renewal(session, &credentials).await?;
+    } else {
+        return Err(Failure::usage("this certificate is from your own authority; renew it there"));
+    }
+    credentials.reload();
+    let now = credentials.details();
+    let what =
+        if now == before { format!("Not due before {}", utc(now.renew_at())) } else { "Renewed".to_owned() };
+    done(session, &format!("{what}. The certificate is valid until {}.", utc(now.until)))
+}
+
+async fn ask_for_renewal(session: &Session, credentials: &Credentials) -> Result<(), Failure> {
+    // Connecting has tried it already, but does not say why the supervisor refuses.
+    let channel = session.channel(&session.supervisor).await?;
+    credentials.reload();
+    let renewed = timeout(session.timeout, credentials.renew(&channel.0)).await;
+    Ok(renewed.map_err(|_| Failure::no_answer(&session.supervisor))??)
+}
+
+async fn status(session: &Session) -> Result<Exit, Failure> {
+    let dir = &session.tls_dir;
+    let exit = if has_certificate(dir) { Exit::Failed } else { Exit::NotFound };
+    let credentials = Credentials::open(dir).map_err(|why| Failure::new(exit, why.to_string()))?;
+    // Only the supervisor knows whether it was revoked.
+    let mut refusal = None;
+    if joined_supervisor(dir).is_some() {
+        match ask_for_renewal(session, &credentials).await {
+            Err(failure) if matches!(failure.exit, Exit::Unreachable | Exit::Timeout) => {
+                session.out.progress(&format!("(not checked whether it was revoked: {})", failure.message));
+            }
+            asked => refusal = asked.err().map(|failure| failure.message),
+        }
+    }
+    let (identity, details, supervisor) =
+        (credentials.identity(), credentials.details(), joined_supervisor(dir));
+    let (problem, authority) =
+        (credentials.check().err().map(|why| why.to_string()).or(refusal), credentials.authority());
+    let document = json!({
+        "schema": "wardkeep.tls-status/v1",
+        "identity": identity.to_string(),
+        "spiffe_id": identity.uri(),
+        "hosts": details.hosts,
+        "from": utc(details.from),
+        "until": utc(details.until),
+        "key": details.key,
+        "authority_until": utc(authority.until),
+        "supervisor": supervisor,
+        "dir": dir.display().to_string(),
+        "problem": problem,
+    });
+    let mut facts = Table::bare();
+    facts.fact("problem", problem.as_deref().unwrap_or_default());
+    facts.fact("identity", identity.to_string());
+    facts.fact("domain", identity.domain());
+    facts.fact("hosts", details.hosts.join(", "));
+    facts.fact("valid until", utc(details.until));
+    facts.fact("authority", format!("valid until {}", utc(authority.until)));
+    facts.fact("supervisor", supervisor.unwrap_or_default());
+    facts.fact("files", dir.display().to_string());
+    session.out.result(&document, [identity], &facts.render(&session.out))?;
+    Ok(if problem.is_none() { Exit::Ok } else { Exit::Failed })
+}
+
+/// Runs `join`.
+///
+/// # Errors
+/// Fails if the supervisor does not answer, or does not accept the token.
+pub(crate) async fn join(session: &Session, args: &JoinArgs) -> Result<Exit, Failure> {
+    let mut token = match &args.token {
+        Some(token) => token.clone(),
+        None => Token::read(&args.token_file.clone().unwrap_or_default())?,
+    };
+    if let Some(address) = &args.address {
+        token.supervisor = address.to_string();
+    }
+    let (dir, address) = (&session.tls_dir, format!("https://{}", token.supervisor));
+    let replaced = Credentials::open(dir).ok().map(|old| old.identity());
+    let joined = wardkeep_tls::join(&token, args.name.as_deref().unwrap_or(machine_name()), &args.host, dir);
+    let joined = timeout(session.timeout, joined).await.map_err(|_| Failure::no_answer(&address))?;
+    let joined = joined.map_err(|error| Failure::usage(error.to_string()))?.map_err(|status| {
+        let mut failure = Failure::from_status(&address, &status);
+        if failure.exit == Exit::Unreachable && !failure.is_handshake() {
+            failure.message.push_str("; start or restart `wardkeep serve supervisor` there");
+        }
+        if let Some(old) = replaced.as_ref().filter(|_| failure.exit == Exit::Denied) {
+            failure.message.push_str(&format!("; this machine has joined as {old} before"));
+        }
+        failure
+    });
+    let identity = joined?.identity();
+    let next = match identity.role() {
+        Role::Node => "wardkeep serve node",
+        Role::Operator | Role::Viewer | Role::Supervisor => "wardkeep status",
+        Role::Proxy => "wardkeep proxy --listen 0.0.0.0:7600",
+        Role::Client => "wardkeep call SERVICE/METHOD JSON",
+    };
+    let replaced = replaced.map(|old| format!(" It replaces that of {old}.")).unwrap_or_default();
+    let text = format!("Joined as {identity}. The certificate is in {}.{replaced}", dir.display());
+    let document = json!({ "schema": "wardkeep.join/v1", "identity": identity.to_string(), "dir": dir.display().to_string() });
+    session.out.result(&document, [identity], &format!("{}Next: {next}\n", session.out.paragraph(&text, 0)))
+}

@@ -1,0 +1,216 @@
+//! What the page and `top` both say on their first screen.
+
+use std::{collections::HashMap, sync::Arc};
+
+use futures_util::future::join_all;
+use prost_types::Timestamp;
+use wardkeep_proto::v1::{self, WardState};
+
+use crate::{
+    cli::{
+        Failure,
+        exit::one_line,
+        human::{bytes, rough, short_duration},
+        problems::{About, Finding, Findings, findings, size},
+        resolve,
+        table::Tone,
+        view::{millis, some},
+    },
+    console::{action::Action, source::Source},
+};
+
+/// Most findings that are explained.
+const MAX_EXPLAINED: usize = 8;
+
+pub(super) struct Summary {
+    pub(super) fleet: Arc<v1::Fleet>,
+    pub(super) trends: Arc<v1::Trends>,
+    /// "3 nodes, 9 wards: all well".
+    pub(super) sentence: String,
+    pub(super) tone: Tone,
+    /// Problems, and then notices.
+    pub(super) explained: Vec<Explained>,
+    pub(super) more: Vec<Finding>,
+    /// The worst finding about each node and ward.
+    pub(super) flagged: HashMap<String, (Tone, &'static str)>,
+}
+
+pub(super) struct Explained {
+    pub(super) finding: Finding,
+    pub(super) tone: Tone,
+    pub(super) since: Option<Timestamp>,
+    pub(super) error: Option<Arc<v1::Error>>,
+    /// The next step, unless the finding names it.
+    pub(super) next: Option<String>,
+    pub(super) action: Option<Action>,
+}
+
+impl Summary {
+    /// With a `name`, it has only the findings about that node or ward.
+    pub(super) async fn of(source: &Source, name: Option<&str>) -> Result<Self, Failure> {
+        let (fleet, trends) = (source.fleet().await?, source.trends().await?);
+        let Findings { problems, notices } = findings(&fleet);
+        let (tone, state) = match (problems.len(), notices.len()) {
+            (0, _) if fleet.nodes.is_empty() => (Tone::Plain, "no node is connected yet".to_owned()),
+            (0, 0) => (Tone::Good, "all well".to_owned()),
+            (0, _) => (Tone::Warn, "nothing is wrong".to_owned()),
+            (1, _) => (Tone::Bad, "1 thing is wrong".to_owned()),
+            (wrong, _) => (Tone::Bad, format!("{wrong} things are wrong")),
+        };
+        let look =
+            if notices.is_empty() { String::new() } else { format!(", {} worth a look", notices.len()) };
+        let mut all: Vec<_> = problems
+            .into_iter()
+            .map(|it| (it, Tone::Bad))
+            .chain(notices.into_iter().map(|it| (it, Tone::Warn)))
+            .collect();
+        let is_hosted = |it: &Finding| matches!(it.subject, About::Node(_) | About::Ward(_));
+        let flagged = all.iter().rev().filter(|(it, _)| is_hosted(it));
+        let flagged = flagged.map(|(it, tone)| (it.subject.name().to_owned(), (*tone, it.kind))).collect();
+        if let Some(name) = name {
+            all.retain(|(it, _)| {
+                is_hosted(it) && (is_in(name, it.subject.name()) || is_in(it.subject.name(), name))
+            });
+        }
+        let more = all.split_off(all.len().min(MAX_EXPLAINED)).into_iter().map(|(it, _)| it).collect();
+        let explained =
+            join_all(all.into_iter().map(|(it, tone)| Explained::new(source, &fleet, it, tone))).await;
+        Ok(Self {
+            sentence: format!("{}: {state}{look}", size(&fleet)),
+            fleet,
+            trends,
+            tone,
+            explained,
+            more,
+            flagged,
+        })
+    }
+
+    /// The state of a node or ward. It is not shown as good if there is a finding about it.
+    pub(super) fn state(&self, name: &str, (word, tone): (String, Tone)) -> (String, Tone) {
+        match self.flagged.get(name).filter(|_| tone == Tone::Good) {
+            Some((tone, "memory")) => ("growing".to_owned(), *tone),
+            Some((tone, "stalled")) => ("has stalled".to_owned(), *tone),
+            Some((tone, "overload")) => ("overloaded".to_owned(), *tone),
+            Some((Tone::Bad, _)) => ("degraded".to_owned(), Tone::Bad),
+            _ => (word.replace('_', "-"), tone),
+        }
+    }
+
+    /// The last hour of a node or ward, in the order of [`FIGURES`].
+    pub(super) fn series(&self, name: &str) -> [&[f32]; 4] {
+        let Some(it) = self.trends.trends.get(name) else { return Default::default() };
+        [&it.restarts, &it.oldest_work_ms, &it.memory_bytes, &it.calls_per_second]
+    }
+
+    /// The present of a ward, in the order of [`FIGURES`].
+    pub(super) fn figures(&self, name: &str, ward: &v1::Ward) -> [f64; 4] {
+        if ward.state() == WardState::Unknown {
+            return [ward.restarts as f64, 0.0, 0.0, 0.0];
+        }
+        let memory = ward.usage.map_or(0, |usage| usage.resident_bytes);
+        let calls = self.series(name)[3].last().copied().unwrap_or_default();
+        [
+            ward.restarts as f64,
+            millis(ward.oldest_work).unwrap_or_default() as f64,
+            memory as f64,
+            calls.into(),
+        ]
+    }
+}
+
+/// The name of a figure, and how its values are written.
+pub(super) type Figure = (&'static str, fn(f64) -> String);
+
+pub(super) const FIGURES: [Figure; 4] = [
+    ("Restarts", |count| format!("{count:.0}")),
+    ("Oldest work", |ms| short_duration(Some(ms as u64))),
+    ("Memory", |used| bytes(used as u64)),
+    ("Calls/s", rough),
+];
+
+/// Whether a node or ward is `outer`, or a ward of it.
+pub(super) fn is_in(name: &str, outer: &str) -> bool {
+    name.strip_prefix(outer).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+}
+
+/// States differ in shape, and not only in colour.
+pub(super) fn shape(tone: Tone) -> &'static str {
+    match tone {
+        Tone::Plain => "○",
+        Tone::Good => "●",
+        Tone::Warn => "▲",
+        Tone::Bad => "■",
+    }
+}
+
+/// A failure in one line.
+pub(super) fn reason(failure: &Failure) -> String {
+    failure.line().trim_start_matches("wardkeep: ").to_owned()
+}
+
+impl Explained {
+    async fn new(source: &Source, fleet: &v1::Fleet, finding: Finding, tone: Tone) -> Self {
+        let mut it = Self { finding, tone, since: None, error: None, next: None, action: None };
+        match it.finding.subject.clone() {
+            About::Ward(name) => {
+                let Ok(ward) = resolve::ward(fleet, &name) else { return it };
+                let has_failed = it.finding.kind == "stalled"
+                    || matches!(ward.state(), WardState::Backoff | WardState::Quarantined);
+                if let Some(id) = some(&ward.last_error_id).filter(|_| has_failed) {
+                    let fits = |error: &Arc<v1::Error>| match it.finding.kind {
+                        "stalled" => !error.activities.is_empty(),
+                        _ => error.incarnation == ward.incarnation,
+                    };
+                    it.error = source.error(id).await.ok().filter(fits);
+                }
+                it.advise(&name, ward);
+            }
+            About::Node(name) if it.finding.kind == "node_down" => {
+                it.since = resolve::node(fleet, &name)
+                    .ok()
+                    .filter(|node| node.verdict() == v1::Verdict::Unreachable && node.attending)
+                    .and_then(|node| node.last_report_at);
+                it.next = Some("Check its machine, its process and the network.".to_owned());
+            }
+            About::Group(_) => it.action = Some(Action::StartGroup),
+            _ => {}
+        }
+        it
+    }
+
+    fn advise(&mut self, name: &str, ward: &v1::Ward) {
+        if self.finding.kind.starts_with("ward_") {
+            self.since = self.error.as_ref().and_then(|error| error.occurred_at);
+        }
+        let (next, action) = match (self.finding.kind, ward.state()) {
+            (_, WardState::Quarantined) => {
+                (format!("Fix the cause, then run: wardkeep ward start {name}"), Some(Action::StartWard))
+            }
+            (_, WardState::Backoff) => {
+                ("It is restarted by itself. If it keeps failing, fix the cause.".into(), None)
+            }
+            ("stopped", _) => {
+                (format!("If it should run: wardkeep ward start {name}"), Some(Action::StartWard))
+            }
+            ("memory", _) => (
+                format!("This may be a leak. To free the memory for now: wardkeep ward restart {name}"),
+                Some(Action::RestartWard),
+            ),
+            ("stalled", _) => {
+                ("It was restarted. Fix what it was waiting for, or give it a longer timeout.".into(), None)
+            }
+            ("overload", _) => ("Add nodes with this service, or limit its callers.".into(), None),
+            _ => ("Read its story and its output.".into(), None),
+        };
+        (self.next, self.action) = (Some(next), action);
+    }
+
+    /// What is known about the cause, with a label for each.
+    pub(super) fn evidence(&self) -> Vec<(&'static str, String)> {
+        let Some(error) = &self.error else { return Vec::new() };
+        let doing = Some(("Why", one_line(&error.what)))
+            .filter(|(_, what)| !error.activities.is_empty() && !self.finding.text.contains(what));
+        error.output.last().map(|line| ("Last output", one_line(line))).into_iter().chain(doing).collect()
+    }
+}

@@ -1,0 +1,131 @@
+//! The page. The supervisor serves it for reading. `wardkeep web` serves it with actions, behind a [`login`].
+//!
+//! A page is a list of blocks of HTML. It is rendered once for all who have it open. Each of them has a stream of
+//! server-sent events, which carries the blocks that have changed. `live.js` puts them in place.
+
+mod chart;
+mod login;
+mod overview;
+mod page;
+mod records;
+mod site;
+mod subject;
+
+use std::{
+    convert::Infallible,
+    net::{IpAddr, Ipv4Addr},
+    process::Stdio,
+    sync::Arc,
+    time::Duration,
+};
+
+use futures_util::FutureExt as _;
+use http::{Request, Response, StatusCode, header, uri::Authority};
+use tokio::{net::TcpListener, process::Command};
+use tokio_util::sync::CancellationToken;
+use tonic::body::Body;
+use wardkeep_node::{ErrorBuffer, Peer, shutdown_signal};
+use wardkeep_server::{boxed_service::BoxedService, http2::Limits};
+
+use self::{login::Login, site::Site};
+use crate::{
+    api::http1::{self, Access, Origin, plain},
+    cli::{Exit, Failure, connect::Session},
+    console::source::{Source, Supervisor},
+};
+
+/// The page at the supervisor's own HTTP port. `services` are its gRPC services. `may_look` says who needs no
+/// certificate.
+pub(crate) fn read_only(
+    services: BoxedService,
+    may_look: fn(Peer) -> bool,
+    stop: CancellationToken,
+) -> BoxedService {
+    let site = Site::new(Source::new(Supervisor::Here(services)), None, stop);
+    service(site, move |request| match refusal(request, may_look) {
+        Some(why) => {
+            Err(plain(StatusCode::FORBIDDEN, format!("{why}; to see the page, run `wardkeep web`\n")).into())
+        }
+        None => Ok(request.uri().path().trim_start_matches('/').to_owned()),
+    })
+}
+
+/// The page has logs and errors, so it is not for everyone who may read the metrics.
+fn refusal(request: &Request<Body>, may_look: fn(Peer) -> bool) -> Option<&'static str> {
+    let host = request.headers().get(header::HOST).and_then(|host| Authority::try_from(host.as_bytes()).ok());
+    // Another site could point a name of its own at this address (DNS rebinding).
+    let is_ours =
+        |name: &str| !name.contains('.') || name.parse::<IpAddr>().is_ok() || http1::is_loopback(name);
+    match request.extensions().get() {
+        // Its certificate has been checked.
+        Some(Origin { is_encrypted: true, .. }) => None,
+        _ if host.is_some_and(|host| !is_ours(host.host())) => {
+            Some("without TLS, use an IP address or a name without dots")
+        }
+        Some(Origin { peer, .. }) if may_look(*peer) => None,
+        _ => Some("you may only read /metrics here"),
+    }
+}
+
+/// `admit` returns the path within the site, or else the answer.
+fn service(
+    site: Arc<Site>,
+    admit: impl Fn(&Request<Body>) -> Result<String, Box<Response<Body>>> + Clone + Send + Sync + 'static,
+) -> BoxedService {
+    Arc::new(tower::service_fn(move |request| {
+        let answer = match admit(&request) {
+            Ok(path) => site.clone().answer(path, request).boxed(),
+            Err(refusal) => std::future::ready(*refusal).boxed(),
+        };
+        answer.map(Ok::<_, Infallible>)
+    }))
+}
+
+/// Runs `wardkeep web`.
+pub(super) async fn run(session: Session, port: Option<u16>, open: bool) -> Result<(), Failure> {
+    let source = Source::new(Supervisor::At(session.clone()));
+    source.fleet().await?;
+    let port = port.unwrap_or(0);
+    let cannot = |error| {
+        Failure::new(
+            Exit::Failed,
+            format!("cannot listen on port {port}: {error}; choose another with --port"),
+        )
+    };
+    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await.map_err(cannot)?;
+    let login = Arc::new(Login::new(listener.local_addr().map_err(cannot)?, session.out, open));
+    session.out.progress(&format!(
+        "Open this link to see the fleet of {}. It works once. Ctrl-C ends.",
+        session.supervisor
+    ));
+    let link = login.print_link()?;
+    if open
+        && let Err(error) = Command::new("xdg-open").arg(link).stdin(Stdio::null()).process_group(0).spawn()
+    {
+        session.out.progress(&format!("(cannot open a browser with xdg-open: {error})"));
+    }
+    let stop = CancellationToken::new();
+    let site = Site::new(source, Some(session), stop.clone());
+    let access = Access { tls: None, public_metrics: false, error_buffer: ErrorBuffer::log_only() };
+    let (service, max_age) = (service(site, move |request| login.admit(request)), Duration::from_secs(3_600));
+    let serving = http1::serve(listener, service, access, Limits::default(), max_age, stop.clone());
+    tokio::join!(serving, shutdown_signal().map(|()| stop.cancel()));
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn strangers_and_other_sites_do_not_get_the_page() {
+        let gets = |peer, host| {
+            let request =
+                Request::builder().header("host", host).extension(Origin { peer, is_encrypted: false });
+            refusal(&request.body(Body::empty()).unwrap(), Peer::is_own).is_none()
+        };
+        assert!(gets(Peer::User(0), "127.0.0.1:7480") && gets(Peer::User(0), "supervisor:7480"));
+        assert!(!gets(Peer::Address(None), "10.0.0.1:7480") && !gets(Peer::User(54_321), "localhost"));
+        assert!(!gets(Peer::User(0), "evil.example:7480"));
+    }
+}

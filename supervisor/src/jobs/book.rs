@@ -1,0 +1,643 @@
+//! The rules for jobs: which run next and where, and what follows their end. A [`Store`] keeps them.
+//!
+//! All methods may block, and all are called from one thread.
+
+mod queues;
+#[cfg(test)]
+mod simulation;
+
+use std::{
+    collections::{BTreeMap, BTreeSet, HashMap},
+    time::Duration,
+};
+
+use chrono::{DateTime, Utc};
+use wardkeep_proto::{
+    date,
+    error::OUTCOME_UNKNOWN,
+    new_id, timestamp,
+    v1::{self, JobPriority, JobState},
+};
+
+use crate::{
+    database::StoreError,
+    failpoint,
+    fleet::tally::Histogram,
+    jobs::{
+        retry::{After, MOST_FAILURES, UNSURE, after},
+        store::{Delivery, Line, Store, millis, owned_key, service_of},
+    },
+};
+
+/// How long jobs that were done or cancelled are kept with their replies.
+const KEEP_DONE: chrono::TimeDelta = chrono::TimeDelta::days(1);
+
+/// How long dead jobs are kept.
+const KEEP_DEAD: chrono::TimeDelta = chrono::TimeDelta::days(30);
+
+/// Most rows to change in one call of `take` or `trim`.
+const BATCH: usize = 500;
+
+/// A job is dead if so many nodes were lost while it ran: it may be what kills them. Otherwise it would go through the
+/// whole fleet.
+const MOST_LOSSES: u32 = 3;
+
+/// Pause of a [suspect](is_suspect) while each node runs another one.
+const SUSPECT_PAUSE: chrono::TimeDelta = chrono::TimeDelta::milliseconds(250);
+
+/// Bounds of a histogram, in seconds.
+const WAIT_BUCKETS: &[f64] = &[0.01, 0.1, 1.0, 10.0, 60.0, 600.0, 3_600.0, 36_000.0];
+
+/// See the [module](self).
+pub(crate) struct JobBook {
+    store: Box<dyn Store>,
+    /// How long jobs waited that could have run.
+    pub(crate) waits: Histogram,
+}
+
+/// Time for nodes to connect to a new supervisor.
+const CONNECTING: chrono::TimeDelta = chrono::TimeDelta::seconds(5);
+
+/// Pause before the next look for the node on which a job may still run.
+const ABSENT: chrono::TimeDelta = chrono::TimeDelta::seconds(3);
+
+const REPLACED: &str = "a later job with its key replaces it";
+
+/// The process of a node: its name and its boot ID.
+pub(crate) type Place = (String, String);
+
+/// Where each service is ready.
+pub(crate) type Offers = BTreeMap<String, Vec<Place>>;
+
+/// How a delivery ended.
+#[derive(Debug)]
+pub(crate) enum Outcome {
+    Done {
+        reply: Vec<u8>,
+        served_by: String,
+    },
+    /// `begun`: a handler may have worked on it.
+    Failed {
+        error: wardkeep_proto::Error,
+        begun: bool,
+    },
+}
+
+/// One line for each priority.
+fn lines_of(queue: &str, service: &str) -> impl Iterator<Item = Line> {
+    let priorities = JobPriority::Critical as i32..=JobPriority::Batch as i32;
+    priorities.map(|priority| Line { queue: queue.to_owned(), service: service.to_owned(), priority })
+}
+
+fn has_ended(job: &v1::Job) -> bool {
+    matches!(job.state(), JobState::Done | JobState::Dead | JobState::Cancelled)
+}
+
+/// Whether a job is dead if one more node is lost while it runs. A node gets only one such job at a time. Otherwise the
+/// job that kills would take those that ran beside it with it.
+fn is_suspect(job: &v1::Job) -> bool {
+    job.losses + 1 >= MOST_LOSSES
+}
+
+impl JobBook {
+    /// Takes over the jobs of a store. Those that were running when the last supervisor ended may still run.
+    pub(crate) fn open(store: Box<dyn Store>, now: DateTime<Utc>) -> Result<Self, StoreError> {
+        let mut book = Self { store, waits: Histogram::new(WAIT_BUCKETS) };
+        book.begin()?;
+        for mut job in book.running()? {
+            (job.may_run, job.due_at) = (true, Some(timestamp(now + CONNECTING)));
+            book.update(&job, now, None)?;
+        }
+        book.commit()?;
+        Ok(book)
+    }
+
+    fn running(&mut self) -> Result<Vec<v1::Job>, StoreError> {
+        self.newest(usize::MAX, |_, state| state == JobState::Running as i32)
+    }
+
+    /// The newest jobs whose queue and state are wanted.
+    fn newest(
+        &mut self,
+        limit: usize,
+        is_wanted: impl Fn(&str, i32) -> bool,
+    ) -> Result<Vec<v1::Job>, StoreError> {
+        let all = self.store.counts()?.into_iter().map(|(queue, count)| (queue, count.state));
+        let wanted: BTreeSet<_> = all.filter(|(queue, state)| is_wanted(queue, *state)).collect();
+        self.store.newest(&Vec::from_iter(wanted), limit)
+    }
+
+    /// The places that must not get this job now.
+    fn places_to_avoid(&mut self, job: &v1::Job) -> Result<Vec<Place>, StoreError> {
+        let running = if is_suspect(job) { self.running()? } else { Vec::new() };
+        Ok(running.into_iter().filter(is_suspect).map(|other| (other.node, other.boot_id)).collect())
+    }
+
+    pub(crate) fn begin(&mut self) -> Result<(), StoreError> {
+        if failpoint::disk_is_full() {
+            return Err(StoreError("the disk is full".into()));
+        }
+        self.store.begin()
+    }
+
+    pub(crate) fn commit(&mut self) -> Result<(), StoreError> {
+        self.store.commit()
+    }
+
+    /// Whether something has changed since the last call.
+    pub(crate) fn has_changed(&mut self) -> bool {
+        self.store.has_changed()
+    }
+
+    /// Does a part of a transaction. If it fails, nothing of it remains.
+    pub(crate) fn atomically<T>(
+        &mut self,
+        work: impl FnOnce(&mut Self) -> Result<T, StoreError>,
+    ) -> Result<T, StoreError> {
+        self.store.savepoint()?;
+        let done = work(self);
+        let released = self.store.release(done.is_ok());
+        done.and_then(|done| released.map(|()| done))
+    }
+
+    /// Adds a job. It replaces the waiting one with the same key.
+    pub(crate) fn add(&mut self, new: v1::NewJob, now: DateTime<Utc>) -> Result<v1::Job, StoreError> {
+        if let Some(known) = self.store.job(&new.id)? {
+            return Ok(known);
+        }
+        if let Some(mut replaced) = self.waiting(&new.method, &owned_key(&new.owner, &new.key))? {
+            REPLACED.clone_into(&mut replaced.why);
+            end(&mut replaced, JobState::Cancelled, now);
+            self.update(&replaced, now, None)?;
+        }
+        let later = date(new.not_before).is_some_and(|at| at > now);
+        let job = v1::Job {
+            id: new.id,
+            method: new.method,
+            key: new.key,
+            owner: new.owner,
+            repeatable: new.repeatable,
+            timeout: new.timeout,
+            state: JobState::Waiting.into(),
+            added_at: Some(timestamp(now)),
+            due_at: new.not_before.filter(|_| later),
+            call_id: new_id().to_string(),
+            queue: new.queue,
+            priority: new.priority,
+            ..Default::default()
+        };
+        self.store.insert(&job, ready(&job, now), &new.request)?;
+        Ok(job)
+    }
+
+    /// The job for a method that waits and has this key.
+    fn waiting(&mut self, method: &str, key: &str) -> Result<Option<v1::Job>, StoreError> {
+        if key.is_empty() { Ok(None) } else { self.store.waiting(method, key) }
+    }
+
+    /// Stores a changed job.
+    fn update(&mut self, job: &v1::Job, now: DateTime<Utc>, reply: Option<&[u8]>) -> Result<(), StoreError> {
+        self.store.update(job, ready(job, now), reply)
+    }
+
+    /// Takes jobs that can run and gives each a place, the one with the least load. Also returns when to look again.
+    pub(crate) fn take(
+        &mut self,
+        offers: &Offers,
+        mut load: HashMap<Place, usize>,
+        now: DateTime<Utc>,
+    ) -> Result<(Vec<Delivery>, Option<DateTime<Utc>>), StoreError> {
+        let mut taken = self.wake(offers, now)?;
+        let (mut lines, mut running) = (Vec::new(), HashMap::<String, usize>::new());
+        for (queue, count) in self.store.counts()? {
+            match count.state() {
+                JobState::Running => *running.entry(queue).or_default() += count.jobs as usize,
+                JobState::Waiting if offers.contains_key(&count.service) => {
+                    for line in lines_of(&queue, &count.service) {
+                        lines.extend(self.store.first_runnable(&line)?.map(|first| (first, line)));
+                    }
+                }
+                _ => {}
+            }
+        }
+        // Services in the same queue share its room. Whose next job is the most important, and then the oldest, comes
+        // first.
+        lines.sort_by_key(|(first, line)| (line.priority, *first));
+        let (mut next, settings) = (None, self.store.queues()?);
+        for (_, line) in lines {
+            let queue = queues::named(&line.queue, &settings);
+            let busy = running.entry(line.queue.clone()).or_default();
+            let mut used = self.used(&queue.name, "", queue.rate.as_ref(), now)?;
+            let most = if queue.paused { 0 } else { (queue.concurrency as usize).saturating_sub(*busy) };
+            let room = used.as_ref().map_or(most, |used| most.min(used.left()));
+            let (places, before) = (offers.get(&line.service).into_iter().flatten(), taken.len());
+            for (since, mut delivery) in self.store.runnable(&line, room)? {
+                let job = &mut delivery.job;
+                let avoided = self.places_to_avoid(job)?;
+                let free = places.clone().filter(|place| !avoided.contains(place));
+                let least = free.min_by_key(|place| load.get(place).copied().unwrap_or_default());
+                let later = match least {
+                    Some(_) => self.key_is_over_its_rate(&queue, &owned_key(&job.owner, &job.key), now)?,
+                    None => Some(now + SUSPECT_PAUSE),
+                };
+                let (Some(place), None) = (least, later) else {
+                    job.due_at = later.map(timestamp);
+                    self.update(job, now, None)?;
+                    // There may be room for another one instead.
+                    next = Some(now);
+                    continue;
+                };
+                *load.entry(place.clone()).or_default() += 1;
+                (job.node, job.boot_id) = place.clone();
+                if job.deliveries == 0 {
+                    self.waits.observe(Duration::from_millis(now.timestamp_millis().abs_diff(since)));
+                }
+                self.send(job, now)?;
+                taken.push(delivery);
+                *busy += 1;
+            }
+            if let Some(used) = &mut used {
+                if taken.len() > before {
+                    used.add(taken.len() - before);
+                    self.store.use_until(&queue.name, "", used.until)?;
+                }
+                next = [next, used.next()].into_iter().flatten().min();
+            }
+        }
+        let due = self.store.next_due()?;
+        Ok((taken, [next, due.and_then(DateTime::from_timestamp_millis)].into_iter().flatten().min()))
+    }
+
+    fn send(&mut self, job: &mut v1::Job, now: DateTime<Utc>) -> Result<(), StoreError> {
+        job.set_state(JobState::Running);
+        job.deliveries += 1;
+        job.due_at = None;
+        if !job.may_run {
+            job.began_at = Some(timestamp(now));
+        }
+        self.update(job, now, None)
+    }
+
+    /// Makes the jobs ready whose time has come. If the connection to a running one was lost, returns it, so that its node
+    /// is asked for the reply.
+    fn wake(&mut self, offers: &Offers, now: DateTime<Utc>) -> Result<Vec<Delivery>, StoreError> {
+        let mut lost = Vec::new();
+        for mut job in self.store.due(now.timestamp_millis(), BATCH)? {
+            let is_there = |(node, boot): &Place| (node, boot) == (&job.node, &job.boot_id);
+            job.due_at = None;
+            if !job.may_run {
+                job.set_state(JobState::Waiting);
+            } else if offers.get(service_of(&job.method)).is_some_and(|places| places.iter().any(is_there)) {
+                if !job.repeatable {
+                    // It was only missing.
+                    job.failures = 0;
+                }
+                self.send(&mut job, now)?;
+                let request = self.store.records(&job.id)?.pop().unwrap_or_default().request;
+                lost.push(Delivery { job, request });
+                continue;
+            } else if job.repeatable {
+                job.losses += 1;
+                job.may_run = false;
+                job.set_state(JobState::Waiting);
+                if job.losses >= MOST_LOSSES {
+                    job.why = format!("its node has died or vanished {MOST_LOSSES} times while it ran");
+                    end(&mut job, JobState::Dead, now);
+                }
+            } else {
+                // Its node may come back.
+                job.failures += 1;
+                job.due_at = Some(timestamp(now + ABSENT));
+                if job.failures >= MOST_FAILURES {
+                    job.why = UNSURE.to_owned();
+                    end(&mut job, JobState::Dead, now);
+                }
+            }
+            self.update(&job, now, None)?;
+        }
+        Ok(lost)
+    }
+
+    /// Records how a delivery ended, unless the job was cancelled meanwhile. Returns the job if it has ended.
+    pub(crate) fn ended(
+        &mut self,
+        job: &v1::Job,
+        outcome: &Outcome,
+        now: DateTime<Utc>,
+    ) -> Result<Option<v1::Job>, StoreError> {
+        let Some(mut known) = self.store.job(&job.id)? else { return Ok(None) };
+        if known.state() != JobState::Running || known.deliveries != job.deliveries {
+            return Ok(None);
+        }
+        let mut kept = None;
+        match outcome {
+            Outcome::Done { reply, served_by } => {
+                (known.served_by, known.error, known.why) = (served_by.clone(), None, String::new());
+                end(&mut known, JobState::Done, now);
+                kept = Some(reply.as_slice());
+            }
+            Outcome::Failed { error, begun } => {
+                let may_run =
+                    error.reason() == OUTCOME_UNKNOWN || (!begun && known.may_run && !known.repeatable);
+                match after(&known, error, *begun, fastrand::f64()) {
+                    After::Again { .. }
+                        if !may_run
+                            && self
+                                .waiting(&known.method, &owned_key(&known.owner, &known.key))?
+                                .is_some() =>
+                    {
+                        REPLACED.clone_into(&mut known.why);
+                        end(&mut known, JobState::Cancelled, now);
+                    }
+                    After::Again { pause, counts } => {
+                        known.failures += u32::from(counts);
+                        known.set_state(if may_run { JobState::Running } else { JobState::Failed });
+                        known.due_at = Some(timestamp(now + pause));
+                    }
+                    After::Never(why) => {
+                        known.failures += 1;
+                        known.why = why;
+                        end(&mut known, JobState::Dead, now);
+                    }
+                }
+                known.may_run = may_run;
+                known.error = Some(error.as_proto().clone());
+            }
+        }
+        self.update(&known, now, kept)?;
+        Ok(has_ended(&known).then_some(known))
+    }
+
+    /// Finds a job by its ID, or the beginning of it.
+    pub(crate) fn find(&mut self, id: &str) -> Result<Found, StoreError> {
+        if id.is_empty() {
+            return Ok(Found::Nothing);
+        }
+        let mut found = self.store.records(id)?;
+        Ok(match (found.pop(), found.is_empty()) {
+            (None, _) => Found::Nothing,
+            (Some(record), true) => Found::One(Box::new(record)),
+            (Some(_), false) => Found::Several,
+        })
+    }
+
+    /// Lists jobs, the newest first.
+    pub(crate) fn list(&mut self, wanted: &v1::ListJobsRequest) -> Result<v1::JobList, StoreError> {
+        let limit = if wanted.limit == 0 { 100 } else { wanted.limit.min(1_000) } as usize;
+        let jobs = self.newest(limit, |queue, state| {
+            (wanted.queue.is_empty() || queue == wanted.queue)
+                && (wanted.states.is_empty() || wanted.states.contains(&state))
+        })?;
+        Ok(v1::JobList { jobs, queues: self.queues()? })
+    }
+
+    /// Makes a job ready, unless it runs. Returns it as it is now.
+    pub(crate) fn retry(&mut self, mut job: v1::Job, now: DateTime<Utc>) -> Result<v1::Job, StoreError> {
+        if job.state() != JobState::Running {
+            // With the old ID, its node would answer with the old reply.
+            (job.may_run, job.call_id) = (false, new_id().to_string());
+            (job.failures, job.losses, job.due_at, job.ended_at) = (0, 0, None, None);
+            job.why.clear();
+            job.set_state(JobState::Waiting);
+            self.update(&job, now, None)?;
+        }
+        Ok(job)
+    }
+
+    /// Ends a job that is not done. Returns it as it is now. A dead one does not count as dead any more.
+    pub(crate) fn cancel(&mut self, mut job: v1::Job, now: DateTime<Utc>) -> Result<v1::Job, StoreError> {
+        if job.state() != JobState::Done {
+            end(&mut job, JobState::Cancelled, now);
+            self.update(&job, now, None)?;
+        }
+        Ok(job)
+    }
+
+    /// Removes some of the jobs that ended long ago. Returns whether there may be more.
+    pub(crate) fn trim(&mut self, now: DateTime<Utc>) -> Result<bool, StoreError> {
+        self.store.tidy(now.timestamp_millis())?;
+        let kept =
+            [(JobState::Done, KEEP_DONE), (JobState::Cancelled, KEEP_DONE), (JobState::Dead, KEEP_DEAD)];
+        let mut more = false;
+        for (state, kept) in kept {
+            more |= self.store.remove(state, (now - kept).timestamp_millis(), BATCH)? == BATCH;
+        }
+        Ok(more)
+    }
+}
+
+/// The result of a search.
+pub(crate) enum Found {
+    Nothing,
+    One(Box<v1::JobRecord>),
+    Several,
+}
+
+/// Since when a job can be sent to a node, if it can. One that has failed does not have to wait for those that were added
+/// after it.
+fn ready(job: &v1::Job, now: DateTime<Utc>) -> Option<i64> {
+    let since = if job.deliveries > 0 { millis(job.added_at) } else { None };
+    let is_ready = job.state() == JobState::Waiting && job.due_at.is_none();
+    is_ready.then(|| since.unwrap_or(now.timestamp_millis()))
+}
+
+fn end(job: &mut v1::Job, state: JobState, now: DateTime<Utc>) {
+    job.set_state(state);
+    (job.due_at, job.ended_at) = (None, Some(timestamp(now)));
+}
+
+#[cfg(test)]
+mod tests {
+    use chrono::TimeDelta;
+    use wardkeep_proto::error::Bug;
+
+    use super::*;
+    use crate::jobs::sqlite::Sqlite;
+
+    const METHOD: &str = "acme.Thumbs/Render";
+
+    fn new(id: &str, key: &str) -> v1::NewJob {
+        let (id, method, key) = (id.into(), METHOD.into(), key.into());
+        let (queue, request) = ("thumbs".into(), b"request".into());
+        let priority = JobPriority::Normal.into();
+        v1::NewJob { id, method, key, queue, priority, repeatable: true, request, ..Default::default() }
+    }
+
+    fn now() -> DateTime<Utc> {
+        DateTime::UNIX_EPOCH + TimeDelta::days(20_000)
+    }
+
+    fn taken(book: &mut JobBook, at: DateTime<Utc>) -> Vec<v1::Job> {
+        on("n", book, at)
+    }
+
+    fn limit(book: &mut JobBook, change: v1::ChangeQueueRequest) {
+        book.change_queue(v1::ChangeQueueRequest { name: "thumbs".into(), ..change }).unwrap();
+    }
+
+    /// The jobs that are sent to this node.
+    fn on(node: &str, book: &mut JobBook, at: DateTime<Utc>) -> Vec<v1::Job> {
+        let places = vec![(node.to_owned(), "boot".to_owned())];
+        let offers = Offers::from([(service_of(METHOD).to_owned(), places)]);
+        let taken = book.take(&offers, HashMap::new(), at).unwrap().0;
+        taken.into_iter().map(|delivery| delivery.job).collect()
+    }
+
+    fn ids(jobs: &[v1::Job]) -> Vec<&str> {
+        jobs.iter().map(|job| job.id.as_str()).collect()
+    }
+
+    fn state(book: &mut JobBook, id: &str) -> JobState {
+        book.store.job(id).unwrap().unwrap().state()
+    }
+
+    #[test]
+    fn jobs_run_in_order_when_their_time_has_come_and_there_is_room() {
+        let mut book = JobBook::open(Sqlite::in_memory(), now()).unwrap();
+        for id in ["a", "b", "c", "a"] {
+            book.add(new(id, ""), now()).unwrap();
+        }
+        let later = now() + TimeDelta::seconds(5);
+        let late = v1::NewJob { not_before: Some(timestamp(later)), ..new("d", "") };
+        book.add(late, now()).unwrap();
+        let urgent = v1::NewJob { priority: JobPriority::Critical.into(), ..new("e", "") };
+        book.add(urgent, now()).unwrap();
+        limit(&mut book, v1::ChangeQueueRequest { concurrency: Some(3), ..Default::default() });
+        let running = taken(&mut book, now());
+        assert_eq!(ids(&running), ["e", "a", "b"]);
+        let done = Outcome::Done { reply: Vec::new(), served_by: String::new() };
+        book.ended(&running[0], &done, now()).unwrap();
+        assert_eq!(ids(&taken(&mut book, now())), ["c"]);
+        assert_eq!(book.take(&Offers::new(), HashMap::new(), now()).unwrap().1, Some(later));
+        running.iter().for_each(|job| drop(book.ended(job, &done, now()).unwrap()));
+        assert_eq!(ids(&taken(&mut book, later)), ["d"]);
+    }
+
+    #[test]
+    fn after_a_crash_jobs_go_on_where_they_run() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("jobs.db");
+        let mut book = JobBook::open(Sqlite::open(&path).unwrap(), now()).unwrap();
+        book.add(new("a", ""), now()).unwrap();
+        book.add(v1::NewJob { repeatable: false, ..new("b", "") }, now()).unwrap();
+        let before = taken(&mut book, now());
+        drop(book);
+        let mut book = JobBook::open(Sqlite::open(&path).unwrap(), now()).unwrap();
+        assert!(taken(&mut book, now()).is_empty(), "nodes have to connect first");
+        let later = now() + CONNECTING;
+        let again = taken(&mut book, later);
+        assert_eq!((ids(&again), again[0].deliveries), (vec!["a", "b"], 2));
+        assert_eq!(again[0].call_id, before[0].call_id);
+        drop(book);
+
+        // Their node has gone.
+        let mut book = JobBook::open(Sqlite::open(&path).unwrap(), later).unwrap();
+        let elsewhere = on("other", &mut book, later + CONNECTING);
+        assert_eq!(ids(&elsewhere), ["a"]);
+        assert_eq!(state(&mut book, "b"), JobState::Running, "its node may come back");
+        for look in 1..20 {
+            on("other", &mut book, later + CONNECTING + ABSENT * look);
+        }
+        assert_eq!(state(&mut book, "b"), JobState::Dead);
+        let dead = book.store.job("b").unwrap().unwrap();
+        assert!(
+            !book.retry(dead.clone(), now()).unwrap().may_run,
+            "otherwise its node would be asked for the old run"
+        );
+        book.cancel(dead, now()).unwrap();
+        let done = Outcome::Done { reply: b"reply".into(), served_by: String::new() };
+        assert!(
+            book.ended(&again[0], &done, now()).unwrap().is_none(),
+            "an earlier try does not count any more"
+        );
+        book.ended(&elsewhere[0], &done, now()).unwrap().unwrap();
+        let Found::One(record) = book.find("a").unwrap() else { panic!("it is there") };
+        assert_eq!((record.request, record.reply), (b"request".into(), b"reply".into()));
+    }
+
+    #[test]
+    fn a_job_that_kills_its_nodes_ends_after_three_and_takes_no_other_job_with_it() {
+        let mut book = JobBook::open(Sqlite::in_memory(), now()).unwrap();
+        book.add(new("a", ""), now()).unwrap();
+        book.add(new("innocent", ""), now()).unwrap();
+        let error = v1::Error {
+            kind: OUTCOME_UNKNOWN.into(),
+            domain: "wardkeep.client".into(),
+            ..Default::default()
+        };
+        let lost = Outcome::Failed { error: wardkeep_proto::Error::from_proto(error), begun: true };
+        let mut later = now();
+        for node in ["x", "y", "z"] {
+            for job in on(node, &mut book, later) {
+                book.ended(&job, &lost, later).unwrap();
+            }
+            later += TimeDelta::seconds(1);
+        }
+        assert_eq!(ids(&on("w", &mut book, later)), ["innocent"]);
+        assert_eq!(state(&mut book, "a"), JobState::Dead);
+    }
+
+    #[test]
+    fn the_latest_job_with_a_key_wins() {
+        let mut book = JobBook::open(Sqlite::in_memory(), now()).unwrap();
+        book.add(new("a", "k"), now()).unwrap();
+        book.add(new("b", "k"), now()).unwrap();
+        assert_eq!(state(&mut book, "a"), JobState::Cancelled);
+        let running = taken(&mut book, now()).remove(0);
+        assert_eq!(running.id, "b");
+        assert_eq!(book.add(new("c", "k"), now()).unwrap().id, "c", "it is too late for the running one");
+        assert!(taken(&mut book, now()).is_empty(), "both would run at the same time");
+        book.ended(&running, &Outcome::Failed { error: Bug::because("broken"), begun: true }, now()).unwrap();
+        assert_eq!([state(&mut book, "b"), state(&mut book, "c")], [JobState::Cancelled, JobState::Waiting]);
+    }
+
+    #[test]
+    fn a_queue_can_be_paused_and_its_rates_hold() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("jobs.db");
+        let mut book = JobBook::open(Sqlite::open(&path).unwrap(), now()).unwrap();
+        for (id, key) in [("a", ""), ("b", ""), ("c", ""), ("d", "k")] {
+            book.add(new(id, key), now()).unwrap();
+        }
+        limit(&mut book, v1::ChangeQueueRequest { paused: Some(true), ..Default::default() });
+        assert!(taken(&mut book, now()).is_empty());
+        let rate = |jobs, seconds| {
+            Some(v1::JobRate { jobs, per: Some(prost_types::Duration { seconds, nanos: 0 }) })
+        };
+        let change = v1::ChangeQueueRequest {
+            paused: Some(false),
+            rate: rate(2, 10),
+            key_rate: rate(1, 60),
+            ..Default::default()
+        };
+        limit(&mut book, change);
+        assert_eq!(ids(&taken(&mut book, now())), ["a", "b"]);
+        drop(book);
+        let mut book = JobBook::open(Sqlite::open(&path).unwrap(), now()).unwrap();
+        let next = |book: &mut JobBook, seconds| taken(book, now() + TimeDelta::seconds(seconds));
+        assert!(next(&mut book, 4).is_empty(), "the rate holds after a restart");
+        assert_eq!(ids(&next(&mut book, 5)), ["a", "b", "c"], "two of them run already, and are asked for");
+        let d = next(&mut book, 10);
+        assert_eq!(ids(&d), ["d"]);
+        book.ended(&d[0], &Outcome::Done { reply: Vec::new(), served_by: String::new() }, now()).unwrap();
+        book.add(new("e", "k"), now()).unwrap();
+        assert!(next(&mut book, 69).is_empty(), "its key has a rate of its own");
+        assert_eq!(ids(&next(&mut book, 70)), ["e"]);
+    }
+
+    #[test]
+    fn old_jobs_are_removed_and_the_counts_are_right() {
+        let mut book = JobBook::open(Sqlite::in_memory(), now()).unwrap();
+        let add = |book: &mut JobBook, id: &str| book.add(new(id, ""), now()).unwrap();
+        let (a, b) = (add(&mut book, "a"), add(&mut book, "b"));
+        book.cancel(a, now()).unwrap();
+        let counts = |book: &mut JobBook| -> Vec<_> {
+            let counts = book.queues().unwrap().into_iter().flat_map(|queue| queue.counts);
+            counts.map(|count| (count.state(), count.jobs)).collect()
+        };
+        assert_eq!(counts(&mut book), [(JobState::Waiting, 1), (JobState::Cancelled, 1)]);
+        book.trim(now() + TimeDelta::days(2)).unwrap();
+        assert_eq!(counts(&mut book), [(JobState::Waiting, 1)]);
+        assert_eq!(book.retry(b, now()).unwrap().state(), JobState::Waiting);
+    }
+}

@@ -1,0 +1,152 @@
+//! `wardkeep proxy`: a gRPC server in front of a replicated channel, for callers in any language.
+//!
+//! [`route`] decides what happens to a call. [`learn`] asks the nodes which methods may be repeated. [`web`] translates
+//! for browsers, and [`metrics`] counts.
+
+mod learn;
+mod metrics;
+mod route;
+mod web;
+
+use std::{convert::Infallible, future::ready, sync::Arc, time::Duration};
+
+use futures_util::FutureExt as _;
+use tokio::{net::TcpListener, sync::watch, task::JoinSet};
+use tokio_util::sync::CancellationToken;
+use tonic_health::ServingStatus;
+use wardkeep_client::ReplicatedBuilder;
+use wardkeep_node::{ErrorBuffer, NodeError, ServerError};
+use wardkeep_proto::{Error, context::NEVER, endpoint, identity::Role, tls::Tls};
+use wardkeep_server::http2::{self, Limits};
+use wardkeep_tls::Credentials;
+
+use self::{learn::Learner, metrics::Metrics, route::Router};
+use crate::{
+    api::{
+        self,
+        http1::{self, Access},
+    },
+    config::{
+        convert::with,
+        proxy::{PROXY_ADDRESS, ProxyFile},
+    },
+};
+
+/// How long calls may take to finish at a shutdown, by default.
+const GRACE: Duration = Duration::from_secs(30);
+
+const WEB: &str = "gRPC-Web";
+
+/// Checks the settings, and returns a channel with them.
+pub(crate) fn check(file: &ProxyFile) -> Result<ReplicatedBuilder, String> {
+    if let Some(name) = file.services.iter().find(|name| name.is_empty() || name.contains(['/', ' '])) {
+        return Err(format!("{name:?} is not the name of a service; write package.Service"));
+    }
+    if let Some(origin) = file.allow_origins.iter().find(|origin| !web::is_origin(origin)) {
+        return Err(format!(
+            "{origin:?} is not an origin; write one like https://app.example.com, without a path"
+        ));
+    }
+    file.directory.as_deref().map(endpoint::address).transpose().map_err(|error| error.to_string())?;
+    let channel = file.channel()?;
+    channel.clone().into_layer().map_err(|error| error.what().to_owned())?;
+    // What a node accepts, and the header of a message.
+    let most = Limits::default().message_bytes + 5;
+    Ok(channel.max_request_bytes(most).max_reply_bytes(most))
+}
+
+/// Serves until `shutdown` completes, and then lets the calls in progress finish.
+pub(crate) async fn run(
+    file: ProxyFile,
+    channel: ReplicatedBuilder,
+    directory: &str,
+    tls: Option<Credentials>,
+    shutdown: impl Future<Output = ()>,
+) -> Result<(), Error> {
+    let identity = tls.as_ref().map(Tls::identity);
+    let is_open = file.insecure || file.web_listen.is_some();
+    if let Some(identity) =
+        identity.as_ref().filter(|it| is_open && !matches!(it.role(), Role::Client | Role::Proxy))
+    {
+        let what = format!(
+            "anyone could call as {identity}; join with a token for the role client, in another --tls-dir"
+        );
+        return Err(NodeError::Misconfigured(what).into());
+    }
+    // Callers use the rights of our certificate, so they have to be our own user, or show one of their own.
+    let guard = tls.clone().filter(|_| !file.insecure).map(|tls| Arc::new(tls) as Arc<dyn Tls>);
+    let is_shared = guard.as_ref().is_some_and(|tls| tls.identity().role() == Role::Proxy);
+    let listener =
+        listen("gRPC", file.listen.as_deref().unwrap_or(PROXY_ADDRESS), file.insecure || is_shared).await?;
+
+    let metrics = Metrics::default();
+    let only = if let [service] = &file.services[..] { service } else { "" };
+    let channel = with(channel, tls.clone(), ReplicatedBuilder::tls)
+        .directory(directory, only)
+        .observer(metrics.clone())
+        .build()?;
+    let (health, health_server) = tonic_health::server::health_reporter();
+    health.set_service_status("", ServingStatus::NotServing).await;
+    let known = watch::Sender::default();
+    let router =
+        Router::new(channel.clone(), health_server, known.subscribe(), file.services.clone(), is_shared);
+    let (services, methods) = (file.services.clone(), file.methods());
+    let learner = Learner { channel: channel.clone(), tls, services, methods, known, health };
+
+    let limits = Limits { shutdown_grace: file.grace.unwrap_or(GRACE), ..Limits::default() };
+    let (mut servers, stop) = (JoinSet::new(), CancellationToken::new());
+    let access = |tls| Access { tls, public_metrics: false, error_buffer: ErrorBuffer::log_only() };
+    if let Some(address) = &file.http_listen {
+        let (listener, channel) =
+            (listen("metrics", address, file.insecure || is_shared).await?, channel.clone());
+        let measure = move || ready(Some(metrics.families(&channel)));
+        servers.spawn(api::metrics::http::serve(
+            listener,
+            "proxy",
+            measure,
+            None,
+            access(guard.clone()),
+            limits,
+            stop.clone(),
+        ));
+    }
+    if let Some(address) = &file.web_listen {
+        let (listener, service) =
+            (listen(WEB, address, file.insecure).await?, web::service(router.clone(), &file.allow_origins));
+        servers.spawn(http1::serve(listener, service, access(None), limits, NEVER, stop.clone()));
+    }
+    let service = tower::service_fn(move |request| router.call(request).map(Ok::<_, Infallible>));
+    servers.spawn(http2::serve(listener, service, limits, stop.clone(), guard).map(drop));
+    tracing::info!(directory, identity = identity.map(|it| it.to_string()), "proxy up");
+
+    tokio::select! {
+        () = shutdown => {}
+        () = learner.run() => {}
+    }
+    tracing::info!("finishing the calls in progress");
+    learner.leave().await;
+    stop.cancel();
+    while servers.join_next().await.is_some() {}
+    channel.close().await;
+    Ok(())
+}
+
+async fn listen(what: &str, address: &str, may_be_public: bool) -> Result<TcpListener, Error> {
+    if !may_be_public && http2::resolve(address, true).await?.iter().any(|it| !it.ip().is_loopback()) {
+        let safe = if what == WEB {
+            "put a web server in front of 127.0.0.1"
+        } else {
+            "join with a token for the role proxy"
+        };
+        let why = format!(
+            "other machines could reach {what} on {address}; {safe}, or pass --insecure to let anyone call"
+        );
+        return Err(NodeError::Misconfigured(why).into());
+    }
+    let listener = http2::open(address, may_be_public).await?;
+    let cannot = |source| ServerError::CannotListen { address: address.to_owned(), source };
+    listener.set_nonblocking(true).map_err(cannot)?;
+    let bound = listener.local_addr().map_err(cannot)?;
+    tracing::info!("serving {what} on {bound}");
+    Ok(TcpListener::from_std(listener).map_err(cannot)?)
+}

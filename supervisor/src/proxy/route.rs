@@ -1,0 +1,157 @@
+//! What the proxy does with a call.
+
+use std::{future::ready, sync::Arc, time::Duration};
+
+use futures_util::{FutureExt as _, future::BoxFuture};
+use http::{Request, Response};
+use tokio::{sync::watch, time::timeout};
+use tonic::{body::Body, codec::CompressionEncoding::Gzip};
+use tonic_health::pb::health_server::{Health, HealthServer, SERVICE_NAME as HEALTH};
+use wardkeep_client::{Replicated, Winner};
+use wardkeep_node::ErrorBuffer;
+use wardkeep_proto::{Kind, context::ServedBy, error::Code, headers, identity::Role, tls::Caller, v1};
+use wardkeep_server::{
+    access::{Allowed, Denied},
+    boxed_service::{BoxedService, Serve},
+    http2::SMALL_REQUEST_BYTES,
+    well_formed::{self, Place, refuse, service_of, unbegun},
+};
+
+use super::learn::Known;
+
+/// The proxy's name in errors.
+pub(super) const NAME: &str = "proxy";
+
+/// How long the first calls wait for the descriptors of their service.
+const LEARN_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Why a call is not passed on.
+#[derive(Debug, thiserror::Error)]
+enum Refusal {
+    #[error("this proxy does not serve {0:.200}; see its option --service")]
+    NotServed(String),
+    #[error("no node offers {0:.200} at the moment")]
+    Gone(String),
+}
+
+impl Kind for Refusal {
+    fn domain(&self) -> &'static str {
+        "wardkeep.proxy"
+    }
+
+    fn reason(&self) -> &'static str {
+        if let Self::Gone(_) = self { "NO_NODE" } else { "NO_SUCH_SERVICE" }
+    }
+
+    fn code(&self) -> Code {
+        if let Self::Gone(_) = self { Code::Unavailable } else { Code::Unimplemented }
+    }
+
+    fn user_message(&self) -> String {
+        self.to_string()
+    }
+
+    fn retry_after(&self) -> Option<Duration> {
+        matches!(self, Self::Gone(_)).then_some(Duration::from_secs(1))
+    }
+}
+
+pub(super) struct Router {
+    place: Place,
+    channel: Replicated,
+    health: BoxedService,
+    known: watch::Receiver<Known>,
+    /// Empty: all.
+    services: Vec<String>,
+    /// Whether nodes let it call on behalf of others.
+    is_shared: bool,
+}
+
+impl Router {
+    pub(super) fn new(
+        channel: Replicated,
+        health: HealthServer<impl Health>,
+        known: watch::Receiver<Known>,
+        services: Vec<String>,
+        is_shared: bool,
+    ) -> Arc<Self> {
+        let place = Place::new(ServedBy::new(NAME, "", 0), ErrorBuffer::log_only());
+        let health = Arc::new(health.accept_compressed(Gzip).max_decoding_message_size(SMALL_REQUEST_BYTES));
+        Arc::new(Self { place, channel, health, known, services, is_shared })
+    }
+
+    pub(super) fn call(self: &Arc<Self>, mut request: Request<Body>) -> BoxFuture<'static, Response<Body>> {
+        let own = match service_of(&request) {
+            HEALTH => Some(self.health.clone()),
+            service => self.known.borrow().reflection.get(service).cloned(),
+        };
+        if let Err(denied) = self.identify(&mut request, own.is_some()) {
+            return ready(unbegun(denied.status(NAME, &self.place.error_buffer).into_http())).boxed();
+        }
+        match own {
+            Some(service) => well_formed::serve(self.place.clone(), &*service, request),
+            None => well_formed::serve(self.place.clone(), &Forward(self.clone()), request),
+        }
+    }
+
+    /// Checks a caller who needs a certificate, and names it to the nodes.
+    fn identify(&self, request: &mut Request<Body>, is_for_us: bool) -> Result<(), Denied> {
+        for name in
+            [headers::ON_BEHALF_OF, headers::CALLER, headers::DELIVERY, headers::DETACHED, headers::TIED]
+        {
+            request.headers_mut().remove(name);
+        }
+        let Some(caller) = request.extensions().get::<Caller>() else { return Ok(()) };
+        if is_for_us {
+            return Allowed::of(request.uri().path()).check(caller, request);
+        }
+        Allowed::Roles(&[Role::Client]).check(caller, request)?;
+        let Some(identity) = caller.identity() else { return Ok(()) };
+        let Some(name) = identity.uri().parse().ok().filter(|_| self.is_shared) else {
+            return Err(Denied::known(
+                identity,
+                request.uri().path(),
+                "to serve others, a proxy needs the role proxy",
+            ));
+        };
+        request.headers_mut().insert(headers::ON_BEHALF_OF, name);
+        Ok(())
+    }
+
+    /// Finds out whether calls to a service can be passed on.
+    async fn admit(&self, service: &str) -> Result<(), Refusal> {
+        let is_listed = self.services.iter().any(|listed| listed == service);
+        if !is_listed && !self.services.is_empty() || service == v1::replica_server::SERVICE_NAME {
+            return Err(Refusal::NotServed(service.to_owned()));
+        }
+        if !self.known.borrow().is_settled(service) {
+            let _ =
+                timeout(LEARN_TIMEOUT, self.known.clone().wait_for(|known| known.is_settled(service))).await;
+        }
+        match self.known.borrow().services.get(service) {
+            Some(seen) if !seen.is_offered => Err(Refusal::Gone(service.to_owned())),
+            // If it was never offered, the nodes know whether it may be starting, and the channel why there are no nodes.
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Passes a call on to the nodes.
+struct Forward(Arc<Router>);
+
+impl Serve for Forward {
+    fn serve(&self, mut request: Request<Body>) -> BoxFuture<'static, Response<Body>> {
+        let router = self.0.clone();
+        Box::pin(async move {
+            let service = service_of(&request);
+            if let Err(refusal) = router.admit(service).await {
+                return unbegun(refuse(refusal.into()));
+            }
+            request.extensions_mut().clear();
+            let mut reply = router.channel.serve(request).await;
+            let attempts = reply.extensions().get::<Winner>().map(|winner| winner.attempts);
+            reply.headers_mut().extend(attempts.map(|attempts| (headers::ATTEMPTS, attempts.into())));
+            reply
+        })
+    }
+}

@@ -1,0 +1,92 @@
+#!/usr/bin/env python3
+"""A plain grpcio server that does what each request says. It replies "PID VERSION RESULT".
+
+    python3 worker.py ADDRESS [no-reflection] [stacks]
+"""
+
+import concurrent.futures
+import faulthandler
+import os
+import pathlib
+import signal
+import sys
+import threading
+import time
+
+import grpc
+from grpc_reflection.v1alpha import reflection, reflection_pb2_grpc
+
+pb, stubs = grpc.protos_and_services("work.proto")
+VERSION = os.environ.get("VERSION", "1")
+mirror = reflection.ReflectionServicer(["test.Work"])
+ballast = []
+
+
+def stuck_in_here():
+    print("waiting for a lock", file=sys.stderr, flush=True)
+    time.sleep(3600)
+
+
+def obey(words, context):
+    match words:
+        case ["sleep", seconds, *_]:
+            time.sleep(float(seconds) + float(os.environ.get("SLOWER", 0)))
+        case ["note", file, line, seconds]:
+            with open(file, "a") as notes:
+                notes.write(f"{line} {os.getpid()}\n")
+            time.sleep(float(seconds))
+        case ["race", file]:  # the first to arrive waits until it is cancelled
+            try:
+                pathlib.Path(file).touch(exist_ok=False)
+            except FileExistsError:
+                return "won"
+            ended = threading.Event()
+            if context.add_callback(ended.set):
+                ended.wait()
+            pathlib.Path(file).write_text("cancelled")
+        case ["hang-once", file] if not os.path.exists(file):
+            pathlib.Path(file).touch()
+            stuck_in_here()
+        case ["die"]:
+            os.kill(os.getpid(), signal.SIGKILL)
+        case ["grow"]:
+            ballast.append(b"x" * (200 << 20))
+        case ["header", name]:
+            return dict(context.invocation_metadata()).get(name)
+        case ["left"]:
+            return context.time_remaining()
+        case ["echo", text]:
+            return text
+        case ["missing"]:
+            context.set_trailing_metadata([("x-shelf", "7")])
+            context.abort(grpc.StatusCode.NOT_FOUND, "no such photo")
+        case ["bug"]:
+            raise KeyError("DATABASE_URL")
+        case ["offer", service]:
+            mirror.__init__(["test.Work", service])
+    return ""
+
+
+class Work(stubs.WorkServicer):
+    def Do(self, request, context):
+        return pb.Text(text=f"{os.getpid()} {VERSION} {obey(request.text.split(), context)}")
+
+    Once = Do
+
+    def Watch(self, request, context):
+        yield self.Do(pb.Text(), context)
+        yield self.Do(request, context)
+
+
+if VERSION == "broken":
+    sys.exit("fatal: cannot read settings.ini")
+if "stacks" in sys.argv:
+    faulthandler.register(signal.SIGUSR1)
+options = [("grpc.max_receive_message_length", -1), ("grpc.max_concurrent_streams", int(os.environ.get("STREAMS", 1000)))]
+server = grpc.server(concurrent.futures.ThreadPoolExecutor(32), options=options)
+stubs.add_WorkServicer_to_server(Work(), server)
+if "no-reflection" not in sys.argv:
+    reflection_pb2_grpc.add_ServerReflectionServicer_to_server(mirror, server)
+server.add_insecure_port(sys.argv[1])
+server.start()
+server.wait_for_termination()

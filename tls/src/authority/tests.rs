@@ -1,0 +1,157 @@
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use rcgen::{PublicKeyData as _, SigningKey as _};
+use rustls::pki_types::{CertificateDer, UnixTime, pem::PemObject as _};
+use wardkeep_proto::v1::{CertificateFiles, JoinRequest};
+
+use super::{Authority, AuthorityFile, Grant};
+use crate::{
+    Credentials, Details,
+    certificate::{new_key, trust_hash},
+    verify::Trust,
+};
+
+const DAY: Duration = Duration::from_secs(86_400);
+
+fn day(number: u32) -> SystemTime {
+    UNIX_EPOCH + DAY * (19_000 + number)
+}
+
+fn authority() -> Authority {
+    Authority::new("sup.example.com", DAY * 30, day(1)).unwrap()
+}
+
+fn secret(authority: &mut Authority, name: Option<&str>, reusable: bool) -> String {
+    let grant = Grant { role: "node".into(), name: name.map(Into::into), until: day(2), reusable };
+    authority.token(grant, "eve").unwrap().secret
+}
+
+fn request(secret: &str, name: &str) -> JoinRequest {
+    let key = new_key().unwrap();
+    let (public_key, signature) = (key.der_bytes().to_vec(), key.sign(secret.as_bytes()).unwrap());
+    JoinRequest { secret: secret.into(), name: name.into(), hosts: Vec::new(), public_key, signature }
+}
+
+fn join(authority: &mut Authority, request: &JoinRequest) -> Result<CertificateFiles, String> {
+    authority.join(request, [10, 0, 0, 2].into(), day(1)).map_err(|why| why.to_string())
+}
+
+fn member(authority: &mut Authority, name: &str) -> CertificateFiles {
+    let secret = secret(authority, Some(name), false);
+    join(authority, &request(&secret, name)).unwrap()
+}
+
+fn details(files: &CertificateFiles) -> Details {
+    Details::of_pem(&files.certificate).unwrap()
+}
+
+fn renew(authority: &Authority, files: &CertificateFiles, now: SystemTime) -> Option<CertificateFiles> {
+    authority.renew(&details(files), &trust_hash(&files.authorities, &files.revoked), now).unwrap()
+}
+
+/// What a server says about a client: its identity, or why it is refused.
+fn verdict(server: &CertificateFiles, client: &CertificateFiles, now: SystemTime) -> String {
+    let parse =
+        |text: &str| CertificateDer::pem_slice_iter(text.as_bytes()).map(Result::unwrap).collect::<Vec<_>>();
+    let trust = Trust::new(&parse(&server.authorities), Some("sup.example.com"), &server.revoked).unwrap();
+    let now = UnixTime::since_unix_epoch(now.duration_since(UNIX_EPOCH).unwrap());
+    trust
+        .client(&parse(&client.certificate), now)
+        .map_or_else(|why| why, |(identity, _)| identity.to_string())
+}
+
+#[test]
+fn a_token_is_good_for_one_machine_or_for_a_time() {
+    let mut authority = authority();
+    let [once, often] = [false, true].map(|reusable| secret(&mut authority, None, reusable));
+    assert!(!serde_json::to_string(&authority).unwrap().contains(&once));
+    assert!(join(&mut authority, &request(&once, "a b")).unwrap_err().contains("use a-b"));
+    let tries = [(&once, "a"), (&once, "b"), (&often, "c"), (&often, "d")];
+    assert_eq!(
+        tries.map(|(secret, name)| join(&mut authority, &request(secret, name)).is_ok()),
+        [true, false, true, true]
+    );
+    assert!(authority.grant(&often, day(2)).is_err());
+    let id = authority.tokens(day(1)).next().unwrap().0.to_owned();
+    authority.revoke(&id, "eve").unwrap();
+    assert!(authority.grant(&often, day(1)).is_err());
+}
+
+#[test]
+fn a_machine_cannot_take_what_belongs_to_another() {
+    let mut authority = authority();
+    let (first, any) = (member(&mut authority, "a"), secret(&mut authority, None, true));
+    let named = secret(&mut authority, Some("c"), false);
+    for (request, why) in [
+        (
+            JoinRequest { public_key: request(&any, "supervisor").public_key, ..request(&any, "b") },
+            "must sign",
+        ),
+        (request(&any, "a"), "has joined already"),
+        (request(&named, "a"), "only for --name c"),
+        (
+            JoinRequest { hosts: vec!["SUP.example.com.".into()], ..request(&any, "b") },
+            "host of the supervisor",
+        ),
+        (JoinRequest { hosts: vec!["*.example.com".into()], ..request(&any, "b") }, "not a host name"),
+        (JoinRequest { public_key: details(&first).public_key, ..request(&any, "b") }, "must be a new one"),
+    ] {
+        assert!(join(&mut authority, &request).unwrap_err().contains(why), "{why}");
+    }
+    let second = member(&mut authority, "a");
+    assert!(verdict(&second, &first, day(1)).contains("was revoked"));
+    assert!(authority.renew(&details(&first), &[], day(20)).is_err());
+}
+
+#[test]
+fn a_certificate_lasts_thirty_days_and_is_renewed_after_ten() {
+    let mut authority = authority();
+    let first = member(&mut authority, "a");
+    assert!(verdict(&first, &first, day(0)).contains("is not valid before"));
+    assert_eq!(verdict(&first, &first, day(31)), "node/a");
+    assert!(verdict(&first, &first, day(32)).contains("expired at"));
+    assert!(authority.renew(&details(&first), &[], day(32)).is_err());
+    // The clock jumps, and comes back.
+    authority.trim(day(1_000));
+    assert_eq!(renew(&authority, &first, day(10)), None);
+    assert_eq!(verdict(&first, &renew(&authority, &first, day(11)).unwrap(), day(41)), "node/a");
+}
+
+#[test]
+fn during_a_rotation_old_and_new_machines_trust_each_other() {
+    let mut authority = authority();
+    let [a, b] = ["a", "b"].map(|name| member(&mut authority, name));
+    authority.rotate("eve", day(2)).unwrap();
+    let new = renew(&authority, &a, day(2)).unwrap();
+    assert_eq!([verdict(&b, &new, day(2)), verdict(&new, &b, day(2))], ["node/a", "node/b"]);
+    assert_eq!(authority.not_rotated(day(2)).unwrap(), ["node/a", "node/b"], "it may not have arrived");
+    authority.note_used(&details(&new), day(2));
+    assert_eq!(authority.not_rotated(day(2)).unwrap(), ["node/b"]);
+    authority.finish_rotation("eve");
+    let last = renew(&authority, &new, day(2)).unwrap();
+    assert_eq!(verdict(&last, &new, day(2)), "node/a");
+    assert!(verdict(&last, &a, day(2)).contains("unknown authority"));
+}
+
+#[test]
+fn a_supervisor_gets_a_valid_certificate_from_an_old_backup_of_one_file() {
+    let [old, new] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let (original, restored) = (AuthorityFile::of(old.path()), AuthorityFile::of(new.path()));
+    original.create(&authority(), day(1)).unwrap();
+    assert!(Credentials::open(old.path()).unwrap().check().is_err());
+    std::fs::copy(original.path(), restored.path()).unwrap();
+    for (file, dir) in [(original, old), (restored, new)] {
+        file.change(SystemTime::now(), |_| Ok(())).unwrap();
+        Credentials::open(dir.path()).unwrap().check().unwrap();
+    }
+}
+
+#[test]
+fn the_name_of_a_supervisor_is_a_host_with_an_optional_port() {
+    let address = |name| Authority::new(name, DAY, day(1)).ok().map(|it| it.address().to_owned());
+    assert_eq!(address("Sup").unwrap(), "sup:7400");
+    assert_eq!(address("[fd00::1]:9").unwrap(), "[fd00::1]:9");
+    for bad in ["", "a b", "https://sup", "sup:x", "sup:99999", "sup/path", "me@sup", "fd00::1"] {
+        assert_eq!(address(bad), None, "{bad}");
+    }
+}

@@ -1,0 +1,134 @@
+//! The directory with the certificate of this machine. Its files have the names that Kubernetes and cert-manager use.
+
+use std::{
+    fs::{self, File, OpenOptions},
+    io::{self, Write as _},
+    os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _, fchown, lchown},
+    path::{Path, PathBuf},
+};
+
+use nix::unistd::geteuid;
+use wardkeep_proto::{new_id, v1::CertificateFiles};
+
+use crate::error::TlsError;
+
+/// The certificate, and those that connect it to an authority.
+pub(crate) const CERTIFICATE: &str = "tls.crt";
+pub(crate) const KEY: &str = "tls.key";
+/// The authorities to trust.
+pub(crate) const AUTHORITIES: &str = "ca.crt";
+/// The hashes of revoked keys. Optional.
+pub(crate) const REVOKED: &str = "revoked";
+/// The address of the supervisor that this machine has joined.
+pub(crate) const SUPERVISOR: &str = "supervisor";
+
+pub(crate) const PUBLIC: u32 = 0o644;
+pub(crate) const SECRET: u32 = 0o600;
+
+/// Where certificates are by default: in `WARDKEEP_TLS_DIR` if that is set, else in `/etc/wardkeep/tls` for root, and
+/// in `~/.config/wardkeep/tls` for other users.
+pub fn default_dir() -> PathBuf {
+    let variable = |name| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
+    let of_user = || {
+        let config = variable("XDG_CONFIG_HOME").or_else(|| Some(variable("HOME")?.join(".config")));
+        config.filter(|_| !geteuid().is_root()).map(|config| config.join("wardkeep/tls"))
+    };
+    variable("WARDKEEP_TLS_DIR").or_else(of_user).unwrap_or_else(|| "/etc/wardkeep/tls".into())
+}
+
+/// Whether a directory has a certificate, usable or not.
+pub fn has_certificate(dir: &Path) -> bool {
+    dir.join(CERTIFICATE).exists()
+}
+
+/// The address of the supervisor that this machine has joined, such as `https://sup.example.com:7400`.
+pub fn joined_supervisor(dir: &Path) -> Option<String> {
+    let address = fs::read_to_string(dir.join(SUPERVISOR)).ok()?;
+    Some(address.trim().to_owned()).filter(|address| !address.is_empty())
+}
+
+/// Changes whenever a file is replaced, edited, or gets another mode.
+pub(crate) type Stamp = Option<(u64, u64, i64, i64)>;
+
+pub(crate) fn stamp(path: &Path) -> Stamp {
+    fs::metadata(path).ok().map(|file| (file.ino(), file.len(), file.ctime(), file.ctime_nsec()))
+}
+
+pub(crate) fn read(path: &Path) -> Result<String, TlsError> {
+    fs::read_to_string(path).map_err(|why| TlsError::file(path, why))
+}
+
+/// Reads a file that only its owner may have access to.
+pub(crate) fn read_secret(path: &Path) -> Result<String, TlsError> {
+    if fs::metadata(path).is_ok_and(|file| file.mode() & 0o077 != 0) {
+        let why = format!("other users have access to this key; run `chmod 600 {}`", path.display());
+        return Err(TlsError::file(path, why));
+    }
+    read(path)
+}
+
+/// Reads everything but the key.
+pub(crate) fn read_public(dir: &Path) -> Result<CertificateFiles, TlsError> {
+    let revoked = dir.join(REVOKED);
+    Ok(CertificateFiles {
+        certificate: read(&dir.join(CERTIFICATE))?,
+        authorities: read(&dir.join(AUTHORITIES))?,
+        revoked: if revoked.exists() { read(&revoked)? } else { String::new() },
+    })
+}
+
+/// Writes those of the files that have changed. The certificate comes last: without it, a machine has not joined.
+pub(crate) fn write_public(dir: &Path, files: &CertificateFiles) -> Result<(), TlsError> {
+    for (name, text) in
+        [(AUTHORITIES, &files.authorities), (REVOKED, &files.revoked), (CERTIFICATE, &files.certificate)]
+    {
+        let path = dir.join(name);
+        if read(&path).ok().as_ref() != Some(text) {
+            write(&path, text, PUBLIC)?;
+        }
+    }
+    Ok(())
+}
+
+/// Keeps other processes from changing the files of a directory, until the result is dropped.
+pub(crate) fn lock(dir: &Path) -> Result<File, TlsError> {
+    File::open(dir).and_then(|opened| opened.lock().map(|()| opened)).map_err(|why| TlsError::file(dir, why))
+}
+
+fn parent(path: &Path) -> &Path {
+    path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."))
+}
+
+/// What root creates belongs to the owner of the directory. Otherwise a daemon could not read its files after
+/// `sudo wardkeep tls token`.
+fn owner_for(path: &Path) -> io::Result<Option<u32>> {
+    Ok(Some(fs::metadata(parent(path))?.uid()).filter(|_| geteuid().is_root()))
+}
+
+/// Creates a directory that only its owner can enter, unless it exists.
+pub(crate) fn create_dir(dir: &Path) -> Result<(), TlsError> {
+    let create = || {
+        fs::create_dir_all(parent(dir))?;
+        fs::DirBuilder::new().mode(0o700).create(dir)?;
+        lchown(dir, owner_for(dir)?, None)
+    };
+    if dir.is_dir() { Ok(()) } else { create().map_err(|why| TlsError::file(dir, why)) }
+}
+
+/// Replaces a file at once, so that nobody reads half of it.
+pub(crate) fn write(path: &Path, text: &str, mode: u32) -> Result<(), TlsError> {
+    // Several processes may share the directory.
+    let new = path.with_extension(format!("{}.new", new_id()));
+    let replace = || {
+        let mut file = OpenOptions::new().write(true).create_new(true).mode(mode).open(&new)?;
+        fchown(&file, owner_for(path)?, None)?;
+        file.write_all(text.as_bytes())?;
+        file.sync_all()?;
+        fs::rename(&new, path)?;
+        File::open(parent(path))?.sync_all()
+    };
+    replace().map_err(|why| {
+        let _ = fs::remove_file(&new);
+        TlsError::file(path, why)
+    })
+}
