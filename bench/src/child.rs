@@ -1,6 +1,9 @@
 //! Runs measurements in a process of their own: this program again, with the job in an environment variable.
 
-use std::{env, process::Command};
+use std::{
+    env,
+    process::{Child, Command},
+};
 
 const JOB: &str = "WARDKEEP_BENCH_JOB";
 
@@ -37,4 +40,14 @@ pub fn figures_of(mut command: Command) -> Vec<f64> {
 /// Prints the values of a job.
 pub fn print(figures: &[f64]) {
     println!("{}", figures.iter().map(f64::to_string).collect::<Vec<_>>().join(" "));
+}
+
+/// A process that is killed when this is dropped.
+pub struct Killed(pub Child);
+
+impl Drop for Killed {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
 }

@@ -13,6 +13,7 @@ use crate::{
 };
 
 const BARE: &str = "tonic's Channel";
+const BARE_3: &str = "tonic's Channel, balanced over the three";
 const SINGLE: &str = "Replicated, single";
 const SPREAD: &str = "Replicated, single, to any of the three";
 const ALL_2: &str = "Replicated, all(2)";
@@ -92,6 +93,14 @@ fn goals(one: &Table, seldom: &Table, many: &Table, slow: &Table) -> Vec<Goal> {
             met: hedged_rate.median >= 0.97,
         },
     ]);
+    let [p50, rate] = [one, many].map(|table| table.median(HEDGED, 0) / table.median(BARE_3, 0));
+    goals.push(Goal {
+        what: format!(
+            "hedged is at least 0.97 times as fast as a bare channel to the same three nodes: {p50:.2} times its p50 \
+            with one call at a time, {rate:.2} times its calls with 64 in flight"
+        ),
+        met: p50 <= 1.0 / 0.97 && rate >= 0.97,
+    });
     let (three, dear) = (seldom.ratio(ALL_3, 0), one.ratio(ALL_3, 4));
     let (ideal, raced) = (slow.median(IDEAL, 1), slow.median(ALL_3, 1));
     goals.extend([
@@ -129,6 +138,7 @@ const NOTE: &str = "What limits the client: it writes calls straight into its HT
 /// A client for each way to call the same three servers.
 struct SetUps {
     bare: Caller<Channel>,
+    balanced: Caller<Channel>,
     replicated: Vec<(&'static str, Caller<Replicated>, Replicated)>,
 }
 
@@ -138,6 +148,10 @@ impl SetUps {
         // The same connection settings as in the replicated channel.
         let bare = Caller::new(layout, || {
             vec![wardkeep_client::endpoint(&uris[0]).expect("the URI is valid").connect_lazy()]
+        });
+        let balanced = Caller::new(layout, || {
+            let endpoints = uris.iter().map(|uri| wardkeep_client::endpoint(uri).expect("the URI is valid"));
+            vec![Channel::balance_list(endpoints)]
         });
         let late = HedgeDelay::Fixed(Duration::from_secs(20));
         let policies = [
@@ -152,7 +166,7 @@ impl SetUps {
             let channel = channel(&uris[..many], policy);
             (name, Caller::new(layout, || vec![channel.clone()]), channel)
         };
-        Self { bare, replicated: policies.into_iter().map(open).collect() }
+        Self { bare, balanced, replicated: policies.into_iter().map(open).collect() }
     }
 
     fn one_at_a_time(&self, rounds: usize, servers: &RefCell<Vec<Server>>, pause: Duration) -> Table {
@@ -196,9 +210,12 @@ impl SetUps {
     fn each<'a>(
         &'a self,
         replicated: impl Fn(&Caller<Replicated>, &Replicated) -> Vec<f64> + Copy + 'a,
-        bare: impl Fn(&Caller<Channel>) -> Vec<f64> + 'a,
+        bare: impl Fn(&Caller<Channel>) -> Vec<f64> + Copy + 'a,
     ) -> Vec<Contestant<'a>> {
-        let mut all = vec![Contestant::new(BARE, move || bare(&self.bare))];
+        let mut all = vec![
+            Contestant::new(BARE, move || bare(&self.bare)),
+            Contestant::new(BARE_3, move || bare(&self.balanced)),
+        ];
         all.extend(
             self.replicated
                 .iter()

@@ -3,6 +3,7 @@
 use std::{
     io::{BufRead as _, BufReader, Write as _},
     net::TcpListener,
+    path::Path,
     process::{Child, ChildStdin, ChildStdout, Stdio},
     time::Duration,
 };
@@ -14,7 +15,7 @@ use nix::{
 use tokio::runtime::{Builder, Runtime};
 use tonic::{
     Request, Response, Status,
-    transport::{Server as Tonic, server::TcpIncoming},
+    transport::{Certificate, Identity, Server as Tonic, ServerTlsConfig, server::TcpIncoming},
 };
 use tower_http::trace::TraceLayer;
 use wardkeep_node::{Node, Ward};
@@ -35,6 +36,15 @@ pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/echo.bi
 /// Concurrency limit of wards and layers: higher than the number of calls ever is.
 const MOST_AT_A_TIME: usize = 4_096;
 const TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The variable that tells a server where its certificate is.
+const TLS_DIR: &str = "WARDKEEP_BENCH_TLS_DIR";
+
+/// Reads a directory with a certificate for tonic: the certificate with its key, and the authority.
+pub fn for_tonic(dir: &Path) -> (Identity, Certificate) {
+    let read = |name| std::fs::read(dir.join(name)).expect("the file is there");
+    (Identity::from_pem(read("tls.crt"), read("tls.key")), Certificate::from_pem(read("ca.crt")))
+}
 
 /// How a server answers calls.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -105,7 +115,13 @@ impl Server {
 
     /// Starts a server that is slow on purpose (see [`delay`]). With seed 0 it is not.
     pub fn slow(kind: Kind, layout: Layout, seed: u64) -> Self {
+        Self::with(kind, layout, seed, None)
+    }
+
+    /// Starts a server that uses mutual TLS if it gets a directory with a certificate.
+    pub fn with(kind: Kind, layout: Layout, seed: u64, tls: Option<&Path>) -> Self {
         let mut command = child::command(&format!("echo {kind:?} {} {seed}", layout.word()));
+        command.envs(tls.map(|dir| (TLS_DIR, dir)));
         let mut child =
             command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("the server starts");
         let orders = child.stdin.take().expect("the stream is piped");
@@ -181,9 +197,15 @@ async fn serve(kind: Kind, listener: TcpListener, speaker: Speaker) {
         let listener = tokio::net::TcpListener::from_std(listener.try_clone().expect("the socket is usable"));
         TcpIncoming::from(listener.expect("the socket is usable")).with_nodelay(Some(true))
     };
+    let tls = std::env::var_os(TLS_DIR);
     match kind {
         Kind::Bare => {
-            let server = Tonic::builder().add_service(EchoServer::new(speaker));
+            let mut server = Tonic::builder();
+            if let Some((own, authority)) = tls.map(|dir| for_tonic(dir.as_ref())) {
+                let config = ServerTlsConfig::new().identity(own).client_ca_root(authority);
+                server = server.tls_config(config).expect("the certificate is valid");
+            }
+            let server = server.add_service(EchoServer::new(speaker));
             server.serve_with_incoming(incoming()).await.expect("the server runs");
         }
         Kind::Layers => {
@@ -198,15 +220,18 @@ async fn serve(kind: Kind, listener: TcpListener, speaker: Speaker) {
         }
         Kind::Ward => {
             let ward = Ward::service("echo", move |_| EchoServer::new(speaker)).descriptors(DESCRIPTORS);
-            let node = Node::builder("echo").ward(ward.concurrency(MOST_AT_A_TIME));
+            let mut node = Node::builder("echo").ward(ward.concurrency(MOST_AT_A_TIME).allow(["client/*"]));
+            if let Some(dir) = tls {
+                node = node.tls(wardkeep_tls::Credentials::open(dir).expect("the certificate is valid"));
+            }
             let node = node.listen_on(listener).expect("the node starts");
             node.run_until(std::future::pending()).await.expect("it keeps running");
         }
     }
 }
 
-#[derive(Clone, Copy)]
-struct Speaker {
+#[derive(Clone, Copy, Default)]
+pub struct Speaker {
     seed: u64,
 }
 

@@ -4,7 +4,7 @@ use std::{
     collections::BTreeMap,
     io::{BufRead as _, BufReader},
     path::Path,
-    process::{Child, Command, Stdio},
+    process::{Command, Stdio},
     sync::{Mutex, mpsc},
     time::{Duration, Instant},
 };
@@ -21,7 +21,7 @@ use wardkeep_proto::{
 
 use crate::{
     beside::{Contestant, side_by_side, side_by_side_in},
-    child,
+    child::{self, Killed},
     echo::{
         DESCRIPTORS, Words,
         v1::echo_server::{Echo, EchoServer},
@@ -93,11 +93,16 @@ pub fn measure(rounds: usize) -> Result<Report, Box<dyn std::error::Error>> {
             in_new_file(|file| child::figures(&format!("jobs waiting-{jobs} {}", file.display())))
         })
     });
-    let about = "The same supervisor, after so many jobs were added that nobody carries out. Then more are added, the newest \
+    let about = "The same supervisor, after so many jobs were added that nobody carries out. Then 20,000 more are added, the newest \
         100 are listed, and a node begins to carry them out.";
     let columns = ["done a second", "added a second, 100 at a time", "list in ms", "resident memory in MiB"];
-    let waiting =
-        side_by_side_in(("Waiting jobs", about), (&columns, &[1]), WAITING[0].0, 1, contestants.into());
+    let waiting = side_by_side_in(
+        ("Waiting jobs", about),
+        (&columns, &[1]),
+        WAITING[0].0,
+        rounds.min(3),
+        contestants.into(),
+    );
     let goals = goals(&speed, &again);
     Ok(Report {
         group: "jobs".into(),
@@ -172,16 +177,6 @@ fn again(first: impl FnOnce() -> Command, second: impl FnOnce() -> Command) -> f
     let killed = Instant::now();
     let (_worker, begun) = start(second());
     begun.recv_timeout(PATIENCE).map_or(f64::NAN, |()| killed.elapsed().as_secs_f64())
-}
-
-/// A process that is killed when this is dropped.
-struct Killed(Child);
-
-impl Drop for Killed {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
 }
 
 /// The same for wardkeep. The supervisor goes on.
@@ -314,10 +309,12 @@ pub fn job_of_child(args: &[String]) {
                     add_batch(&jobs, first..first + 1_000).await;
                 }
                 let begin = Instant::now();
-                for first in (0..MANY).step_by(BATCH as usize) {
+                // Enough for several checkpoints of SQLite's log.
+                const MORE: u64 = 20_000;
+                for first in (0..MORE).step_by(BATCH as usize) {
                     add_batch(&jobs, first..first + BATCH).await;
                 }
-                let added = MANY as f64 / begin.elapsed().as_secs_f64();
+                let added = MORE as f64 / begin.elapsed().as_secs_f64();
                 let mut client = client(&uri);
                 let begin = Instant::now();
                 client.list_jobs(ListJobsRequest::default()).await.expect("the jobs can be listed");

@@ -151,7 +151,7 @@ impl<W: ClientChannel> Caller<W> {
     }
 }
 
-async fn timed<W: ClientChannel>(client: &mut EchoClient<W>, call: u64) -> f64 {
+pub async fn timed<W: ClientChannel>(client: &mut EchoClient<W>, call: u64) -> f64 {
     let begin = Instant::now();
     say(client, call).await;
     begin.elapsed().as_nanos() as f64 / 1_000.0

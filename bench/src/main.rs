@@ -21,10 +21,13 @@ mod load;
 mod machine;
 mod node;
 mod overload;
+mod pages;
 mod peers;
 mod plot;
+mod programs;
 mod start;
 mod tail;
+mod tls;
 mod weight;
 
 use clap::{Parser, ValueEnum};
@@ -64,6 +67,12 @@ enum Group {
     Tail,
     /// Servers that get up to ten times as many calls as they can answer
     Overload,
+    /// What open pages cost a supervisor with 2,000 wards
+    Pages,
+    /// Programs behind a node, beside nginx, and a slow Python process behind the proxy
+    Programs,
+    /// Handshakes and calls with mutual TLS, beside plaintext and tonic's own TLS
+    Tls,
     /// The cost of a pulse, a report and a ward, and fleets of up to a million wards
     Weight,
     /// How soon a new node answers, and what it uses when idle
@@ -82,6 +91,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
             "memory" => child::print(&weight::memory(&args)),
             "node" => heal::frozen(&args),
             "overload" => overload::job(&args),
+            "socket" => programs::on_socket(&args[0]),
+            "wardkeep" => programs::daemon(&args),
             other => panic!("unknown job: {other}"),
         }
         return Ok(());
@@ -99,7 +110,10 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
             Group::Heal => heal::measure(args.rounds)?,
             Group::Jobs => jobs::measure(args.rounds)?,
             Group::Overload => overload::measure(args.rounds),
+            Group::Pages => pages::measure(args.rounds)?,
+            Group::Programs => programs::measure(args.rounds)?,
             Group::Tail => tail::measure(args.rounds)?,
+            Group::Tls => tls::measure(args.rounds)?,
             Group::Weight => weight::measure(args.rounds)?,
         };
         report::save(&report::Report { machine, ..measured })?;

@@ -19,13 +19,13 @@ const TONIC_DEFAULT: &str = "tonic, as in its guide";
 const TONIC_MANY: &str = "tonic, with four channels";
 const WARDKEEP_DEFAULT: &str = "wardkeep: node and Replicated, default settings";
 
-const THROUGHPUT: [&str; 4] = [
+pub const THROUGHPUT: [&str; 4] = [
     "calls a second",
     "server's CPU in µs a call",
     "client's CPU in µs a call",
     "server's allocations a call",
 ];
-const LATENCY: [&str; 4] =
+pub const LATENCY: [&str; 4] =
     ["p50 in µs", "p99 in µs", "server's CPU in µs a call", "client's CPU in µs a call"];
 
 const LASTS: Duration = Duration::from_secs(1);
@@ -122,9 +122,9 @@ const DEFAULTS: &str = "What limits the default set-ups: client and server share
     part of the time neither side has anything to do.";
 
 /// A server and its only client.
-struct Pair<W> {
-    server: RefCell<Server>,
-    caller: Caller<W>,
+pub struct Pair<W> {
+    pub server: RefCell<Server>,
+    pub caller: Caller<W>,
 }
 
 impl Pair<Channel> {
@@ -137,11 +137,11 @@ impl Pair<Channel> {
 }
 
 impl<W: ClientChannel> Pair<W> {
-    fn new(server: Server, caller: Caller<W>) -> Self {
+    pub fn new(server: Server, caller: Caller<W>) -> Self {
         Self { server: RefCell::new(server), caller }
     }
 
-    fn throughput(&self, at_a_time: usize) -> Vec<f64> {
+    pub fn throughput(&self, at_a_time: usize) -> Vec<f64> {
         let mut server = self.server.borrow_mut();
         let before = server.used();
         let load = self.caller.closed(at_a_time, LASTS);
@@ -162,7 +162,7 @@ impl<W: ClientChannel> Pair<W> {
         (server.count(false).allocations - before.allocations) / COUNTED as f64
     }
 
-    fn one_by_one(&self, pause: Duration) -> Vec<f64> {
+    pub fn one_by_one(&self, pause: Duration) -> Vec<f64> {
         let mut server = self.server.borrow_mut();
         self.caller.wake();
         let before = server.used();
@@ -230,7 +230,7 @@ impl Defaults {
             "{at_a_time} calls in flight for a second, not bound to cores. *As in its guide*: `#[tokio::main]` on \
             both sides, and one channel. *With four channels*: calls take turns between them. *Default settings*: \
             a node and a `Replicated` channel to it (`ReplicationPolicy::Single`), also under `#[tokio::main]`. \
-            It opens up to four connections, one for every 8 calls in flight."
+            It opens up to four connections, one for every 24 calls in flight."
         );
         let contestants = vec![
             Contestant::new(TONIC_DEFAULT, || self.tonic.throughput(at_a_time)),
