@@ -54,9 +54,11 @@ pub(crate) fn after(job: &v1::Job, error: &Error, begun: bool, random: f64) -> A
     let hint = error.retry_after();
     let may_run = ours && error.reason() == OUTCOME_UNKNOWN;
     if ours && error.reason() == "NOTHING_TO_JOIN" {
-        return match job.repeatable {
-            true => After::Again { pause: Duration::ZERO, counts: true },
-            false => After::Never(UNSURE.to_owned()),
+        return match (job.repeatable, job.failures) {
+            (false, _) => After::Never(UNSURE.to_owned()),
+            (true, 0) => After::Again { pause: Duration::ZERO, counts: true },
+            // Each try of a job that exceeds its timeout ends like this.
+            (true, _) => back_off(job, true, None, random),
         };
     }
     if ours && DEADLY.contains(&error.reason()) {
@@ -77,13 +79,18 @@ pub(crate) fn after(job: &v1::Job, error: &Error, begun: bool, random: f64) -> A
             return After::Never("trying again would not help".into());
         }
     }
-    let failures = job.failures + u32::from(begun);
+    back_off(job, begun, hint, random)
+}
+
+/// Tries a job again after a growing pause, unless it has failed too often. `hint`: the least pause.
+fn back_off(job: &v1::Job, counts: bool, hint: Option<Duration>, random: f64) -> After {
+    let failures = job.failures + u32::from(counts);
     if failures >= MOST_FAILURES {
         return After::Never(format!("it has failed {failures} times"));
     }
     let doubled = FIRST_PAUSE.saturating_mul(1 << failures.saturating_sub(1));
     let pause = hint.unwrap_or_default().max(doubled).min(LONGEST_PAUSE).mul_f64(1.0 + random / 2.0);
-    After::Again { pause, counts: begun }
+    After::Again { pause, counts }
 }
 
 #[cfg(test)]
@@ -116,5 +123,14 @@ mod tests {
         let refused =
             after(&v1::Job::default(), &Error::from_status(&Status::unavailable("full")), false, 0.0);
         assert_eq!(refused, After::Again { pause: FIRST_PAUSE, counts: false }, "no handler has seen it");
+    }
+
+    #[test]
+    fn a_job_whose_runs_keep_vanishing_backs_off_and_dies() {
+        let gone = || Error::from(wardkeep_node::NodeError::NothingToJoin { method: "/a.B/C".into() });
+        let after = |failures| decided(gone().into(), failures, true);
+        let again = |seconds| After::Again { pause: Duration::from_secs(seconds), counts: true };
+        assert_eq!([after(0), after(1), after(2)], [again(0), again(2), again(4)]);
+        assert_eq!(after(9), After::Never("it has failed 10 times".into()));
     }
 }
