@@ -180,6 +180,9 @@ async fn a_job_that_must_not_be_repeated_goes_on_while_the_supervisor_restarts()
         };
         let (supervisor, mut client) = start().await;
         let _node = Trouble::start(&["--supervisor", &uri], "warn").await;
+        // Clients treat a node differently once it has answered.
+        let first = add(&mut client, vec![job(Kind::Ok, 0)]).await.unwrap().remove(0).id;
+        ended(&mut client, &first).await;
         let once = NewJob { repeatable: false, ..job(Kind::Slow, 2_000) };
         let id = add(&mut client, vec![once; 3]).await.unwrap().remove(0).id;
         let begun = |fleet: &Fleet| (fleet.wards.first()?.work_in_progress == 3).then_some(());
@@ -189,6 +192,40 @@ async fn a_job_that_must_not_be_repeated_goes_on_while_the_supervisor_restarts()
         FleetView::of(&uri).await.until(begun).await;
         let job = ended(&mut client, &id).await.job.unwrap();
         assert_eq!((job.state(), job.deliveries), (JobState::Done, 2), "{job:?}");
+        supervisor.stop().await;
+    })
+    .await;
+}
+
+/// Starts a supervisor that launches nothing, two nodes, and a job that takes this long. Waits until it runs.
+async fn one_job_on_two_nodes(dir: &TempDir, millis: u32) -> (Running, [Trouble; 2], Client, Job, FleetView) {
+    let supervisor = Supervisor::builder().data_dir(dir.path()).bind("127.0.0.1:0").await.unwrap();
+    let uri = format!("http://{}", supervisor.local_addr());
+    let running = Running::new(|stop| supervisor.run_until(stop.cancelled_owned()));
+    let node = async |name| Trouble::start(&["--supervisor", &uri, "--name", name], "warn").await;
+    let (nodes, view) = ([node("a").await, node("b").await], FleetView::of(&uri).await);
+    view.until(pids(2)).await;
+    let mut client = JobsClient::new(Endpoint::from_shared(uri.clone()).unwrap().connect_lazy());
+    let id = add(&mut client, vec![job(Kind::Slow, millis)]).await.unwrap().remove(0).id;
+    view.until(|fleet| fleet.wards.iter().any(|ward| ward.work_in_progress > 0).then_some(())).await;
+    let job = client.get_job(GetJobRequest { id, wait: false }).await.unwrap().into_inner().job.unwrap();
+    (running, nodes, client, job, view)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_job_of_a_frozen_node_moves_when_the_steward_gives_up_on_the_node() {
+    within_time(Duration::from_secs(60), async {
+        let dir = tempfile::tempdir().unwrap();
+        let (supervisor, _nodes, mut client, job, view) = one_job_on_two_nodes(&dir, 600_000).await;
+        signal(view.node(&job.node, |_| true).await.info.unwrap().pid, Signal::SIGSTOP);
+        let works_elsewhere = |fleet: &Fleet| {
+            fleet.wards.iter().any(|ward| ward.node != job.node && ward.work_in_progress > 0).then_some(())
+        };
+        view.until(works_elsewhere).await;
+        let request = GetJobRequest { id: job.id.clone(), wait: false };
+        let moved = client.get_job(request).await.unwrap().into_inner().job.unwrap();
+        assert_eq!((moved.deliveries, moved.losses), (2, 1), "{moved:?}");
+        assert!(moved.error.unwrap().what.contains("has stopped answering"), "no ping had to time out");
         supervisor.stop().await;
     })
     .await;

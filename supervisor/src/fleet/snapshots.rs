@@ -90,7 +90,13 @@ fn directory_members(fleet: &v1::Fleet) -> Vec<v1::Member> {
             let ready = healthy && node.attending && !node.draining;
             let wards = wards.get(info.name.as_str()).into_iter().flatten();
             let offers = wards.flat_map(|ward| offers(ward, ready)).collect();
-            v1::Member { ready, offers, node: Some(info.clone()), suspected: node.suspected }
+            v1::Member {
+                ready,
+                offers,
+                node: Some(info.clone()),
+                suspected: node.suspected,
+                unresponsive: !healthy,
+            }
         })
         .collect()
 }

@@ -1,7 +1,7 @@
 //! Sends jobs to nodes that offer their methods.
 //!
-//! A job runs as long as it needs. If its node or ward dies or stalls, the call fails, and the job is tried again. If only
-//! the connection is lost, the node goes on, and is asked for the reply.
+//! A job runs as long as it needs. If its ward dies or stalls, or the steward gives up on its node, the delivery ends, and
+//! the job is tried again. If only the connection is lost, the node goes on, and is asked for the reply.
 
 use std::{
     collections::{HashMap, HashSet, hash_map::Entry},
@@ -20,21 +20,24 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Status, client::Grpc, metadata::MetadataValue};
 use uuid::Uuid;
-use wardkeep_client::{Member, Replicated};
+use wardkeep_client::{HedgingLimits, Member, Replicated};
 use wardkeep_proto::{
     Error, date,
-    error::{Code, OUTCOME_UNKNOWN},
+    error::{Code, Kind, OUTCOME_UNKNOWN},
     headers::{REFUSED, SERVED_BY},
     v1::{self, replica_client::ReplicaClient},
 };
 use wardkeep_server::wire::to_duration;
 use wardkeep_tls::Credentials;
 
-use crate::jobs::{
-    Jobs,
-    book::{Offers, Outcome, Place},
-    codec::RawCodec,
-    store::Delivery,
+use crate::{
+    config::convert::with,
+    jobs::{
+        Jobs,
+        book::{Offers, Outcome, Place},
+        codec::RawCodec,
+        store::Delivery,
+    },
 };
 
 /// Longest pause between two looks at the jobs. Also how often old ones are removed.
@@ -54,6 +57,61 @@ const WITHDRAW_TIMEOUT: Duration = Duration::from_secs(5);
 /// Largest reply that is kept, in bytes.
 const MAX_REPLY_BYTES: usize = 4 << 20;
 
+/// The way to the process of a node.
+#[derive(Clone)]
+struct Link {
+    channel: Replicated,
+    /// Cancelled when the steward gives up on the process.
+    given_up: CancellationToken,
+}
+
+impl Link {
+    fn to(node: &v1::NodeInfo, tls: Option<Credentials>) -> Self {
+        let member = [Member::from(node.clone())];
+        // A call that is dropped must not be withdrawn: that would end its job.
+        let limits = HedgingLimits::default().withdraw_in_band(false);
+        let builder = Replicated::builder().members(member.clone()).hedging_limits(limits);
+        let built = with(builder, tls, |builder, tls| builder.tls(tls)).build();
+        // Building fails only if the address is not valid. Then each call fails, and says so.
+        let channel = built.unwrap_or_else(|_| Replicated::from_static_members(member));
+        Self { channel, given_up: CancellationToken::new() }
+    }
+
+    /// Sends a job, and waits for its reply for as long as the node answers the steward.
+    async fn ask(&self, job: &v1::Job, request: Vec<u8>) -> Outcome {
+        tokio::select! {
+            biased;
+            called = call(self.channel.clone(), job, request) => called.unwrap_or_else(|status| failed(job, &status)),
+            () = self.given_up.cancelled() => {
+                Outcome::Failed { error: NodeLost(job.node.clone()).into(), begun: true }
+            }
+        }
+    }
+}
+
+/// The steward has given up on the node of a job.
+#[derive(Debug, thiserror::Error)]
+#[error("node {0} has stopped answering while the job ran")]
+struct NodeLost(String);
+
+impl Kind for NodeLost {
+    fn domain(&self) -> &'static str {
+        "wardkeep.supervisor"
+    }
+
+    fn reason(&self) -> &'static str {
+        OUTCOME_UNKNOWN
+    }
+
+    fn code(&self) -> Code {
+        Code::Unavailable
+    }
+
+    fn user_message(&self) -> String {
+        "It is not known whether that was done. Please check before you try again.".to_owned()
+    }
+}
+
 /// What was sent to nodes.
 #[derive(Default)]
 struct Deliveries {
@@ -61,7 +119,7 @@ struct Deliveries {
     running: JoinSet<Place>,
     /// How many of them there are on each node.
     on_node: HashMap<Place, usize>,
-    channels: HashMap<Place, Replicated>,
+    links: HashMap<Place, Link>,
     withdrawals: JoinSet<()>,
     /// Cancelled jobs whose nodes are not connected.
     unreached: Vec<v1::Job>,
@@ -107,27 +165,19 @@ pub(crate) async fn run(
 }
 
 impl Deliveries {
-    /// Where each service is ready.
+    /// Where each service is ready. Ends the deliveries to nodes that are unresponsive or gone.
     fn offers(&mut self, view: &v1::DirectoryView) -> Offers {
         let (mut offers, mut known) = (Offers::new(), HashSet::new());
-        for member in &view.members {
+        for member in view.members.iter().filter(|member| !member.unresponsive) {
             let Some(node) = &member.node else { continue };
             let place = (node.name.clone(), node.boot_id.clone());
             for offer in member.offers.iter().filter(|offer| member.ready && offer.ready) {
                 offers.entry(offer.service.clone()).or_default().push(place.clone());
             }
-            self.channels.entry(place.clone()).or_insert_with(|| {
-                let member = [Member::new(node.name.clone(), node.uri.clone())];
-                let secure = self
-                    .tls
-                    .clone()
-                    .and_then(|tls| Replicated::builder().members(member.clone()).tls(tls).build().ok());
-                // Building fails only if the address is not valid. Then each call fails, and says so.
-                secure.unwrap_or_else(|| Replicated::from_static_members(member))
-            });
+            self.links.entry(place.clone()).or_insert_with(|| Link::to(node, self.tls.clone()));
             known.insert(place);
         }
-        self.channels.retain(|place, _| known.contains(place));
+        self.links.extract_if(|place, _| !known.contains(place)).for_each(|(_, link)| link.given_up.cancel());
         let now = Utc::now();
         for job in std::mem::take(&mut self.unreached) {
             // After that, the node has given up by itself.
@@ -141,9 +191,9 @@ impl Deliveries {
     fn begin(&mut self, jobs: &Jobs, (delivery, cancelled): (Delivery, CancellationToken)) {
         let place = (delivery.job.node.clone(), delivery.job.boot_id.clone());
         // It was in the view from which the place comes.
-        let Some(channel) = self.channels.get(&place) else { return };
+        let Some(link) = self.links.get(&place) else { return };
         *self.on_node.entry(place.clone()).or_default() += 1;
-        let delivered = deliver(jobs.clone(), channel.clone(), delivery, cancelled);
+        let delivered = deliver(jobs.clone(), link.clone(), delivery, cancelled);
         self.running.spawn(async move {
             delivered.await;
             place
@@ -152,9 +202,9 @@ impl Deliveries {
 
     /// Cancels a job that may still run although the connection to its node was lost.
     fn withdraw(&mut self, job: v1::Job) {
-        match self.channels.get(&(job.node.clone(), job.boot_id.clone())) {
-            Some(channel) => {
-                let channel = channel.clone();
+        match self.links.get(&(job.node.clone(), job.boot_id.clone())) {
+            Some(link) => {
+                let channel = link.channel.clone();
                 self.withdrawals.spawn(async move { withdraw(channel, &job).await });
             }
             None if self.unreached.len() < MOST_UNREACHED => self.unreached.push(job),
@@ -206,18 +256,13 @@ async fn take(
 }
 
 /// Sends a job to a node, and stores how it ended.
-async fn deliver(
-    jobs: Jobs,
-    channel: Replicated,
-    Delivery { job, request }: Delivery,
-    cancelled: CancellationToken,
-) {
+async fn deliver(jobs: Jobs, link: Link, Delivery { job, request }: Delivery, cancelled: CancellationToken) {
     let outcome = {
-        let mut called = pin!(call(channel.clone(), &job, request));
+        let mut called = pin!(link.ask(&job, request));
         let outcome = cancelled.run_until_cancelled(called.as_mut()).await;
         if outcome.is_none() {
             // If the call were just dropped, the node would go on with it.
-            withdraw(channel, &job).await;
+            withdraw(link.channel.clone(), &job).await;
         }
         outcome
     };
@@ -227,7 +272,6 @@ async fn deliver(
         let _ = jobs.ends.send(job.id.as_str().into());
         return;
     };
-    let outcome = outcome.unwrap_or_else(|status| failed(&job, &status));
     let id: Arc<str> = job.id.as_str().into();
     let ended = Arc::new((job, outcome));
     let ended = loop {
