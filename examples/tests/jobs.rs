@@ -18,7 +18,7 @@ use wardkeep_client::{Job as Call, Jobs};
 use wardkeep_examples::pb::{TroubleReply, TroubleRequest, trouble_request::Kind};
 use wardkeep_proto::v1::{
     AddJobsRequest, Fleet, GetJobRequest, Job, JobRecord, JobRequest, JobState, ListJobsRequest, NewJob,
-    jobs_client::JobsClient,
+    NodeRequest, jobs_client::JobsClient, operator_client::OperatorClient,
 };
 
 const NODES: usize = 3;
@@ -226,6 +226,34 @@ async fn the_job_of_a_frozen_node_moves_when_the_steward_gives_up_on_the_node() 
         let moved = client.get_job(request).await.unwrap().into_inner().job.unwrap();
         assert_eq!((moved.deliveries, moved.losses), (2, 1), "{moved:?}");
         assert!(moved.error.unwrap().what.contains("has stopped answering"), "no ping had to time out");
+        supervisor.stop().await;
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_drains_is_asked_for_the_reply_of_its_job() {
+    within_time(Duration::from_secs(60), async {
+        let dir = tempfile::tempdir().unwrap();
+        let (supervisor, _nodes, mut client, job, view) = one_job_on_two_nodes(&dir, 3_000).await;
+        let mut operator =
+            OperatorClient::new(Endpoint::from_shared(view.uri.clone()).unwrap().connect_lazy());
+        let drain = operator.drain_node(NodeRequest { node: job.node.clone(), ..Default::default() });
+        // The answer may wait for the job.
+        tokio::select! {
+            drained = drain => drop(drained.unwrap()),
+            _ = view.node(&job.node, |node| node.draining) => {}
+        }
+        supervisor.stop().await;
+        let address = view.uri.trim_start_matches("http://");
+        let supervisor = Supervisor::builder().data_dir(dir.path()).bind(address).await.unwrap();
+        let supervisor = Running::new(|stop| supervisor.run_until(stop.cancelled_owned()));
+        let request = GetJobRequest { id: job.id.clone(), wait: false };
+        // The old connection has to fail first.
+        while client.get_job(request.clone()).await.is_err() {}
+        let done = ended(&mut client, &job.id).await.job.unwrap();
+        assert_eq!((done.state(), &done.node, done.losses), (JobState::Done, &job.node, 0), "{done:?}");
+        assert!(view.node(&job.node, |_| true).await.draining);
         supervisor.stop().await;
     })
     .await;

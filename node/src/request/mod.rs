@@ -146,7 +146,9 @@ impl Routing {
 
     /// 3. Refuses the call if the node is draining or the ward is not running. Clients then try another node.
     fn call_ward(&self, route: &Route, request: Request<Body>) -> BoxFuture<'static, Response<Body>> {
-        let refusal = if self.draining.load(Relaxed) {
+        // A call that only asks for the reply of an earlier one begins no work.
+        let is_join = || Detached::of(request.headers()) == Some(Detached::Join);
+        let refusal = if self.draining.load(Relaxed) && !is_join() {
             NodeError::Draining(self.place.served_by.node.to_string())
         } else if let Some(live) = route.current.load_full() {
             return serve(live, &self.calls, self.limits.tenants().as_deref(), request);
@@ -169,7 +171,14 @@ fn serve(
 ) -> BoxFuture<'static, Response<Body>> {
     let now = Instant::now();
     let (call, registration, id) = register(live, calls, &request, now);
-    if let Some(tenants) = tenants {
+    let detached = Detached::of(request.headers());
+    let is_join = detached == Some(Detached::Join);
+    if is_join && id.is_none() {
+        let unknown = NodeError::NothingToJoin { method: call.context().method.to_string() };
+        return Box::pin(ready(call.fail(unknown.into())));
+    }
+    // The run that is joined counts already.
+    if let Some(tenants) = tenants.filter(|_| !is_join) {
         if tenants.header == headers::CALLER {
             let name = call.parts.caller.as_ref().and_then(|caller| caller.to_string().parse().ok());
             request.headers_mut().remove(headers::CALLER);
@@ -187,7 +196,7 @@ fn serve(
         .reply_cache
         .as_ref()
         .filter(|_| record.method(&call.context().method).is_some_and(ReplyCache::covers));
-    let detached = Detached::of(request.headers()).map(|detached| (detached, calls.clone()));
+    let detached = detached.map(|detached| (detached, calls.clone()));
     let cache =
         cache.or_else(|| detached.as_ref().map(|_| record.detached.get_or_init(ReplyCache::of_detached)));
     if let Some((cache, id)) = cache.cloned().zip(id) {

@@ -91,3 +91,21 @@ async fn a_call_has_the_priority_of_its_method_unless_it_asks_for_another() {
     })
     .await;
 }
+
+#[tokio::test]
+async fn a_tenant_at_its_limit_can_join_its_run_and_cannot_begin_another_that_way() {
+    let insides = Insides::default();
+    let tenants = Tenants::named_by("x-tenant").others(TenantLimits::new().rate(Rate::calls(1, MINUTE)));
+    with(start(Node::builder("n").ward(trouble(&insides)).tenants(tenants)), async |node| {
+        node.running("trouble", 1).await;
+        let (caller, id) = (Caller::to(node).await, uuid::Uuid::now_v7().to_string());
+        let detached =
+            |how: &str| [("wardkeep-detached", how.to_owned()), ("wardkeep-request-id", id.clone())];
+        for how in ["run", "join"] {
+            assert_eq!(failure(&caller.start("ok", &detached(how)).await.end().await).0, Code::Ok, "{how}");
+        }
+        let without_id = caller.start("ok", &detached("join")[..1]).await.end().await;
+        assert_eq!(failure(&without_id).1, "NOTHING_TO_JOIN");
+    })
+    .await;
+}

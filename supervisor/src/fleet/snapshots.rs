@@ -96,6 +96,7 @@ fn directory_members(fleet: &v1::Fleet) -> Vec<v1::Member> {
                 node: Some(info.clone()),
                 suspected: node.suspected,
                 unresponsive: !healthy,
+                draining: node.attending && node.draining,
             }
         })
         .collect()

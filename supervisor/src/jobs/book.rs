@@ -66,8 +66,28 @@ const REPLACED: &str = "a later job with its key replaces it";
 /// The process of a node: its name and its boot ID.
 pub(crate) type Place = (String, String);
 
-/// Where each service is ready.
-pub(crate) type Offers = BTreeMap<String, Vec<Place>>;
+/// Where jobs can be sent.
+#[derive(Debug, Default)]
+pub(crate) struct Offers {
+    /// Where each service is ready.
+    pub(crate) ready: BTreeMap<String, Vec<Place>>,
+    /// These take no new jobs, but finish those that they have.
+    pub(crate) draining: Vec<Place>,
+}
+
+impl Offers {
+    /// One service that is ready in these places.
+    #[cfg(test)]
+    fn of(service: &str, places: Vec<Place>) -> Self {
+        Self { ready: [(service.to_owned(), places)].into(), draining: Vec::new() }
+    }
+
+    /// Whether the node that got this job last can be asked for its reply.
+    fn can_ask_for(&self, job: &v1::Job) -> bool {
+        let ready = self.ready.get(service_of(&job.method)).into_iter().flatten();
+        ready.chain(&self.draining).any(|(node, boot)| (node, boot) == (&job.node, &job.boot_id))
+    }
+}
 
 /// How a delivery ended.
 #[derive(Debug)]
@@ -97,6 +117,13 @@ fn has_ended(job: &v1::Job) -> bool {
 /// job that kills would take those that ran beside it with it.
 fn is_suspect(job: &v1::Job) -> bool {
     job.losses + 1 >= MOST_LOSSES
+}
+
+/// Whether a job may still run on its node after its delivery has failed.
+fn may_still_run(job: &v1::Job, error: &wardkeep_proto::Error, begun: bool) -> bool {
+    // A job that may be repeated does not wait for a node that cannot be reached, or for a ward that has stopped.
+    let is_there = error.domain() == "wardkeep.node" && error.reason() != "WARD_NOT_RUNNING";
+    error.reason() == OUTCOME_UNKNOWN || (!begun && job.may_run && (is_there || !job.repeatable))
 }
 
 impl JobBook {
@@ -212,7 +239,7 @@ impl JobBook {
         for (queue, count) in self.store.counts()? {
             match count.state() {
                 JobState::Running => *running.entry(queue).or_default() += count.jobs as usize,
-                JobState::Waiting if offers.contains_key(&count.service) => {
+                JobState::Waiting if offers.ready.contains_key(&count.service) => {
                     for line in lines_of(&queue, &count.service) {
                         lines.extend(self.store.first_runnable(&line)?.map(|first| (first, line)));
                     }
@@ -230,7 +257,7 @@ impl JobBook {
             let mut used = self.used(&queue.name, "", queue.rate.as_ref(), now)?;
             let most = if queue.paused { 0 } else { (queue.concurrency as usize).saturating_sub(*busy) };
             let room = used.as_ref().map_or(most, |used| most.min(used.left()));
-            let (places, before) = (offers.get(&line.service).into_iter().flatten(), taken.len());
+            let (places, before) = (offers.ready.get(&line.service).into_iter().flatten(), taken.len());
             for (since, mut delivery) in self.store.runnable(&line, room)? {
                 let job = &mut delivery.job;
                 let avoided = self.places_to_avoid(job)?;
@@ -283,11 +310,10 @@ impl JobBook {
     fn wake(&mut self, offers: &Offers, now: DateTime<Utc>) -> Result<Vec<Delivery>, StoreError> {
         let mut lost = Vec::new();
         for mut job in self.store.due(now.timestamp_millis(), BATCH)? {
-            let is_there = |(node, boot): &Place| (node, boot) == (&job.node, &job.boot_id);
             job.due_at = None;
             if !job.may_run {
                 job.set_state(JobState::Waiting);
-            } else if offers.get(service_of(&job.method)).is_some_and(|places| places.iter().any(is_there)) {
+            } else if offers.can_ask_for(&job) {
                 if !job.repeatable {
                     // It was only missing.
                     job.failures = 0;
@@ -337,8 +363,7 @@ impl JobBook {
                 kept = Some(reply.as_slice());
             }
             Outcome::Failed { error, begun } => {
-                let may_run =
-                    error.reason() == OUTCOME_UNKNOWN || (!begun && known.may_run && !known.repeatable);
+                let may_run = may_still_run(&known, error, *begun);
                 match after(&known, error, *begun, fastrand::f64()) {
                     After::Again { .. }
                         if !may_run
@@ -478,7 +503,7 @@ mod tests {
     /// The jobs that are sent to this node.
     fn on(node: &str, book: &mut JobBook, at: DateTime<Utc>) -> Vec<v1::Job> {
         let places = vec![(node.to_owned(), "boot".to_owned())];
-        let offers = Offers::from([(service_of(METHOD).to_owned(), places)]);
+        let offers = Offers::of(service_of(METHOD), places);
         let taken = book.take(&offers, HashMap::new(), at).unwrap().0;
         taken.into_iter().map(|delivery| delivery.job).collect()
     }
@@ -508,7 +533,7 @@ mod tests {
         let done = Outcome::Done { reply: Vec::new(), served_by: String::new() };
         book.ended(&running[0], &done, now()).unwrap();
         assert_eq!(ids(&taken(&mut book, now())), ["c"]);
-        assert_eq!(book.take(&Offers::new(), HashMap::new(), now()).unwrap().1, Some(later));
+        assert_eq!(book.take(&Offers::default(), HashMap::new(), now()).unwrap().1, Some(later));
         running.iter().for_each(|job| drop(book.ended(job, &done, now()).unwrap()));
         assert_eq!(ids(&taken(&mut book, later)), ["d"]);
     }
@@ -575,6 +600,23 @@ mod tests {
         }
         assert_eq!(ids(&on("w", &mut book, later)), ["innocent"]);
         assert_eq!(state(&mut book, "a"), JobState::Dead);
+    }
+
+    #[test]
+    fn a_job_stays_with_a_node_that_drains_or_is_busy_but_not_with_a_ward_that_has_stopped() {
+        let mut book = JobBook::open(Sqlite::in_memory(), now()).unwrap();
+        book.add(new("a", ""), now()).unwrap();
+        let (mut job, mut later) = (taken(&mut book, now()).remove(0), now());
+        let place = |node: &str| vec![(node.to_owned(), "boot".to_owned())];
+        let offers = Offers { draining: place("n"), ..Offers::of(service_of(METHOD), place("other")) };
+        for (kind, next) in [(OUTCOME_UNKNOWN, "n"), ("DRAINING", "n"), ("WARD_NOT_RUNNING", "other")] {
+            let error = v1::Error { kind: kind.into(), domain: "wardkeep.node".into(), ..Default::default() };
+            let (error, begun) = (wardkeep_proto::Error::from_proto(error), kind == OUTCOME_UNKNOWN);
+            book.ended(&job, &Outcome::Failed { error, begun }, later).unwrap();
+            later += TimeDelta::seconds(2);
+            job = book.take(&offers, HashMap::new(), later).unwrap().0.remove(0).job;
+            assert_eq!((job.node.as_str(), job.may_run, job.losses), (next, next == "n", 0), "after {kind}");
+        }
     }
 
     #[test]

@@ -137,7 +137,7 @@ pub(crate) async fn run(
     let mut trim = interval(LOOK_INTERVAL);
     loop {
         let offers = deliveries.offers(&view.borrow_and_update());
-        let nobody_is_ready = offers.is_empty();
+        let nobody_is_ready = offers.ready.is_empty();
         let pause = match take(&jobs, offers, deliveries.on_node.clone()).await {
             Ok((taken, pause)) => {
                 taken.into_iter().for_each(|taken| deliveries.begin(&jobs, taken));
@@ -165,15 +165,16 @@ pub(crate) async fn run(
 }
 
 impl Deliveries {
-    /// Where each service is ready. Ends the deliveries to nodes that are unresponsive or gone.
+    /// Where jobs can be sent. Ends the deliveries to nodes that are unresponsive or gone.
     fn offers(&mut self, view: &v1::DirectoryView) -> Offers {
-        let (mut offers, mut known) = (Offers::new(), HashSet::new());
+        let (mut offers, mut known) = (Offers::default(), HashSet::new());
         for member in view.members.iter().filter(|member| !member.unresponsive) {
             let Some(node) = &member.node else { continue };
             let place = (node.name.clone(), node.boot_id.clone());
             for offer in member.offers.iter().filter(|offer| member.ready && offer.ready) {
-                offers.entry(offer.service.clone()).or_default().push(place.clone());
+                offers.ready.entry(offer.service.clone()).or_default().push(place.clone());
             }
+            offers.draining.extend(member.draining.then(|| place.clone()));
             self.links.entry(place.clone()).or_insert_with(|| Link::to(node, self.tls.clone()));
             known.insert(place);
         }

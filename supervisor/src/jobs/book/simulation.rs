@@ -148,7 +148,7 @@ impl World {
             (!node.is_cut_off).then(|| (number.to_string(), node.boot.to_string()))
         };
         let places = self.nodes.iter().enumerate().filter_map(here).collect();
-        let (offers, now) = (Offers::from([(SERVICE.to_owned(), places)]), self.now);
+        let (offers, now) = (Offers::of(SERVICE, places), self.now);
         let Some((taken, _)) = self.write(|store| store.take(&offers, HashMap::new(), now)) else { return };
         for Delivery { job, .. } in taken {
             let node = job.node.parse::<usize>().unwrap();
