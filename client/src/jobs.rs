@@ -172,7 +172,7 @@ impl Jobs {
     ///
     /// # Errors
     /// Fails with the job's last error if the job is dead. Fails if it was cancelled, is not known, or has a reply of
-    /// another type.
+    /// another type. Fails with `DATA_LOSS` if it was carried out, but its reply was lost.
     pub async fn result<M: Message + Default>(&self, id: Uuid) -> Result<M, Error> {
         let request = v1::GetJobRequest { id: id.to_string(), wait: true };
         let record = loop {
@@ -182,18 +182,20 @@ impl Jobs {
                 Err(status) => return Err(Error::from_status(&status)),
             }
         };
-        let job = record.job.unwrap_or_default();
-        match (job.state(), job.error) {
-            (JobState::Done, _) => M::decode(record.reply.as_slice()).unexpected(),
-            (JobState::Dead, Some(error)) => Err(Error::from_proto(error)),
-            (state, _) => {
-                let what = format!(
-                    "job {id} is {}: {}",
-                    state.as_str_name().trim_start_matches("JOB_STATE_"),
-                    job.why
-                );
-                Err(Error::from_status(&Status::aborted(what)))
-            }
+        reply(id, record)
+    }
+}
+
+/// The reply of a job that has ended.
+fn reply<M: Message + Default>(id: Uuid, record: v1::JobRecord) -> Result<M, Error> {
+    let job = record.job.unwrap_or_default();
+    match (job.state(), job.error) {
+        (JobState::Done, _) if job.why.is_empty() => M::decode(record.reply.as_slice()).unexpected(),
+        (JobState::Done, _) => Err(Error::from_status(&Status::data_loss(format!("job {id}: {}", job.why)))),
+        (JobState::Dead, Some(error)) => Err(Error::from_proto(error)),
+        (state, _) => {
+            let state = state.as_str_name().trim_start_matches("JOB_STATE_");
+            Err(Error::from_status(&Status::aborted(format!("job {id} is {state}: {}", job.why))))
         }
     }
 }
@@ -202,4 +204,20 @@ impl Jobs {
 fn is_passing(status: &Status) -> bool {
     // If the connection breaks, tonic says "unknown", with the reason as the source.
     status.code() == tonic::Code::Unavailable || status.source().is_some()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_reply_that_was_lost_is_not_an_empty_one() {
+        let done = |why: &str| {
+            let job = v1::Job { state: JobState::Done.into(), why: why.into(), ..Default::default() };
+            reply::<String>(Uuid::nil(), v1::JobRecord { job: Some(job), ..Default::default() })
+        };
+        assert_eq!(done("").unwrap(), "");
+        let lost = done("its reply is gone").unwrap_err();
+        assert!(lost.code() == tonic::Code::DataLoss && lost.what().contains("its reply is gone"), "{lost}");
+    }
 }

@@ -319,10 +319,8 @@ fn document(job: &v1::Job) -> Json {
 /// Shows a job. Fails if the job has.
 async fn show(session: &Session, record: v1::JobRecord) -> Result<Exit, Failure> {
     let job = record.job.unwrap_or_default();
-    let reply = match job.state() {
-        JobState::Done => reply(session, &job.method, &record.reply).await,
-        _ => None,
-    };
+    let has_reply = job.state() == JobState::Done && job.why.is_empty();
+    let reply = if has_reply { reply(session, &job.method, &record.reply).await } else { None };
     let mut document = document(&job);
     document["reply"] = reply.clone().unwrap_or_default();
     let mut facts = Table::bare();
@@ -345,12 +343,12 @@ async fn show(session: &Session, record: v1::JobRecord) -> Result<Exit, Failure>
         facts.fact("last error", format!("{} {}", code_name(error.code), error.what));
         facts.fact("error ID", &error.id);
     }
-    let reply = match (job.state(), reply) {
-        (JobState::Done, Some(reply)) => format!("{}\n", json::text(&reply, session.out.terminal)),
-        (JobState::Done, None) => {
+    let reply = match reply {
+        Some(reply) => format!("{}\n", json::text(&reply, session.out.terminal)),
+        None if has_reply => {
             format!("({} bytes; no node that could describe them is ready)\n", record.reply.len())
         }
-        _ => String::new(),
+        None => String::new(),
     };
     let text = format!("{}{reply}", facts.render(&session.out));
     session.out.result(&json!({ "schema": "wardkeep.job/v1", "job": document }), [&job.id], &text)?;

@@ -63,6 +63,8 @@ const ABSENT: chrono::TimeDelta = chrono::TimeDelta::seconds(3);
 
 const REPLACED: &str = "a later job with its key replaces it";
 
+const REPLY_LOST: &str = "it was carried out, but its node no longer had the reply";
+
 /// The process of a node: its name and its boot ID.
 pub(crate) type Place = (String, String);
 
@@ -96,6 +98,8 @@ pub(crate) enum Outcome {
         reply: Vec<u8>,
         served_by: String,
     },
+    /// It was carried out, and its node had no room to keep the reply.
+    ReplyLost,
     /// `begun`: a handler may have worked on it.
     Failed {
         error: wardkeep_proto::Error,
@@ -362,6 +366,10 @@ impl JobBook {
                 end(&mut known, JobState::Done, now);
                 kept = Some(reply.as_slice());
             }
+            Outcome::ReplyLost => {
+                (known.served_by, known.error, known.why) = (known.node.clone(), None, REPLY_LOST.to_owned());
+                end(&mut known, JobState::Done, now);
+            }
             Outcome::Failed { error, begun } => {
                 let may_run = may_still_run(&known, error, *begun);
                 match after(&known, error, *begun, fastrand::f64()) {
@@ -617,6 +625,15 @@ mod tests {
             job = book.take(&offers, HashMap::new(), later).unwrap().0.remove(0).job;
             assert_eq!((job.node.as_str(), job.may_run, job.losses), (next, next == "n", 0), "after {kind}");
         }
+    }
+
+    #[test]
+    fn a_job_whose_reply_is_lost_is_done_and_says_so() {
+        let mut book = JobBook::open(Sqlite::in_memory(), now()).unwrap();
+        book.add(new("a", ""), now()).unwrap();
+        let job = taken(&mut book, now()).remove(0);
+        let done = book.ended(&job, &Outcome::ReplyLost, now()).unwrap().unwrap();
+        assert_eq!((done.state(), done.why.as_str()), (JobState::Done, REPLY_LOST));
     }
 
     #[test]

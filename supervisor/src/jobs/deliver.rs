@@ -296,9 +296,10 @@ async fn deliver(jobs: Jobs, link: Link, Delivery { job, request }: Delivery, ca
 
 fn failed(job: &v1::Job, status: &Status) -> Outcome {
     let error = Error::from_status(status);
-    if (error.domain(), error.reason()) == ("wardkeep.node", "ALREADY_DONE") {
-        // There was no room to keep its reply.
-        return Outcome::Done { reply: Vec::new(), served_by: job.node.clone() };
+    // A handler may pass on this error from a call of its own.
+    let is_about_job = job.may_run && error.as_proto().node == job.node;
+    if is_about_job && (error.domain(), error.reason()) == ("wardkeep.node", "ALREADY_DONE") {
+        return Outcome::ReplyLost;
     }
     // Either the node says that it has not begun, or our own client could not reach it.
     let refused = status.metadata().contains_key(REFUSED.as_str());
@@ -353,5 +354,22 @@ async fn withdraw(channel: Replicated, job: &v1::Job) {
             "a cancelled job may go on for a while: {}",
             status.message()
         );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use wardkeep_node::NodeError;
+
+    use super::*;
+
+    #[test]
+    fn only_the_answer_to_a_join_says_that_a_job_is_done_already() {
+        let is_done = |may_run, from| {
+            let error = Error::from(NodeError::AlreadyDone { method: "/a.B/C".into() }).at(from, "w", 1);
+            let job = v1::Job { may_run, node: "n".into(), ..Default::default() };
+            matches!(failed(&job, &error.into()), Outcome::ReplyLost)
+        };
+        assert_eq!([is_done(true, "n"), is_done(false, "n"), is_done(true, "other")], [true, false, false]);
     }
 }
