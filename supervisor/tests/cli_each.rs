@@ -7,6 +7,7 @@ use std::{fs, process::Stdio};
 
 use binary::{Site, wardkeep, within};
 use nix::sys::signal::Signal;
+use tokio::io::AsyncWriteExt as _;
 use wardkeep_kit::Process;
 use wardkeep_proto::v1::{AddJobsRequest, JobRequest, NewJob, jobs_client::JobsClient};
 
@@ -48,6 +49,34 @@ async fn ctrl_c_waits_for_answers_and_keeps_the_requests_that_were_not_sent() {
         each.out.says("CANCELLED").await;
         assert_eq!(each.ended().await.code(), Some(130), "{:?}", each.err.seen);
         assert_eq!(fs::read_to_string(left).unwrap(), now + "\n");
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_pipe_that_stays_open_holds_up_neither_requests_nor_ctrl_c() {
+    within(async {
+        let site = Site::empty();
+        site.write_supervisor("");
+        let _supervisor = site.supervisor(&[]).await;
+        let mut command = wardkeep();
+        command.args([
+            "call",
+            "wardkeep.v1.Operator/GetFleet",
+            "--each",
+            "-",
+            "-j",
+            "8",
+            "--address",
+            &site.uri(),
+        ]);
+        let mut each =
+            Process::start(command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()));
+        let mut pipe = each.child.stdin.take().unwrap();
+        pipe.write_all(b"{}\n").await.unwrap();
+        each.out.says("supervisor").await;
+        each.signal(Signal::SIGINT);
+        assert_eq!(each.ended().await.code(), Some(130), "{:?}", each.err.seen);
     })
     .await;
 }

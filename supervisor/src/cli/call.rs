@@ -4,7 +4,7 @@
 use std::{
     collections::BTreeMap,
     fs::File,
-    io::{self, BufRead as _, BufWriter, Write as _},
+    io::{self, BufWriter, Write as _},
     path::Path,
     time::Duration,
 };
@@ -31,8 +31,9 @@ use crate::cli::{
     args::{CallArgs, PolicyArg},
     connect::{MAX_REPLY_BYTES, Session},
     dynamic::DynamicCodec,
+    each::{Lines, Progress, lines, unreadable},
     exit::{Exit, Failure},
-    human::{count, short_duration},
+    human::count,
     json,
     reflect::Reflection,
     resolve,
@@ -41,9 +42,6 @@ use crate::cli::{
 
 /// Maximum size of a request on standard input.
 const MAX_REQUEST_BYTES: usize = 64 << 20;
-
-/// How often a long run of `--each` says how far it is.
-const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The service to call, and the nodes that offer it.
 pub(crate) struct Target {
@@ -101,19 +99,6 @@ pub(crate) async fn run(session: &Session, args: &CallArgs) -> Result<Exit, Fail
     }
     let message = types.request(&method, &request(&args.json).await?).await?;
     send(session, channel, &path, &method, message, types).await
-}
-
-/// The lines of a file; `-` is standard input.
-///
-/// # Errors
-/// Fails if the file cannot be read.
-pub(crate) fn lines(file: &Path) -> Result<Box<dyn Iterator<Item = io::Result<String>>>, Failure> {
-    if file == Path::new("-") {
-        return Ok(Box::new(io::stdin().lines()));
-    }
-    let opened = File::open(file);
-    let opened = opened.map_err(|e| Failure::usage(format!("cannot read {}: {e}", file.display())))?;
-    Ok(Box::new(io::BufReader::new(opened).lines()))
 }
 
 /// The JSON of the request. `-` reads it from standard input.
@@ -294,62 +279,58 @@ async fn each(
             (number, session.answer(method.full_name(), exchange).await)
         }
     };
-    let unreadable = |e: io::Error| Failure::usage(format!("cannot read {}: {e}", file.display()));
-    let mut lines = (1..).zip(lines(file)?);
+    let mut lines = lines(file)?;
     let mut unanswered = Unanswered::create(args.unanswered.as_deref(), file)?;
-    let mut interrupts = signal(SignalKind::interrupt()).map_err(unreadable)?;
-    let mut ends = signal(SignalKind::terminate()).map_err(unreadable)?;
+    let mut interrupts = signal(SignalKind::interrupt()).map_err(|e| unreadable(file, &e))?;
+    let mut ends = signal(SignalKind::terminate()).map_err(|e| unreadable(file, &e))?;
     let (mut ordered, mut unordered, mut sent) =
         (FuturesOrdered::new(), FuturesUnordered::new(), BTreeMap::new());
-    // The length of a pipe is not known.
-    let (length, mut bytes_done) = (file.metadata().map_or(0, |file| file.len()) as f64, 0.0);
-    let (mut answered, mut failed) = (0, 0);
-    let (begun, mut told, mut stops) = (Instant::now(), Instant::now(), false);
-    loop {
-        while !stops
-            && sent.len() < usize::from(args.jobs)
-            && let Some((number, line)) = lines.next()
-        {
-            let line = line.map_err(unreadable)?;
-            if line.trim().is_empty() {
-                continue;
-            }
-            match types.request(method, &line).await {
-                Ok(message) => {
-                    if args.unordered {
-                        unordered.push(call(number, message))
-                    } else {
-                        ordered.push_back(call(number, message))
+    let (mut progress, mut answered, mut failed) = (Progress::of(file), 0, 0);
+    let (mut reads, mut stops) = (true, false);
+    while reads || !sent.is_empty() {
+        let (number, answer) = tokio::select! {
+            biased;
+            line = lines.recv(), if reads && sent.len() < usize::from(args.jobs) => {
+                let Some((number, line)) = line else {
+                    reads = false;
+                    continue;
+                };
+                let line = line.map_err(|e| unreadable(file, &e))?;
+                if line.trim().is_empty() {
+                    continue;
+                }
+                let message = types.request(method, &line).await;
+                sent.insert(number, line);
+                match message {
+                    Ok(message) if args.unordered => {
+                        unordered.push(call(number, message));
+                        continue;
                     }
-                    sent.insert(number, line);
-                }
-                Err(failure) => {
-                    failed += 1;
-                    unanswered.add(&line)?;
-                    session.out.progress(&format!("line {number}: {}", failure.message));
+                    Ok(message) => {
+                        ordered.push_back(call(number, message));
+                        continue;
+                    }
+                    Err(failure) => (number, Err(failure)),
                 }
             }
-        }
-        let next = tokio::select! {
-            next = ordered.next(), if !args.unordered => next,
-            next = unordered.next(), if args.unordered => next,
             _ = ends.recv() => {
                 stops = true;
                 break;
             }
             _ = interrupts.recv() => {
-                if stops {
+                if std::mem::replace(&mut stops, true) || sent.is_empty() {
                     break;
                 }
-                stops = true;
+                reads = false;
                 let waiting = count(sent.len(), "answer");
                 session.out.progress(&format!("waiting for {waiting}; press Ctrl-C again to stop at once"));
                 continue;
             }
+            Some(next) = ordered.next() => next,
+            Some(next) = unordered.next() => next,
         };
-        let Some((number, answer)) = next else { break };
         let line = sent.remove(&number).unwrap_or_default();
-        bytes_done += line.len() as f64 + 1.0;
+        progress.pass(&line);
         match answer {
             Ok(reply) => {
                 answered += 1;
@@ -362,36 +343,18 @@ async fn each(
                 session.out.progress(&format!("line {number}: {}", what.trim_start_matches("wardkeep: ")));
             }
         }
-        if told.elapsed() > PROGRESS_INTERVAL {
-            told = Instant::now();
-            let left = (length / bytes_done - 1.0) * begun.elapsed().as_millis() as f64;
-            let left = if left > 0.0 {
-                format!(", about {} left", short_duration(Some(left as u64)))
-            } else {
-                String::new()
-            };
-            let rate = f64::from(answered) / begun.elapsed().as_secs_f64();
-            session
-                .out
-                .progress(&format!("({answered} answered, {failed} failed, {rate:.0} a second{left})"));
+        if let Some(pace) = progress.pace(answered, Instant::now()) {
+            session.out.progress(&format!("({answered} answered, {failed} failed, {pace})"));
         }
     }
-    let took = begun.elapsed().as_secs_f64();
+    let took = progress.elapsed().as_secs_f64();
     session.out.progress(&format!("{answered} answered, {failed} failed in {took:.1} s"));
     if stops {
-        for line in sent.into_values() {
-            unanswered.add(&line)?;
-        }
-        let mut next = None;
-        for (number, line) in lines {
-            unanswered.add(&line.map_err(unreadable)?)?;
-            next.get_or_insert(number);
-            if unanswered.0.is_none() {
-                break;
-            }
-        }
-        if let Some(next) = next {
-            session.out.progress(&format!("stopped before line {next}"));
+        sent.into_values().try_for_each(|line| unanswered.add(&line))?;
+        tokio::select! {
+            kept = unanswered.add_rest(session, file, lines) => kept?,
+            _ = interrupts.recv() => {}
+            _ = ends.recv() => {}
         }
     }
     unanswered.end(session)?;
@@ -427,6 +390,23 @@ impl<'a> Unanswered<'a> {
         let Some((path, file, lines)) = &mut self.0 else { return Ok(()) };
         *lines += 1;
         writeln!(file, "{line}").map_err(|e| Self::unwritable(path, &e))
+    }
+
+    /// Adds the lines that were not sent, and says where they begin.
+    async fn add_rest(&mut self, session: &Session, file: &Path, mut lines: Lines) -> Result<(), Failure> {
+        if self.0.is_some() && !file.is_file() {
+            session.out.progress("reading the rest of the input; press Ctrl-C again to stop at once");
+        }
+        // Without a file to keep them in, nobody waits for a pipe.
+        let mut next = if self.0.is_some() { lines.recv().await } else { lines.try_recv().ok() };
+        if let Some((number, _)) = &next {
+            session.out.progress(&format!("stopped before line {number}"));
+        }
+        while let Some((_, line)) = next.filter(|_| self.0.is_some()) {
+            self.add(&line.map_err(|e| unreadable(file, &e))?)?;
+            next = lines.recv().await;
+        }
+        Ok(())
     }
 
     fn end(self, session: &Session) -> Result<(), Failure> {

@@ -6,6 +6,7 @@ use chrono::{DateTime, Utc};
 use prost::Message as _;
 use prost_reflect::DynamicMessage;
 use serde_json::{Value as Json, json};
+use tokio::time::Instant;
 use wardkeep_proto::{
     new_id, prefix, timestamp,
     v1::{self, JobPriority, JobState, jobs_client::JobsClient},
@@ -14,8 +15,9 @@ use wardkeep_proto::{
 use crate::{
     cli::{
         args::{Format, JobAddArgs, JobCommand, JobLimitArgs, JobListArgs, JobPriorityArg, JobStateArg},
-        call::{find, in_directory, is_idempotent, lines, request, split},
+        call::{find, in_directory, is_idempotent, request, split},
         connect::{CheckedChannel, MAX_REPLY_BYTES, Session, actor},
+        each::{Progress, lines},
         exit::{Exit, Failure},
         human::{age, count, job_rate, state_cell},
         json,
@@ -108,7 +110,8 @@ async fn add(session: &Session, mut client: Client, args: &JobAddArgs) -> Result
         return add_one(session, client, args, job(&request)).await;
     };
     let (mut batch, mut bytes, mut ids) = (Vec::new(), 0, Vec::new());
-    for (number, line) in (1_usize..).zip(lines(file)?) {
+    let (mut lines, mut progress) = (lines(file)?, Progress::of(file));
+    while let Some((number, line)) = lines.recv().await {
         let wrong = |what: String| {
             let before = match ids.len() {
                 0 => "nothing was added".to_owned(),
@@ -119,6 +122,7 @@ async fn add(session: &Session, mut client: Client, args: &JobAddArgs) -> Result
             Failure::usage(format!("line {number} of {}: {what}; {before}", file.display()))
         };
         let line = line.map_err(|e| wrong(e.to_string()))?;
+        progress.pass(&line);
         if line.trim().is_empty() {
             continue;
         }
@@ -130,7 +134,9 @@ async fn add(session: &Session, mut client: Client, args: &JobAddArgs) -> Result
             let added = send(session, &mut client, std::mem::take(&mut batch)).await?;
             ids.extend(added.into_iter().map(|job| job.id));
             bytes = 0;
-            session.out.progress(&format!("({} jobs added ...)", ids.len()));
+            if let Some(pace) = progress.pace(ids.len(), Instant::now()) {
+                session.out.progress(&format!("({} added, {pace})", ids.len()));
+            }
         }
     }
     if !batch.is_empty() {

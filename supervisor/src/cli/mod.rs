@@ -10,6 +10,7 @@ pub(crate) mod change;
 pub(crate) mod config;
 pub(crate) mod connect;
 pub(crate) mod dynamic;
+pub(crate) mod each;
 pub(crate) mod editions;
 pub(crate) mod error;
 pub(crate) mod events;
