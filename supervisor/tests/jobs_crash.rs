@@ -1,4 +1,4 @@
-//! Jobs on a supervisor that is killed at any moment, or has no room on its disk.
+//! Jobs on a real supervisor: its commands, and what happens if it is killed or its disk fails.
 #![allow(clippy::unwrap_used, missing_docs, reason = "a helper that fails is a test that fails")]
 // Failpoints exist only in debug builds.
 #![cfg(debug_assertions)]
@@ -7,6 +7,7 @@ mod binary;
 
 use std::{
     collections::BTreeMap,
+    fs,
     sync::{Arc, Mutex},
 };
 
@@ -75,7 +76,8 @@ async fn node(site: &Site) -> (LocalNode, Worker) {
     let worker = Worker::default();
     let service = worker.clone();
     let ward = Ward::service("worker", move |_| JobsServer::new(service.clone()));
-    (LocalNode::start(Node::builder("n").supervisor(site.uri()).ward(ward)).await, worker)
+    let node = Node::builder("n").supervisor(site.uri()).descriptors(wardkeep_proto::FILE_DESCRIPTOR_SET);
+    (LocalNode::start(node.ward(ward)).await, worker)
 }
 
 /// Waits until all jobs have ended. Returns how many are dead.
@@ -112,8 +114,8 @@ async fn no_job_is_lost_or_done_twice_wherever_the_supervisor_dies() {
                 // It may die before it has answered.
                 if let Ok(channel) = Endpoint::from_shared(site.uri()).unwrap().connect().await {
                     let mut client = JobsClient::new(channel);
-                    while client.add_jobs(job(next)).await.is_ok() {
-                        stored.push(next.to_string());
+                    while let Ok(added) = client.add_jobs(job(next)).await {
+                        stored.push((next.to_string(), added.into_inner().jobs.remove(0).id));
                         next += 1;
                     }
                     next += 1;
@@ -122,14 +124,99 @@ async fn no_job_is_lost_or_done_twice_wherever_the_supervisor_dies() {
             }
         }
         let _supervisor = site.supervisor(&[]).await;
-        let dead = all_ended(&mut connected(&site).await).await;
+        let mut client = connected(&site).await;
+        let dead = all_ended(&mut client).await;
         let (node, worker) = running.unwrap();
         let carried_out = worker.0.lock().unwrap().clone();
-        let mut missing: Vec<&String> = stored.iter().filter(|it| !carried_out.contains_key(*it)).collect();
-        // The supervisor died before it could send them, and does not know that.
-        missing.retain(|number| number.ends_with(['0', '2', '4', '6', '8']));
-        assert!(missing.is_empty() && dead <= 8, "{dead} dead, {missing:?} of {next} lost");
+        for (number, id) in stored.into_iter().filter(|(number, _)| !carried_out.contains_key(number)) {
+            // The supervisor died before it could send it, and does not know that.
+            let job =
+                client.get_job(GetJobRequest { id, wait: false }).await.unwrap().into_inner().job.unwrap();
+            assert!(!job.repeatable && job.state() == JobState::Dead, "{number} is lost: {job:?}");
+        }
+        assert!(dead <= 8, "{dead} of {next} are dead");
         assert!(carried_out.values().all(|times| *times == 1), "{carried_out:?}");
+        node.run.stop().await;
+    })
+    .await;
+}
+
+/// What a power cut does to a file whose bytes from `torn` on were being written.
+type Tear = fn(file: &mut Vec<u8>, torn: usize);
+
+const TEARS: [Tear; 4] = [
+    |file, torn| file.truncate(torn),
+    |file, torn| file.truncate(torn + 5_000),
+    |file, torn| file[torn..].fill(0),
+    |file, torn| file[torn + 2_000..].iter_mut().step_by(1_000).for_each(|byte| *byte = !*byte),
+];
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_torn_write_loses_no_job_that_was_acknowledged_before() {
+    const BEFORE: usize = 10;
+    within(async {
+        for tear in TEARS {
+            let site = Site::empty();
+            site.write_supervisor("");
+            let (supervisor, log) = (site.supervisor(&[]).await, site.path("data/jobs.db-wal"));
+            let mut client = connected(&site).await;
+            for number in 0..BEFORE {
+                client.add_jobs(job(number)).await.unwrap();
+            }
+            let safe = fs::read(&log).unwrap();
+            // This one stands for a write that the power cut has interrupted.
+            client.add_jobs(job(BEFORE)).await.unwrap();
+            supervisor.killed().await;
+            let mut written = fs::read(&log).unwrap();
+            let torn = safe.iter().zip(&written).take_while(|(before, now)| before == now).count();
+            tear(&mut written, torn);
+            fs::write(&log, written).unwrap();
+
+            let _supervisor = site.supervisor(&[]).await;
+            let (node, worker) = node(&site).await;
+            assert_eq!(all_ended(&mut connected(&site).await).await, 0);
+            let once: BTreeMap<_, _> = (0..BEFORE).map(|number| (number.to_string(), 1)).collect();
+            assert_eq!(*worker.0.lock().unwrap(), once);
+            node.run.stop().await;
+        }
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_command_adds_pauses_and_shows_jobs_and_status_says_why_they_wait() {
+    within(async {
+        let site = Site::empty();
+        site.write_supervisor("");
+        let _supervisor = site.supervisor(&[]).await;
+        let run = async |line: &str| {
+            let (_, out, err) = site.run(&line.split(' ').collect::<Vec<_>>()).await;
+            out + &err
+        };
+        let shows = async |line: &str, part: &str| {
+            eprintln!("waiting for {part:?} from `{line}`");
+            while !run(line).await.split_whitespace().collect::<Vec<_>>().join(" ").contains(part) {}
+        };
+        run("job add nobody.Offers/This {} --queue q").await;
+        shows("status", "1 waiting job for nobody.Offers, which no ward offers").await;
+
+        let (node, worker) = node(&site).await;
+        site.view().await.runs("n", "worker", 1).await;
+        assert!(run("job pause q").await.contains("paused"));
+        site.write("requests", "{\"queue\": \"a\"}\n\n{\"queue\": \"b\"}\n");
+        let add = format!("job add wardkeep.v1.Jobs/ListJobs --queue q --each {}", site.path("requests"));
+        assert_eq!(run(&add).await, "added 2 jobs\n");
+        shows("status", "queue q is paused, with 3 waiting jobs").await;
+        assert!(run("job ls --state waiting").await.contains("3 waiting"));
+        assert!(worker.0.lock().unwrap().is_empty());
+
+        assert!(!run("job resume q").await.contains("paused"));
+        shows("job ls", "1 waiting, 2 done").await;
+        assert_eq!(Vec::from_iter(worker.0.lock().unwrap().keys()), ["a", "b"]);
+        let listed = run("job ls --state done").await;
+        let id = listed.split_whitespace().find(|word| word.ends_with('…')).unwrap();
+        let shown = run(&format!("job show {id}")).await;
+        assert!(shown.contains("n/worker/1") && shown.ends_with("{}\n"), "{shown}");
         node.run.stop().await;
     })
     .await;
@@ -150,7 +237,7 @@ async fn a_full_disk_refuses_new_jobs_and_loses_no_other() {
         let refused = client.add_jobs(job(50)).await.unwrap_err();
         assert!(Error::from_status(&refused).what().contains("the disk is full"), "{refused:?}");
         let (node, worker) = node(&site).await;
-        std::fs::remove_file(&full).unwrap();
+        fs::remove_file(&full).unwrap();
         assert_eq!(all_ended(&mut client).await, 0);
         let carried_out = worker.0.lock().unwrap().clone();
         assert_eq!(carried_out.len(), 50);
