@@ -33,12 +33,42 @@ impl AllowList {
     }
 
     pub(crate) fn allows(&self, caller: &Identity, method: &str) -> bool {
-        match self.0.get(method).or_else(|| self.0.get("")) {
-            // The supervisor could call on behalf of anyone.
-            Some(patterns) => {
-                caller.role() == Role::Supervisor || patterns.iter().any(|it| it.matches(caller))
-            }
-            None => Allowed::of(WARDS).includes(Some(caller.role())),
+        if let Some(patterns) = self.0.get(method).filter(|_| !method.is_empty()) {
+            return includes(patterns, caller);
         }
+        // Some servers take `refund` or `%52efund` for `Refund`, which must not be a way around its rule.
+        let is_plain = method.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
+        let mut alike = self.0.iter().filter(|(name, _)| name.eq_ignore_ascii_case(method));
+        (is_plain || self.0.is_empty())
+            && alike.all(|(_, patterns)| includes(patterns, caller))
+            && match self.0.get("") {
+                Some(patterns) => includes(patterns, caller),
+                None => Allowed::of(WARDS).includes(Some(caller.role())),
+            }
+    }
+}
+
+fn includes(patterns: &[Pattern], caller: &Identity) -> bool {
+    // The supervisor could call on behalf of anyone.
+    caller.role() == Role::Supervisor || patterns.iter().any(|it| it.matches(caller))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn another_spelling_of_a_method_is_no_way_around_a_rule() {
+        let rule = |method: &str, caller: &str| v1::AccessRule {
+            method: method.into(),
+            callers: vec![caller.into()],
+        };
+        let list = AllowList::new(&[rule("", "client/web"), rule("Refund", "client/billing")]).unwrap();
+        let allowed = |name: &str| {
+            let caller: Identity = format!("spiffe://example.com/role/client/{name}").parse().unwrap();
+            let methods = ["Order", "Refund", "refund", "%52efund", "Refund;x"];
+            methods.into_iter().filter(|method| list.allows(&caller, method)).collect::<Vec<_>>()
+        };
+        assert_eq!([allowed("web"), allowed("billing")], [["Order"], ["Refund"]]);
     }
 }
