@@ -1,6 +1,6 @@
 //! The settings of a program that serves gRPC.
 
-use std::{net::SocketAddr, path::PathBuf, time::Duration};
+use std::{collections::BTreeMap, net::SocketAddr, path::PathBuf, time::Duration};
 
 /// Most processes of one ward.
 const MAX_COPIES: usize = 256;
@@ -32,6 +32,10 @@ pub struct Serve {
     /// Runs a call only once if it is sent again within this time. The ward remembers 10,000 calls and 16 MiB of
     /// replies. See [`ServiceWard::dedupe`](crate::ServiceWard::dedupe).
     pub dedupe: Option<Duration>,
+    /// Who may call the program. See [`ServiceWard::allow`](crate::ServiceWard::allow).
+    pub allow: Option<Vec<String>>,
+    /// Who may call single methods. See [`ServiceWard::allow_method`](crate::ServiceWard::allow_method).
+    pub allow_method: BTreeMap<String, Vec<String>>,
 }
 
 /// Where a program listens.
@@ -70,6 +74,8 @@ impl Default for Serve {
             concurrency: None,
             queue: None,
             dedupe: None,
+            allow: None,
+            allow_method: BTreeMap::new(),
         }
     }
 }

@@ -60,7 +60,10 @@ pub(crate) struct ServiceDescription {
 impl ServiceDescription {
     /// The settings of a program that serves.
     pub(crate) fn of_program(serve: &Serve) -> Self {
+        let for_all = serve.allow.clone().map(|callers| (String::new(), callers));
+        let rules = for_all.into_iter().chain(serve.allow_method.clone());
         Self {
+            allow: rules.map(|(method, callers)| v1::AccessRule { method, callers }).collect(),
             concurrency: serve.concurrency.map_or(Concurrency::Adaptive, Concurrency::Limited),
             queue: serve.queue,
             dedupe: serve.dedupe.map(|window| CacheLimits { window, entries: 10_000, bytes: 16 << 20 }),

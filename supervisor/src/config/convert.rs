@@ -1,7 +1,10 @@
 //! Converts the contents of configuration files to the types that nodes and supervisors take, and checks
 //! them.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use humantime::format_duration;
 use wardkeep_node::{
@@ -285,6 +288,30 @@ impl RateEntry {
     }
 }
 
+fn check_methods<'a>(mut names: impl Iterator<Item = &'a String>) -> Result<(), String> {
+    let is_name =
+        |name: &str| !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
+    match names.find(|name| !is_name(name)) {
+        Some(name) => Err(format!("{name:?} is not the name of a method; write it without its service")),
+        None => Ok(()),
+    }
+}
+
+/// Checks and converts the keys `allow` and `allow_method`.
+fn access_rules(
+    allow: Option<&[String]>,
+    allow_method: &BTreeMap<String, Vec<String>>,
+) -> Result<Vec<v1::AccessRule>, String> {
+    check_methods(allow_method.keys())?;
+    let rules =
+        allow.map(|callers| (String::new(), callers.to_vec())).into_iter().chain(allow_method.clone());
+    let rules: Vec<_> = rules.map(|(method, callers)| v1::AccessRule { method, callers }).collect();
+    match rules.iter().flat_map(|rule| &rule.callers).find_map(|text| text.parse::<Pattern>().err()) {
+        Some(why) => Err(format!("allow: {why}")),
+        None => Ok(rules),
+    }
+}
+
 impl ServiceEntry {
     fn limits(&self) -> Result<v1::ServiceLimits, String> {
         let refuse = |what: &str| Err(format!("service {}: {what}", self.name));
@@ -302,23 +329,9 @@ impl ServiceEntry {
         if let Some(word) = self.priority.values().find(|word| Priority::named(word).is_none()) {
             return refuse(&format!("priority {word:?} does not exist; use critical, normal or batch"));
         }
-        let is_name =
-            |name: &&String| !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
-        if let Some(name) = self.priority.keys().chain(self.allow_method.keys()).find(|name| !is_name(name)) {
-            return refuse(&format!("{name:?} is not the name of a method; write it without its service"));
-        }
-        let rules = self
-            .allow
-            .clone()
-            .map(|callers| (String::new(), callers))
-            .into_iter()
-            .chain(self.allow_method.clone());
-        let allow: Vec<_> = rules.map(|(method, callers)| v1::AccessRule { method, callers }).collect();
-        if let Some(why) =
-            allow.iter().flat_map(|rule| &rule.callers).find_map(|text| text.parse::<Pattern>().err())
-        {
-            return refuse(&format!("allow: {why}"));
-        }
+        let allow = check_methods(self.priority.keys())
+            .and_then(|()| access_rules(self.allow.as_deref(), &self.allow_method))
+            .map_err(|what| format!("service {}: {what}", self.name))?;
         Ok(v1::ServiceLimits {
             allow,
             ward: self.name.clone(),
@@ -473,6 +486,8 @@ impl WardEntry {
                 ("copies", self.copies.is_some()),
                 ("recycle", self.recycle.is_some()),
                 ("dedupe", self.dedupe.is_some()),
+                ("allow", self.allow.is_some()),
+                ("allow_method", !self.allow_method.is_empty()),
             ];
             let set = keys.into_iter().find(|(_, is_set)| *is_set);
             return set.map_or(Ok(None), |(key, _)| Err(format!("{key} needs `serve = true`")));
@@ -491,6 +506,7 @@ impl WardEntry {
             (None, true) => Listen::Port,
             (None, false) => Listen::Socket,
         };
+        access_rules(self.allow.as_deref(), &self.allow_method)?;
         let limits = self.recycle.unwrap_or_default();
         Ok(Some(Serve {
             listen,
@@ -501,6 +517,8 @@ impl WardEntry {
             concurrency: entry.concurrency,
             queue: entry.queue,
             dedupe: self.dedupe,
+            allow: self.allow.clone(),
+            allow_method: self.allow_method.clone(),
         }))
     }
 }

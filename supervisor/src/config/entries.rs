@@ -41,7 +41,7 @@ const ON_CHANGE: [(&str, ConfigEffect, &[&str]); 20] = [
     ("service", Live, &["concurrency", "queue", "priority", "allow", "allow_method"]),
     ("ward", Restarts, &["command", "env", "dir", "notify", "probe", "stop_signal", "stop_to"]),
     ("ward", Restarts, &["success_exit_status", "serve", "copies", "recycle", "stall_timeout"]),
-    ("ward", Refused, &["dedupe"]),
+    ("ward", Refused, &["dedupe", "allow", "allow_method"]),
     ("ward", Live, &["output", "group", "restart", "manual_start", "significant"]),
     // The program finds its pulse timeout in its environment.
     ("ward with notify", Restarts, &["pulse_timeout"]),

@@ -274,6 +274,11 @@ pub struct WardEntry {
     pub(crate) recycle: Option<RecycleEntry>,
     #[serde(default, with = "duration")]
     pub(crate) dedupe: Option<Duration>,
+    /// Who may call it.
+    pub(crate) allow: Option<Vec<String>>,
+    /// Who may call single methods, by their names.
+    #[serde(default)]
+    pub(crate) allow_method: BTreeMap<String, Vec<String>>,
     #[serde(default, with = "duration")]
     pub(crate) stall_timeout: Option<Duration>,
     /// Name of the signal, such as `SIGINT`.

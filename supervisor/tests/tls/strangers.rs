@@ -1,14 +1,16 @@
 //! Programs that know nothing of wardkeep, and machines with addresses of their own.
 
-use std::{fs, process::Stdio};
+use std::{fs, process::Stdio, time::Duration};
 
-use tokio::process::Command;
-use wardkeep_kit::{python, skip};
-use wardkeep_proto::identity::Role;
+use tokio::{process::Command, time::interval};
+use tonic::Code;
+use wardkeep_kit::{Process, free_address, python, skip};
+use wardkeep_proto::{identity::Role, tls::Server};
 use wardkeep_server::access::{Allowed, HTTP_PORT};
+use wardkeep_tls::Credentials;
 
 use crate::{
-    binary::{WARDKEEP, within},
+    binary::{WARDKEEP, serve, within},
     support::{Fleet, GUIDE, WHO, call, channel, who},
 };
 
@@ -62,6 +64,40 @@ async fn grpcio_calls_a_ward_before_and_during_a_rotation() {
         ask().await;
         fleet.ok("py", "tls renew").await;
         ask().await;
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_program_has_the_rules_of_its_nodes_file_while_the_supervisor_is_down() {
+    within(async {
+        let Some(python) = python().await else { return };
+        let mut fleet = Fleet::init("30d", "").await;
+        fleet.join("node", "n").await;
+        let (web, other) = (fleet.join("client", "web").await, fleet.join("client", "other").await);
+        fleet.supervisor.take().unwrap().killed().await;
+        let scripts = concat!(env!("CARGO_MANIFEST_DIR"), "/../testing/interop/python");
+        let ward = format!(
+            "[[ward]]\nname = 'work'\ndir = {scripts:?}\ncommand = [{python:?}, '-B', 'worker.py', 'unix:{{socket}}']\n\
+             serve = true\nallow = ['client/web']\nallow_method = {{ Once = ['client/other'] }}"
+        );
+        fleet.site.write("node.toml", &ward);
+        let (config, dir, address) = (fleet.site.path("node.toml"), fleet.site.path("n"), free_address());
+        let mut command = serve(&["node", "--config", &config, "--tls-dir", &dir, "--listen", &address]);
+        let _node = Process::start(command.stderr(Stdio::null()));
+        let ask = async |from: &Credentials, method: &str| {
+            let channel = from.channel(&format!("https://{address}"), Server::Node("n".into())).unwrap();
+            call::<String>(channel, &format!("/test.Work/{method}"), &[]).await.map_or_else(|it| it.code(), |_| Code::Ok)
+        };
+        // Until the program is ready.
+        let mut tries = interval(Duration::from_millis(50));
+        while ask(&web, "Do").await != Code::Ok {
+            tries.tick().await;
+        }
+        assert_eq!(ask(&other, "Once").await, Code::Ok);
+        for (from, method) in [(&other, "Do"), (&web, "Once"), (&web, "once"), (&web, "%4Fnce")] {
+            assert_eq!(ask(from, method).await, Code::PermissionDenied, "{method}");
+        }
     })
     .await;
 }
