@@ -27,6 +27,10 @@ impl AllowList {
         Self([(String::new(), Vec::new())].into())
     }
 
+    pub(crate) fn has_rules(&self) -> bool {
+        !self.0.is_empty()
+    }
+
     /// The methods that have a rule of their own.
     pub(crate) fn methods(&self) -> impl Iterator<Item = &String> {
         self.0.keys().filter(|method| !method.is_empty())
@@ -39,7 +43,7 @@ impl AllowList {
         // Some servers take `refund` or `%52efund` for `Refund`, which must not be a way around its rule.
         let is_plain = method.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
         let mut alike = self.0.iter().filter(|(name, _)| name.eq_ignore_ascii_case(method));
-        (is_plain || self.0.is_empty())
+        (is_plain || !self.has_rules())
             && alike.all(|(_, patterns)| includes(patterns, caller))
             && match self.0.get("") {
                 Some(patterns) => includes(patterns, caller),

@@ -52,20 +52,19 @@ pub(crate) fn delegate(request: &mut Request<Body>) {
     });
 }
 
-/// Checks that `caller` may make a request that leads to `target`.
+/// Checks that the caller may make a request that leads to `target`.
 pub(crate) fn check(
-    caller: &Caller,
     request: &Request<Body>,
     target: Option<&RouteTarget>,
     configured: &ConfiguredLimits,
 ) -> Result<(), Denied> {
+    let Some(caller) = request.extensions().get::<Caller>() else {
+        return check_without_certificate(request, target, configured);
+    };
     let path = request.uri().path();
     match (target, caller) {
         (Some(RouteTarget::BuiltIn(_)), _) => Allowed::of(path).check(caller, request),
-        // Wards can answer these in place of the node.
-        _ if path.starts_with("/grpc.health.") || path.starts_with("/grpc.reflection.") => {
-            Allowed::of(path).check(caller, request)
-        }
+        _ if is_about_node(path) => Allowed::of(path).check(caller, request),
         (_, Caller::Unknown(why)) => Err(Denied::unknown(request.extensions(), path, why)),
         (Some(RouteTarget::Ward(route)), Caller::Known { identity, .. }) => {
             if configured
@@ -81,5 +80,57 @@ pub(crate) fn check(
         }
         // The caller hears that there is no such service.
         (None, Caller::Known { .. }) => Ok(()),
+    }
+}
+
+/// Whether this is health or reflection. Wards can answer these in place of the node.
+fn is_about_node(path: &str) -> bool {
+    path.starts_with("/grpc.health.") || path.starts_with("/grpc.reflection.")
+}
+
+/// A node without TLS cannot tell who calls. So only root and its own user may call a ward that has rules.
+fn check_without_certificate(
+    request: &Request<Body>,
+    target: Option<&RouteTarget>,
+    configured: &ConfiguredLimits,
+) -> Result<(), Denied> {
+    let Some(RouteTarget::Ward(route)) = target else { return Ok(()) };
+    let has_rules = route.allow.has_rules() || configured.allow.load().contains_key(&*route.ward);
+    // Calls from within this process have no peer.
+    let is_stranger = || request.extensions().get::<Peer>().is_some_and(|peer| !peer.is_own());
+    let path = request.uri().path();
+    if has_rules && is_stranger() && !is_about_node(path) {
+        let why = "the ward has `allow`, and its node has no certificate, so only root and the node's user may call it";
+        return Err(Denied::unknown(request.extensions(), path, why));
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use wardkeep_proto::{descriptors::Methods, v1};
+
+    use super::*;
+    use crate::ward::{Route, service::ServiceDescription};
+
+    fn may_call(peer: Peer, own: &[v1::AccessRule], configured: &[v1::AccessRule]) -> bool {
+        let service = ServiceDescription { allow: own.to_vec(), ..Default::default() };
+        let target = RouteTarget::Ward(Route::new("w".into(), &service, &Methods::default()).unwrap());
+        let limits = ConfiguredLimits::default();
+        let service =
+            v1::ServiceLimits { ward: "w".into(), allow: configured.to_vec(), ..Default::default() };
+        limits.obey(v1::CallLimits { services: vec![service], ..Default::default() });
+        let request = Request::post("/a.B/C").extension(peer).body(Body::empty()).unwrap();
+        check(&request, Some(&target), &limits).is_ok()
+    }
+
+    #[test]
+    fn without_tls_a_ward_with_rules_is_only_for_the_nodes_own_user() {
+        let rules = [v1::AccessRule { method: String::new(), callers: vec!["client/web".into()] }];
+        for stranger in [Peer::User(nix::unistd::geteuid().as_raw() + 1), Peer::Address(None)] {
+            assert!(may_call(stranger, &[], &[]));
+            assert!(!may_call(stranger, &rules, &[]) && !may_call(stranger, &[], &rules));
+        }
+        assert!(may_call(Peer::User(0), &rules, &rules));
     }
 }

@@ -40,9 +40,7 @@ use tower::Service;
 use uuid::Uuid;
 use wardkeep_proto::{
     context::{self, RequestContext},
-    headers,
-    tls::Caller,
-    trace,
+    headers, trace,
 };
 use wardkeep_server::{
     boxed_service::BoxedService,
@@ -93,9 +91,7 @@ impl Service<Request<Body>> for Router {
         access::delegate(&mut request);
         let (routes, place) = (self.0.routes.load(), &self.0.place);
         let target = routes.get(service_of(&request)).or_else(|| routes.get(NOT_KNOWN_YET));
-        if let Some(caller) = request.extensions().get::<Caller>()
-            && let Err(mut denied) = access::check(caller, &request, target, &self.0.limits)
-        {
+        if let Err(mut denied) = access::check(&request, target, &self.0.limits) {
             denied.hides_details |= audience == Audience::Untrusted;
             let status = denied.status(&place.served_by.node, &place.error_buffer);
             return ready(well_formed::unbegun(status.into_http())).boxed().map(Ok);

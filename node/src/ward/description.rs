@@ -338,6 +338,8 @@ impl ServiceWard {
     /// Sets who may call the ward on a node with [TLS](crate::NodeBuilder::tls), by role and name. A name can end in `*`.
     /// Default: `operator/*`. Rules for this ward in the supervisor's file replace all that you set here.
     ///
+    /// On a node without TLS, only root and the node's own user may call a ward that has rules.
+    ///
     /// ```
     /// # fn example(orders: wardkeep_node::ServiceWard) {
     /// let orders = orders.allow(["client/web-*", "operator/*"]).allow_method("Refund", ["client/billing"]);
