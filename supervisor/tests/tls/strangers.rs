@@ -137,6 +137,38 @@ async fn curl_gets_metrics_with_the_roles_of_the_table() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn curl_gets_the_page_by_role_even_if_metrics_are_public() {
+    within(async {
+        if !has("curl").await {
+            return;
+        }
+        for are_public in [false, true] {
+            let fleet = Fleet::init("30d", &format!("public_metrics = {are_public}")).await;
+            let gets = async |machine: &str, more: &str, path: &str| {
+                let curl = "curl -sS --noproxy '*' --cacert ca.crt -o /dev/null -w '%{http_code}'";
+                let line = format!("{curl} {more} https://{}{path}", fleet.http);
+                let code = shell(&fleet.site.path(machine), &line).await.1;
+                assert!(["200", "401", "403"].contains(&code.as_str()), "{machine} gets {path}: {code}");
+                code == "200"
+            };
+            for role in Role::ALL {
+                let machine = if role == Role::Supervisor { "sup" } else { role.name() };
+                if role != Role::Supervisor {
+                    fleet.join(machine, machine).await;
+                }
+                let (may, files) =
+                    (Allowed::of(HTTP_PORT).includes(Some(role)), "--cert tls.crt --key tls.key");
+                assert_eq!(gets(machine, files, "/").await, may, "{role}");
+                assert_eq!(gets(machine, files, "/metrics").await, may || are_public, "{role}");
+            }
+            assert!(!gets("sup", "", "/").await);
+            assert_eq!(gets("sup", "", "/metrics").await, are_public);
+        }
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn openssl_connects_with_both_versions_of_tls() {
     within(async {
         if !has("openssl").await {
@@ -192,7 +224,7 @@ async fn three_machines_get_from_nothing_to_a_call() {
         // Namespaces of its own: whatever the script starts or mounts ends with it.
         let apart = "unshare --net --mount --pid --fork --kill-child --mount-proc";
         if !shell(".", &format!("{apart} ip link add wk type bridge")).await.0 {
-            return eprintln!("skipped: network namespaces need root and iproute2");
+            return skip("network namespaces need root and iproute2");
         }
         let (dir, script) = (
             tempfile::tempdir().unwrap(),
