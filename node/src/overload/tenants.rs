@@ -162,7 +162,8 @@ impl Rate {
         Self { unit: Unit::Bytes, amount: bytes as f64, per }
     }
 
-    /// This much computing time in each period: what handlers spend running, not waiting.
+    /// This much computing time in each period: what handlers spend running, not waiting. All time in
+    /// [`WardContext::blocking`](crate::WardContext::blocking) counts.
     pub fn work(time: Duration, per: Duration) -> Self {
         Self { unit: Unit::Work, amount: time.as_secs_f64(), per }
     }

@@ -44,6 +44,9 @@ impl Call {
         if let Some(permit) = &waiting_permit {
             let _ = self.parts.permit.set(permit.clone());
         }
+        if let Some(tenant) = self.tenant() {
+            let _ = self.parts.tenant.set(tenant.clone());
+        }
         let guard = CallGuard {
             _end: EndOnDrop(self.parts.clone()),
             progress: progress.clone(),

@@ -22,7 +22,7 @@ use wardkeep_server::panics;
 use crate::{
     attempts::{Attempt, metered},
     error::NodeError,
-    overload::CallPermit,
+    overload::{CallPermit, Tenant},
     process::{Program, ProgramOutput, subprocess},
     stall::Code,
     ward::{Incarnation, WorkGuard},
@@ -55,6 +55,8 @@ pub(crate) struct CallParts {
     pub(crate) attempt: Option<Arc<Attempt>>,
     /// The permit of the call, while it has one.
     pub(crate) permit: OnceLock<Weak<CallPermit>>,
+    /// Who pays for its work, if the node distinguishes tenants.
+    pub(crate) tenant: OnceLock<Arc<Tenant>>,
 }
 
 impl CallParts {
@@ -64,8 +66,8 @@ impl CallParts {
         run: Option<CancellationToken>,
         attempt: Option<Arc<Attempt>>,
     ) -> Arc<Self> {
-        let (ended, token, permit) = Default::default();
-        Arc::new(Self { request, caller, run, ended, token, attempt, permit })
+        let (ended, token, permit, tenant) = Default::default();
+        Arc::new(Self { request, caller, run, ended, token, attempt, permit, tenant })
     }
 
     /// Cancelled when the call must end early: its incarnation is aborted, it is withdrawn, or nobody waits
@@ -331,6 +333,8 @@ impl WardContext {
             // A panic becomes an error within the request's context, so that the error records the request's
             // hops.
             let run = || panics::contain(|| metered(context.attempt().as_deref(), || work(&context)));
+            let tenant = context.call.as_ref().and_then(|call| call.tenant.get());
+            let run = || if let Some(tenant) = tenant { tenant.metered(run) } else { run() };
             let run = || if let Some(tracked) = tracked { tracked.run(run) } else { run() };
             match &context.call {
                 Some(call) => context::sync_scope(call.request.clone(), run),

@@ -109,3 +109,22 @@ async fn a_tenant_at_its_limit_can_join_its_run_and_cannot_begin_another_that_wa
     })
     .await;
 }
+
+#[tokio::test]
+async fn work_on_a_blocking_thread_counts_for_its_tenant() {
+    let insides = Insides::default();
+    let limits = TenantLimits::new().rate(Rate::work(Duration::from_millis(200), 60 * MINUTE));
+    let tenants = Tenants::named_by("x-tenant").tenant("acme", limits);
+    with(start(Node::builder("n").ward(trouble(&insides)).tenants(tenants)), async |node| {
+        node.running("trouble", 1).await;
+        let caller = Caller::to(node).await;
+        let blocking = caller.end_of("blocking", &tenant("acme"));
+        insides.started.reaches(1).await;
+        // The work goes on until another call has reached its deadline.
+        caller.start("forever", &[("grpc-timeout", "300m".to_owned())]).await.end().await;
+        insides.gate.open();
+        assert_eq!(failure(&blocking.await.unwrap()).0, Code::Ok);
+        assert_eq!(failure(&caller.start("ok", &tenant("acme")).await.end().await).1, "TENANT_OVER_LIMIT");
+    })
+    .await;
+}
