@@ -28,6 +28,9 @@ pub const CALLER: HeaderName = HeaderName::from_static("wardkeep-caller");
 /// The attempt's number, from 1.
 pub const ATTEMPT: HeaderName = HeaderName::from_static("wardkeep-attempt");
 
+/// In a later attempt, `1` says that no other attempt of the call is in progress. It then keeps the call's priority.
+pub const RETRY: HeaderName = HeaderName::from_static("wardkeep-retry");
+
 /// How many attempts a proxy has made for a call. Sent in the head.
 pub const ATTEMPTS: HeaderName = HeaderName::from_static("wardkeep-attempts");
 

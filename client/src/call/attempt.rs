@@ -14,7 +14,7 @@ use tracing::{Instrument as _, Span, field};
 use wardkeep_proto::{
     Error,
     context::{self, RequestContext},
-    headers::{GRPC_ACCEPT_ENCODING, SERVED_BY, TIED, find_header},
+    headers::{GRPC_ACCEPT_ENCODING, RETRY, SERVED_BY, TIED, find_header},
     trace,
 };
 
@@ -35,15 +35,17 @@ pub(crate) struct RunningAttempt {
     pub(super) call: Arc<Call>,
     pub(super) link: Arc<Subchannel>,
     pub(super) number: u32,
+    /// No other attempt of the call was in progress when it started.
+    is_alone: bool,
     pub(super) started: Instant,
     pub(super) progress: Arc<Progress>,
 }
 
 impl RunningAttempt {
-    pub(super) fn new(call: Arc<Call>, link: Arc<Subchannel>, number: u32) -> Self {
+    pub(super) fn new(call: Arc<Call>, link: Arc<Subchannel>, number: u32, is_alone: bool) -> Self {
         let started = Instant::now();
         link.asked(started);
-        Self { call, link, number, started, progress: Arc::default() }
+        Self { call, link, number, is_alone, started, progress: Arc::default() }
     }
 
     /// Sends the request and judges the reply. Dropping the future resets the stream.
@@ -164,6 +166,9 @@ impl RunningAttempt {
             trace::inject(span, headers);
             if context.attempt > 1 {
                 headers.insert(PREVIOUS, HeaderValue::from(context.attempt - 1));
+                // The caller's own headers may have it, for example in a proxy.
+                headers.remove(RETRY);
+                headers.extend(self.is_alone.then(|| (RETRY, HeaderValue::from_static("1"))));
             }
             if call.rules.tied.is_some() {
                 headers.insert(TIED, HeaderValue::from_static("1"));

@@ -149,7 +149,9 @@ impl RunningAttempts {
     fn start(&mut self) {
         self.call.shared.stats.attempts.fetch_add(1, Relaxed);
         let number = self.begun.len() as u32 + 1;
-        let attempt = RunningAttempt::new(self.call.clone(), self.race.member(number).clone(), number);
+        let is_alone = self.begun.iter().all(|begun| begun.running.is_none());
+        let attempt =
+            RunningAttempt::new(self.call.clone(), self.race.member(number).clone(), number, is_alone);
         let running: BoxFuture<_> = Box::pin(attempt.clone().run());
         self.begun.push(Started { attempt, running: Some(running), end: None });
     }

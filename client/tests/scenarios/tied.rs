@@ -57,6 +57,29 @@ async fn only_tied_copies_have_the_header() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn only_an_attempt_that_is_alone_says_that_it_is_a_retry() {
+    let seen = Arc::new(Mutex::new(Vec::new()));
+    let log = seen.clone();
+    // The first attempt is refused, and the second one hangs.
+    let service = tower::service_fn(move |request: http::Request<tonic::body::Body>| {
+        log.lock().unwrap().push(text(request.headers(), "wardkeep-retry"));
+        let number = log.lock().unwrap().len();
+        async move {
+            match number {
+                1 => Ok::<_, Never>(tonic::Status::unavailable("not now").into_http()),
+                2 => std::future::pending().await,
+                _ => Ok(whole(&fleet("x"))),
+            }
+        }
+    });
+    let stage = ["x", "y", "z"].into_iter().fold(Stage::new().policy(hedged(10, 3)), |stage, name| {
+        stage.with(|b| b.member_over(Member::new(name, format!("http://{name}:1")), service.clone()))
+    });
+    get(&stage.channel()).await.unwrap();
+    assert_eq!(*seen.lock().unwrap(), [None, Some("1".to_owned()), None]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn when_two_have_begun_the_first_answer_wins() {
     let stage = tied(2).replica("a", |_| begins(3, Answers(100))).replica("b", |_| begins(2, Answers(20)));
     // Both report it at the same moment: a after 3 ms, b after 1 + 2 ms.
