@@ -634,5 +634,16 @@ fn after_any_overload_the_ward_is_back_to_normal_within_seconds() {
         let late = (simulation.refused.len() - refused) as f64 / (capacity * 2.5);
         assert!(late < 0.02, "{case}: {late:.3} still refused, limit {:?}", simulation.admission.limit());
         assert!(answered > capacity * 0.3, "{case}: only {answered:.0} calls a second");
+        // By Little's law, this many calls are in progress if none waits.
+        let mean = |(Compute(time) | Share(time) | Wait(time)): &Step| {
+            let (Fixed(mean) | Random(mean) | Mixed(mean)) = *time;
+            mean
+        };
+        let needed = capacity * 0.5 * steps.iter().map(mean).sum::<f64>();
+        let limit = simulation.admission.limit().unwrap_or(usize::MAX);
+        assert!(
+            limit > 1 && limit as f64 > needed,
+            "{case}: the limit stays at {limit}, for {needed:.1} calls"
+        );
     }
 }

@@ -196,4 +196,46 @@ mod tests {
         assert_eq!([count(1, "process"), count(2, "process")], ["1 process", "2 processes"]);
         assert_eq!(short_id("0198f3a2-1b4c-7aaa-8bbb-cccccccccccc"), "0198f3a2-1b4c…");
     }
+
+    fn millis(millis: u64) -> Option<prost_types::Duration> {
+        Some(wardkeep_proto::duration(std::time::Duration::from_millis(millis)))
+    }
+
+    #[test]
+    fn the_calls_in_progress_are_the_rate_times_the_duration() {
+        let calm = CallLoad { per_second: 200.0, mean_duration: millis(15), ..Default::default() };
+        assert_eq!(call_load(&calm), "200 calls/s x 15ms = 3.0 in progress (no limit)");
+        assert!(call_load(&CallLoad { limit: 4, ..calm.clone() }).ends_with("(limit 4)"));
+        let (mean_wait, longest_wait) = (millis(5), millis(40));
+        let busy = CallLoad { limit: 4, adaptive: true, waiting: 7, mean_wait, longest_wait, ..calm };
+        assert_eq!(
+            call_load(&busy),
+            "200 calls/s x 15ms = 3.0 in progress (limit 4, adaptive); 7 waiting, 5.0ms each, 40ms at most"
+        );
+    }
+
+    #[test]
+    fn tenants_are_listed_only_while_their_calls_wait() {
+        let wait = |name: &str, waiting, ms| TenantWait { tenant: name.into(), waiting, longest: millis(ms) };
+        let calls =
+            CallLoad { tenants: vec![wait("acme", 30, 120), wait("zeta", 1, 2)], ..Default::default() };
+        assert_eq!(
+            tenants(&calls).unwrap(),
+            "acme: 30 waiting, 120ms at most; zeta: 1 waiting, 2.0ms at most"
+        );
+        assert_eq!(tenants(&CallLoad::default()), None);
+    }
+
+    #[test]
+    fn a_ward_that_refuses_says_how_much_since_when_and_why() {
+        let now = DateTime::from_timestamp(1_000, 0).unwrap();
+        let calls = CallLoad {
+            refusing_since: Some(Timestamp { seconds: 988, nanos: 0 }),
+            refused_share: 0.25,
+            refused_why: "it is overloaded".into(),
+            ..Default::default()
+        };
+        assert_eq!(refusal(&calls, now).unwrap(), "refuses 25% of its calls for 12s: it is overloaded");
+        assert_eq!(refusal(&CallLoad { refusing_since: None, ..calls }, now), None);
+    }
 }

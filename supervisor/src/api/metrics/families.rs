@@ -244,6 +244,11 @@ fn wards(fleet: &v1::Fleet) -> Vec<Family> {
         )
         .series(of(&|ward| gauge(seconds(ward.calls.as_ref()?.longest_wait.as_ref())))),
         metric(
+            "wardkeep_ward_tenant_longest_wait_seconds",
+            "How long the oldest waiting call of a tenant has waited",
+        )
+        .series(each.iter().flat_map(tenant_waits)),
+        metric(
             "wardkeep_ward_call_limit",
             "Most calls that the ward works on at a time; 0 if there is no limit",
         )
@@ -301,6 +306,15 @@ fn errors(measured: &Measured) -> Vec<Family> {
         metric("wardkeep_errors_dropped_total", "Errors that were counted without a record")
             .counter(totals.dropped),
     ]
+}
+
+/// A ward reports only the few tenants that have waited longest, so callers cannot make many series at a time.
+fn tenant_waits(ward: &v1::Ward) -> impl Iterator<Item = (Labels, Value)> {
+    ward.calls.iter().flat_map(|calls| &calls.tenants).filter_map(|wait| {
+        let name = ward.spec.as_ref()?.name.clone();
+        let labels = vec![("node", ward.node.clone()), ("ward", name), ("tenant", wait.tenant.clone())];
+        Some((labels, Value::Gauge(seconds(wait.longest.as_ref()))))
+    })
 }
 
 fn jobs(measured: &Measured) -> Vec<Family> {
@@ -447,6 +461,9 @@ mod tests {
             ..Default::default()
         };
         let program = ward("b", "solver", WardKind::Process, WardState::Backoff);
+        let longest = Some(duration(Duration::from_millis(250)));
+        let tenants = vec![v1::TenantWait { tenant: "acme".into(), waiting: 2, longest }];
+        let calls = v1::CallLoad { tenants, ..Default::default() };
         let history = v1::History {
             bytes: 10,
             max_bytes: 100,
@@ -474,7 +491,7 @@ mod tests {
                 v1::Node { left: true, ..node("c", Verdict::Healthy, false) },
             ],
             wards: vec![
-                ward("a", "search", WardKind::Service, WardState::Running),
+                v1::Ward { calls: Some(calls), ..ward("a", "search", WardKind::Service, WardState::Running) },
                 v1::Ward { usage: Some(usage), ..program },
             ],
             groups: vec![group],
@@ -534,6 +551,7 @@ mod tests {
             "wardkeep_ward_up{node=\"a\",ward=\"search\"} 1.0",
             "wardkeep_ward_up{node=\"b\",ward=\"solver\"} 0.0",
             "wardkeep_ward_oldest_work_seconds{node=\"a\",ward=\"search\"} 1.5",
+            "wardkeep_ward_tenant_longest_wait_seconds{node=\"a\",ward=\"search\",tenant=\"acme\"} 0.25",
             "# TYPE wardkeep_ward_restarts_total counter",
             "wardkeep_ward_restarts_total{node=\"a\",ward=\"search\"} 2.0",
             "wardkeep_ward_cpu_seconds_total{node=\"b\",ward=\"solver\"} 2.5",
