@@ -1,5 +1,7 @@
 //! Calls to a program, and the life of its copies.
 
+use tonic_types::StatusExt as _;
+
 use super::*;
 
 #[tokio::test]
@@ -37,6 +39,18 @@ async fn a_program_gets_what_a_rust_service_gets() {
         // More calls at a time than the program allows on one connection.
         let _calls = [(); 7].map(|()| node.call("Do", &format!("note {} a 1000", lab.site.path("many"))));
         lab.noted("many", 7).await;
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn the_details_of_a_programs_status_reach_the_caller() {
+    with_lab(async |lab| {
+        let node = lab.node("n", WORKER, "serve = true").await;
+        let invalid = node.call("Do", "invalid").await.unwrap_err();
+        assert_eq!((invalid.code(), invalid.message()), (Code::InvalidArgument, "no such size"));
+        let violation = invalid.get_details_bad_request().unwrap().field_violations.remove(0);
+        assert_eq!((violation.field.as_str(), violation.description.as_str()), ("width", "too wide"));
     })
     .await;
 }

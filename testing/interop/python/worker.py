@@ -14,7 +14,9 @@ import threading
 import time
 
 import grpc
+from google.rpc import error_details_pb2, status_pb2
 from grpc_reflection.v1alpha import reflection, reflection_pb2_grpc
+from grpc_status import rpc_status
 
 pb, stubs = grpc.protos_and_services("work.proto")
 VERSION = os.environ.get("VERSION", "1")
@@ -60,6 +62,11 @@ def obey(words, context):
         case ["missing"]:
             context.set_trailing_metadata([("x-shelf", "7")])
             context.abort(grpc.StatusCode.NOT_FOUND, "no such photo")
+        case ["invalid"]:
+            status = status_pb2.Status(code=grpc.StatusCode.INVALID_ARGUMENT.value[0], message="no such size")
+            violation = {"field": "width", "description": "too wide"}
+            status.details.add().Pack(error_details_pb2.BadRequest(field_violations=[violation]))
+            context.abort_with_status(rpc_status.to_status(status))
         case ["bug"]:
             raise KeyError("DATABASE_URL")
         case ["offer", service]:
