@@ -1,6 +1,9 @@
 //! Measures several things in turns, so that other work on the machine affects all of them alike.
 
-use std::{hint::black_box, time::Instant};
+use std::{
+    hint::black_box,
+    time::{Duration, Instant},
+};
 
 use crate::report::{Row, Spread, Table};
 
@@ -69,37 +72,65 @@ pub fn side_by_side(
 
 /// The same, but compares further columns with the baseline's, not only the first.
 pub fn side_by_side_in(
+    about: (&str, &str),
+    columns: (&[&str], &[usize]),
+    baseline: &str,
+    rounds: usize,
+    contestants: Vec<Contestant<'_>>,
+) -> Table {
+    compare(about, columns, baseline, (rounds, 1), contestants)
+}
+
+/// How long a contestant of [`in_short_turns`] runs at a time.
+pub const TURN: Duration = Duration::from_millis(150);
+const TURNS: usize = 11;
+
+/// The same for differences of a few percent. The speed of a shared machine changes by more than that from
+/// one second to the next. So each round has many short turns, and a turn is compared with the baseline's
+/// turn beside it.
+pub fn in_short_turns(
+    (name, about): (&str, &str),
+    columns: (&[&str], &[usize]),
+    baseline: &str,
+    rounds: usize,
+    contestants: Vec<Contestant<'_>>,
+) -> Table {
+    let about = format!("{about} A round is the median of {TURNS} turns of {} ms.", TURN.as_millis());
+    compare((name, &about), columns, baseline, (rounds, TURNS), contestants)
+}
+
+fn compare(
     (name, about): (&str, &str),
     (columns, also): (&[&str], &[usize]),
     baseline: &str,
-    rounds: usize,
+    (rounds, turns): (usize, usize),
     mut contestants: Vec<Contestant<'_>>,
 ) -> Table {
     let many = contestants.len();
+    eprintln!("{name}: warming up");
+    contestants.iter_mut().for_each(|contestant| drop(contestant.round()));
+    // For each contestant, the figures of all its turns.
     let mut seen = vec![Vec::new(); many];
-    for round in 0..=rounds {
-        eprintln!(
-            "{name}: {}",
-            if round == 0 { "warming up".into() } else { format!("round {round} of {rounds}") }
-        );
-        for turn in 0..many {
-            let at = (round + turn) % many;
-            let figures = contestants[at].round();
-            if round > 0 {
-                seen[at].push(figures);
-            }
+    for turn in 0..rounds * turns {
+        if turn % turns == 0 {
+            eprintln!("{name}: round {} of {rounds}", turn / turns + 1);
+        }
+        for at in (0..many).map(|place| (turn + 1 + place) % many) {
+            seen[at].push(contestants[at].round());
         }
     }
     let base = contestants
         .iter()
         .position(|it| it.name == baseline)
         .expect("the baseline is one of the contestants");
-    let cell = |at: usize, column: usize| {
-        Spread::of(seen[at].iter().map(|round: &Vec<f64>| round[column]).filter(|it| !it.is_nan()))
+    let over_rounds = |of_turns: Vec<f64>| {
+        let rounds = of_turns.chunks(turns).map(|round| round.iter().copied().filter(|it| !it.is_nan()));
+        Spread::of(rounds.filter_map(Spread::of).map(|round| round.median))
     };
+    let cell = |at: usize, column: usize| over_rounds(seen[at].iter().map(|turn| turn[column]).collect());
     let ratio = |at: usize, column: usize| {
         let pairs = seen[at].iter().zip(&seen[base]).filter(|_| at != base);
-        Spread::of(pairs.map(|(it, base)| it[column] / base[column]).filter(|it| !it.is_nan()))
+        over_rounds(pairs.map(|(it, base)| it[column] / base[column]).collect())
     };
     let rows = (0..many).map(|at| Row {
         name: contestants[at].name.clone(),
@@ -136,5 +167,17 @@ mod tests {
         assert_eq!((ratio.lowest, ratio.highest), (1.0, 2.0));
         assert_eq!((table.ratio("twice", 0).lowest, table.ratio("twice", 1).median), (1.0, 3.0));
         assert!(table.rows[0].ratio.is_none());
+    }
+
+    #[test]
+    fn short_turns_are_not_fooled_by_a_machine_that_slows_down() {
+        let speed = std::cell::Cell::new(1_000.0);
+        let of = |share: f64| {
+            speed.set(speed.get() - 1.0);
+            vec![speed.get() * share]
+        };
+        let contestants = vec![Contestant::new("base", || of(1.0)), Contestant::new("half", || of(0.5))];
+        let ratio = in_short_turns(("t", ""), (&["n"], &[]), "base", 5, contestants).ratio("half", 0);
+        assert!(ratio.lowest > 0.499 && ratio.highest < 0.501, "{ratio}");
     }
 }

@@ -6,7 +6,7 @@ use tonic::transport::Channel;
 use wardkeep_client::{HedgeDelay, HedgingLimits, Member, Replicated, ReplicationPolicy};
 
 use crate::{
-    beside::{Contestant, side_by_side, side_by_side_in},
+    beside::{Contestant, TURN, in_short_turns, side_by_side_in},
     echo::{DESCRIPTORS, Kind, Layout, Server},
     load::{Caller, ClientChannel, percentile},
     report::{Goal, Report, Table},
@@ -31,7 +31,6 @@ const ONE: [&str; 5] = [
 const MANY: [&str; 4] =
     ["calls a second", "client's CPU in µs a call", "servers' CPU in µs a call", "attempts a call"];
 
-const LASTS: Duration = Duration::from_secs(1);
 const PAUSE: Duration = Duration::from_millis(1);
 const SERVERS: usize = 3;
 /// Calls in each round to servers that are slow on purpose.
@@ -171,7 +170,7 @@ impl SetUps {
 
     fn one_at_a_time(&self, rounds: usize, servers: &RefCell<Vec<Server>>, pause: Duration) -> Table {
         let (name, about) = if pause.is_zero() {
-            let about = "Unary calls of 100 bytes each way, one after another for a second. Three nodes run on \
+            let about = "Unary calls of 100 bytes each way, one after another. Three nodes run on \
                 one core, the client on the other, with one thread each. The bare channel and *single* use one \
                 of the nodes, the other rows use all three. The bare channel has the same connection settings \
                 as wardkeep's client.";
@@ -183,7 +182,7 @@ impl SetUps {
             |caller, _| one_at_a_time(caller, servers, pause),
             |caller| one_at_a_time(caller, servers, pause),
         );
-        side_by_side_in((name, about), (&ONE, &[4]), BARE, rounds, contestants)
+        in_short_turns((name, about), (&ONE, &[4]), BARE, rounds, contestants)
     }
 
     fn many(&self, rounds: usize, servers: &RefCell<Vec<Server>>) -> Table {
@@ -204,7 +203,7 @@ impl SetUps {
                 figures
             },
         );
-        side_by_side(("64 calls in flight", about), &MANY, BARE, rounds, contestants)
+        in_short_turns(("64 calls in flight", about), (&MANY, &[]), BARE, rounds, contestants)
     }
 
     fn each<'a>(
@@ -246,7 +245,7 @@ fn one_at_a_time<W: ClientChannel>(
     pause: Duration,
 ) -> Vec<f64> {
     let before = cpu(servers);
-    let (took, load) = caller.one_by_one(LASTS, pause);
+    let (took, load) = caller.one_by_one(TURN, pause);
     let theirs = (cpu(servers) - before) / load.calls * 1e6;
     let ours = load.cpu / load.calls * 1e6;
     vec![percentile(&took, 50), percentile(&took, 99), ours, theirs, ours + theirs]
@@ -255,7 +254,7 @@ fn one_at_a_time<W: ClientChannel>(
 /// The last value is the number of calls.
 fn many<W: ClientChannel>(caller: &Caller<W>, servers: &RefCell<Vec<Server>>) -> Vec<f64> {
     let before = cpu(servers);
-    let load = caller.closed(64, LASTS);
+    let load = caller.closed(64, TURN);
     let theirs = (cpu(servers) - before) / load.calls * 1e6;
     vec![load.calls / load.seconds, load.cpu / load.calls * 1e6, theirs, load.calls]
 }

@@ -1,12 +1,15 @@
 //! What a node adds to a call, compared with tonic alone and tonic with the usual layers.
 
-use std::{cell::RefCell, time::Duration};
+use std::{
+    cell::{OnceCell, RefCell},
+    time::Duration,
+};
 
 use tonic::transport::{Channel, Endpoint};
 use wardkeep_client::{Member, Replicated, ReplicationPolicy};
 
 use crate::{
-    beside::{Contestant, side_by_side, side_by_side_in},
+    beside::{Contestant, TURN, in_short_turns},
     echo::{DESCRIPTORS, Kind, Layout, Server},
     load::{Caller, ClientChannel, percentile},
     report::{Goal, Report, Table},
@@ -28,7 +31,6 @@ pub const THROUGHPUT: [&str; 4] = [
 pub const LATENCY: [&str; 4] =
     ["p50 in µs", "p99 in µs", "server's CPU in µs a call", "client's CPU in µs a call"];
 
-const LASTS: Duration = Duration::from_secs(1);
 /// Number of calls for which allocations are counted.
 const COUNTED: u64 = 1_000;
 /// Pause between calls at low load. Together with the time of a call, this gives about 900 calls a second.
@@ -125,6 +127,7 @@ const DEFAULTS: &str = "What limits the default set-ups: client and server share
 pub struct Pair<W> {
     pub server: RefCell<Server>,
     pub caller: Caller<W>,
+    allocations: OnceCell<f64>,
 }
 
 impl Pair<Channel> {
@@ -138,19 +141,19 @@ impl Pair<Channel> {
 
 impl<W: ClientChannel> Pair<W> {
     pub fn new(server: Server, caller: Caller<W>) -> Self {
-        Self { server: RefCell::new(server), caller }
+        Self { server: RefCell::new(server), caller, allocations: OnceCell::new() }
     }
 
     pub fn throughput(&self, at_a_time: usize) -> Vec<f64> {
         let mut server = self.server.borrow_mut();
         let before = server.used();
-        let load = self.caller.closed(at_a_time, LASTS);
+        let load = self.caller.closed(at_a_time, TURN);
         let cpu = server.used().cpu - before.cpu;
         vec![
             load.calls / load.seconds,
             cpu / load.calls * 1e6,
             load.cpu / load.calls * 1e6,
-            self.allocations(&mut server),
+            *self.allocations.get_or_init(|| self.allocations(&mut server)),
         ]
     }
 
@@ -166,7 +169,7 @@ impl<W: ClientChannel> Pair<W> {
         let mut server = self.server.borrow_mut();
         self.caller.wake();
         let before = server.used();
-        let (took, load) = self.caller.one_by_one(3 * LASTS, pause);
+        let (took, load) = self.caller.one_by_one(TURN, pause);
         let cpu = server.used().cpu - before.cpu;
         vec![
             percentile(&took, 50),
@@ -185,22 +188,22 @@ fn channel(uri: &str) -> Channel {
 fn throughput(rounds: usize, pairs: &[(&str, Pair<Channel>)], at_a_time: usize) -> Table {
     let name = format!("{at_a_time} {} in flight", if at_a_time == 1 { "call" } else { "calls" });
     let about = format!(
-        "Unary calls of 100 bytes each way, {at_a_time} at a time, for a second. Server and client are \
+        "Unary calls of 100 bytes each way, {at_a_time} at a time. Server and client are \
         separate processes with one thread each, on a core of their own. The client has {CHANNELS} \
         connections and is the same for all rows. *Everything on*: request context, deadline, heartbeats for \
         work, a concurrency limit, errors, and the usual log of a node."
     );
     let contestants =
         pairs.iter().map(|(name, pair)| Contestant::new(*name, move || pair.throughput(at_a_time))).collect();
-    side_by_side_in((&name, &about), (&THROUGHPUT, &[1]), BARE, rounds, contestants)
+    in_short_turns((&name, &about), (&THROUGHPUT, &[1]), BARE, rounds, contestants)
 }
 
 fn low_load(rounds: usize, pairs: &[(&str, Pair<Channel>)]) -> Table {
-    let about = "One call every millisecond for 3 s, with the same servers and clients. Both are asleep \
+    let about = "One call every millisecond, with the same servers and clients. Both are asleep \
         before each call.";
     let contestants =
         pairs.iter().map(|(name, pair)| Contestant::new(*name, || pair.one_by_one(PAUSE))).collect();
-    side_by_side_in(("At low load", about), (&LATENCY, &[1]), BARE, rounds, contestants)
+    in_short_turns(("At low load", about), (&LATENCY, &[1]), BARE, rounds, contestants)
 }
 
 /// Servers and clients with default settings, not bound to cores.
@@ -227,7 +230,7 @@ impl Defaults {
     fn throughput(&self, rounds: usize, at_a_time: usize) -> Table {
         let name = format!("Default set-ups, {at_a_time} calls in flight");
         let about = format!(
-            "{at_a_time} calls in flight for a second, not bound to cores. *As in its guide*: `#[tokio::main]` on \
+            "{at_a_time} calls in flight, not bound to cores. *As in its guide*: `#[tokio::main]` on \
             both sides, and one channel. *With four channels*: calls take turns between them. *Default settings*: \
             a node and a `Replicated` channel to it (`ReplicationPolicy::Single`), also under `#[tokio::main]`. \
             It opens up to four connections, one for every 24 calls in flight."
@@ -237,17 +240,17 @@ impl Defaults {
             Contestant::new(TONIC_MANY, || self.many.throughput(at_a_time)),
             Contestant::new(WARDKEEP_DEFAULT, || self.wardkeep.throughput(at_a_time)),
         ];
-        side_by_side((&name, &about), &THROUGHPUT, TONIC_DEFAULT, rounds, contestants)
+        in_short_turns((&name, &about), (&THROUGHPUT, &[]), TONIC_DEFAULT, rounds, contestants)
     }
 
     fn latency(&self, rounds: usize) -> Table {
-        let about = "The same servers and clients, with one call after another for 3 s.";
+        let about = "The same servers and clients, with one call after another.";
         let contestants = vec![
             Contestant::new(TONIC_DEFAULT, || self.tonic.one_by_one(Duration::ZERO)),
             Contestant::new(WARDKEEP_DEFAULT, || self.wardkeep.one_by_one(Duration::ZERO)),
         ];
         let name = "Default set-ups, one call in flight";
-        side_by_side_in((name, about), (&LATENCY, &[1]), TONIC_DEFAULT, rounds, contestants)
+        in_short_turns((name, about), (&LATENCY, &[1]), TONIC_DEFAULT, rounds, contestants)
     }
 }
 

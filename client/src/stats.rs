@@ -30,6 +30,7 @@ pub(crate) struct Stats {
     pub(crate) renewed: AtomicU64,
     pub(crate) connections: AtomicU64,
     pub(crate) connection_errors: AtomicU64,
+    pub(crate) connections_lost: AtomicU64,
     /// By name of the member. Counts are kept when a member leaves the directory.
     wins: Mutex<BTreeMap<String, Arc<AtomicU64>>>,
 }
@@ -90,6 +91,8 @@ pub struct StatsSnapshot {
     pub connections: u64,
     /// Connections that could not be opened.
     pub connection_errors: u64,
+    /// Connections that ended with an error, or whose server stopped answering pings.
+    pub connections_lost: u64,
     /// Replies that callers got, by name of the member that sent them.
     pub wins: BTreeMap<String, u64>,
     /// What the channel knows about each member now.
@@ -154,6 +157,7 @@ impl Stats {
             renewed: self.renewed.load(Relaxed),
             connections: self.connections.load(Relaxed),
             connection_errors: self.connection_errors.load(Relaxed),
+            connections_lost: self.connections_lost.load(Relaxed),
             wins: wins.iter().map(|(name, n)| (name.clone(), n.load(Relaxed))).collect(),
             members: BTreeMap::new(),
         }

@@ -188,10 +188,7 @@ async fn flood(way: &str, at_a_time: usize, cancels: u64) -> Vec<f64> {
     done.store(true, Relaxed);
     callers.join_all().await;
     let lost = match &*way {
-        Way::Ours(channel) => {
-            let stats = channel.stats();
-            stats.connections as f64 - (CONNECTIONS * uris.len()) as f64 - stats.renewed as f64
-        }
+        Way::Ours(channel) => channel.stats().connections_lost as f64,
         Way::Naive(..) => opened.load(Relaxed) as f64 - uris.len() as f64,
     };
     drop((way, stop));
@@ -200,9 +197,6 @@ async fn flood(way: &str, at_a_time: usize, cancels: u64) -> Vec<f64> {
     let (failed, cancelled) = (failed.load(Relaxed) as f64, cancelled as f64);
     vec![cancelled, cancelled / seconds, failed, lost, mib, mib_late, tasks, tasks_late]
 }
-
-/// Connections that the client opens to each node when there are so many calls.
-const CONNECTIONS: usize = 4;
 
 /// Means of memory and tasks over many samples, because both vary from moment to moment.
 #[derive(Default)]

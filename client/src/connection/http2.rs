@@ -164,16 +164,17 @@ pub(super) struct Driver {
 impl Driver {
     /// Runs until the connection ends, or until the server does not answer a ping. `is_used` says whether calls
     /// are in progress.
-    pub(super) async fn run(self, pings: Pings, is_used: impl Fn() -> bool) {
+    ///
+    /// # Errors
+    /// Fails unless one of the two sides has closed the connection in order.
+    pub(super) async fn run(self, pings: Pings, is_used: impl Fn() -> bool) -> Result<(), BoxError> {
         let Self { connection, pings: ping_pong, received } = self;
         let is_due = || pings == Pings::Quick || is_used();
         let silent = until_silent(ping_pong, pings.times(), &received, is_due);
         select! {
             biased;
-            ended = connection => if let Err(error) = ended {
-                tracing::debug!(%error, "an HTTP/2 connection failed");
-            },
-            () = silent => tracing::debug!("the server does not answer pings; connection closed"),
+            ended = connection => Ok(ended?),
+            () = silent => Err("the server does not answer pings".into()),
         }
     }
 }

@@ -245,8 +245,12 @@ impl Opening {
             self.pool.free.add_permits(streams);
             open.connections.len() > 1
         };
+        let stats = self.pool.dialer.stats.clone();
         drop(self);
-        drive(driver, pings, &pool, &which, further).await;
+        if let Err(error) = drive(driver, pings, &pool, &which, further).await {
+            stats.connections_lost.fetch_add(1, Relaxed);
+            tracing::debug!(%error, "an HTTP/2 connection failed");
+        }
         // Calls that wait for one of its streams need another connection.
         if let Some(pool) = pool.upgrade() {
             pool.changed.notify_waiters();
@@ -268,7 +272,7 @@ impl Drop for Opening {
 }
 
 /// Drives a connection until it ends. A `further` connection, one beside others, is closed when it is idle.
-async fn drive(driver: Driver, pings: Pings, pool: &Weak<Pool>, which: &Weak<Connection>, further: bool) {
+async fn drive(driver: Driver, pings: Pings, pool: &Weak<Pool>, which: &Weak<Connection>, further: bool) -> Result<(), BoxError> {
     // The pool has one reference, and each call another.
     let mut running = pin!(driver.run(pings, || which.strong_count() > 1));
     let idle = async {
@@ -280,10 +284,10 @@ async fn drive(driver: Driver, pings: Pings, pool: &Weak<Pool>, which: &Weak<Con
         }
     };
     tokio::select! {
-        () = &mut running => return,
+        ended = &mut running => return ended,
         () = idle, if further => {}
     }
-    running.await;
+    running.await
 }
 
 impl Stream {
