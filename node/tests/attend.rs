@@ -197,7 +197,8 @@ async fn a_held_ward_stays_down_when_the_node_is_alone() {
         session.command(7, stop_of(1)).await.unwrap();
         session.exit().await;
         drop((session, supervisor));
-        node.until(|now| !now.attending).await;
+        // The latest snapshot may still be the one from before the session.
+        node.until(|now| !now.attending && find(now, "fragile").state() == WardState::Stopped).await;
         node.never(4 * GRACE, |now| find(now, "fragile").state() != WardState::Stopped).await;
     })
     .await;
