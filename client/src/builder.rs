@@ -6,7 +6,7 @@ use http::{Request, Response, Uri};
 use tokio::{sync::watch, time::Instant};
 use tonic::body::Body;
 use tower::{Layer, Service, ServiceExt as _};
-use wardkeep_proto::{Error, error::Code, tls::Tls};
+use wardkeep_proto::{Error, error::Code, supervisors::Supervisors, tls::Tls};
 
 use crate::{
     CallObserver, Codes, ConfigError, Follower, Member, Replicated, Stats, WellFormedLayer,
@@ -60,7 +60,8 @@ impl ReplicatedBuilder {
     }
 
     /// Follows the directory of the supervisor at `uri`: its views replace the members. `service` is the full
-    /// name of a gRPC service that the members must offer. An empty name means all members.
+    /// name of a gRPC service that the members must offer. An empty name means all members. For several
+    /// supervisors that share a store, separate their addresses with commas.
     ///
     /// If the directory cannot be reached, the last view stays in use. Calls made before the first view wait
     /// for it, for at most the [connect timeout](Self::connect_timeout).
@@ -232,14 +233,16 @@ impl ReplicatedBuilder {
                 Ok(self.build_static())
             };
         };
-        let address = address(&uri)?;
+        let supervisors = Supervisors::parse(&uri)?;
         let why_none = format!("the directory {uri} has not answered yet");
         let (source, known) = watch::channel(Source { seen: false, why_none });
         let replicated = self.assemble(known);
         let Shared { members, tasks, .. } = &*replicated.shared;
-        let pool = Arc::new(Pool::new(address, members.wiring.dialer.clone()));
+        let (address, dialer) =
+            (supervisors.first().clone(), members.wiring.dialer.for_supervisors(supervisors));
         let channel = tower::service_fn(move |request| {
-            let pool = pool.clone();
+            // Each watch has a connection of its own, because another supervisor may be the best by now.
+            let pool = Arc::new(Pool::new(address.clone(), dialer.clone()));
             async move { pool.stream(Pings::Quick).await?.send(request)?.await }
         });
         let follower = Follower {

@@ -16,9 +16,8 @@ use tokio::{
 use tonic::{Status, transport::Channel};
 use uuid::Uuid;
 use wardkeep_proto::{
-    Error, ResultExt as _, duration,
-    endpoint::{node_endpoint, tls_endpoint},
-    new_id,
+    Error, ResultExt as _, duration, new_id,
+    supervisors::Supervisors,
     tls::{Server, Tls, connector},
     v1::{self, JobPriority, JobState, jobs_client::JobsClient},
 };
@@ -117,12 +116,13 @@ impl Job {
 }
 
 impl Jobs {
-    /// The jobs of the supervisor at this address. It is connected when it is first needed.
+    /// The jobs of the supervisor at this address, or of several whose addresses are separated by commas. It is
+    /// connected when it is first needed.
     ///
     /// # Errors
     /// Fails if `uri` does not look like `http://host:port`.
     pub fn at(uri: &str) -> Result<Self, Error> {
-        Ok(Self::over(node_endpoint(uri)?.connect_lazy(), JoinSet::new()))
+        Ok(Self::over(Supervisors::parse(uri)?.channel(None)?, JoinSet::new()))
     }
 
     /// Like [`at`](Self::at), with mutual TLS. Pass `wardkeep_tls::Credentials`. Jobs run with their rights.
@@ -132,7 +132,7 @@ impl Jobs {
     pub fn with_tls(uri: &str, credentials: impl Tls) -> Result<Self, Error> {
         let renewing = JoinSet::from_iter([credentials.keep_renewed(None)]);
         let connector = connector(Arc::new(credentials), Server::Supervisor);
-        Ok(Self::over(tls_endpoint(uri)?.connect_with_connector_lazy(connector), renewing))
+        Ok(Self::over(Supervisors::parse(uri)?.channel(Some(connector))?, renewing))
     }
 
     fn over(channel: Channel, renewing: JoinSet<Infallible>) -> Self {

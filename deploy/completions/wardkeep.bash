@@ -73,6 +73,9 @@ _wardkeep() {
             wardkeep,stop)
                 cmd="wardkeep__subcmd__stop"
                 ;;
+            wardkeep,store)
+                cmd="wardkeep__subcmd__store"
+                ;;
             wardkeep,tls)
                 cmd="wardkeep__subcmd__tls"
                 ;;
@@ -202,6 +205,9 @@ _wardkeep() {
             wardkeep__subcmd__help,stop)
                 cmd="wardkeep__subcmd__help__subcmd__stop"
                 ;;
+            wardkeep__subcmd__help,store)
+                cmd="wardkeep__subcmd__help__subcmd__store"
+                ;;
             wardkeep__subcmd__help,tls)
                 cmd="wardkeep__subcmd__help__subcmd__tls"
                 ;;
@@ -285,6 +291,12 @@ _wardkeep() {
                 ;;
             wardkeep__subcmd__help__subcmd__serve,supervisor)
                 cmd="wardkeep__subcmd__help__subcmd__serve__subcmd__supervisor"
+                ;;
+            wardkeep__subcmd__help__subcmd__store,export)
+                cmd="wardkeep__subcmd__help__subcmd__store__subcmd__export"
+                ;;
+            wardkeep__subcmd__help__subcmd__store,import)
+                cmd="wardkeep__subcmd__help__subcmd__store__subcmd__import"
                 ;;
             wardkeep__subcmd__help__subcmd__tls,init)
                 cmd="wardkeep__subcmd__help__subcmd__tls__subcmd__init"
@@ -448,6 +460,24 @@ _wardkeep() {
             wardkeep__subcmd__serve__subcmd__help,supervisor)
                 cmd="wardkeep__subcmd__serve__subcmd__help__subcmd__supervisor"
                 ;;
+            wardkeep__subcmd__store,export)
+                cmd="wardkeep__subcmd__store__subcmd__export"
+                ;;
+            wardkeep__subcmd__store,help)
+                cmd="wardkeep__subcmd__store__subcmd__help"
+                ;;
+            wardkeep__subcmd__store,import)
+                cmd="wardkeep__subcmd__store__subcmd__import"
+                ;;
+            wardkeep__subcmd__store__subcmd__help,export)
+                cmd="wardkeep__subcmd__store__subcmd__help__subcmd__export"
+                ;;
+            wardkeep__subcmd__store__subcmd__help,help)
+                cmd="wardkeep__subcmd__store__subcmd__help__subcmd__help"
+                ;;
+            wardkeep__subcmd__store__subcmd__help,import)
+                cmd="wardkeep__subcmd__store__subcmd__help__subcmd__import"
+                ;;
             wardkeep__subcmd__tls,help)
                 cmd="wardkeep__subcmd__tls__subcmd__help"
                 ;;
@@ -551,7 +581,7 @@ _wardkeep() {
 
     case "${cmd}" in
         wardkeep)
-            opts="-o -v -h -V --supervisor --output --tls-dir --timeout --log-format --verbose --help --version status top web node ward group config error explain events call job tls join health completions show start stop restart serve proxy help"
+            opts="-o -v -h -V --supervisor --output --tls-dir --timeout --log-format --verbose --help --version status top web node ward group config error explain events call job tls store join health completions show start stop restart serve proxy help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 1 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -1481,7 +1511,7 @@ _wardkeep() {
             return 0
             ;;
         wardkeep__subcmd__help)
-            opts="status top web node ward group config error explain events call job tls join health completions show start stop restart serve proxy help"
+            opts="status top web node ward group config error explain events call job tls store join health completions show start stop restart serve proxy help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -2085,6 +2115,48 @@ _wardkeep() {
         wardkeep__subcmd__help__subcmd__stop)
             opts=""
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 3 ]] ; then
+                COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
+                return 0
+            fi
+            case "${prev}" in
+                *)
+                    COMPREPLY=()
+                    ;;
+            esac
+            COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
+            return 0
+            ;;
+        wardkeep__subcmd__help__subcmd__store)
+            opts="export import"
+            if [[ ${cur} == -* || ${COMP_CWORD} -eq 3 ]] ; then
+                COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
+                return 0
+            fi
+            case "${prev}" in
+                *)
+                    COMPREPLY=()
+                    ;;
+            esac
+            COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
+            return 0
+            ;;
+        wardkeep__subcmd__help__subcmd__store__subcmd__export)
+            opts=""
+            if [[ ${cur} == -* || ${COMP_CWORD} -eq 4 ]] ; then
+                COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
+                return 0
+            fi
+            case "${prev}" in
+                *)
+                    COMPREPLY=()
+                    ;;
+            esac
+            COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
+            return 0
+            ;;
+        wardkeep__subcmd__help__subcmd__store__subcmd__import)
+            opts=""
+            if [[ ${cur} == -* || ${COMP_CWORD} -eq 4 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
             fi
@@ -3691,7 +3763,7 @@ _wardkeep() {
             return 0
             ;;
         wardkeep__subcmd__serve__subcmd__supervisor)
-            opts="-v -o -h --config --listen --http-listen --data-dir --public-metrics --insecure --check --log-format --verbose --supervisor --output --tls-dir --timeout --help"
+            opts="-v -o -h --config --listen --http-listen --data-dir --public-metrics --insecure --check --store --store-password-file --store-secret-file --advertise --log-format --verbose --supervisor --output --tls-dir --timeout --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 3 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -3710,6 +3782,22 @@ _wardkeep() {
                     return 0
                     ;;
                 --data-dir)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --store)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --store-password-file)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --store-secret-file)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --advertise)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
@@ -3904,13 +3992,227 @@ _wardkeep() {
             COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
             return 0
             ;;
-        wardkeep__subcmd__tls)
-            opts="-o -v -h --supervisor --output --tls-dir --timeout --log-format --verbose --help init token ls revoke rotate renew status help"
+        wardkeep__subcmd__store)
+            opts="-o -v -h --supervisor --output --tls-dir --timeout --log-format --verbose --help export import help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
             fi
             case "${prev}" in
+                --supervisor)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --output)
+                    COMPREPLY=($(compgen -W "table wide json jsonl name" -- "${cur}"))
+                    return 0
+                    ;;
+                -o)
+                    COMPREPLY=($(compgen -W "table wide json jsonl name" -- "${cur}"))
+                    return 0
+                    ;;
+                --tls-dir)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --timeout)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --log-format)
+                    COMPREPLY=($(compgen -W "text json" -- "${cur}"))
+                    return 0
+                    ;;
+                *)
+                    COMPREPLY=()
+                    ;;
+            esac
+            COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
+            return 0
+            ;;
+        wardkeep__subcmd__store__subcmd__export)
+            opts="-o -v -h --data-dir --store --store-password-file --store-secret-file --supervisor --output --tls-dir --timeout --log-format --verbose --help"
+            if [[ ${cur} == -* || ${COMP_CWORD} -eq 3 ]] ; then
+                COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
+                return 0
+            fi
+            case "${prev}" in
+                --data-dir)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --store)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --store-password-file)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --store-secret-file)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --supervisor)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --output)
+                    COMPREPLY=($(compgen -W "table wide json jsonl name" -- "${cur}"))
+                    return 0
+                    ;;
+                -o)
+                    COMPREPLY=($(compgen -W "table wide json jsonl name" -- "${cur}"))
+                    return 0
+                    ;;
+                --tls-dir)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --timeout)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --log-format)
+                    COMPREPLY=($(compgen -W "text json" -- "${cur}"))
+                    return 0
+                    ;;
+                *)
+                    COMPREPLY=()
+                    ;;
+            esac
+            COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
+            return 0
+            ;;
+        wardkeep__subcmd__store__subcmd__help)
+            opts="export import help"
+            if [[ ${cur} == -* || ${COMP_CWORD} -eq 3 ]] ; then
+                COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
+                return 0
+            fi
+            case "${prev}" in
+                *)
+                    COMPREPLY=()
+                    ;;
+            esac
+            COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
+            return 0
+            ;;
+        wardkeep__subcmd__store__subcmd__help__subcmd__export)
+            opts=""
+            if [[ ${cur} == -* || ${COMP_CWORD} -eq 4 ]] ; then
+                COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
+                return 0
+            fi
+            case "${prev}" in
+                *)
+                    COMPREPLY=()
+                    ;;
+            esac
+            COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
+            return 0
+            ;;
+        wardkeep__subcmd__store__subcmd__help__subcmd__help)
+            opts=""
+            if [[ ${cur} == -* || ${COMP_CWORD} -eq 4 ]] ; then
+                COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
+                return 0
+            fi
+            case "${prev}" in
+                *)
+                    COMPREPLY=()
+                    ;;
+            esac
+            COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
+            return 0
+            ;;
+        wardkeep__subcmd__store__subcmd__help__subcmd__import)
+            opts=""
+            if [[ ${cur} == -* || ${COMP_CWORD} -eq 4 ]] ; then
+                COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
+                return 0
+            fi
+            case "${prev}" in
+                *)
+                    COMPREPLY=()
+                    ;;
+            esac
+            COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
+            return 0
+            ;;
+        wardkeep__subcmd__store__subcmd__import)
+            opts="-o -v -h --data-dir --store --store-password-file --store-secret-file --supervisor --output --tls-dir --timeout --log-format --verbose --help"
+            if [[ ${cur} == -* || ${COMP_CWORD} -eq 3 ]] ; then
+                COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
+                return 0
+            fi
+            case "${prev}" in
+                --data-dir)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --store)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --store-password-file)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --store-secret-file)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --supervisor)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --output)
+                    COMPREPLY=($(compgen -W "table wide json jsonl name" -- "${cur}"))
+                    return 0
+                    ;;
+                -o)
+                    COMPREPLY=($(compgen -W "table wide json jsonl name" -- "${cur}"))
+                    return 0
+                    ;;
+                --tls-dir)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --timeout)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --log-format)
+                    COMPREPLY=($(compgen -W "text json" -- "${cur}"))
+                    return 0
+                    ;;
+                *)
+                    COMPREPLY=()
+                    ;;
+            esac
+            COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
+            return 0
+            ;;
+        wardkeep__subcmd__tls)
+            opts="-o -v -h --store --store-password-file --store-secret-file --supervisor --output --tls-dir --timeout --log-format --verbose --help init token ls revoke rotate renew status help"
+            if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
+                COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
+                return 0
+            fi
+            case "${prev}" in
+                --store)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --store-password-file)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --store-secret-file)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
                 --supervisor)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
@@ -4069,7 +4371,7 @@ _wardkeep() {
             return 0
             ;;
         wardkeep__subcmd__tls__subcmd__init)
-            opts="-o -v -h --name --lifetime --ttl --token-file --supervisor --output --tls-dir --timeout --log-format --verbose --help"
+            opts="-o -v -h --name --lifetime --ttl --token-file --store --store-password-file --store-secret-file --supervisor --output --tls-dir --timeout --log-format --verbose --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 3 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -4088,6 +4390,18 @@ _wardkeep() {
                     return 0
                     ;;
                 --token-file)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --store)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --store-password-file)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --store-secret-file)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
@@ -4123,12 +4437,24 @@ _wardkeep() {
             return 0
             ;;
         wardkeep__subcmd__tls__subcmd__ls)
-            opts="-o -v -h --supervisor --output --tls-dir --timeout --log-format --verbose --help"
+            opts="-o -v -h --store --store-password-file --store-secret-file --supervisor --output --tls-dir --timeout --log-format --verbose --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 3 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
             fi
             case "${prev}" in
+                --store)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --store-password-file)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --store-secret-file)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
                 --supervisor)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
@@ -4161,12 +4487,24 @@ _wardkeep() {
             return 0
             ;;
         wardkeep__subcmd__tls__subcmd__renew)
-            opts="-o -v -h --supervisor --output --tls-dir --timeout --log-format --verbose --help"
+            opts="-o -v -h --store --store-password-file --store-secret-file --supervisor --output --tls-dir --timeout --log-format --verbose --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 3 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
             fi
             case "${prev}" in
+                --store)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --store-password-file)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --store-secret-file)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
                 --supervisor)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
@@ -4199,12 +4537,24 @@ _wardkeep() {
             return 0
             ;;
         wardkeep__subcmd__tls__subcmd__revoke)
-            opts="-o -v -h --supervisor --output --tls-dir --timeout --log-format --verbose --help"
+            opts="-o -v -h --store --store-password-file --store-secret-file --supervisor --output --tls-dir --timeout --log-format --verbose --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 3 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
             fi
             case "${prev}" in
+                --store)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --store-password-file)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --store-secret-file)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
                 --supervisor)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
@@ -4237,12 +4587,24 @@ _wardkeep() {
             return 0
             ;;
         wardkeep__subcmd__tls__subcmd__rotate)
-            opts="-o -v -h --finish --force --supervisor --output --tls-dir --timeout --log-format --verbose --help"
+            opts="-o -v -h --finish --force --store --store-password-file --store-secret-file --supervisor --output --tls-dir --timeout --log-format --verbose --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 3 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
             fi
             case "${prev}" in
+                --store)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --store-password-file)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --store-secret-file)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
                 --supervisor)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
@@ -4275,12 +4637,24 @@ _wardkeep() {
             return 0
             ;;
         wardkeep__subcmd__tls__subcmd__status)
-            opts="-o -v -h --supervisor --output --tls-dir --timeout --log-format --verbose --help"
+            opts="-o -v -h --store --store-password-file --store-secret-file --supervisor --output --tls-dir --timeout --log-format --verbose --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 3 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
             fi
             case "${prev}" in
+                --store)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --store-password-file)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --store-secret-file)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
                 --supervisor)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
@@ -4313,7 +4687,7 @@ _wardkeep() {
             return 0
             ;;
         wardkeep__subcmd__tls__subcmd__token)
-            opts="-o -v -h --role --name --ttl --token-file --supervisor --output --tls-dir --timeout --log-format --verbose --help"
+            opts="-o -v -h --role --name --ttl --token-file --store --store-password-file --store-secret-file --supervisor --output --tls-dir --timeout --log-format --verbose --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 3 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -4332,6 +4706,18 @@ _wardkeep() {
                     return 0
                     ;;
                 --token-file)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --store)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --store-password-file)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --store-secret-file)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;

@@ -24,7 +24,7 @@ function __fish_wardkeep_using_subcommand
     contains -- $cmd[1] $argv
 end
 
-complete -c wardkeep -n "__fish_wardkeep_needs_command" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_needs_command" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_needs_command" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -50,6 +50,7 @@ complete -c wardkeep -n "__fish_wardkeep_needs_command" -f -a "events" -d 'List 
 complete -c wardkeep -n "__fish_wardkeep_needs_command" -f -a "call" -d 'Call a gRPC method with JSON, through server reflection'
 complete -c wardkeep -n "__fish_wardkeep_needs_command" -f -a "job" -d 'Add, list, show, retry and cancel jobs: calls that are stored until a node has carried them out'
 complete -c wardkeep -n "__fish_wardkeep_needs_command" -f -a "tls" -d 'Manage the certificates with which machines trust each other'
+complete -c wardkeep -n "__fish_wardkeep_needs_command" -f -a "store" -d 'Back up history and jobs, restore them, or move them to PostgreSQL'
 complete -c wardkeep -n "__fish_wardkeep_needs_command" -f -a "join" -d 'Get a certificate for this machine, with a token from `wardkeep tls token`'
 complete -c wardkeep -n "__fish_wardkeep_needs_command" -f -a "health" -d 'Check the gRPC health of a server'
 complete -c wardkeep -n "__fish_wardkeep_needs_command" -f -a "completions" -d 'Print a completion script for your shell'
@@ -60,7 +61,7 @@ complete -c wardkeep -n "__fish_wardkeep_needs_command" -f -a "restart" -d 'Rest
 complete -c wardkeep -n "__fish_wardkeep_needs_command" -f -a "serve" -d 'Run a supervisor or a node'
 complete -c wardkeep -n "__fish_wardkeep_needs_command" -f -a "proxy" -d 'Give callers in any language replicated requests, on a local port'
 complete -c wardkeep -n "__fish_wardkeep_needs_command" -f -a "help" -d 'Print this message or the help of the given subcommand(s)'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand status" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand status" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand status" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -73,7 +74,7 @@ json\t'One JSON object per line'"
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand status" -s a -l all -d 'List every node and ward, even in a large fleet'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand status" -s v -l verbose -d 'Log more; -vv logs everything'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand status" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand top" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand top" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand top" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -86,7 +87,7 @@ json\t'One JSON object per line'"
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand top" -s v -l verbose -d 'Log more; -vv logs everything'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand top" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand web" -l port -d 'Port on 127.0.0.1 [default: any free one]' -r
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand web" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand web" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand web" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -99,7 +100,7 @@ json\t'One JSON object per line'"
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand web" -l open -d 'Open the link in your browser'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand web" -s v -l verbose -d 'Log more; -vv logs everything'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand web" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and not __fish_seen_subcommand_from ls show restart drain undrain forget help" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and not __fish_seen_subcommand_from ls show restart drain undrain forget help" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and not __fish_seen_subcommand_from ls show restart drain undrain forget help" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -127,7 +128,7 @@ restarts\t'Most restarts first'
 memory\t'Most memory first (process wards only)'
 cpu\t'Highest CPU use first (process wards only)'
 work\t'Most work in progress first'"
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from ls" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from ls" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from ls" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -140,7 +141,7 @@ json\t'One JSON object per line'"
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from ls" -s r -l reverse -d 'Reverse the order'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from ls" -s v -l verbose -d 'Log more; -vv logs everything'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from ls" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from show" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from show" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from show" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -156,7 +157,7 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from restart" -l pause -d 'Pause between batches' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from restart" -l reason -d 'Reason to record in the history' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from restart" -l drain-timeout -d 'How long work in progress may take to finish [default: 10s]' -r
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from restart" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from restart" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from restart" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -173,7 +174,7 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from restart" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from drain" -l reason -d 'Reason to record in the history' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from drain" -l drain-timeout -d 'How long work in progress may take to finish [default: 10s]' -r
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from drain" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from drain" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from drain" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -188,7 +189,7 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from drain" -s v -l verbose -d 'Log more; -vv logs everything'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from drain" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from undrain" -l reason -d 'Reason to record in the history' -r
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from undrain" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from undrain" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from undrain" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -203,7 +204,7 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from undrain" -s v -l verbose -d 'Log more; -vv logs everything'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from undrain" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from forget" -l reason -d 'Reason to record in the history' -r
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from forget" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from forget" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from forget" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -225,7 +226,7 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from help" -f -a "undrain" -d 'Take a node back into service'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from help" -f -a "forget" -d 'Remove nodes that will not come back from the list'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from help" -f -a "help" -d 'Print this message or the help of the given subcommand(s)'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and not __fish_seen_subcommand_from ls show start stop logs restart unblock help" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and not __fish_seen_subcommand_from ls show start stop logs restart unblock help" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and not __fish_seen_subcommand_from ls show start stop logs restart unblock help" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -254,7 +255,7 @@ restarts\t'Most restarts first'
 memory\t'Most memory first (process wards only)'
 cpu\t'Highest CPU use first (process wards only)'
 work\t'Most work in progress first'"
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from ls" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from ls" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from ls" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -267,7 +268,7 @@ json\t'One JSON object per line'"
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from ls" -s r -l reverse -d 'Reverse the order'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from ls" -s v -l verbose -d 'Log more; -vv logs everything'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from ls" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from show" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from show" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from show" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -280,7 +281,7 @@ json\t'One JSON object per line'"
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from show" -s v -l verbose -d 'Log more; -vv logs everything'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from show" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from start" -l reason -d 'Reason to record in the history' -r
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from start" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from start" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from start" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -295,7 +296,7 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from start" -s v -l verbose -d 'Log more; -vv logs everything'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from start" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from stop" -l reason -d 'Reason to record in the history' -r
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from stop" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from stop" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from stop" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -310,7 +311,7 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from stop" -s v -l verbose -d 'Log more; -vv logs everything'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from stop" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from logs" -s n -l limit -d 'Begin with the newest N lines' -r
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from logs" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from logs" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from logs" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -324,7 +325,7 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from logs" -s v -l verbose -d 'Log more; -vv logs everything'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from logs" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from restart" -l reason -d 'Reason to record in the history' -r
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from restart" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from restart" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from restart" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -339,7 +340,7 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from restart" -s v -l verbose -d 'Log more; -vv logs everything'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from restart" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from unblock" -l reason -d 'Reason to record in the history' -r
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from unblock" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from unblock" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from unblock" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -361,7 +362,7 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from help" -f -a "restart" -d 'Restart wards'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from help" -f -a "unblock" -d 'Accept requests again that all nodes refuse because processes died of them'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from help" -f -a "help" -d 'Print this message or the help of the given subcommand(s)'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand group; and not __fish_seen_subcommand_from ls show start help" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand group; and not __fish_seen_subcommand_from ls show start help" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand group; and not __fish_seen_subcommand_from ls show start help" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -383,7 +384,7 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand group; and __fish_seen
 gave-up\t''"
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand group; and __fish_seen_subcommand_from ls" -l sort -d 'Sort by this column: names from A to Z, or most restarts first' -r -f -a "name\t'Names from A to Z'
 restarts\t'Most restarts within the period first'"
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand group; and __fish_seen_subcommand_from ls" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand group; and __fish_seen_subcommand_from ls" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand group; and __fish_seen_subcommand_from ls" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -395,7 +396,7 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand group; and __fish_seen
 json\t'One JSON object per line'"
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand group; and __fish_seen_subcommand_from ls" -s v -l verbose -d 'Log more; -vv logs everything'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand group; and __fish_seen_subcommand_from ls" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand group; and __fish_seen_subcommand_from show" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand group; and __fish_seen_subcommand_from show" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand group; and __fish_seen_subcommand_from show" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -408,7 +409,7 @@ json\t'One JSON object per line'"
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand group; and __fish_seen_subcommand_from show" -s v -l verbose -d 'Log more; -vv logs everything'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand group; and __fish_seen_subcommand_from show" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand group; and __fish_seen_subcommand_from start" -l reason -d 'Reason to record in the history' -r
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand group; and __fish_seen_subcommand_from start" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand group; and __fish_seen_subcommand_from start" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand group; and __fish_seen_subcommand_from start" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -426,7 +427,7 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand group; and __fish_seen
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand group; and __fish_seen_subcommand_from help" -f -a "show" -d 'Show one group'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand group; and __fish_seen_subcommand_from help" -f -a "start" -d 'Start all wards of a group, one by one, after the group gave up or was stopped'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand group; and __fish_seen_subcommand_from help" -f -a "help" -d 'Print this message or the help of the given subcommand(s)'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand config; and not __fish_seen_subcommand_from apply help" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand config; and not __fish_seen_subcommand_from apply help" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand config; and not __fish_seen_subcommand_from apply help" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -441,7 +442,7 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand config; and not __fish
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand config; and not __fish_seen_subcommand_from apply help" -f -a "apply" -d 'Read configuration files again, show what has changed, and apply it'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand config; and not __fish_seen_subcommand_from apply help" -f -a "help" -d 'Print this message or the help of the given subcommand(s)'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand config; and __fish_seen_subcommand_from apply" -l reason -d 'Reason to record in the history' -r
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand config; and __fish_seen_subcommand_from apply" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand config; and __fish_seen_subcommand_from apply" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand config; and __fish_seen_subcommand_from apply" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -458,7 +459,7 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand config; and __fish_see
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand config; and __fish_seen_subcommand_from apply" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand config; and __fish_seen_subcommand_from help" -f -a "apply" -d 'Read configuration files again, show what has changed, and apply it'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand config; and __fish_seen_subcommand_from help" -f -a "help" -d 'Print this message or the help of the given subcommand(s)'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand error; and not __fish_seen_subcommand_from ls show symbolize help" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand error; and not __fish_seen_subcommand_from ls show symbolize help" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand error; and not __fish_seen_subcommand_from ls show symbolize help" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -478,7 +479,7 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand error; and __fish_seen
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand error; and __fish_seen_subcommand_from ls" -s l -l label -d 'Only nodes with this label, zone or machine; can be repeated' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand error; and __fish_seen_subcommand_from ls" -l sort -d 'Sort by this column: latest first, or most frequent first' -r -f -a "last\t'Latest first'
 count\t'Most frequent first'"
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand error; and __fish_seen_subcommand_from ls" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand error; and __fish_seen_subcommand_from ls" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand error; and __fish_seen_subcommand_from ls" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -490,7 +491,7 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand error; and __fish_seen
 json\t'One JSON object per line'"
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand error; and __fish_seen_subcommand_from ls" -s v -l verbose -d 'Log more; -vv logs everything'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand error; and __fish_seen_subcommand_from ls" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand error; and __fish_seen_subcommand_from show" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand error; and __fish_seen_subcommand_from show" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand error; and __fish_seen_subcommand_from show" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -503,7 +504,7 @@ json\t'One JSON object per line'"
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand error; and __fish_seen_subcommand_from show" -s v -l verbose -d 'Log more; -vv logs everything'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand error; and __fish_seen_subcommand_from show" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand error; and __fish_seen_subcommand_from symbolize" -l exe -d 'The unstripped binary of the same build, or its `objcopy --only-keep-debug` file' -r -F
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand error; and __fish_seen_subcommand_from symbolize" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand error; and __fish_seen_subcommand_from symbolize" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand error; and __fish_seen_subcommand_from symbolize" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -521,7 +522,7 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand error; and __fish_seen
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand error; and __fish_seen_subcommand_from help" -f -a "help" -d 'Print this message or the help of the given subcommand(s)'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand explain" -s n -l limit -d 'Only the newest N events [default: 100]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand explain" -l since -d 'Only events since then: how long ago (10m, 2h), or a time (2026-01-31T12:00:00Z)' -r
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand explain" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand explain" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand explain" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -539,7 +540,7 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand events" -l node -d 'On
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand events" -s l -l label -d 'Only nodes with this label, zone or machine; can be repeated' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand events" -l ward -d 'Only events of this ward: NODE/WARD, or WARD if only one node has it' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand events" -l kind -d 'Only events of this kind, for example ward_restart (KIND in -o wide); can be repeated' -r
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand events" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand events" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand events" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -564,7 +565,7 @@ quorum\t'Several nodes at once. Enough of them must give the same reply'"
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand call" -l delay -d 'With hedged and tied: how long to wait before trying the next node [default: 50ms; tied: 2ms]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand call" -l equal -d 'With quorum: number of equal replies needed [default: more than half]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand call" -l address -d 'Call this server directly, without a supervisor' -r
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand call" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand call" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand call" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -578,7 +579,7 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand call" -l unordered -d 
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand call" -l idempotent -d 'Allow sending the request more than once, although the method is not declared idempotent'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand call" -s v -l verbose -d 'Log more; -vv logs everything'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand call" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and not __fish_seen_subcommand_from add ls show retry cancel queues pause resume limit help" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and not __fish_seen_subcommand_from add ls show retry cancel queues pause resume limit help" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and not __fish_seen_subcommand_from add ls show retry cancel queues pause resume limit help" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -607,7 +608,7 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_s
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from add" -l priority -d 'Jobs with a higher priority begin first' -r -f -a "critical\t'Before all others'
 normal\t'The default'
 batch\t'After all others'"
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from add" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from add" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from add" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -629,7 +630,7 @@ dead\t'It has failed, and is not tried again'
 cancelled\t'It was cancelled'"
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from ls" -l queue -d 'Only jobs of this queue' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from ls" -s n -l limit -d 'Most jobs to list' -r
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from ls" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from ls" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from ls" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -641,7 +642,7 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_s
 json\t'One JSON object per line'"
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from ls" -s v -l verbose -d 'Log more; -vv logs everything'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from ls" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from show" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from show" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from show" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -653,7 +654,7 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_s
 json\t'One JSON object per line'"
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from show" -s v -l verbose -d 'Log more; -vv logs everything'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from show" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from retry" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from retry" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from retry" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -665,7 +666,7 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_s
 json\t'One JSON object per line'"
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from retry" -s v -l verbose -d 'Log more; -vv logs everything'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from retry" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from cancel" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from cancel" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from cancel" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -677,7 +678,7 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_s
 json\t'One JSON object per line'"
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from cancel" -s v -l verbose -d 'Log more; -vv logs everything'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from cancel" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from queues" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from queues" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from queues" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -689,7 +690,7 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_s
 json\t'One JSON object per line'"
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from queues" -s v -l verbose -d 'Log more; -vv logs everything'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from queues" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from pause" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from pause" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from pause" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -701,7 +702,7 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_s
 json\t'One JSON object per line'"
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from pause" -s v -l verbose -d 'Log more; -vv logs everything'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from pause" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from resume" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from resume" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from resume" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -716,7 +717,7 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_s
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from limit" -l concurrency -d 'How many of its jobs run at the same time' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from limit" -l rate -d 'How many of its jobs begin in a period: `100/s`, `20/5m`, or `off`' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from limit" -l key-rate -d 'The same for jobs with the same key' -r
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from limit" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from limit" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from limit" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -738,7 +739,10 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_s
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from help" -f -a "resume" -d 'Let the jobs of a paused queue begin again'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from help" -f -a "limit" -d 'Limit how many jobs of a queue run at the same time, or begin in a period'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from help" -f -a "help" -d 'Print this message or the help of the given subcommand(s)'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and not __fish_seen_subcommand_from init token ls revoke rotate renew status help" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and not __fish_seen_subcommand_from init token ls revoke rotate renew status help" -l store -d 'PostgreSQL database that several supervisors share: postgres://USER@HOST/DATABASE' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and not __fish_seen_subcommand_from init token ls revoke rotate renew status help" -l store-password-file -d 'File with the password for the database [default: the variable PGPASSWORD]' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and not __fish_seen_subcommand_from init token ls revoke rotate renew status help" -l store-secret-file -d 'File with the secret that encrypts the certificate authority in the database' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and not __fish_seen_subcommand_from init token ls revoke rotate renew status help" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and not __fish_seen_subcommand_from init token ls revoke rotate renew status help" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -762,7 +766,10 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_s
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from init" -l lifetime -d 'How long certificates are valid. They are renewed after a third of it' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from init" -l ttl -d 'Any number of machines can use the token for this long [default: one machine, within a day]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from init" -l token-file -d 'Write the token to this file instead of printing it' -r -F
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from init" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from init" -l store -d 'PostgreSQL database that several supervisors share: postgres://USER@HOST/DATABASE' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from init" -l store-password-file -d 'File with the password for the database [default: the variable PGPASSWORD]' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from init" -l store-secret-file -d 'File with the secret that encrypts the certificate authority in the database' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from init" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from init" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -782,7 +789,10 @@ proxy\t''"
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from token" -l name -d 'The only name that can join with it. It replaces a machine with that name [default: any free name]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from token" -l ttl -d 'Any number of machines can use the token for this long [default: one machine, within a day]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from token" -l token-file -d 'Write the token to this file instead of printing it' -r -F
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from token" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from token" -l store -d 'PostgreSQL database that several supervisors share: postgres://USER@HOST/DATABASE' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from token" -l store-password-file -d 'File with the password for the database [default: the variable PGPASSWORD]' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from token" -l store-secret-file -d 'File with the secret that encrypts the certificate authority in the database' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from token" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from token" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -794,7 +804,10 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_s
 json\t'One JSON object per line'"
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from token" -s v -l verbose -d 'Log more; -vv logs everything'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from token" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from ls" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from ls" -l store -d 'PostgreSQL database that several supervisors share: postgres://USER@HOST/DATABASE' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from ls" -l store-password-file -d 'File with the password for the database [default: the variable PGPASSWORD]' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from ls" -l store-secret-file -d 'File with the secret that encrypts the certificate authority in the database' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from ls" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from ls" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -806,7 +819,10 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_s
 json\t'One JSON object per line'"
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from ls" -s v -l verbose -d 'Log more; -vv logs everything'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from ls" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from revoke" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from revoke" -l store -d 'PostgreSQL database that several supervisors share: postgres://USER@HOST/DATABASE' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from revoke" -l store-password-file -d 'File with the password for the database [default: the variable PGPASSWORD]' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from revoke" -l store-secret-file -d 'File with the secret that encrypts the certificate authority in the database' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from revoke" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from revoke" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -818,7 +834,10 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_s
 json\t'One JSON object per line'"
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from revoke" -s v -l verbose -d 'Log more; -vv logs everything'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from revoke" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from rotate" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from rotate" -l store -d 'PostgreSQL database that several supervisors share: postgres://USER@HOST/DATABASE' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from rotate" -l store-password-file -d 'File with the password for the database [default: the variable PGPASSWORD]' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from rotate" -l store-secret-file -d 'File with the secret that encrypts the certificate authority in the database' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from rotate" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from rotate" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -832,7 +851,10 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_s
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from rotate" -l force -d 'Finish although machines still use the old authority. They have to join again'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from rotate" -s v -l verbose -d 'Log more; -vv logs everything'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from rotate" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from renew" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from renew" -l store -d 'PostgreSQL database that several supervisors share: postgres://USER@HOST/DATABASE' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from renew" -l store-password-file -d 'File with the password for the database [default: the variable PGPASSWORD]' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from renew" -l store-secret-file -d 'File with the secret that encrypts the certificate authority in the database' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from renew" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from renew" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -844,7 +866,10 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_s
 json\t'One JSON object per line'"
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from renew" -s v -l verbose -d 'Log more; -vv logs everything'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from renew" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from status" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from status" -l store -d 'PostgreSQL database that several supervisors share: postgres://USER@HOST/DATABASE' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from status" -l store-password-file -d 'File with the password for the database [default: the variable PGPASSWORD]' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from status" -l store-secret-file -d 'File with the secret that encrypts the certificate authority in the database' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from status" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from status" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -864,11 +889,61 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_s
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from help" -f -a "renew" -d 'Renew the certificate of this machine if it is due. Nodes and Rust clients do this by themselves'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from help" -f -a "status" -d 'Show the certificate of this machine'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from help" -f -a "help" -d 'Print this message or the help of the given subcommand(s)'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand store; and not __fish_seen_subcommand_from export import help" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand store; and not __fish_seen_subcommand_from export import help" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
+wide\t'A table with all columns'
+json\t'One JSON document'
+jsonl\t'One JSON document per line'
+name\t'Only names, one per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand store; and not __fish_seen_subcommand_from export import help" -l tls-dir -d 'Directory with your certificate [default: ~/.config/wardkeep/tls; for root /etc/wardkeep/tls]' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand store; and not __fish_seen_subcommand_from export import help" -l timeout -d 'How long to wait for an answer, or for a change to take effect (500ms, 30s, 2m)' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand store; and not __fish_seen_subcommand_from export import help" -l log-format -d 'Format of log lines' -r -f -a "text\t'Plain text'
+json\t'One JSON object per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand store; and not __fish_seen_subcommand_from export import help" -s v -l verbose -d 'Log more; -vv logs everything'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand store; and not __fish_seen_subcommand_from export import help" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand store; and not __fish_seen_subcommand_from export import help" -f -a "export" -d 'Write history, jobs and certificate authority to standard output'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand store; and not __fish_seen_subcommand_from export import help" -f -a "import" -d 'Fill an empty store from standard input: with all of an export, or nothing'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand store; and not __fish_seen_subcommand_from export import help" -f -a "help" -d 'Print this message or the help of the given subcommand(s)'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand store; and __fish_seen_subcommand_from export" -l data-dir -d 'Data directory of a supervisor. It takes precedence over --store' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand store; and __fish_seen_subcommand_from export" -l store -d 'PostgreSQL database that several supervisors share: postgres://USER@HOST/DATABASE' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand store; and __fish_seen_subcommand_from export" -l store-password-file -d 'File with the password for the database [default: the variable PGPASSWORD]' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand store; and __fish_seen_subcommand_from export" -l store-secret-file -d 'File with the secret that encrypts the certificate authority in the database' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand store; and __fish_seen_subcommand_from export" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand store; and __fish_seen_subcommand_from export" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
+wide\t'A table with all columns'
+json\t'One JSON document'
+jsonl\t'One JSON document per line'
+name\t'Only names, one per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand store; and __fish_seen_subcommand_from export" -l tls-dir -d 'Directory with your certificate [default: ~/.config/wardkeep/tls; for root /etc/wardkeep/tls]' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand store; and __fish_seen_subcommand_from export" -l timeout -d 'How long to wait for an answer, or for a change to take effect (500ms, 30s, 2m)' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand store; and __fish_seen_subcommand_from export" -l log-format -d 'Format of log lines' -r -f -a "text\t'Plain text'
+json\t'One JSON object per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand store; and __fish_seen_subcommand_from export" -s v -l verbose -d 'Log more; -vv logs everything'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand store; and __fish_seen_subcommand_from export" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand store; and __fish_seen_subcommand_from import" -l data-dir -d 'Data directory of a supervisor. It takes precedence over --store' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand store; and __fish_seen_subcommand_from import" -l store -d 'PostgreSQL database that several supervisors share: postgres://USER@HOST/DATABASE' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand store; and __fish_seen_subcommand_from import" -l store-password-file -d 'File with the password for the database [default: the variable PGPASSWORD]' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand store; and __fish_seen_subcommand_from import" -l store-secret-file -d 'File with the secret that encrypts the certificate authority in the database' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand store; and __fish_seen_subcommand_from import" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand store; and __fish_seen_subcommand_from import" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
+wide\t'A table with all columns'
+json\t'One JSON document'
+jsonl\t'One JSON document per line'
+name\t'Only names, one per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand store; and __fish_seen_subcommand_from import" -l tls-dir -d 'Directory with your certificate [default: ~/.config/wardkeep/tls; for root /etc/wardkeep/tls]' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand store; and __fish_seen_subcommand_from import" -l timeout -d 'How long to wait for an answer, or for a change to take effect (500ms, 30s, 2m)' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand store; and __fish_seen_subcommand_from import" -l log-format -d 'Format of log lines' -r -f -a "text\t'Plain text'
+json\t'One JSON object per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand store; and __fish_seen_subcommand_from import" -s v -l verbose -d 'Log more; -vv logs everything'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand store; and __fish_seen_subcommand_from import" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand store; and __fish_seen_subcommand_from help" -f -a "export" -d 'Write history, jobs and certificate authority to standard output'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand store; and __fish_seen_subcommand_from help" -f -a "import" -d 'Fill an empty store from standard input: with all of an export, or nothing'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand store; and __fish_seen_subcommand_from help" -f -a "help" -d 'Print this message or the help of the given subcommand(s)'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand join" -l token-file -d 'Read the token from this file' -r -F
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand join" -l name -d 'Name in the certificate. A node must have the same name [default: the name of the machine]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand join" -l host -d 'Host name at which clients reach this node; can be repeated [default: its IP address]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand join" -l address -d 'Where this machine reaches the supervisor, if not at the address in the token' -r
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand join" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand join" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand join" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -882,7 +957,7 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand join" -s v -l verbose 
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand join" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand health" -l address -d 'Address of the server [default: the supervisor]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand health" -l service -d 'Name of the service to check [default: the server as a whole]' -r
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand health" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand health" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand health" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -894,7 +969,7 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand health" -l log-format 
 json\t'One JSON object per line'"
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand health" -s v -l verbose -d 'Log more; -vv logs everything'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand health" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand completions" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand completions" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand completions" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -906,7 +981,7 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand completions" -l log-fo
 json\t'One JSON object per line'"
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand completions" -s v -l verbose -d 'Log more; -vv logs everything'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand completions" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand show" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand show" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand show" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -919,7 +994,7 @@ json\t'One JSON object per line'"
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand show" -s v -l verbose -d 'Log more; -vv logs everything'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand show" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand start" -l reason -d 'Reason to record in the history' -r
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand start" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand start" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand start" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -934,7 +1009,7 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand start" -s y -l yes -d 
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand start" -s v -l verbose -d 'Log more; -vv logs everything'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand start" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand stop" -l reason -d 'Reason to record in the history' -r
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand stop" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand stop" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand stop" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -949,7 +1024,7 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand stop" -s y -l yes -d '
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand stop" -s v -l verbose -d 'Log more; -vv logs everything'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand stop" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand restart" -l reason -d 'Reason to record in the history' -r
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand restart" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand restart" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand restart" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -965,7 +1040,7 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand restart" -s v -l verbo
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand restart" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and not __fish_seen_subcommand_from supervisor node help" -l log-format -d 'Format of log lines' -r -f -a "text\t'Plain text'
 json\t'One JSON object per line'"
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and not __fish_seen_subcommand_from supervisor node help" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and not __fish_seen_subcommand_from supervisor node help" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and not __fish_seen_subcommand_from supervisor node help" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -982,9 +1057,13 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from supervisor" -l listen -d 'Address to listen on [default: 127.0.0.1:7400; with a certificate, all addresses]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from supervisor" -l http-listen -d 'Address for metrics over HTTP, or "off" [default: 127.0.0.1:7480, if it is free]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from supervisor" -l data-dir -d 'Directory for the history [default: none; the history is lost when the supervisor ends]' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from supervisor" -l store -d 'PostgreSQL database that several supervisors share: postgres://USER@HOST/DATABASE' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from supervisor" -l store-password-file -d 'File with the password for the database [default: the variable PGPASSWORD]' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from supervisor" -l store-secret-file -d 'File with the secret that encrypts the certificate authority in the database' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from supervisor" -l advertise -d 'Where other supervisors reach this one [default: where it listens, or the name of this machine]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from supervisor" -l log-format -d 'Format of log lines' -r -f -a "text\t'Plain text'
 json\t'One JSON object per line'"
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from supervisor" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from supervisor" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from supervisor" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -1003,7 +1082,7 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from node" -l name -d 'Name of the node [default: the name in its certificate, or that of the machine]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from node" -l log-format -d 'Format of log lines' -r -f -a "text\t'Plain text'
 json\t'One JSON object per line'"
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from node" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from node" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from node" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -1035,7 +1114,7 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l allow-origin
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l token-file -d 'Join with the token in this file, unless there is a valid certificate' -r -F
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l log-format -d 'Format of log lines' -r -f -a "text\t'Plain text'
 json\t'One JSON object per line'"
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l supervisor -d 'Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -1047,29 +1126,30 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l insecure -d 
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l check -d 'Check the configuration, then exit'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -s v -l verbose -d 'Log more; -vv logs everything'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from status top web node ward group config error explain events call job tls join health completions show start stop restart serve proxy help" -f -a "status" -d 'Show the whole fleet on one screen, problems first'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from status top web node ward group config error explain events call job tls join health completions show start stop restart serve proxy help" -f -a "top" -d 'Watch the fleet live in the terminal'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from status top web node ward group config error explain events call job tls join health completions show start stop restart serve proxy help" -f -a "web" -d 'Watch and operate the fleet in a browser'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from status top web node ward group config error explain events call job tls join health completions show start stop restart serve proxy help" -f -a "node" -d 'List, show, restart, drain and forget nodes'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from status top web node ward group config error explain events call job tls join health completions show start stop restart serve proxy help" -f -a "ward" -d 'List, show, start, stop and restart wards, and read their logs'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from status top web node ward group config error explain events call job tls join health completions show start stop restart serve proxy help" -f -a "group" -d 'List, show and start groups of wards'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from status top web node ward group config error explain events call job tls join health completions show start stop restart serve proxy help" -f -a "config" -d 'Apply changed configuration files'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from status top web node ward group config error explain events call job tls join health completions show start stop restart serve proxy help" -f -a "error" -d 'List errors, and look one up by its ID'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from status top web node ward group config error explain events call job tls join health completions show start stop restart serve proxy help" -f -a "explain" -d 'Explain why a ward or node is in its state'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from status top web node ward group config error explain events call job tls join health completions show start stop restart serve proxy help" -f -a "events" -d 'List events, oldest first'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from status top web node ward group config error explain events call job tls join health completions show start stop restart serve proxy help" -f -a "call" -d 'Call a gRPC method with JSON, through server reflection'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from status top web node ward group config error explain events call job tls join health completions show start stop restart serve proxy help" -f -a "job" -d 'Add, list, show, retry and cancel jobs: calls that are stored until a node has carried them out'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from status top web node ward group config error explain events call job tls join health completions show start stop restart serve proxy help" -f -a "tls" -d 'Manage the certificates with which machines trust each other'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from status top web node ward group config error explain events call job tls join health completions show start stop restart serve proxy help" -f -a "join" -d 'Get a certificate for this machine, with a token from `wardkeep tls token`'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from status top web node ward group config error explain events call job tls join health completions show start stop restart serve proxy help" -f -a "health" -d 'Check the gRPC health of a server'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from status top web node ward group config error explain events call job tls join health completions show start stop restart serve proxy help" -f -a "completions" -d 'Print a completion script for your shell'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from status top web node ward group config error explain events call job tls join health completions show start stop restart serve proxy help" -f -a "show" -d 'Show a node, ward, group or error'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from status top web node ward group config error explain events call job tls join health completions show start stop restart serve proxy help" -f -a "start" -d 'Start wards that are stopped or quarantined'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from status top web node ward group config error explain events call job tls join health completions show start stop restart serve proxy help" -f -a "stop" -d 'Stop wards; they stay stopped'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from status top web node ward group config error explain events call job tls join health completions show start stop restart serve proxy help" -f -a "restart" -d 'Restart nodes or wards'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from status top web node ward group config error explain events call job tls join health completions show start stop restart serve proxy help" -f -a "serve" -d 'Run a supervisor or a node'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from status top web node ward group config error explain events call job tls join health completions show start stop restart serve proxy help" -f -a "proxy" -d 'Give callers in any language replicated requests, on a local port'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from status top web node ward group config error explain events call job tls join health completions show start stop restart serve proxy help" -f -a "help" -d 'Print this message or the help of the given subcommand(s)'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from status top web node ward group config error explain events call job tls store join health completions show start stop restart serve proxy help" -f -a "status" -d 'Show the whole fleet on one screen, problems first'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from status top web node ward group config error explain events call job tls store join health completions show start stop restart serve proxy help" -f -a "top" -d 'Watch the fleet live in the terminal'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from status top web node ward group config error explain events call job tls store join health completions show start stop restart serve proxy help" -f -a "web" -d 'Watch and operate the fleet in a browser'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from status top web node ward group config error explain events call job tls store join health completions show start stop restart serve proxy help" -f -a "node" -d 'List, show, restart, drain and forget nodes'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from status top web node ward group config error explain events call job tls store join health completions show start stop restart serve proxy help" -f -a "ward" -d 'List, show, start, stop and restart wards, and read their logs'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from status top web node ward group config error explain events call job tls store join health completions show start stop restart serve proxy help" -f -a "group" -d 'List, show and start groups of wards'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from status top web node ward group config error explain events call job tls store join health completions show start stop restart serve proxy help" -f -a "config" -d 'Apply changed configuration files'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from status top web node ward group config error explain events call job tls store join health completions show start stop restart serve proxy help" -f -a "error" -d 'List errors, and look one up by its ID'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from status top web node ward group config error explain events call job tls store join health completions show start stop restart serve proxy help" -f -a "explain" -d 'Explain why a ward or node is in its state'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from status top web node ward group config error explain events call job tls store join health completions show start stop restart serve proxy help" -f -a "events" -d 'List events, oldest first'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from status top web node ward group config error explain events call job tls store join health completions show start stop restart serve proxy help" -f -a "call" -d 'Call a gRPC method with JSON, through server reflection'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from status top web node ward group config error explain events call job tls store join health completions show start stop restart serve proxy help" -f -a "job" -d 'Add, list, show, retry and cancel jobs: calls that are stored until a node has carried them out'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from status top web node ward group config error explain events call job tls store join health completions show start stop restart serve proxy help" -f -a "tls" -d 'Manage the certificates with which machines trust each other'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from status top web node ward group config error explain events call job tls store join health completions show start stop restart serve proxy help" -f -a "store" -d 'Back up history and jobs, restore them, or move them to PostgreSQL'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from status top web node ward group config error explain events call job tls store join health completions show start stop restart serve proxy help" -f -a "join" -d 'Get a certificate for this machine, with a token from `wardkeep tls token`'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from status top web node ward group config error explain events call job tls store join health completions show start stop restart serve proxy help" -f -a "health" -d 'Check the gRPC health of a server'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from status top web node ward group config error explain events call job tls store join health completions show start stop restart serve proxy help" -f -a "completions" -d 'Print a completion script for your shell'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from status top web node ward group config error explain events call job tls store join health completions show start stop restart serve proxy help" -f -a "show" -d 'Show a node, ward, group or error'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from status top web node ward group config error explain events call job tls store join health completions show start stop restart serve proxy help" -f -a "start" -d 'Start wards that are stopped or quarantined'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from status top web node ward group config error explain events call job tls store join health completions show start stop restart serve proxy help" -f -a "stop" -d 'Stop wards; they stay stopped'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from status top web node ward group config error explain events call job tls store join health completions show start stop restart serve proxy help" -f -a "restart" -d 'Restart nodes or wards'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from status top web node ward group config error explain events call job tls store join health completions show start stop restart serve proxy help" -f -a "serve" -d 'Run a supervisor or a node'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from status top web node ward group config error explain events call job tls store join health completions show start stop restart serve proxy help" -f -a "proxy" -d 'Give callers in any language replicated requests, on a local port'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from status top web node ward group config error explain events call job tls store join health completions show start stop restart serve proxy help" -f -a "help" -d 'Print this message or the help of the given subcommand(s)'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and __fish_seen_subcommand_from node" -f -a "ls" -d 'List nodes'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and __fish_seen_subcommand_from node" -f -a "show" -d 'Show one node and its wards'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and __fish_seen_subcommand_from node" -f -a "restart" -d 'Restart nodes: drain each one, then start its process again with the same PID'
@@ -1106,5 +1186,7 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and __fish_seen_
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and __fish_seen_subcommand_from tls" -f -a "rotate" -d 'Replace the authority and all certificates, without an outage'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and __fish_seen_subcommand_from tls" -f -a "renew" -d 'Renew the certificate of this machine if it is due. Nodes and Rust clients do this by themselves'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and __fish_seen_subcommand_from tls" -f -a "status" -d 'Show the certificate of this machine'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and __fish_seen_subcommand_from store" -f -a "export" -d 'Write history, jobs and certificate authority to standard output'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and __fish_seen_subcommand_from store" -f -a "import" -d 'Fill an empty store from standard input: with all of an export, or nothing'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and __fish_seen_subcommand_from serve" -f -a "supervisor" -d 'Run a supervisor: it watches nodes, restarts their wards, and answers this command'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and __fish_seen_subcommand_from serve" -f -a "node" -d 'Run a node that hosts the programs in a configuration file'

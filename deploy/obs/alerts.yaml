@@ -7,6 +7,11 @@ groups:
         for: 15s
         annotations:
           summary: "The supervisor does not answer. Nodes restart their own wards meanwhile"
+      - alert: NoLeader
+        expr: max(wardkeep_leader) == 0
+        for: 15s
+        annotations:
+          summary: "No supervisor leads. Nodes restart their own wards meanwhile. See wardkeep status"
       - alert: NodeNotHealthy
         expr: wardkeep_node_up == 0
         for: 1m

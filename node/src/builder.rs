@@ -55,7 +55,7 @@ pub struct NodeBuilder {
     /// reach it at the address that it listens on.
     info: v1::NodeInfo,
     supervisor: Option<String>,
-    dial: Option<session::Dial>,
+    dial: Option<wardkeep_proto::tls::Connector>,
     tls: Option<Arc<dyn Tls>>,
     wards: Vec<Ward>,
     groups: Vec<GroupSpec>,
@@ -117,9 +117,9 @@ impl NodeBuilder {
         C: tower::Service<http::Uri> + Clone + Send + Sync + 'static,
         C::Response: hyper::rt::Read + hyper::rt::Write + Send + Unpin + 'static,
         C::Future: Send,
-        Box<dyn std::error::Error + Send + Sync>: From<C::Error>,
+        C::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
     {
-        self.dial = Some(session::dial_with(connector));
+        self.dial = Some(wardkeep_proto::tls::boxed(connector));
         self
     }
 

@@ -122,7 +122,7 @@ fn plaintext(uri: &str) -> Result<Uri, BadAddress> {
 /// A text that is not the address of a server.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-pub struct BadAddress(String);
+pub struct BadAddress(pub(crate) String);
 
 impl Kind for BadAddress {
     fn domain(&self) -> &'static str {

@@ -21,6 +21,9 @@ pub const DELIVERY: HeaderName = HeaderName::from_static("wardkeep-delivery");
 /// They ignore the header from other roles.
 pub const ON_BEHALF_OF: HeaderName = HeaderName::from_static("wardkeep-on-behalf-of");
 
+/// A supervisor that stands by has passed this call on to the leader. The value is the caller's IP address, or empty.
+pub const FORWARDED_FOR: HeaderName = HeaderName::from_static("wardkeep-forwarded-for");
+
 /// Role and name of the caller, such as `client/web-1`. A node sets it for programs that serve, and if its tenants are
 /// named by this header.
 pub const CALLER: HeaderName = HeaderName::from_static("wardkeep-caller");

@@ -35,6 +35,7 @@ pub mod headers;
 pub mod http2;
 pub mod identity;
 pub mod reflection;
+pub mod supervisors;
 pub mod text;
 pub mod tls;
 pub mod trace;

@@ -8,7 +8,7 @@ use http::Uri;
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tonic::transport::Channel;
-use tower::{BoxError, ServiceExt as _, service_fn, util::BoxCloneSyncService};
+use tower::{BoxError, Service, ServiceExt as _, service_fn, util::BoxCloneSyncService};
 
 use crate::{
     endpoint::{is_tls, tcp_connector},
@@ -111,6 +111,16 @@ impl Caller {
 
 /// Opens encrypted connections for a [`tls_endpoint`](crate::endpoint::tls_endpoint).
 pub type Connector = BoxCloneSyncService<Uri, TokioIo<Box<dyn Io>>, BoxError>;
+
+/// Turns a connector of any type into a [`Connector`].
+pub fn boxed<C>(connector: C) -> Connector
+where
+    C: Service<Uri, Error: Into<BoxError>, Future: Send> + Clone + Send + Sync + 'static,
+    C::Response: hyper::rt::Read + hyper::rt::Write + Send + Unpin + 'static,
+{
+    let boxed = |io| TokioIo::new(Box::new(TokioIo::new(io)) as Box<dyn Io>);
+    Connector::new(connector.map_response(boxed).map_err(Into::into))
+}
 
 /// A connector that accepts only `server` at the other end.
 pub fn connector(tls: Arc<dyn Tls>, server: Server) -> Connector {

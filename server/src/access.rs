@@ -74,6 +74,7 @@ pub const TABLE: &[(&str, Allowed)] = &[
     ("/wardkeep.v1.Operator/StopWard", CHANGE),
     ("/wardkeep.v1.Operator/UnblockWard", CHANGE),
     ("/wardkeep.v1.Operator/UndrainNode", CHANGE),
+    ("/wardkeep.v1.Operator/RecordErrors", Allowed::Roles(&[Supervisor])),
     ("/wardkeep.v1.Replica/Withdraw", Allowed::Roles(&[Supervisor, Node, Client, Operator, Proxy])),
     ("/wardkeep.v1.Stewardship/Attend", NODES),
     ("/wardkeep.v1.Stewardship/ClaimName", NODES),
@@ -106,8 +107,11 @@ impl Allowed {
                 Err(Denied::known(identity, path, "there is no such method"))
             }
             Caller::Known { identity, .. } => {
-                let roles: Vec<_> =
-                    roles.iter().filter(|role| **role != Supervisor).map(|role| role.name()).collect();
+                let roles: Vec<_> = roles
+                    .iter()
+                    .filter(|role| **role != Supervisor || roles.len() == 1)
+                    .map(|role| role.name())
+                    .collect();
                 Err(Denied::known(identity, path, &format!("that needs the role {}", roles.join(" or "))))
             }
         }

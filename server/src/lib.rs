@@ -37,4 +37,5 @@ pub mod throttle;
 pub mod well_formed;
 pub mod wire;
 
+pub use streams::GoAway;
 pub use well_formed::WellFormedLayer;

@@ -8,7 +8,15 @@ use std::{
 };
 
 use nix::unistd::geteuid;
-use tokio::{net::TcpStream, time::sleep};
+use tokio::{
+    net::TcpStream,
+    time::{sleep, timeout},
+};
+use tower::{BoxError, ServiceExt as _, service_fn};
+use wardkeep_proto::{
+    endpoint::tcp_connector,
+    tls::{Connector, boxed},
+};
 
 /// States of a TCP socket, from `tcp_states.h`.
 const ESTABLISHED: u8 = 1;
@@ -173,6 +181,42 @@ fn socket_end(local: &SocketAddr, remote: &SocketAddr) -> Option<SocketEnd> {
 #[cfg(not(target_os = "linux"))]
 fn socket_end(_: &SocketAddr, _: &SocketAddr) -> Option<SocketEnd> {
     None
+}
+
+/// Connects to a supervisor over TCP, and checks who is listening on the other side.
+pub fn supervisor_connector() -> Connector {
+    let tcp = tcp_connector();
+    boxed(service_fn(move |uri| {
+        let opening = tcp.clone().oneshot(uri);
+        async move {
+            let io = opening.await?;
+            check_user(io.inner()).await?;
+            Ok::<_, BoxError>(io)
+        }
+    }))
+}
+
+/// How long a supervisor on loopback may take to accept a connection.
+const ACCEPT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Refuses a supervisor on loopback that runs as neither the user of this process nor root. While the real
+/// supervisor is down, any user of the machine could listen on its port and send commands to this node.
+async fn check_user(stream: &TcpStream) -> Result<(), BoxError> {
+    if !stream.peer_addr()?.ip().to_canonical().is_loopback() {
+        return Ok(());
+    }
+    let accepted = timeout(ACCEPT_TIMEOUT, accepted_by(stream)).await;
+    match accepted.map_err(|_| format!("no answer within {ACCEPT_TIMEOUT:?}"))?? {
+        Some(user) if !Peer::User(user).is_own() => {
+            let (who, allowed) = (user_name(user), own_users());
+            Err(format!(
+                "a program of user {who} is listening there, but this node accepts only a supervisor \
+                 run by {allowed}; stop that program, and run the supervisor as {allowed}"
+            )
+            .into())
+        }
+        _ => Ok(()),
+    }
 }
 
 #[cfg(test)]

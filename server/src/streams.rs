@@ -46,6 +46,10 @@ const UNKNOWN_CALLER_STREAMS: u32 = 16;
 /// After twice the time, its connection is closed.
 const UNKNOWN_CALLER_AGE: Duration = Duration::from_secs(5);
 
+/// An extension of a response. The client finishes its calls, and sends new ones over another connection.
+#[derive(Clone, Copy, Debug)]
+pub struct GoAway;
+
 /// What the calls of a connection have in common.
 pub(crate) struct Streams {
     limits: Limits,
@@ -58,6 +62,8 @@ pub(crate) struct Streams {
     /// The tasks of the calls.
     calls: TaskTracker,
     resets: ResetBudget,
+    /// Cancelled to send a GOAWAY frame.
+    leaves: CancellationToken,
 }
 
 impl Streams {
@@ -83,6 +89,7 @@ impl Streams {
             outdated_at: OnceLock::new(),
             calls,
             resets,
+            leaves: CancellationToken::new(),
         })
     }
 
@@ -123,12 +130,11 @@ impl Streams {
         let times = (limits.keepalive_interval, limits.keepalive_timeout);
         let silent = until_silent(connection.ping_pong(), times, &received, || true);
         let is_unknown = matches!(self.caller, Some(Caller::Unknown(_)));
-        let leaves = CancellationToken::new();
         let goaway = async {
             select! {
                 biased;
                 () = goaway => {}
-                () = leaves.cancelled() => {}
+                () = self.leaves.cancelled() => {}
                 () = outdated => drop(self.outdated_at.set(Instant::now())),
                 () = sleep(UNKNOWN_CALLER_AGE), if is_unknown => {}
             }
@@ -136,7 +142,7 @@ impl Streams {
         };
         let close = async {
             select! {
-                () = self.evicted(&leaves) => {}
+                () = self.evicted() => {}
                 () = sleep(2 * UNKNOWN_CALLER_AGE), if is_unknown => {}
                 () = silent => {}
                 () = end.cancelled() => {}
@@ -160,8 +166,8 @@ impl Streams {
     }
 
     /// Completes when the connection has to be closed, because it is abused or others need its room. If it has
-    /// calls, `leaves` is cancelled a moment before.
-    async fn evicted(&self, leaves: &CancellationToken) {
+    /// calls, it is told to go away a moment before.
+    async fn evicted(&self) {
         let is_unused = select! {
             () = self.resets.spent() => {
                 let peer = self.connection.peer();
@@ -171,7 +177,7 @@ impl Streams {
             is_unused = self.connection.has_to_go() => is_unused,
         };
         if !is_unused {
-            leaves.cancel();
+            self.leaves.cancel();
             sleep(LAST_CALLS_GRACE).await;
         }
     }
@@ -238,6 +244,9 @@ impl Streams {
             };
             streams.resets.answered();
             let (head, body) = response.into_parts();
+            if head.extensions.get::<GoAway>().is_some() {
+                streams.leaves.cancel();
+            }
             let body = Limited::reply(body, most);
             let ends = body.is_end_stream();
             // This fails if the client has reset the stream.

@@ -4,7 +4,6 @@ use std::{
     collections::BTreeMap,
     convert::Infallible,
     fmt,
-    path::Path,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::{Duration, SystemTime},
 };
@@ -60,8 +59,8 @@ impl fmt::Debug for Certificates {
 }
 
 impl Certificates {
-    pub(crate) fn open(dir: &Path) -> Result<Arc<Self>, TlsError> {
-        let file = AuthorityFile::of(dir);
+    pub(crate) fn open(file: AuthorityFile) -> Result<Arc<Self>, TlsError> {
+        let dir = file.dir();
         // Any change renews the supervisor's certificate, which may have expired while it was down.
         let authority =
             file.exists().then(|| file.change(SystemTime::now(), |_| Ok(())).and_then(|()| file.read()));
@@ -94,18 +93,25 @@ impl Certificates {
         self.reports().insert(from.to_string(), Report { at: Instant::now(), used, problem });
     }
 
-    /// Keeps the authority and the supervisor's certificate up to date, and puts changes into the history.
-    pub(crate) async fn follow(self: Arc<Self>, fleet: mpsc::Sender<FleetMessage>) -> Infallible {
+    /// Keeps the authority and the supervisor's certificate up to date, and puts changes into the history while
+    /// there is a fleet.
+    pub(crate) async fn follow(
+        self: Arc<Self>,
+        fleet: watch::Receiver<Option<mpsc::Sender<FleetMessage>>>,
+    ) -> Infallible {
         loop {
             self.reports().retain(|_, report| report.at.elapsed() < REPORT_LIFETIME);
             if self.authority.borrow().is_some() {
-                let this = self.clone();
-                let changes = self.with_file(move |_| this.update(SystemTime::now())).await;
+                let (this, fleet) = (self.clone(), fleet.borrow().clone());
+                let leads = fleet.is_some();
+                let changes = self.with_file(move |_| this.update(leads, SystemTime::now())).await;
                 let failure = changes.as_ref().err().map(|why| format!("cannot use the authority: {why}"));
                 if self.failure.send_replace(failure.clone()) != failure {
                     failure.inspect(|why| tracing::error!("{why}"));
                 }
-                for Change { actor, node, text } in changes.unwrap_or_default() {
+                for (Change { actor, node, text }, fleet) in
+                    changes.into_iter().flatten().zip(fleet.iter().cycle())
+                {
                     // This fails only while the supervisor shuts down.
                     let _ = fleet
                         .send(FleetMessage::Record { kind: EventKind::Certificate, node, text, actor })
@@ -124,8 +130,9 @@ impl Certificates {
         Ok(new)
     }
 
-    /// Writes what all machines have reported at once: during a rotation, they all renew within a second.
-    fn update(&self, now: SystemTime) -> Result<Vec<Change>, TlsError> {
+    /// Writes what all machines have reported at once: during a rotation, they all renew within a second. If
+    /// this supervisor `leads`, takes the changes for the history.
+    fn update(&self, leads: bool, now: SystemTime) -> Result<Vec<Change>, TlsError> {
         let authority = self.read()?;
         let news: Vec<_> = self
             .reports()
@@ -134,12 +141,15 @@ impl Certificates {
             .filter(|used| authority.is_news(used, now))
             .cloned()
             .collect();
-        if news.is_empty() && authority.changes.is_empty() && !authority.is_due(&self.own.details(), now) {
+        if news.is_empty()
+            && (!leads || authority.changes.is_empty())
+            && !authority.is_due(&self.own.details(), now)
+        {
             return Ok(Vec::new());
         }
         let changes = self.file.change(now, |authority| {
             news.iter().for_each(|used| authority.note_used(used, now));
-            Ok(authority.changes.drain(..).collect())
+            Ok(if leads { authority.changes.drain(..).collect() } else { Vec::new() })
         });
         self.own.reload();
         changes

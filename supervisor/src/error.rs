@@ -34,6 +34,20 @@ pub enum SupervisorError {
         /// Why, and what to do.
         what: String,
     },
+    /// The settings of a shared store are not valid.
+    #[error("cannot use the store: {0}")]
+    BadStore(String),
+    /// A shared store cannot be used.
+    #[error("cannot use the store {store}: {what}")]
+    Store {
+        /// Its address, without the password.
+        store: String,
+        /// Why, and what to do.
+        what: String,
+    },
+    /// This supervisor neither leads nor reaches a leader.
+    #[error("{0}")]
+    NoLeader(String),
     /// Another supervisor uses the same data directory.
     #[error("another supervisor uses {path}; stop that one, or give this one another data directory")]
     DataDirInUse {
@@ -191,6 +205,13 @@ impl SupervisorError {
             Self::CannotListen { .. } => ("CANNOT_LISTEN", Unavailable, setup),
             Self::DataDir { .. } => ("DATA_DIR", Unavailable, setup),
             Self::History { .. } => ("HISTORY", Unavailable, setup),
+            Self::BadStore(_) => ("BAD_STORE", InvalidArgument, setup),
+            Self::Store { .. } => ("STORE", Unavailable, setup),
+            Self::NoLeader(_) => (
+                "NO_LEADER",
+                Unavailable,
+                "No supervisor leads at the moment. Nodes heal their own wards until one does.",
+            ),
             Self::DataDirInUse { .. } => ("DATA_DIR_IN_USE", FailedPrecondition, setup),
             Self::Full { .. } => {
                 ("FULL", Code::ResourceExhausted, "There is no room for more at the moment.")
@@ -255,9 +276,11 @@ impl Kind for SupervisorError {
 
     fn retry_after(&self) -> Option<Duration> {
         match self {
-            Self::ShuttingDown | Self::NotAttending(_) | Self::Full { .. } | Self::Jobs { .. } => {
-                Some(Duration::from_secs(1))
-            }
+            Self::ShuttingDown
+            | Self::NoLeader(_)
+            | Self::NotAttending(_)
+            | Self::Full { .. }
+            | Self::Jobs { .. } => Some(Duration::from_secs(1)),
             _ => None,
         }
     }

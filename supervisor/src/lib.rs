@@ -4,6 +4,8 @@
 //! Clients find wards through its directory, and operators use its API. [`cli`] is the command line, [`console`] the page and `top`,
 //! [`serve`] runs the daemons, and [`config`] reads their configuration files.
 #![forbid(unsafe_code)]
+// Without the driver, an address of PostgreSQL has no values. So the compiler sees that its users never run.
+#![cfg_attr(not(feature = "postgres"), allow(unreachable_code, unused_mut, unused_variables))]
 
 mod api;
 mod certificates;
@@ -11,6 +13,7 @@ pub mod cli;
 pub mod config;
 pub mod console;
 mod database;
+mod election;
 mod epoch;
 mod error;
 mod failpoint;
@@ -21,6 +24,9 @@ mod launcher;
 mod notify;
 mod proxy;
 pub mod serve;
+mod shared_store;
 pub mod supervisor;
+mod term;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
+mod transfer;

@@ -21,6 +21,7 @@ use wardkeep_tls::{
 use crate::{
     cli::{
         args::{self, DEFAULT_SUPERVISOR, Global, LogArgs, ProxyArgs, ServeNode, ServeSupervisor},
+        connect::addresses,
         exit::{Exit, Failure},
     },
     config::{
@@ -30,7 +31,7 @@ use crate::{
         proxy::ProxyFile,
     },
     proxy,
-    supervisor::{Supervisor, SupervisorBuilder},
+    supervisor::{SharedStore, Supervisor, SupervisorBuilder},
 };
 
 /// Why a daemon did not start, or failed.
@@ -114,6 +115,10 @@ pub fn supervisor(args: ServeSupervisor, log_args: &LogArgs) -> LocalBoxFuture<'
             ("listen", args.listen.is_some()),
             ("http_listen", args.http_listen.is_some()),
             ("data_dir", args.data_dir.is_some()),
+            ("store", args.store.store.is_some()),
+            ("store_password_file", args.store.store_password_file.is_some()),
+            ("store_secret_file", args.store.store_secret_file.is_some()),
+            ("advertise", args.advertise.is_some()),
             ("insecure", args.insecure),
             ("public_metrics", args.public_metrics),
         ]);
@@ -135,12 +140,29 @@ pub fn supervisor(args: ServeSupervisor, log_args: &LogArgs) -> LocalBoxFuture<'
                 builder.configured(name, configuration, move || Ok(config::supervisor(&read, &given)?.1));
         }
         builder = with(builder, args.data_dir.or(file.data_dir), SupervisorBuilder::data_dir);
-        let (authority, mut default) = (AuthorityFile::of(&args.tls_dir), SUPERVISOR_ADDRESS.to_owned());
+        let (mut authority, mut default) = (AuthorityFile::of(&args.tls_dir), SUPERVISOR_ADDRESS.to_owned());
+        if let Some(url) = args.store.store.or(file.store) {
+            let password_file = args.store.store_password_file.or(file.store_password_file);
+            let mut store = SharedStore::open(&url, password_file.as_deref()).await?;
+            store = with(store, file.lease, SharedStore::lease);
+            store = with(store, args.advertise.or(file.advertise), SharedStore::advertise);
+            let secret_file = args.store.store_secret_file.or(file.store_secret_file);
+            let local =
+                std::mem::replace(&mut authority, store.authority(&args.tls_dir, secret_file.as_deref())?);
+            if local.exists() && !authority.exists() {
+                return Err(ServeError::Usage(format!(
+                    "the authority is in {}, where other supervisors cannot use it; move it with `wardkeep store export` \
+                     and `import`, with --store-secret-file",
+                    local.path().display()
+                )));
+            }
+            builder = builder.store(store);
+        }
         if args.insecure || file.insecure {
             builder = builder.insecure();
         } else if authority.exists() || credentials(&args.tls_dir, Role::Supervisor)?.is_some() {
-            builder = builder.tls(&args.tls_dir)?;
             default = all_addresses(authority.read().as_ref().map_or(SUPERVISOR_ADDRESS, |it| it.address()));
+            builder = builder.tls_of(authority)?;
         }
         if args.public_metrics || file.public_metrics {
             builder = builder.public_metrics();
@@ -225,7 +247,10 @@ pub fn node(args: ServeNode, log_args: &LogArgs) -> LocalBoxFuture<'_, Result<()
             host.map_or_else(|| NODE_ADDRESS.to_owned(), |host| all_addresses(&format!("{host}:7500")));
         let name = name.or(certified).unwrap_or_else(|| machine_name().to_owned());
         let mut builder = Node::builder(name).restartable().check_flag("--check");
-        builder = with(builder, args.supervisor.or(file.supervisor).or(joined), NodeBuilder::supervisor);
+        let supervisors =
+            args.supervisor.or(file.supervisor).or(joined).map(|text| addresses(&text, tls.is_some()));
+        let supervisors = supervisors.transpose().map_err(|wrong| ServeError::Usage(wrong.message))?;
+        builder = with(builder, supervisors, NodeBuilder::supervisor);
         builder = with(builder, tls, NodeBuilder::tls);
         builder = with(builder, file.advertise, NodeBuilder::advertise);
         builder = with(builder, file.machine, NodeBuilder::machine);
@@ -281,14 +306,17 @@ pub fn proxy(
         file.service_config = args.service_config.or(file.service_config);
         file.services = either(args.services, file.services);
         file.allow_origins = either(args.allow_origins, file.allow_origins);
-        file.directory = args.directory.or(global.supervisor).or(file.directory);
+        let tls_dir = global.tls_dir.unwrap_or_default();
+        let joins = args.token_file.is_some() || has_certificate(&tls_dir);
+        let directory =
+            args.directory.or(global.supervisor).or(file.directory).map(|text| addresses(&text, joins));
+        file.directory = directory.transpose().map_err(|wrong| ServeError::Usage(wrong.message))?;
         file.insecure |= args.insecure;
         let channel = proxy::check(&file).map_err(ServeError::Usage)?;
         if args.check {
             return Ok(());
         }
         let telemetry = log("wardkeep-proxy", log_args)?;
-        let tls_dir = global.tls_dir.unwrap_or_default();
         let tls = match &args.token_file {
             Some(token) => Some(join_if_needed(token, machine_name(), &tls_dir).await?),
             None => has_certificate(&tls_dir)

@@ -1,56 +1,54 @@
 //! The supervisor daemon: a steward for wards on remote nodes, a directory for clients, and an API for
 //! operators.
 //!
-//! One task, the `fleet`, owns all state and makes all decisions. Sessions of nodes (`attend`), the
-//! `operator` API and the `launcher` send it messages. It publishes immutable snapshots
-//! ([`wardkeep_proto::v1::Fleet`] and the view of the directory) and a log of events.
+//! This module opens its listeners and its store. Everything else happens while it leads: all the time if it is the only
+//! one, and while it holds the lease if it has a [`SharedStore`].
 
 use std::{
+    convert::Infallible,
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
     path::{Path, PathBuf},
     sync::Arc,
     time::Duration,
 };
 
-use futures_util::future::{BoxFuture, OptionFuture};
+use futures_util::{
+    FutureExt as _,
+    future::{BoxFuture, OptionFuture},
+};
 use tokio::{
     net::TcpListener,
-    sync::{Notify, Semaphore, mpsc, watch},
+    sync::{Notify, watch},
     task::JoinSet,
 };
 use tokio_util::sync::CancellationToken;
 use tonic::codec::CompressionEncoding::Gzip;
+use tonic_health::{ServingStatus, server::HealthReporter};
+use tower::service_fn;
 use wardkeep_node::{ErrorBuffer, Peer, Services};
 use wardkeep_proto::{
-    Error,
-    error::Bug,
-    tls::Tls,
-    v1::{
-        self, certificates_server::CertificatesServer, directory_server::DirectoryServer,
-        jobs_server::JobsServer, operator_server::OperatorServer, stewardship_server::StewardshipServer,
-    },
+    Error, machine_name,
+    supervisors::LEADERSHIP,
+    v1::{certificates_server::CertificatesServer, directory_server::DirectoryServer},
 };
 use wardkeep_server::http2::{self, Limits, Listener};
 use wardkeep_steward::{Config, GroupSpec};
+use wardkeep_tls::authority::AuthorityFile;
 
 use crate::{
-    api::{self, access, attend, directory, metrics, operator},
+    api::{
+        self, access, directory, metrics,
+        relay::{Relay, Role},
+    },
     certificates::Certificates,
     config::file::{self, HISTORY_AGE, HISTORY_BYTES, MANDATE_GRACE, MEMORY_WINDOW},
     console, epoch,
     error::NAME,
-    fleet::{
-        fatal_requests::{self, FatalRequests},
-        launchers::Launchers,
-        messages::FleetMessage,
-        outbox::Outbox,
-        snapshots::Snapshots,
-        state::{Fleet, Settings},
-    },
-    history::{self, store::Retention},
-    jobs::{self, JobStats, Jobs},
-    launcher::{self, process::Children},
-    notify,
+    fleet::fatal_requests,
+    history,
+    jobs::{self, Jobs},
+    launcher::spec::check_shared,
+    term::{Lasting, Term, task_failed},
 };
 
 pub use crate::{
@@ -61,12 +59,8 @@ pub use crate::{
         docker::SOCKET,
         spec::{Launch, LaunchKind},
     },
+    shared_store::SharedStore,
 };
-
-/// Maximum number of messages that wait for the fleet task. When the queue is full, sessions stop reading
-/// from their nodes, so heartbeats are late, not lost. Each session has one more place, reserved when it
-/// begins, for the message that it has ended.
-const FLEET_QUEUE: usize = 1_024;
 
 /// Default limit of nodes that are connected at the same time.
 const MAX_SESSIONS: usize = 4_096;
@@ -77,6 +71,7 @@ const MAX_SESSIONS: usize = 4_096;
 pub struct SupervisorBuilder {
     settings: SupervisorConfig,
     data_dir: Option<PathBuf>,
+    store: Option<SharedStore>,
     limits: Limits,
     sessions: usize,
     insecure: bool,
@@ -162,6 +157,12 @@ impl SupervisorBuilder {
         self
     }
 
+    /// Keeps history and jobs in a store that other supervisors share, and not in the data directory.
+    pub fn store(mut self, store: SharedStore) -> Self {
+        self.store = Some(store);
+        self
+    }
+
     /// Limits age and size of the history (default: 30 days, 256 MiB).
     pub fn history(mut self, max_age: Duration, max_bytes: u64) -> Self {
         self.settings.history = (max_age, max_bytes);
@@ -206,8 +207,16 @@ impl SupervisorBuilder {
     ///
     /// # Errors
     /// Fails if the files cannot be used, or if the certificate is not that of a supervisor.
-    pub fn tls(mut self, dir: &Path) -> Result<Self, Error> {
-        self.certificates = Some(Certificates::open(dir)?);
+    pub fn tls(self, dir: &Path) -> Result<Self, Error> {
+        self.tls_of(AuthorityFile::of(dir))
+    }
+
+    /// Like [`tls`](Self::tls), with an authority that may be [in a store](SharedStore::authority).
+    ///
+    /// # Errors
+    /// Like [`tls`](Self::tls).
+    pub fn tls_of(mut self, authority: AuthorityFile) -> Result<Self, Error> {
+        self.certificates = Some(Certificates::open(authority)?);
         Ok(self)
     }
 
@@ -225,11 +234,17 @@ impl SupervisorBuilder {
     pub async fn bind(self, address: &str) -> Result<Supervisor, Error> {
         let any_address = self.insecure || self.certificates.is_some();
         let (listener, address) = open(address, any_address).await?;
-        let epoch = epoch::next(self.data_dir.as_deref())?;
-        let history = history::open(self.data_dir.as_deref()).await?;
-        let jobs = match &self.data_dir {
-            Some(dir) => Some(Jobs::open(dir).await?),
-            None => None,
+        let engine = match self.store.clone() {
+            Some(store) => {
+                check_shared(&self.settings.launches).map_err(SupervisorError::BadStore)?;
+                Engine::Shared(store)
+            }
+            None => {
+                let dir = self.data_dir.as_deref();
+                let (epoch, history) = (epoch::next(dir)?, history::open(dir).await?);
+                let jobs = OptionFuture::from(dir.map(Jobs::open)).await.transpose()?;
+                Engine::own(epoch, history, jobs, dir)
+            }
         };
         // Last, so that a supervisor that cannot start prints its error without a warning about metrics.
         let http = match &self.http {
@@ -246,16 +261,7 @@ impl SupervisorBuilder {
                 }
             }
         };
-        Ok(Supervisor {
-            builder: self,
-            listener,
-            http,
-            address,
-            epoch,
-            history,
-            jobs,
-            reload: Arc::default(),
-        })
+        Ok(Supervisor { builder: self, listener, http, address, engine, reload: Arc::default() })
     }
 }
 
@@ -274,10 +280,33 @@ pub struct Supervisor<L = TcpListener> {
     pub(crate) listener: L,
     pub(crate) http: Option<TcpListener>,
     pub(crate) address: SocketAddr,
-    pub(crate) epoch: epoch::Epoch,
-    pub(crate) history: history::Opened,
-    pub(crate) jobs: Option<(Jobs, mpsc::Receiver<v1::Job>)>,
+    pub(crate) engine: Engine,
     pub(crate) reload: Arc<Notify>,
+}
+
+/// Where a supervisor keeps its state.
+pub(crate) enum Engine {
+    /// It is the only one, so it has a single term. The epoch locks its data directory.
+    Own(Box<Term>, epoch::Epoch),
+    Shared(SharedStore),
+}
+
+impl Engine {
+    pub(crate) fn own(
+        epoch: epoch::Epoch,
+        history: history::Opened,
+        jobs: Option<jobs::Opened>,
+        data_dir: Option<&Path>,
+    ) -> Self {
+        let term = Term {
+            epoch: epoch.number,
+            history,
+            jobs,
+            request_key: fatal_requests::key(data_dir),
+            lease: None,
+        };
+        Self::Own(Box::new(term), epoch)
+    }
 }
 
 impl Supervisor {
@@ -292,6 +321,7 @@ impl Supervisor {
                 ..SupervisorConfig::default()
             },
             data_dir: None,
+            store: None,
             limits: Limits::default(),
             sessions: MAX_SESSIONS,
             insecure: false,
@@ -342,76 +372,32 @@ impl<L: Listener> Supervisor<L> {
 
     async fn run(self, shutdown: BoxFuture<'_, ()>) -> Result<(), Error> {
         let metrics_at = self.http_addr();
-        let Self { builder, listener, http, address, epoch, history, jobs, reload } = self;
-        let (jobs, lost_jobs) = jobs.unzip();
-        let certificates = builder.certificates;
-        let credentials = certificates.as_ref().map(|it| it.own.clone());
-        let tls = credentials.clone().map(|own| Arc::new(own) as Arc<dyn Tls>);
-        tracing::info!(%address, epoch = epoch.number, tls = tls.is_some().then_some(true), "supervisor up");
+        let Self { builder, listener, http, address, engine, reload } = self;
+        let open_to = access::open_to(address, builder.insecure).filter(|_| builder.certificates.is_none());
+        let lasting = Lasting {
+            config: builder.settings.into(),
+            file: builder.config,
+            data_dir: builder.data_dir,
+            sessions: builder.sessions,
+            certificates: builder.certificates,
+            local_uri: local_uri(address),
+            open_to: open_to.unwrap_or_default(),
+            reload,
+            error_buffer: ErrorBuffer::new(),
+            view: Default::default(),
+            role: Default::default(),
+            leadership: Default::default(),
+            fleet: Default::default(),
+        };
+        let (tls, error_buffer) = (lasting.tls(), lasting.error_buffer.clone());
+        let epoch = if let Engine::Own(term, _) = &engine { Some(term.epoch) } else { None };
+        tracing::info!(%address, epoch, tls = tls.is_some().then_some(true), "supervisor up");
         if let Some(address) = metrics_at {
             tracing::info!("the page is at {}/, metrics at http://{address}/metrics", local_uri(address));
         }
-        let (to_fleet, inbox) = mpsc::channel(FLEET_QUEUE.saturating_add(builder.sessions));
-        let (orders, launch_orders) = mpsc::channel(64);
-        let picture = watch::Sender::new(Arc::new(v1::Fleet::default()));
-        let view = watch::Sender::new(Arc::new(v1::DirectoryView::default()));
-        let followers = Outbox::followers();
-        let history::Opened { start, state, path } = history;
-        let (max_age, max_bytes) = builder.settings.history;
-        let history = start(Retention { max_age, max_bytes });
-        let job_stats =
-            jobs.as_ref().map_or_else(|| watch::channel(JobStats::default()).1, |jobs| jobs.stats.clone());
-        let (trends, notify_failures) = (watch::Sender::default(), watch::Sender::default());
-        let notify = watch::Sender::new(builder.settings.notify.clone());
-        let operator = operator::Api {
-            trends: trends.subscribe(),
-            notify_failures: notify_failures.subscribe(),
-            fleet: to_fleet.clone(),
-            snapshot: picture.subscribe(),
-            history: history.reader(),
-            followers: followers.downgrade(),
-            seats: Arc::new(Semaphore::new(operator::MAX_READERS)),
-            config: builder.config.as_ref().map(|config| config.read.clone()),
-            jobs: job_stats.clone(),
-            certificates: certificates.clone(),
-        };
-        let reloads = operator.reloads(reload);
-        let error_buffer = ErrorBuffer::new();
-        let recording = operator::trends::record(picture.subscribe(), trends);
-        let published = operator.clone();
-        let notifying = notify::run(
-            notify.subscribe(),
-            move || published.published(),
-            builder.data_dir.clone(),
-            notify_failures,
-            error_buffer.clone(),
-        );
-        let key = fatal_requests::key(builder.data_dir.as_deref());
-        let rules = watch::Sender::new(v1::RequestRules {
-            key,
-            blocked: Vec::new(),
-            limits: Some(builder.settings.limits.clone()),
-        });
-        let attend =
-            attend::Attend::new(to_fleet.clone(), builder.sessions, error_buffer.clone(), rules.subscribe());
-        let open_to = access::open_to(address, builder.insecure).filter(|_| tls.is_none());
-        let (stop_server, stop_launcher) = (CancellationToken::new(), CancellationToken::new());
-        let job_api = api::jobs::Api {
-            jobs: jobs.clone(),
-            fleet: to_fleet.clone(),
-            error_buffer: error_buffer.clone(),
-            stop: stop_launcher.clone(),
-        };
-        let following = OptionFuture::from(certificates.clone().map(|it| it.follow(to_fleet.clone())));
-        let certificates = api::certificates::Api { certificates, stop: stop_launcher.clone() };
-        let http_access = api::http1::Access {
-            tls: tls.clone(),
-            public_metrics: builder.public_metrics,
-            error_buffer: error_buffer.clone(),
-        };
-        let service = services(attend, operator, job_api, certificates, &view)?
-            .recording(error_buffer.clone())
-            .into_service(NAME);
+        let stop = CancellationToken::new();
+        let (health, relay) = services(&lasting, &stop)?;
+        let service = service_fn(move |request| relay.serve(request).map(Ok));
         // Without a certificate, the page is for those who could ask the same over gRPC.
         let may_look: fn(Peer) -> bool = match &tls {
             Some(_) => Peer::is_own,
@@ -420,79 +406,81 @@ impl<L: Listener> Supervisor<L> {
         };
         // The page calls as an unknown user, who may only look.
         let looking = access::guarded(service.clone(), false, error_buffer.clone())?;
-        let pages = console::read_only(Arc::new(looking), may_look, stop_server.clone());
+        let pages = console::read_only(Arc::new(looking), may_look, stop.clone());
         let service = access::guarded(service, open_to.is_some(), error_buffer.clone())?;
 
-        let mut tasks = JoinSet::new();
-        tasks.spawn(launcher::run(
-            builder.settings.launches.clone(),
-            Children::new(builder.data_dir.clone(), local_uri(address)),
-            launch_orders,
-            to_fleet.clone(),
-            stop_launcher.clone(),
-        ));
-        if let Some((jobs, lost)) = jobs.zip(lost_jobs) {
-            let stop = stop_launcher.clone();
-            tasks.spawn(jobs::deliver::run(jobs, lost, view.subscribe(), credentials, stop));
-        }
-        let settings = Settings {
-            epoch: epoch.number,
-            launchers: Launchers::new(builder.settings.launches.clone()),
-            config: builder.settings,
-            file: builder.config,
-            open_to: open_to.unwrap_or_default(),
-            error_buffer,
-            jobs: job_stats,
-            notify,
-        };
-        let outbox = Outbox::new(history, followers, &state, path, max_bytes);
-        let fatal_requests = FatalRequests::new(rules, settings.config.block_after_deaths);
-        let fleet =
-            Fleet::new(settings, state, outbox, Snapshots::new(picture, view), orders, fatal_requests);
-        tasks.spawn(fleet.run(inbox));
-        let mut serving = JoinSet::new();
-        let stop = stop_server.clone();
-        let limits = builder.limits;
-        serving.spawn(async move { drop(http2::serve(listener, service, limits, stop, tls).await) });
+        let (mut serving, limits) = (JoinSet::new(), builder.limits);
+        serving.spawn(http2::serve(listener, service, limits, stop.clone(), tls.clone()).map(drop));
         if let Some(http) = http {
-            let fleet = to_fleet.clone();
+            let access =
+                api::http1::Access { tls: tls.clone(), public_metrics: builder.public_metrics, error_buffer };
+            let fleet = lasting.fleet.subscribe();
+            let measure = move || metrics::http::of_fleet(fleet.borrow().clone());
             serving.spawn(metrics::http::serve(
                 http,
                 "supervisor",
-                move || metrics::http::of_fleet(fleet.clone()),
+                measure,
                 Some(pages),
-                http_access,
+                access,
                 limits,
-                stop_server.clone(),
+                stop.clone(),
             ));
         }
 
-        let died = tokio::select! {
-            () = shutdown => None,
-            died = tasks.join_next() => died,
-            died = serving.join_next() => died,
-            () = reloads => None,
-            never = recording => match never {},
-            never = notifying => match never {},
-            Some(never) = following => match never {},
+        let certificates = lasting.certificates.clone().map(|it| it.follow(lasting.fleet.subscribe()));
+        let showing = show_role(health, lasting.role.subscribe());
+        let watching = async {
+            let died = tokio::select! {
+                () = shutdown => None,
+                () = stop.cancelled() => None,
+                died = serving.join_next() => died,
+                never = showing => match never {},
+                Some(never) = OptionFuture::from(certificates) => match never {},
+            };
+            tracing::info!("supervisor shutting down");
+            stop.cancel();
+            while serving.join_next().await.is_some() {}
+            died.map_or(Ok(()), |died| Err(task_failed(died)))
         };
-        tracing::info!("supervisor shutting down");
-        stop_launcher.cancel();
-        // When the fleet task ends, all sessions and watch streams end with it.
-        let _ = to_fleet.send(FleetMessage::Shutdown).await;
-        stop_server.cancel();
-        drop(to_fleet);
-        while serving.join_next().await.is_some() {}
-        while tasks.join_next().await.is_some() {}
-        drop(epoch);
-        match died {
-            None => Ok(()),
-            Some(died) => Err(Bug::because(match died {
-                Ok(()) => "a task of the supervisor ended too early".to_owned(),
-                Err(panic) => format!("a task of the supervisor failed: {panic}"),
-            })),
+        let leading = async {
+            // Watches of the directory end when this is dropped.
+            let (lasting, _stop) = (lasting, stop.clone().drop_guard());
+            match engine {
+                Engine::Own(term, _lock) => term.run(&lasting, stop.cancelled()).await,
+                Engine::Shared(store) => {
+                    let own = advertised(store.advertise.as_deref(), address, tls.is_some());
+                    store.run(&lasting, own, &stop).await
+                }
+            }
+        };
+        let (watched, led) = tokio::join!(watching, leading);
+        watched.and(led)
+    }
+}
+
+/// Tells those who choose between supervisors what this one does.
+async fn show_role(health: HealthReporter, mut role: watch::Receiver<Role>) -> Infallible {
+    loop {
+        let status = match *role.borrow_and_update() {
+            Role::Leads(_) => ServingStatus::Serving,
+            Role::Follows(_) => ServingStatus::NotServing,
+            Role::Waits => ServingStatus::Unknown,
+        };
+        health.set_service_status(LEADERSHIP, status).await;
+        if role.changed().await.is_err() {
+            return std::future::pending().await;
         }
     }
+}
+
+/// Where other supervisors reach this one.
+fn advertised(given: Option<&str>, listens: SocketAddr, has_tls: bool) -> String {
+    let place = match given {
+        Some(given) => given.rsplit("://").next().unwrap_or(given).replace("{hostname}", machine_name()),
+        None if listens.ip().is_unspecified() => format!("{}:{}", machine_name(), listens.port()),
+        None => listens.to_string(),
+    };
+    format!("{}://{place}", if has_tls { "https" } else { "http" })
 }
 
 /// Where processes of this machine reach a listener.
@@ -505,21 +493,22 @@ fn local_uri(mut address: SocketAddr) -> String {
     format!("http://{address}")
 }
 
-/// The gRPC services of the supervisor.
-fn services(
-    attend: attend::Attend,
-    operator: operator::Api,
-    jobs: api::jobs::Api,
-    certificates: api::certificates::Api,
-    view: &watch::Sender<Arc<v1::DirectoryView>>,
-) -> Result<Services, Error> {
-    let (_, health) = tonic_health::server::health_reporter();
-    Services::new()
+/// The gRPC services of the supervisor, and what sets its health.
+fn services(lasting: &Lasting, stop: &CancellationToken) -> Result<(HealthReporter, Relay), Error> {
+    let (reporter, health) = tonic_health::server::health_reporter();
+    let certificates =
+        api::certificates::Api { certificates: lasting.certificates.clone(), stop: stop.clone() };
+    let own = Services::new()
         .with(health.accept_compressed(Gzip).max_decoding_message_size(http2::SMALL_REQUEST_BYTES))
-        .with(StewardshipServer::new(attend).accept_compressed(Gzip))
-        .with(DirectoryServer::new(directory::Watch(view.subscribe())).accept_compressed(Gzip))
-        .with(OperatorServer::new(operator).accept_compressed(Gzip))
-        .with(JobsServer::new(jobs).accept_compressed(Gzip))
+        .with(DirectoryServer::new(directory::Watch(lasting.view.subscribe())).accept_compressed(Gzip))
         .with(CertificatesServer::new(certificates))
-        .reflecting(&[wardkeep_proto::FILE_DESCRIPTOR_SET])
+        .reflecting(&[wardkeep_proto::FILE_DESCRIPTOR_SET])?
+        .recording(lasting.error_buffer.clone());
+    let relay = Relay {
+        own: Arc::new(own.into_service(NAME)),
+        role: lasting.role.subscribe(),
+        leadership: lasting.leadership.subscribe(),
+        error_buffer: lasting.error_buffer.clone(),
+    };
+    Ok((reporter, relay))
 }

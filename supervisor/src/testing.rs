@@ -8,7 +8,7 @@ use wardkeep_server::http2::Listener;
 use crate::{
     epoch,
     history::disk,
-    supervisor::{Supervisor, SupervisorBuilder},
+    supervisor::{Engine, Supervisor, SupervisorBuilder},
 };
 
 /// Where a simulated supervisor keeps its history. The history outlives the supervisor. Clones share it.
@@ -46,9 +46,7 @@ impl SupervisorBuilder {
             listener,
             http: None,
             address,
-            epoch,
-            history,
-            jobs: None,
+            engine: Engine::own(epoch, history, None, None),
             reload: Default::default(),
         })
     }

@@ -25,8 +25,9 @@ use tower::retry::backoff::Backoff as _;
 use wardkeep_proto::{
     Error,
     checked::Checked,
-    endpoint::{reconnect_backoff, tls_endpoint},
+    endpoint::reconnect_backoff,
     identity::Identity,
+    supervisors::Supervisors,
     tls::{Accepted, Caller, Io, Server, Tls, connector},
     v1::{CertificateFiles, RenewRequest, certificates_client::CertificatesClient},
 };
@@ -194,7 +195,7 @@ impl Credentials {
     /// # Errors
     /// Fails if `uri` is not an address.
     pub fn channel(&self, uri: &str, server: Server) -> Result<Channel, Error> {
-        Ok(tls_endpoint(uri)?.connect_with_connector_lazy(connector(Arc::new(self.clone()), server)))
+        Supervisors::parse(uri)?.channel(Some(connector(Arc::new(self.clone()), server)))
     }
 
     /// Asks the supervisor for newer files once, and stores them. Nodes and clients do this by themselves.

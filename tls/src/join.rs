@@ -9,8 +9,8 @@ use tonic::{Request, Status};
 use wardkeep_proto::{
     Error,
     checked::Checked,
-    endpoint::tls_endpoint,
     identity::{Identity, Role},
+    supervisors::Supervisors,
     tls::{Io, connector_with},
     v1::{JoinRequest, certificates_client::CertificatesClient},
 };
@@ -56,7 +56,7 @@ pub async fn join(
         Box::pin(async move { Ok(Box::new(opening.await?) as Box<dyn Io>) })
     });
     let supervisor = format!("https://{}", token.supervisor);
-    let channel = tls_endpoint(&supervisor)?.connect_with_connector_lazy(connector);
+    let channel = Supervisors::parse(&supervisor)?.channel(Some(connector))?;
     let key = new_key()?;
     let mut request = Request::new(JoinRequest {
         secret: token.secret.clone(),

@@ -13,10 +13,11 @@ use http::Uri;
 use hyper_util::rt::TokioIo;
 use tokio::net::lookup_host;
 use tokio_util::task::TaskTracker;
-use tower::{Service, ServiceExt as _, util::BoxCloneSyncService};
+use tower::{Service, ServiceExt as _, service_fn, util::BoxCloneSyncService};
 use wardkeep_proto::{
     endpoint::{NO_CERTIFICATE, is_tls, port},
-    tls::{Server, Tls, bare_host, encrypts},
+    supervisors::Supervisors,
+    tls::{Server, Tls, bare_host, boxed, encrypts},
 };
 
 use crate::{
@@ -46,6 +47,8 @@ pub(crate) struct Dialer {
     pub(crate) tls: Option<Arc<dyn Tls>>,
     /// Who has to answer if the connection has TLS.
     server: Server,
+    /// If it connects to a supervisor: those to choose from.
+    supervisors: Option<Supervisors>,
     pub(crate) timeout: Duration,
     pub(super) cancels: CancelLimits,
     pub(super) stats: Arc<Stats>,
@@ -65,6 +68,7 @@ impl Dialer {
             dial,
             tls: None,
             server: Server::Supervisor,
+            supervisors: None,
             timeout,
             cancels,
             stats,
@@ -79,27 +83,35 @@ impl Dialer {
         Self { server, ..self.clone() }
     }
 
+    /// The same, for the best of these supervisors.
+    pub(crate) fn for_supervisors(&self, supervisors: Supervisors) -> Self {
+        Self { supervisors: Some(supervisors), ..self.clone() }
+    }
+
     /// Connects to the first address of the host at which an HTTP/2 server answers.
     pub(super) async fn open(&self, uri: &Uri) -> Result<(Connection, Driver), ConnectError> {
+        let all = self.supervisors.as_ref().map_or(std::slice::from_ref(uri), Supervisors::all);
         let tls = match &self.tls {
-            Some(tls) => encrypts(uri).map_err(|why| ConnectError(why.into()))?.then_some(tls),
+            Some(tls) => {
+                let is_encrypted = all.iter().try_fold(false, |_, uri| encrypts(uri));
+                is_encrypted.map_err(|why| ConnectError(why.into()))?.then(|| tls.clone())
+            }
             // A connector of the user may have TLS of its own.
             None if is_tls(uri) && self.dial.is_none() => return Err(ConnectError(NO_CERTIFICATE.into())),
             None => None,
         };
-        let accepted = AtomicBool::new(false);
+        let accepted = Arc::new(AtomicBool::new(false));
+        let connector = self.connector(tls, accepted.clone());
         let connect = async |address: Uri| {
-            let dial = self.dial.clone().unwrap_or_else(|| dial_with(tcp_connector()));
-            let mut io = dial.oneshot(address).await?;
-            accepted.store(true, Relaxed);
-            if let Some(tls) = tls {
-                io = Box::new(TokioIo::new(
-                    tls.connect(Box::new(TokioIo::new(io)), self.server.clone()).await?,
-                ));
-            }
+            let io = connector.clone().oneshot(address).await?;
             Connection::open(io, self.cancels.per_second, self.tasks.clone()).await
         };
         let opening = async {
+            let best = match &self.supervisors {
+                Some(supervisors) => supervisors.best(boxed(connector.clone()), self.dial.is_none()).await?,
+                None => None,
+            };
+            let uri = best.as_ref().unwrap_or(uri);
             let addresses = if self.dial.is_none() { look_up(uri).await? } else { vec![uri.clone()] };
             let first = first_to_answer(addresses, self.timeout, connect).await;
             first.unwrap_or_else(|| Err("the host name has no address".into()))
@@ -116,6 +128,22 @@ impl Dialer {
         let counter = if opened.is_ok() { connections } else { connection_errors };
         counter.fetch_add(1, Relaxed);
         opened
+    }
+
+    /// Opens connections up to the point where HTTP/2 begins. Sets `accepted` when a server has accepted one.
+    fn connector(&self, tls: Option<Arc<dyn Tls>>, accepted: Arc<AtomicBool>) -> Dial {
+        let (dial, server) =
+            (self.dial.clone().unwrap_or_else(|| dial_with(tcp_connector())), self.server.clone());
+        Dial::new(service_fn(move |address: Uri| {
+            let (dial, server, tls, accepted) = (dial.clone(), server.clone(), tls.clone(), accepted.clone());
+            async move {
+                let io = dial.oneshot(address).await?;
+                accepted.store(true, Relaxed);
+                let Some(tls) = tls else { return Ok(io) };
+                Ok(Box::new(TokioIo::new(tls.connect(Box::new(TokioIo::new(io)), server).await?))
+                    as Box<dyn Io>)
+            }
+        }))
     }
 }
 

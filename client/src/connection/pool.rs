@@ -272,7 +272,13 @@ impl Drop for Opening {
 }
 
 /// Drives a connection until it ends. A `further` connection, one beside others, is closed when it is idle.
-async fn drive(driver: Driver, pings: Pings, pool: &Weak<Pool>, which: &Weak<Connection>, further: bool) -> Result<(), BoxError> {
+async fn drive(
+    driver: Driver,
+    pings: Pings,
+    pool: &Weak<Pool>,
+    which: &Weak<Connection>,
+    further: bool,
+) -> Result<(), BoxError> {
     // The pool has one reference, and each call another.
     let mut running = pin!(driver.run(pings, || which.strong_count() > 1));
     let idle = async {

@@ -9,32 +9,26 @@ use std::{
     time::Duration,
 };
 
-use futures_util::{
-    Stream,
-    future::{BoxFuture, OptionFuture},
-};
-use http::Uri;
-use tokio::{net::TcpStream, sync::mpsc, time::timeout};
+use futures_util::{Stream, future::OptionFuture};
+use tokio::{sync::mpsc, time::timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tonic::{
     Request, Status,
     transport::{self, Channel, Endpoint},
 };
-use tower::{BoxError, Service, ServiceExt as _, retry::backoff::Backoff as _, service_fn};
+use tower::retry::backoff::Backoff as _;
 use wardkeep_proto::{
     Error,
     checked::Checked,
-    endpoint::{address, endpoint, is_tls, reconnect_backoff, tcp_connector, tls_endpoint},
-    tls::{Server, Tls, connector, encrypts},
+    endpoint::{endpoint, is_tls, reconnect_backoff, tls_endpoint},
+    supervisors::Supervisors,
+    tls::{Connector, Server, Tls, connector, encrypts},
     v1::{
         ClaimNameRequest, DeadProcess, NodeInfo, NodeMessage, RequestRules, StewardMessage,
         node_message::Kind as Up, stewardship_client::StewardshipClient,
     },
 };
-use wardkeep_server::{
-    error_buffer::ErrorBuffer,
-    peer::{self, Peer},
-};
+use wardkeep_server::{error_buffer::ErrorBuffer, peer};
 
 use crate::error::{NodeError, root_cause};
 
@@ -47,9 +41,6 @@ const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// How long connecting may take, and then the answer to the first message.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-
-/// How long a supervisor on loopback may take to accept a connection.
-const ACCEPT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long a supervisor may take to say whether another node has this name. If the supervisor does not
 /// answer, the wards of the node start this much later.
@@ -98,98 +89,49 @@ pub(crate) enum SessionEvent {
     Lost(String),
 }
 
-/// Opens a connection with the settings of an endpoint, over TCP or any other transport.
-pub(crate) type Dial =
-    Arc<dyn Fn(Endpoint) -> BoxFuture<'static, Result<Channel, transport::Error>> + Send + Sync>;
-
-/// Connects with the given connector.
-pub(crate) fn dial_with<C>(connector: C) -> Dial
-where
-    C: Service<Uri> + Clone + Send + Sync + 'static,
-    C::Response: hyper::rt::Read + hyper::rt::Write + Send + Unpin + 'static,
-    C::Future: Send,
-    BoxError: From<C::Error>,
-{
-    Arc::new(move |endpoint| {
-        let connector = connector.clone();
-        Box::pin(async move { endpoint.connect_with_connector(connector).await })
-    })
-}
-
-/// Connects over TCP, and checks who is listening on the other side.
-fn tcp() -> Dial {
-    let tcp = tcp_connector();
-    dial_with(service_fn(move |uri| {
-        let opening = tcp.clone().oneshot(uri);
-        async move {
-            let io = opening.await?;
-            check_user(io.inner()).await?;
-            Ok::<_, BoxError>(io)
-        }
-    }))
-}
-
-/// Refuses a supervisor on loopback that runs as neither the user of this process nor root. While the real
-/// supervisor is down, any user of the machine could listen on its port and send commands to this node.
-async fn check_user(stream: &TcpStream) -> Result<(), BoxError> {
-    if !stream.peer_addr()?.ip().to_canonical().is_loopback() {
-        return Ok(());
-    }
-    let accepted = timeout(ACCEPT_TIMEOUT, peer::accepted_by(stream)).await;
-    match accepted.map_err(|_| format!("no answer within {ACCEPT_TIMEOUT:?}"))?? {
-        Some(user) if !Peer::User(user).is_own() => {
-            let (who, allowed) = (peer::user_name(user), peer::own_users());
-            Err(format!(
-                "a program of user {who} is listening there, but this node accepts only a supervisor \
-                 run by {allowed}; stop that program, and run the supervisor as {allowed}"
-            )
-            .into())
-        }
-        _ => Ok(()),
-    }
-}
-
-/// The address of the supervisor, and how to connect to it.
+/// The addresses of the supervisors, and how to connect to the best of them.
 #[derive(Clone)]
 pub(crate) struct Supervisor {
     endpoint: Endpoint,
-    dial: Dial,
-    uri: Uri,
+    connector: Connector,
+    addresses: Supervisors,
     /// Its certificate is renewed over the connection of the session.
     tls: Option<Arc<dyn Tls>>,
 }
 
 impl Supervisor {
     /// Connects over TCP if `dial` is `None`.
-    pub(crate) fn new(text: &str, dial: Option<Dial>, tls: Option<Arc<dyn Tls>>) -> Result<Self, Error> {
-        let uri = address(text)?;
+    pub(crate) fn new(text: &str, dial: Option<Connector>, tls: Option<Arc<dyn Tls>>) -> Result<Self, Error> {
+        let addresses = Supervisors::parse(text)?;
+        let (first, looks_up) = (addresses.first().to_string(), dial.is_none());
+        let is_encrypted = || addresses.all().iter().try_fold(false, |_, uri| encrypts(uri));
         let (endpoint, dial) = match &tls {
-            Some(tls) if encrypts(&uri).map_err(NodeError::Misconfigured)? => {
+            Some(tls) if is_encrypted().map_err(NodeError::Misconfigured)? => {
                 if dial.is_some() {
                     return Err(NodeError::Misconfigured(
                         "a node cannot have both TLS and a connector".to_owned(),
                     )
                     .into());
                 }
-                (tls_endpoint(text)?, dial_with(connector(tls.clone(), Server::Supervisor)))
+                (tls_endpoint(&first)?, connector(tls.clone(), Server::Supervisor))
             }
-            _ => (endpoint(text)?, dial.unwrap_or_else(tcp)),
+            _ => (endpoint(&first)?, dial.unwrap_or_else(peer::supervisor_connector)),
         };
         let endpoint = endpoint
             .connect_timeout(CONNECT_TIMEOUT)
             .http2_keep_alive_interval(Duration::from_secs(1))
             .keep_alive_timeout(Duration::from_secs(2))
             .keep_alive_while_idle(true);
-        Ok(Self { endpoint, dial, uri, tls })
+        Ok(Self { endpoint, connector: addresses.connector(dial, looks_up), addresses, tls })
     }
 
-    /// Its host and port.
+    /// Host and port of the first address.
     pub(crate) fn address(&self) -> &str {
-        self.uri.authority().map(|authority| authority.as_str()).unwrap_or_default()
+        self.addresses.first().authority().map(|authority| authority.as_str()).unwrap_or_default()
     }
 
     async fn connect(&self) -> Result<Channel, transport::Error> {
-        (self.dial)(self.endpoint.clone()).await
+        self.endpoint.connect_with_connector(self.connector.clone()).await
     }
 }
 
@@ -247,7 +189,7 @@ async fn attend(
     events: &mpsc::Sender<SessionEvent>,
     welcomed: &mut bool,
 ) -> Result<Infallible, String> {
-    let uri = &supervisor.uri;
+    let uri = &supervisor.addresses;
     let channel = supervisor.connect().await.map_err(|error| format!("{uri}: {}", root_cause(&error)))?;
     let (up, messages) = mpsc::channel(QUEUE);
     let queue = Outgoing { messages, error_buffer: error_buffer.clone() };
@@ -256,7 +198,7 @@ async fn attend(
     let node_has_ended = |_| "the node has ended".to_owned();
     events.send(SessionEvent::Connected(link)).await.map_err(node_has_ended)?;
     let describe = |status: Status| Error::from_status(&status).to_string();
-    let encrypted = is_tls(uri).then(|| channel.clone());
+    let encrypted = is_tls(uri.first()).then(|| channel.clone());
     let renewing = OptionFuture::from(supervisor.tls.as_ref().map(|tls| tls.keep_renewed(encrypted)));
     let session = async {
         let mut client = StewardshipClient::new(Checked(channel));

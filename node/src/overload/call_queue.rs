@@ -44,6 +44,8 @@ pub(crate) struct CallQueue {
     admission: Mutex<Admission<Waiter>>,
     /// Calls begin late at the moment, so `busy` has to be measured.
     pub(super) is_late: AtomicBool,
+    /// Calls are so short that they cannot keep the runtime from its sockets for long.
+    pub(super) is_quick: AtomicBool,
     /// Computing time of the ward while calls began late, in nanoseconds.
     pub(super) busy: AtomicU64,
     /// Updated when somebody asks for the load.
@@ -121,6 +123,7 @@ impl CallQueue {
             is_adaptive: matches!(limit, Limit::Adaptive(_)),
             admission: Mutex::new(Admission::new(limit, threads)),
             is_late: AtomicBool::new(false),
+            is_quick: AtomicBool::new(false),
             busy: AtomicU64::new(0),
             average: Mutex::default(),
             reported: Mutex::default(),

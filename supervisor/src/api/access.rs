@@ -16,6 +16,7 @@ use wardkeep_proto::{Error, FILE_DESCRIPTOR_SET, descriptors::Methods, identity:
 use wardkeep_server::{access::Allowed, error::ServerError, redact::hide_details};
 
 use crate::{
+    api::relay::accept_forwarded,
     error::{NAME, SupervisorError},
     fleet::errors::report,
 };
@@ -56,7 +57,8 @@ where
     S: Service<Request<Body>, Response = Response<Body>, Error = Infallible, Future: Send + 'static> + Clone,
 {
     let methods = Arc::new(Methods::read([FILE_DESCRIPTOR_SET]).map_err(ServerError::from)?);
-    Ok(service_fn(move |request: Request<Body>| {
+    Ok(service_fn(move |mut request: Request<Body>| {
+        accept_forwarded(&mut request, is_open);
         let caller = request.extensions().get::<Caller>();
         let refusal = match caller {
             Some(caller) => {

@@ -1,6 +1,6 @@
 //! `Directory.Watch`: tells clients which nodes offer which services.
 
-use std::sync::Arc;
+use std::{future::ready, sync::Arc};
 
 use futures_util::{Stream, StreamExt as _};
 use tokio::sync::watch;
@@ -22,7 +22,9 @@ impl Directory for Watch {
         let needs_tls =
             access::caller().is_some() && !matches!(request.extensions().get(), Some(Peer::User(_)));
         let service = request.into_inner().service;
-        let views = WatchStream::new(self.0.clone()).map(move |view| {
+        // Version 0: this supervisor has not seen any yet.
+        let views = WatchStream::new(self.0.clone()).filter(|view| ready(view.version > 0));
+        let views = views.map(move |view| {
             let mut view = only(&view, &service);
             view.members.retain(|member| {
                 !needs_tls || member.node.as_ref().is_some_and(|it| it.uri.starts_with("https://"))

@@ -13,9 +13,10 @@ use futures_util::TryStreamExt as _;
 use tonic::{Request, Response, Status, Streaming, transport::Channel};
 use wardkeep_proto::{
     checked::Checked,
-    endpoint::tls_endpoint,
+    endpoint::{tcp_connector, tls_endpoint},
     machine_name,
-    tls::{Server, connector, encrypts},
+    supervisors::Supervisors,
+    tls::{Server, boxed, connector, encrypts},
     v1::{Fleet, GetFleetRequest, Node, Ward, operator_client::OperatorClient},
 };
 use wardkeep_tls::{Credentials, TlsError, authority::AuthorityFile, has_certificate, joined_supervisor};
@@ -62,7 +63,7 @@ impl Session {
     /// Fails if the address of the supervisor is not valid.
     pub(crate) fn new(global: &Global) -> Result<Self, Failure> {
         let tls_dir = global.tls_dir.clone().unwrap_or_else(wardkeep_tls::default_dir);
-        let supervisor = address(
+        let supervisor = addresses(
             &global.supervisor.clone().unwrap_or_else(|| default_supervisor(&tls_dir)),
             has_certificate(&tls_dir),
         )?;
@@ -120,23 +121,23 @@ impl Session {
         // Other servers close the connection of a client that checks it as often as ours allow.
         let is_ours = address == self.supervisor;
         let credentials = self.credentials(address)?;
-        let endpoint = match (&credentials, is_ours) {
-            (Some(_), _) => tls_endpoint,
-            (None, true) => wardkeep_client::node_endpoint,
-            (None, false) => wardkeep_client::endpoint,
+        let not_an_address = |_| Failure::usage(format!("{address} is not an address: use http://HOST:PORT"));
+        let addresses = Supervisors::parse(address).map_err(|bad| not_an_address(bad.into()))?;
+        let server = match self.node_names.get().and_then(|names| names.get(address)) {
+            _ if is_ours => Server::Supervisor,
+            Some(name) => Server::Node(name.clone()),
+            None => Server::at(addresses.first()),
         };
-        let endpoint = endpoint(address)
-            .map_err(|_| Failure::usage(format!("{address} is not an address: use http://HOST:PORT")))?
-            .connect_timeout(timeout);
-        let connect = async {
-            let Some(credentials) = &credentials else { return endpoint.connect().await };
-            let server = match self.node_names.get().and_then(|names| names.get(address)) {
-                _ if is_ours => Server::Supervisor,
-                Some(name) => Server::Node(name.clone()),
-                None => Server::at(endpoint.uri()),
-            };
-            endpoint.connect_with_connector(connector(Arc::new(credentials.clone()), server)).await
+        let tls = credentials.clone().map(|own| connector(Arc::new(own), server));
+        let route = match tls {
+            tls if is_ours => addresses.route(tls),
+            Some(tls) => tls_endpoint(address).map(|endpoint| (endpoint, tls)),
+            None => wardkeep_client::endpoint(address).map(|endpoint| (endpoint, boxed(tcp_connector()))),
         };
+        let (endpoint, connector) = route.map_err(not_an_address)?;
+        // Without a limit of tonic's own, the one below says how long it has waited.
+        let endpoint = endpoint.connect_timeout(timeout + 2 * GRACE);
+        let connect = endpoint.connect_with_connector(connector);
         // `connect_timeout` does not cover a listener that accepts the connection and then stays silent.
         let Ok(connected) = tokio::time::timeout(timeout + GRACE, Box::pin(connect)).await else {
             let within = humantime::format_duration(timeout);
@@ -279,6 +280,18 @@ pub(crate) fn actor() -> String {
     format!("{user}@{}", machine_name())
 }
 
+/// Completes and checks the addresses of supervisors, which are separated by commas.
+///
+/// # Errors
+/// Fails if one is not an [`address`], or has another scheme than the first.
+pub(crate) fn addresses(text: &str, has_certificate: bool) -> Result<String, Failure> {
+    let first = address(text.split(',').next().unwrap_or_default().trim(), has_certificate)?;
+    let all = text.split_once(',').map_or(first.clone(), |(_, others)| format!("{first},{others}"));
+    let parsed = Supervisors::parse(&all).map_err(|bad| Failure::usage(bad.to_string()))?;
+    let checked = parsed.all().iter().map(|uri| address(&uri.to_string(), has_certificate));
+    Ok(checked.collect::<Result<Vec<_>, _>>()?.join(","))
+}
+
 /// Completes and checks an address: `host:port` means `http://host:port`, or `https://` if it is another machine and
 /// the user has a certificate.
 ///
@@ -325,6 +338,8 @@ mod tests {
         assert_eq!(address("127.0.0.1:7400", true).unwrap(), "http://127.0.0.1:7400");
         assert_eq!([false, true].map(|has| address("h:1", has).unwrap()), ["http://h:1", "https://h:1"]);
         assert_eq!(address("http://h:1/", true).unwrap(), "http://h:1");
+        assert_eq!(addresses("a:1, b:2", true).unwrap(), "https://a:1,https://b:2");
+        assert!(addresses("a:1,b:99999999", false).is_err());
         for bad in ["", "ftp://h", "http://", "http://h:1/path", "a b", "http://h:99999999"] {
             assert_eq!(address(bad, false).unwrap_err().exit, Exit::Usage, "{bad}");
         }

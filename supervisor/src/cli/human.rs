@@ -13,6 +13,22 @@ use crate::cli::{
     view::{fraction_ms, word},
 };
 
+/// Who leads and who stands by, and what their store promises: one line each.
+pub(crate) fn leadership(it: &wardkeep_proto::v1::Leadership, now: DateTime<Utc>) -> [String; 2] {
+    let standbys: Vec<_> =
+        it.standbys.iter().filter(|it| !it.missing).map(|it| it.address.as_str()).collect();
+    let standbys = if standbys.is_empty() { "none".to_owned() } else { standbys.join(", ") };
+    let survives =
+        if it.survives_primary { "survive the loss of its primary" } else { "may be lost with its primary" };
+    [
+        format!("leader: {} for {}; standing by: {standbys}", it.leader, age(it.since, now)),
+        format!(
+            "store: {}; acknowledged writes {survives} (synchronous_commit = {}, synchronous_standby_names = '{}')",
+            it.store, it.synchronous_commit, it.synchronous_standby_names
+        ),
+    ]
+}
+
 /// Time since a moment: `12s`, `3m`, `2h`, `5d`, or `-` if it is not known.
 pub(crate) fn age(since: Option<Timestamp>, now: DateTime<Utc>) -> String {
     let Some(since) = date(since) else { return "-".to_owned() };

@@ -31,6 +31,7 @@ pub(crate) mod reflect;
 pub(crate) mod resolve;
 pub(crate) mod select;
 pub(crate) mod status;
+pub(crate) mod store;
 pub(crate) mod table;
 pub(crate) mod tell;
 pub(crate) mod tls;
@@ -130,7 +131,8 @@ async fn dispatch(cli: Cli) -> Result<Exit, Failure> {
         Command::Events(args) => events::run(&session, args).await,
         Command::Call(args) => call::run(&session, args).await,
         Command::Job(command) => job::run(&session, command).await,
-        Command::Tls(command) => tls::run(&session, command).await,
+        Command::Tls { command, store } => tls::run(&session, command, store).await,
+        Command::Store(command) => store::run(&session, command).await,
         Command::Join(args) => tls::join(&session, args).await,
         Command::Health(args) => health::run(&session, args).await,
         Command::Named(verb) => named::run(&session, verb).await,

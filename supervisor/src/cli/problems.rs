@@ -6,7 +6,7 @@ use chrono::{DateTime, SecondsFormat, TimeDelta, Utc};
 use prost_types::Timestamp;
 use wardkeep_proto::{
     date,
-    v1::{Fleet, JobState, MemoryGrowth, Node, Restart, Ward, WardState},
+    v1::{Fleet, JobState, Leadership, MemoryGrowth, Node, Restart, Ward, WardState},
 };
 use wardkeep_steward::{INTENSITY, PERIOD};
 
@@ -92,6 +92,9 @@ pub(crate) fn size(fleet: &Fleet) -> String {
 pub(crate) fn findings(fleet: &Fleet) -> Findings {
     let mut found = Findings::default();
     found.history(fleet);
+    if let Some(leadership) = fleet.supervisor.as_ref().and_then(|it| it.leadership.as_ref()) {
+        found.leadership(leadership, now(fleet));
+    }
     found.jobs(fleet, now(fleet));
     if let Some(supervisor) = &fleet.supervisor {
         found
@@ -138,6 +141,25 @@ pub(crate) fn findings(fleet: &Fleet) -> Findings {
 }
 
 impl Findings {
+    fn leadership(&mut self, seen: &Leadership, now: DateTime<Utc>) {
+        let (it, Leadership { store, problem, .. }) = (About::Supervisor, seen);
+        if seen.leader.is_empty() && !problem.is_empty() {
+            return self.problems.push(it.is("no_leader", format!("no supervisor leads: {problem}")));
+        }
+        if !problem.is_empty() {
+            self.problems.push(it.is("store", format!("the leader may lose its lease: {store}: {problem}")));
+        }
+        for standby in seen.standbys.iter().filter(|standby| standby.missing) {
+            let (address, ago) = (&standby.address, age(standby.seen_at, now));
+            self.notices
+                .push(it.is("standby", format!("supervisor {address} has not reached the store for {ago}")));
+        }
+        if seen.standbys.is_empty() {
+            self.notices
+                .push(it.is("standby", "no supervisor stands by; start another with the same --store"));
+        }
+    }
+
     fn history(&mut self, fleet: &Fleet) {
         let history = fleet.supervisor.as_ref().and_then(|s| s.history.as_ref());
         if let Some(history) = history.filter(|history| history.not_written_since.is_some()) {

@@ -10,7 +10,7 @@ use crate::{
         connect::{Session, name_of},
         events,
         exit::{Exit, Failure},
-        human::{age, now},
+        human::{age, leadership, now},
         out::Out,
         overview::overview,
         problems::{Findings, findings, size, texts},
@@ -110,8 +110,12 @@ fn headline(session: &Session, fleet: &Fleet, findings: &Findings, all: bool) ->
     let supervisor = fleet.supervisor.clone().unwrap_or_default();
     let up = age(supervisor.started_at, now(fleet));
     let (machine, epoch) = (supervisor.machine, supervisor.epoch);
+    let address = supervisor.leadership.as_ref().map_or(address, |it| &it.leader);
     let about = format!("supervisor {address} on {machine}, up {up}, epoch {epoch}");
     text.push_str(&out.paragraph(&about, 0));
+    for line in supervisor.leadership.iter().flat_map(|it| leadership(it, now(fleet))) {
+        text.push_str(&out.paragraph(&line, 0));
+    }
     if !supervisor.open_to.is_empty() {
         text.push_str(&out.paragraph(&format!("changes are accepted from {}", supervisor.open_to), 0));
     }

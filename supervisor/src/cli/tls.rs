@@ -1,4 +1,5 @@
-//! `tls` and `join`. Only `join` and `tls renew` talk to the supervisor. The others use the files of this machine.
+//! `tls` and `join`. Only `join` and `tls renew` talk to the supervisor. The others use the files of this machine, or
+//! the shared store.
 
 use std::time::{Duration, SystemTime};
 
@@ -12,10 +13,10 @@ use wardkeep_tls::{
 };
 
 use crate::cli::{
-    args::{JoinArgs, TlsCommand, TokenArgs},
+    args::{JoinArgs, StoreArgs, TlsCommand, TokenArgs},
     connect::{Session, actor},
     exit::{Exit, Failure},
-    resolve,
+    resolve, store,
     table::Table,
 };
 
@@ -25,41 +26,52 @@ const DAY: Duration = Duration::from_secs(86_400);
 ///
 /// # Errors
 /// Fails if a file cannot be read or written, or if the request is refused.
-pub(crate) async fn run(session: &Session, command: &TlsCommand) -> Result<Exit, Failure> {
+pub(crate) async fn run(session: &Session, command: &TlsCommand, store: &StoreArgs) -> Result<Exit, Failure> {
+    let file = &match command {
+        TlsCommand::Status => AuthorityFile::of(&session.tls_dir),
+        _ => store::open(session, store).await?.1,
+    };
     match command {
-        TlsCommand::Init { name, lifetime, token } => init(session, name, *lifetime, token),
-        TlsCommand::Token { role, name, token: args } => token(session, role, name.as_deref(), args, ""),
-        TlsCommand::Ls => ls(session),
-        TlsCommand::Revoke { id } => revoke(session, id),
+        TlsCommand::Init { name, lifetime, token } => init(session, file, name, *lifetime, token),
+        TlsCommand::Token { role, name, token: args } => {
+            token(session, file, role, name.as_deref(), args, "")
+        }
+        TlsCommand::Ls => ls(session, file),
+        TlsCommand::Revoke { id } => revoke(session, file, id),
         TlsCommand::Rotate { finish: false, .. } => {
-            change(session, |authority, now| authority.rotate(&actor(), now))?;
+            change(file, |authority, now| authority.rotate(&actor(), now))?;
             let text = "There is a new authority, and all tokens are revoked. Machines that run get new certificates \
                 within seconds. When `wardkeep tls ls` shows none with the old authority, run \
                 `wardkeep tls rotate --finish`, and make a new backup.";
             done(session, text)
         }
-        TlsCommand::Rotate { finish: true, force } => finish_rotation(session, *force),
-        TlsCommand::Renew => renew(session).await,
+        TlsCommand::Rotate { finish: true, force } => finish_rotation(session, file, *force),
+        TlsCommand::Renew => renew(session, file).await,
         TlsCommand::Status => status(session).await,
     }
 }
 
-fn authority(session: &Session) -> Result<AuthorityFile, Failure> {
-    Some(AuthorityFile::of(&session.tls_dir)).filter(AuthorityFile::exists).ok_or_else(|| {
-        let why = format!(
-            "you have no authority in {}; run this on the supervisor's machine, as the user who ran `wardkeep tls init`",
-            session.tls_dir.display()
-        );
+/// Fails unless there is an authority.
+fn existing(file: &AuthorityFile) -> Result<&AuthorityFile, Failure> {
+    Some(file).filter(|file| file.exists()).ok_or_else(|| {
+        let why = match file.path().parent() {
+            Some(dir) if dir == file.dir() => format!(
+                "you have no authority in {}; run this on the supervisor's machine, as the user who ran `wardkeep tls init`, \
+                 or name the shared store with --store",
+                dir.display()
+            ),
+            _ => format!("{} has no authority; create one with `wardkeep tls init`", file.path().display()),
+        };
         Failure::new(Exit::NotFound, why)
     })
 }
 
 fn change<T>(
-    session: &Session,
+    file: &AuthorityFile,
     change: impl FnOnce(&mut Authority, SystemTime) -> Result<T, TlsError>,
 ) -> Result<T, Failure> {
     let now = SystemTime::now();
-    Ok(authority(session)?.change(now, |authority| change(authority, now))?)
+    Ok(existing(file)?.change(now, |authority| change(authority, now))?)
 }
 
 fn done(session: &Session, text: &str) -> Result<Exit, Failure> {
@@ -67,8 +79,14 @@ fn done(session: &Session, text: &str) -> Result<Exit, Failure> {
     session.out.result(&document, None::<&str>, &session.out.paragraph(text, 0))
 }
 
-fn init(session: &Session, name: &str, lifetime: Duration, args: &TokenArgs) -> Result<Exit, Failure> {
-    let (file, now) = (AuthorityFile::of(&session.tls_dir), SystemTime::now());
+fn init(
+    session: &Session,
+    file: &AuthorityFile,
+    name: &str,
+    lifetime: Duration,
+    args: &TokenArgs,
+) -> Result<Exit, Failure> {
+    let now = SystemTime::now();
     let is_new = file.create(&Authority::new(name, lifetime, now)?, now)?;
     let state = if is_new { "Created the authority" } else { "The authority exists already:" };
     let lines = [
@@ -79,6 +97,7 @@ fn init(session: &Session, name: &str, lifetime: Duration, args: &TokenArgs) -> 
     ];
     token(
         session,
+        file,
         Role::Node.name(),
         None,
         args,
@@ -89,6 +108,7 @@ fn init(session: &Session, name: &str, lifetime: Duration, args: &TokenArgs) -> 
 /// Creates a token, and prints `preamble` and the command that uses it.
 fn token(
     session: &Session,
+    file: &AuthorityFile,
     role: &str,
     name: Option<&str>,
     args: &TokenArgs,
@@ -101,7 +121,7 @@ fn token(
     let until = SystemTime::now() + ttl;
     let grant =
         Grant { role: role.to_owned(), name: name.map(str::to_owned), until, reusable: args.ttl.is_some() };
-    let token = change(session, |authority, _| {
+    let token = change(file, |authority, _| {
         let token = authority.token(grant, &actor())?;
         args.token_file.iter().try_for_each(|file| token.write(file)).map(|()| token.to_string())
     })?;
@@ -116,8 +136,8 @@ fn token(
     session.out.result(&document, token, &format!("{preamble}{command}\n"))
 }
 
-fn ls(session: &Session) -> Result<Exit, Failure> {
-    let (authority, now) = (authority(session)?.read()?, SystemTime::now());
+fn ls(session: &Session, file: &AuthorityFile) -> Result<Exit, Failure> {
+    let (authority, now) = (existing(file)?.read()?, SystemTime::now());
     let members = authority.members(now).map(|(name, member)| {
         let note = match member.has_old_root {
             _ if member.until < now => "expired",
@@ -147,18 +167,18 @@ fn ls(session: &Session) -> Result<Exit, Failure> {
     session.out.list(entries, "wardkeep.tls-entry/v1", document, text)
 }
 
-fn revoke(session: &Session, id: &str) -> Result<Exit, Failure> {
+fn revoke(session: &Session, file: &AuthorityFile, id: &str) -> Result<Exit, Failure> {
     let missing = || {
         Failure::new(
             Exit::NotFound,
             format!("no token or certificate has the ID {id:?}; see `wardkeep tls ls`"),
         )
     };
-    done(session, &change(session, |authority, _| Ok(authority.revoke(id, &actor())))?.ok_or_else(missing)?)
+    done(session, &change(file, |authority, _| Ok(authority.revoke(id, &actor())))?.ok_or_else(missing)?)
 }
 
-fn finish_rotation(session: &Session, force: bool) -> Result<Exit, Failure> {
-    let revoked = change(session, |authority, now| match authority.not_rotated(now) {
+fn finish_rotation(session: &Session, file: &AuthorityFile, force: bool) -> Result<Exit, Failure> {
+    let revoked = change(file, |authority, now| match authority.not_rotated(now) {
         None => Err(TlsError::Refused(
             "no rotation is in progress; begin one with `wardkeep tls rotate`".to_owned(),
         )),
@@ -173,11 +193,11 @@ fn finish_rotation(session: &Session, force: bool) -> Result<Exit, Failure> {
     done(session, &format!("The old authority is no longer trusted.{revoked}"))
 }
 
-async fn renew(session: &Session) -> Result<Exit, Failure> {
+async fn renew(session: &Session, file: &AuthorityFile) -> Result<Exit, Failure> {
     let credentials = Credentials::open(&session.tls_dir)?;
     let before = credentials.details();
-    if AuthorityFile::of(&session.tls_dir).exists() {
-        change(session, |_, _| Ok(()))?;
+    if file.exists() {
+        change(file, |_, _| Ok(()))?;
     } else if joined_supervisor(&session.tls_dir).is_some() {
         ask_for_renewal(session, &credentials).await?;
     } else {

@@ -160,8 +160,23 @@ pub(crate) fn supervisor(address: &str, supervisor: &v1::Supervisor) -> Json {
         "started_at": rfc3339(supervisor.started_at),
         "last_event_sequence": supervisor.last_event_sequence,
         "history": history(supervisor),
+        "leadership": supervisor.leadership.as_ref().map(leadership),
         "open_to": some(&supervisor.open_to),
         "jobs": in_each_state(&supervisor.job_queues).collect::<BTreeMap<_, _>>(),
+    })
+}
+
+/// Supervisors that share a store: the fields of `wardkeep.v1.Leadership`.
+fn leadership(it: &v1::Leadership) -> Json {
+    let standby = |it: &v1::Standby| json!({ "address": it.address, "seen_at": rfc3339(it.seen_at), "missing": it.missing });
+    json!({
+        "store": it.store,
+        "leader": it.leader,
+        "since": rfc3339(it.since),
+        "standbys": it.standbys.iter().map(standby).collect::<Json>(),
+        "survives_primary": it.survives_primary,
+        "synchronous_commit": it.synchronous_commit,
+        "synchronous_standby_names": it.synchronous_standby_names,
     })
 }
 

@@ -13,7 +13,9 @@ use wardkeep_node::{
 };
 use wardkeep_proto::{
     duration,
+    endpoint::address,
     identity::Pattern,
+    supervisors::Supervisors,
     v1::{self, rate::Most},
 };
 use wardkeep_server::wire;
@@ -25,6 +27,7 @@ use crate::{
         MIN_HISTORY_BYTES, MIN_MEMORY_WINDOW, NodeFile, OutputEntry, PROBE_INTERVAL, PROBE_TIMEOUT,
         RateEntry, ServiceEntry, StopTo, SupervisorFile, TenantEntry, WardEntry,
     },
+    launcher::spec::check_shared,
     launcher::{
         COMMAND_TIMEOUT,
         docker::SOCKET,
@@ -159,6 +162,7 @@ impl SupervisorFile {
     /// # Errors
     /// Fails with what is wrong, and where.
     pub fn configuration(&self, given: Given<'_>) -> Result<file::SupervisorConfig, Invalid> {
+        self.check_store(given)?;
         Ok(file::SupervisorConfig {
             steward: self.steward()?,
             mandate_grace: self.mandate_grace.unwrap_or(file::MANDATE_GRACE),
@@ -184,6 +188,24 @@ impl SupervisorFile {
             )?,
             entries: self.entries(given)?,
         })
+    }
+
+    fn check_store(&self, given: Given<'_>) -> Result<(), Invalid> {
+        let has_password = |url: &String| {
+            url.contains("password=")
+                || url.rsplit_once('@').is_some_and(|(user, _)| user.matches(':').count() > 1)
+        };
+        // `config apply` shows the keys of this file, and puts them into the history.
+        if self.store.as_ref().is_some_and(has_password) {
+            return Err("store must not have a password; use store_password_file".to_owned().into());
+        }
+        if self.lease.is_some_and(|lease| !file::LEASES.contains(&lease)) {
+            return Err("lease must be between 1s and 10m".to_owned().into());
+        }
+        if self.store.is_some() || given.contains(&"store") {
+            check_shared(&self.launches()?)?;
+        }
+        Ok(())
     }
 
     /// The configuration of the steward.
@@ -532,7 +554,14 @@ impl NodeFile {
         let uris = [("supervisor", &self.supervisor), ("advertise", &self.advertise)];
         for (key, uri) in uris.into_iter().filter(|(key, _)| !given.contains(key)) {
             let Some(uri) = uri else { continue };
-            let right = wardkeep_proto::endpoint::address(&uri.replace("{hostname}", "h"));
+            let right = match key {
+                // The scheme can be left out.
+                "supervisor" if !uri.contains("://") => {
+                    Supervisors::parse(&format!("http://{uri}")).map(drop)
+                }
+                "supervisor" => Supervisors::parse(uri).map(drop),
+                _ => address(&uri.replace("{hostname}", "h")).map(drop),
+            };
             right.map_err(|error| format!("{key}: {error}"))?;
         }
         if let Some(listen) = self.listen.as_ref().filter(|_| !given.contains(&"listen"))

@@ -22,7 +22,7 @@ use crate::{
 };
 
 /// What a change to a key does: the part of a file, the effect, and the keys that have it.
-const ON_CHANGE: [(&str, ConfigEffect, &[&str]); 20] = [
+const ON_CHANGE: [(&str, ConfigEffect, &[&str]); 21] = [
     ("node", Refused, &["name", "listen", "supervisor", "advertise", "insecure"]),
     ("node", Refused, &["machine", "zone", "labels"]),
     (
@@ -30,6 +30,7 @@ const ON_CHANGE: [(&str, ConfigEffect, &[&str]); 20] = [
         Refused,
         &["listen", "http_listen", "data_dir", "insecure", "public_metrics", "pulse_interval"],
     ),
+    ("supervisor", Refused, &["store", "store_password_file", "store_secret_file", "lease", "advertise"]),
     ("timings", Live, &["silence_ceiling", "relaunch_after", "attend_timeout", "forget_left_after"]),
     ("timings", Live, &["memory_window", "history", "tenant_header", "block_after_deaths"]),
     ("sessions", Live, &["mandate_grace"]),
@@ -208,6 +209,7 @@ impl SupervisorFile {
         let unset = json!({
             "listen": SUPERVISOR_ADDRESS,
             "http_listen": HTTP_ADDRESS,
+            "lease": time(super::file::LEASE),
             "pulse_interval": time(default.pulse_interval),
             "silence_ceiling": time(default.silence_ceiling),
             "relaunch_after": time(default.relaunch_after),

@@ -23,6 +23,17 @@ pub struct SupervisorFile {
     pub http_listen: Option<String>,
     /// Directory for everything that must survive a restart.
     pub data_dir: Option<PathBuf>,
+    /// The URL of a PostgreSQL database that several supervisors share.
+    pub store: Option<String>,
+    /// A file with the password for `store`.
+    pub store_password_file: Option<PathBuf>,
+    /// A file with the secret that encrypts the certificate authority in `store`.
+    pub store_secret_file: Option<PathBuf>,
+    /// How long the lease of the leader lasts.
+    #[serde(with = "duration")]
+    pub lease: Option<Duration>,
+    /// Where other supervisors reach this one, as `host:port`.
+    pub advertise: Option<String>,
     /// Allows plaintext on addresses that other machines can reach.
     pub insecure: bool,
     /// Everyone who reaches the HTTP port may read the metrics.
@@ -490,6 +501,13 @@ pub const MANDATE_GRACE: Duration = Duration::from_secs(2);
 /// Default of `block_after_deaths`.
 pub const BLOCK_AFTER_DEATHS: usize = 2;
 
+/// Default of `lease`.
+pub const LEASE: Duration = Duration::from_secs(3);
+
+/// Shortest and longest lease.
+pub(crate) const LEASES: std::ops::RangeInclusive<Duration> =
+    Duration::from_secs(1)..=Duration::from_secs(600);
+
 /// Default of `memory_window`.
 pub const MEMORY_WINDOW: Duration = Duration::from_secs(120);
 
@@ -522,6 +540,7 @@ pub struct SupervisorConfig {
 pub(crate) type Read = Arc<dyn Fn() -> Result<SupervisorConfig, String> + Send + Sync>;
 
 /// A configuration file.
+#[derive(Clone)]
 pub(crate) struct ConfigFile {
     pub(crate) path: String,
     pub(crate) read: Read,

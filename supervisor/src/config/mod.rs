@@ -304,7 +304,7 @@ mod tests {
         for (text, says) in [
             ("name = \"a\\u200Bb\"", "name: the name \"a\\u{200b}b\" of a node must not contain slashes"),
             ("listen = \"7500\"", "listen: \"7500\" is not an address such as"),
-            ("supervisor = \"127.0.0.1:7400\"", "supervisor: "),
+            ("supervisor = \"ftp://a:7400\"", "supervisor: "),
             ("advertise = \"n\"", "advertise: "),
             ("zone = \"a \"", "zone: its zone \"a \" must not contain invisible characters"),
             ("labels = { a = \"\\u202E\" }", "labels: its labels"),

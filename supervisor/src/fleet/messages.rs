@@ -78,6 +78,8 @@ pub(crate) enum FleetMessage {
     ListErrors { answer: oneshot::Sender<v1::ErrorList> },
     /// Answered when all errors known to the fleet have been handed to the history.
     FlushErrors { answer: oneshot::Sender<()> },
+    /// Errors of a supervisor that stands by.
+    Errors(v1::ErrorRecords),
     /// Get a page of a ward's output.
     ReadOutput { wanted: OutputRequest, answer: oneshot::Sender<OutputAnswer> },
     /// Ask all nodes for the attempts of these calls. `answers` is dropped when all have answered.

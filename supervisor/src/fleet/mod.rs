@@ -49,6 +49,7 @@ use wardkeep_server::access;
 use wardkeep_steward::{Cause, Event, Steward};
 
 use crate::{
+    config::file::SupervisorConfig,
     error::NAME,
     fleet::{
         clock::Clock,
@@ -126,9 +127,12 @@ impl Fleet {
         }
     }
 
-    pub(crate) async fn run(mut self, mut inbox: mpsc::Receiver<FleetMessage>) {
+    /// Runs until it is shut down. Returns the configuration as it was last applied.
+    pub(crate) async fn run(mut self, mut inbox: mpsc::Receiver<FleetMessage>) -> SupervisorConfig {
         let (epoch, version) = (self.settings.epoch, env!("CARGO_PKG_VERSION"));
-        let text = format!("the supervisor started: version {version} on {}, epoch {epoch}", machine_name());
+        let what =
+            if self.outbox.lease.is_some() { "a supervisor took the lead" } else { "the supervisor started" };
+        let text = format!("{what}: version {version} on {}, epoch {epoch}", machine_name());
         self.record_event(v1::EventKind::Steward, "", text, "");
         self.step_all(self.settings.launchers.events());
         self.expect_known_nodes();
@@ -150,6 +154,10 @@ impl Fleet {
                 n = inbox.recv_many(&mut batch, BATCH) => if n == 0 { return self.end().await },
                 () = tokio::time::sleep(idle) => {}
                 () = self.outbox.history.progressed() => {}
+            }
+            if !self.outbox.has_authority() {
+                let is_last = |msg: &FleetMessage| matches!(msg, FleetMessage::Shutdown);
+                return self.resign(batch.iter().any(is_last), inbox).await;
             }
             for msg in batch.drain(..) {
                 if matches!(msg, FleetMessage::Shutdown) {
@@ -219,10 +227,17 @@ impl Fleet {
         REMEMBERED + self.origin.elapsed()
     }
 
-    async fn end(mut self) {
+    async fn end(mut self) -> SupervisorConfig {
         self.collect_own_errors();
         self.record_event(v1::EventKind::Steward, "", "the supervisor stopped".to_owned(), "");
         self.outbox.close().await;
+        self.settings.config
+    }
+
+    /// The lease has ended. Nothing more is decided or written, and requests are dropped until the term is over.
+    async fn resign(self, is_over: bool, mut inbox: mpsc::Receiver<FleetMessage>) -> SupervisorConfig {
+        while !is_over && inbox.recv().await.is_some_and(|msg| !matches!(msg, FleetMessage::Shutdown)) {}
+        self.settings.config
     }
 
     /// How long the loop may sleep. Deadlines can come from peers and lie arbitrarily far in the future, so
@@ -274,6 +289,7 @@ impl Fleet {
                 self.outbox.commit();
                 let _ = answer.send(());
             }
+            FleetMessage::Errors(records) => self.keep_errors(records, &Clock::default()),
             FleetMessage::ReadOutput { wanted, answer } => {
                 self.read_output(&wanted, answer);
             }

@@ -3,7 +3,7 @@
 //! What happens in one turn of the fleet's loop is drafted and handed to the writer as one write. When that
 //! write is confirmed, its effects are carried out in order: messages to nodes, events to followers, answers
 //! to operators. If the disk fails, or does not answer for [`DISK_TIMEOUT`], effects are carried out without
-//! waiting for it, and an event says so.
+//! waiting for it, and an event says so. A supervisor that shares its store never does that: it gives up its lease.
 //!
 //! An intent ([`PendingCommand`]) is a decision whose effect has not been seen yet. The history keeps it
 //! until it is closed, so that the next supervisor can continue it.
@@ -20,6 +20,7 @@ use tokio::{sync::broadcast, time::Instant};
 use wardkeep_proto::{Error, timestamp, v1};
 
 use crate::{
+    election::lease::Lease,
     failpoint,
     fleet::{
         messages::{Accepted, SessionId},
@@ -83,6 +84,8 @@ pub(crate) struct Outbox {
     max_bytes: u64,
     /// How long decisions have waited for the disk.
     pub(crate) write_latency: Histogram,
+    /// `None`: there is no other supervisor.
+    pub(crate) lease: Option<Lease>,
 }
 
 impl Outbox {
@@ -94,6 +97,7 @@ impl Outbox {
         state: &State,
         path: Option<PathBuf>,
         max_bytes: u64,
+        lease: Option<Lease>,
     ) -> Self {
         Self {
             history,
@@ -110,6 +114,7 @@ impl Outbox {
             path,
             max_bytes,
             write_latency: Histogram::new(WRITE_BUCKETS),
+            lease,
         }
     }
 
@@ -222,9 +227,18 @@ impl Outbox {
         self.waiting.push_back(OutboxEntry { ticket, since: Instant::now(), events, effects, failpoints });
     }
 
-    /// When the oldest write has waited for [`DISK_TIMEOUT`].
+    /// When the oldest write has waited for too long.
     pub(crate) fn due(&self) -> Option<Instant> {
-        self.waiting.front().map(|waiting| waiting.since + DISK_TIMEOUT)
+        self.waiting.front().map(|waiting| waiting.since + self.patience())
+    }
+
+    fn patience(&self) -> Duration {
+        self.lease.as_ref().map_or(DISK_TIMEOUT, |lease| DISK_TIMEOUT.max(lease.length() * 2 / 3))
+    }
+
+    /// Whether this supervisor may decide.
+    pub(crate) fn has_authority(&self) -> bool {
+        self.lease.as_ref().is_none_or(|lease| lease.why_ended().is_none())
     }
 
     /// The effects that may be carried out now. Their events have been sent to followers.
@@ -237,7 +251,14 @@ impl Outbox {
         let mut ready = Vec::new();
         while let Some(first) = self.waiting.front() {
             let written = first.ticket <= progress.written;
-            let late = first.since.elapsed() >= DISK_TIMEOUT;
+            let late = first.since.elapsed() >= self.patience();
+            if let Some(lease) = self.lease.as_ref().filter(|_| !written || !self.has_authority()) {
+                if late {
+                    let why = progress.failing.as_ref().map_or("it takes too long", |failing| &failing.why);
+                    lease.give_up(format!("it cannot write the history: {why}"));
+                }
+                break;
+            }
             if late && !written && progress.failing.is_none() && self.stuck.is_none() {
                 tracing::error!(
                     "history: the disk has not answered for {DISK_TIMEOUT:?}; the supervisor keeps working \
@@ -276,6 +297,9 @@ impl Outbox {
             return None;
         }
         Some(match failing {
+            Some(Failing { why, .. }) if self.lease.is_some() => {
+                format!("the history is not written: {why}; decisions wait")
+            }
             Some(Failing { why, .. }) => {
                 format!("the history is not written: {why}; the supervisor keeps working from memory")
             }
@@ -388,7 +412,7 @@ mod tests {
         let (history, followers) = (History::start(store, retention, 0), Outbox::followers());
         let follower = followers.subscribe();
         let state = State { last_sequence: 7, ..State::default() };
-        let outbox = Outbox::new(history, followers, &state, None, 0);
+        let outbox = Outbox::new(history, followers, &state, None, 0, None);
         (outbox, answer, follower)
     }
 

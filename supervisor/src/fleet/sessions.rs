@@ -69,7 +69,9 @@ impl Fleet {
         let (ours, highest) = (self.settings.epoch, hello.highest_epoch);
         // The node would refuse every command of this supervisor.
         if highest > ours {
-            if highest > self.superseded {
+            if let Some(lease) = &self.outbox.lease {
+                lease.move_above(highest, name);
+            } else if highest > self.superseded {
                 self.superseded = highest;
                 let text = format!(
                     "nodes that connect here obey a newer supervisor, of epoch {highest}; this one, of epoch \

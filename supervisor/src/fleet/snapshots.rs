@@ -59,7 +59,7 @@ impl Snapshots {
 
     /// Publishes a snapshot. The work on it began at `begun`.
     pub(crate) fn publish(&mut self, mut fleet: v1::Fleet, begun: Instant) {
-        let members = directory_members(&fleet);
+        let members = directory_members(&fleet, &self.directory.borrow());
         remove_left_nodes(&mut fleet);
         self.directory.send_if_modified(|view| {
             let changed = view.members != members || view.version == 0;
@@ -75,29 +75,34 @@ impl Snapshots {
 }
 
 /// The members in the directory: all nodes that have connected, with the services they offer. Nodes of an
-/// earlier supervisor are left out until they reconnect. They may be about to, and clients would treat them
-/// as unhealthy.
-fn directory_members(fleet: &v1::Fleet) -> Vec<v1::Member> {
+/// earlier supervisor may be about to reconnect, and clients must not treat them as unhealthy. So they stay as they were
+/// `before`, when this one stood by, or are left out.
+fn directory_members(fleet: &v1::Fleet, before: &v1::DirectoryView) -> Vec<v1::Member> {
+    let before: HashMap<_, _> =
+        before.members.iter().filter_map(|member| Some((&member.node.as_ref()?.name, member))).collect();
     let mut wards: HashMap<&str, Vec<&v1::Ward>> = HashMap::new();
     for ward in &fleet.wards {
         wards.entry(&ward.node).or_default().push(ward);
     }
     let attended = fleet.nodes.iter().filter_map(|node| Some((node, node.info.as_ref()?)));
     attended
-        .filter(|(node, info)| !info.boot_id.is_empty() && node.verdict() != v1::Verdict::Unspecified)
-        .map(|(node, info)| {
+        .filter(|(_, info)| !info.boot_id.is_empty())
+        .filter_map(|(node, info)| {
+            if node.verdict() == v1::Verdict::Unspecified {
+                return before.get(&info.name).copied().cloned();
+            }
             let healthy = node.verdict() == v1::Verdict::Healthy;
             let ready = healthy && node.attending && !node.draining;
             let wards = wards.get(info.name.as_str()).into_iter().flatten();
             let offers = wards.flat_map(|ward| offers(ward, ready)).collect();
-            v1::Member {
+            Some(v1::Member {
                 ready,
                 offers,
                 node: Some(info.clone()),
                 suspected: node.suspected,
                 unresponsive: !healthy,
                 draining: node.attending && node.draining,
-            }
+            })
         })
         .collect()
 }

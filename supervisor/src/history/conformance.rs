@@ -6,7 +6,7 @@ use wardkeep_proto::v1;
 
 use crate::history::{
     pending::{CommandKind, PendingCommand, tests::intent},
-    sqlite::SqliteStore,
+    sql::SqlStore,
     store::{Away, Change, Filter, KnownNode, Retention, Store, Write},
 };
 
@@ -32,7 +32,7 @@ const CHECKS: [(&str, Check); 10] = [
 fn sqlite_in_memory_conforms() {
     for (name, check) in CHECKS {
         eprintln!("{name}");
-        check(&mut SqliteStore::in_memory().unwrap());
+        check(&mut SqlStore::in_memory().unwrap());
     }
 }
 
@@ -41,7 +41,17 @@ fn sqlite_in_a_file_conforms() {
     for (name, check) in CHECKS {
         eprintln!("{name}");
         let dir = tempfile::tempdir().unwrap();
-        check(&mut SqliteStore::open(&dir.path().join("history.db")).unwrap());
+        check(&mut SqlStore::open(&dir.path().join("history.db")).unwrap());
+    }
+}
+
+#[cfg(feature = "postgres")]
+#[test]
+fn postgresql_conforms() {
+    let Some(server) = wardkeep_kit::Postgres::start() else { return };
+    for (name, check) in CHECKS {
+        eprintln!("{name}");
+        check(&mut SqlStore::new(crate::database::postgres::tests::empty(&server)));
     }
 }
 
@@ -54,12 +64,12 @@ fn committed_data_is_there_when_sqlite_is_opened_again() {
         Change::Hold { ward: ("n".into(), "x".into()), quarantined: true },
         attends("n"),
     ];
-    let mut first = SqliteStore::open(&path).unwrap();
+    let mut first = SqlStore::open(&path).unwrap();
     let (events, errors) = (vec![Arc::new(event(1, "n", "w"))], vec![(1, error("01"))]);
     first.commit(&[Arc::new(Write { events, errors, changes })]).unwrap();
     // The database is not closed, as after a kill.
     std::mem::forget(first);
-    let state = SqliteStore::open(&path).unwrap().state(0).unwrap();
+    let state = SqlStore::open(&path).unwrap().state(0).unwrap();
     assert_eq!((state.last_sequence, state.last_intent), (1, 4));
     assert_eq!(state.intents, [PendingCommand { id: 4, ..intent(CommandKind::Restart, "w", 3) }]);
     assert_eq!(state.holds, [(("n".to_owned(), "x".to_owned()), true)]);

@@ -13,7 +13,7 @@ use crate::{
         Opened,
         pending::Millis,
         recall,
-        sqlite::SqliteStore,
+        sql::SqlStore,
         store::{Filter, Retention, State, Store, StoreError, Write},
         writer::History,
     },
@@ -21,17 +21,17 @@ use crate::{
 
 /// The storage of a simulated history. Clones share the same data.
 #[derive(Clone)]
-pub(crate) struct Disk(Arc<Mutex<SqliteStore>>);
+pub(crate) struct Disk(Arc<Mutex<SqlStore>>);
 
 impl Default for Disk {
     #[expect(clippy::expect_used, reason = "only for tests")]
     fn default() -> Self {
-        Self(Arc::new(Mutex::new(SqliteStore::in_memory().expect("SQLite works in memory"))))
+        Self(Arc::new(Mutex::new(SqlStore::in_memory().expect("SQLite works in memory"))))
     }
 }
 
 impl Disk {
-    pub(crate) fn store(&self) -> MutexGuard<'_, SqliteStore> {
+    pub(crate) fn store(&self) -> MutexGuard<'_, SqlStore> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

@@ -12,7 +12,7 @@ pub(crate) mod disk;
 pub(crate) mod pending;
 pub(crate) mod queue;
 pub(crate) mod recall;
-pub(crate) mod sqlite;
+pub(crate) mod sql;
 pub(crate) mod store;
 pub(crate) mod writer;
 
@@ -23,14 +23,14 @@ use wardkeep_proto::Error;
 use crate::{
     error::SupervisorError,
     history::{
-        sqlite::SqliteStore,
+        sql::SqlStore,
         store::{Retention, State},
         writer::History,
     },
 };
 
 /// File name in the data directory.
-const FILE: &str = "history.db";
+pub(crate) const FILE: &str = "history.db";
 
 /// A history that is open, but not written yet.
 pub(crate) struct Opened {
@@ -38,7 +38,7 @@ pub(crate) struct Opened {
     pub(crate) start: Box<dyn FnOnce(Retention) -> History + Send>,
     /// What the history contained when it was opened.
     pub(crate) state: State,
-    /// Path of its file. `None` if the history is in memory only.
+    /// Path of its file, or address of its database. `None` if the history is in memory only.
     pub(crate) path: Option<PathBuf>,
 }
 
@@ -50,9 +50,19 @@ pub(crate) struct Opened {
 /// or cannot be written.
 pub(crate) async fn open(data_dir: Option<&Path>) -> Result<Opened, Error> {
     let path = data_dir.map(|dir| dir.join(FILE));
-    let file = path.clone();
+    open_with(path.clone(), move || path.map_or_else(SqlStore::in_memory, |file| SqlStore::open(&file))).await
+}
+
+/// Opens the history in the store that `open` returns, which may block. `path` says where that is.
+///
+/// # Errors
+/// Like [`open`].
+pub(crate) async fn open_with(
+    path: Option<PathBuf>,
+    open: impl FnOnce() -> Result<SqlStore, store::StoreError> + Send + 'static,
+) -> Result<Opened, Error> {
     let opened = tokio::task::spawn_blocking(move || {
-        let mut store = file.map_or_else(SqliteStore::in_memory, |file| SqliteStore::open(&file))?;
+        let mut store = open()?;
         let state = recall::load(&mut store)?;
         Ok::<_, store::StoreError>((store, state))
     });

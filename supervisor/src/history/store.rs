@@ -13,8 +13,8 @@ pub(crate) type HoldKey = (String, String);
 
 /// A storage engine for the history. All methods may block, and all are called from one thread.
 pub(crate) trait Store: Send {
-    /// Writes everything or nothing. When it returns `Ok`, the data is durable. After an error nothing is
-    /// stored, and the same writes may be passed again.
+    /// Writes everything or nothing. When it returns `Ok`, the data is durable. After an error the
+    /// same writes may be passed again.
     fn commit(&mut self, writes: &[Arc<Write>]) -> Result<(), StoreError>;
 
     /// Loads what a starting supervisor needs. Decisions older than `since` are left out.

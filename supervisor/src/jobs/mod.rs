@@ -1,6 +1,6 @@
 //! Jobs: calls that are stored first, and made when a node is ready. Any unary method can be one.
 //!
-//! * [`store`]: what a storage engine has to do. [`sqlite`] is one.
+//! * [`store`]: what a storage engine has to do. [`sql`] does it for SQLite and PostgreSQL.
 //! * [`book`]: what happens to jobs. [`retry`] decides what follows a failure, and [`rate`]
 //!   how many may begin.
 //! * [`deliver`]: sends jobs to nodes.
@@ -11,7 +11,7 @@ mod codec;
 pub(crate) mod deliver;
 mod rate;
 mod retry;
-mod sqlite;
+pub(crate) mod sql;
 pub(crate) mod store;
 
 use std::{
@@ -32,7 +32,7 @@ use crate::{
 };
 
 /// File name in the data directory.
-const FILE: &str = "jobs.db";
+pub(crate) const FILE: &str = "jobs.db";
 
 /// Most requests that wait for the disk. Others wait until there is room.
 const QUEUE: usize = 1_024;
@@ -59,11 +59,15 @@ pub(crate) struct JobStats {
     pub(crate) waits: Option<Histogram>,
 }
 
+/// Jobs, and those that were cancelled while they may still run.
+pub(crate) type Opened = (Jobs, mpsc::Receiver<v1::Job>);
+
 /// The jobs of a supervisor. Clones share them.
 #[derive(Clone)]
 pub(crate) struct Jobs {
     requests: mpsc::Sender<Request>,
-    dir: Arc<Path>,
+    /// The data directory, if the jobs are there.
+    dir: Option<Arc<Path>>,
     /// Tells when jobs may have become ready.
     pub(crate) added: Arc<Notify>,
     /// IDs of jobs that have ended.
@@ -81,14 +85,20 @@ impl Jobs {
     ///
     /// # Errors
     /// Fails with a message of one line if the file is damaged, or cannot be written.
-    pub(crate) async fn open(data_dir: &Path) -> Result<(Self, mpsc::Receiver<v1::Job>), Error> {
+    pub(crate) async fn open(data_dir: &Path) -> Result<Opened, Error> {
         let path = data_dir.join(FILE);
-        let unusable =
-            |what: String| SupervisorError::Jobs { what: format!("cannot use {}: {what}", path.display()) };
-        let file = path.clone();
-        let opened =
-            tokio::task::spawn_blocking(move || JobBook::open(sqlite::Sqlite::open(&file)?, Utc::now()))
-                .await;
+        Self::open_with(path.display().to_string(), Some(data_dir.into()), move || sql::SqlJobs::open(&path))
+            .await
+    }
+
+    /// Like [`open`](Self::open), in the store that `open` returns, which may block. `place` says where that is.
+    pub(crate) async fn open_with(
+        place: String,
+        dir: Option<Arc<Path>>,
+        open: impl FnOnce() -> Result<Box<dyn store::Store>, StoreError> + Send + 'static,
+    ) -> Result<Opened, Error> {
+        let unusable = |what: String| SupervisorError::Jobs { what: format!("cannot use {place}: {what}") };
+        let opened = tokio::task::spawn_blocking(move || JobBook::open(open()?, Utc::now())).await;
         let store = opened.map_err(|e| unusable(e.to_string()))?.map_err(|e| unusable(e.to_string()))?;
         let (requests, asked) = mpsc::channel(QUEUE);
         let (count, stats) = watch::channel(JobStats::default());
@@ -100,7 +110,7 @@ impl Jobs {
         let (lost, cancelled) = mpsc::channel(QUEUE);
         let jobs = Self {
             requests,
-            dir: data_dir.into(),
+            dir,
             stats,
             lost,
             added: Arc::default(),
@@ -132,9 +142,9 @@ impl Jobs {
     /// A check that fails if the disk is too full for new jobs. It may block.
     pub(crate) fn room(&self) -> impl FnOnce() -> Result<(), StoreError> + use<> {
         let dir = self.dir.clone();
-        move || match statvfs(&*dir) {
+        move || match dir.map(|dir| (statvfs(&*dir), dir)) {
             // Some file systems have no size.
-            Ok(disk)
+            Some((Ok(disk), dir))
                 if disk.blocks() > 0
                     && u128::from(disk.blocks_available()) * u128::from(disk.fragment_size())
                         < RESERVE.into() =>

@@ -20,8 +20,17 @@ use wardkeep_proto::text::clean;
 use crate::launcher::spec::Launch;
 
 /// Variables that configure the supervisor. Nodes do not inherit them: they would listen on its address.
-const OWN_ENVIRONMENT: [&str; 5] =
-    ["WARDKEEP_CONFIG", "WARDKEEP_LISTEN", "WARDKEEP_HTTP_LISTEN", "WARDKEEP_DATA_DIR", "WARDKEEP_NAME"];
+const OWN_ENVIRONMENT: [&str; 9] = [
+    "WARDKEEP_CONFIG",
+    "WARDKEEP_LISTEN",
+    "WARDKEEP_HTTP_LISTEN",
+    "WARDKEEP_DATA_DIR",
+    "WARDKEEP_NAME",
+    "WARDKEEP_STORE",
+    "WARDKEEP_STORE_PASSWORD_FILE",
+    "WARDKEEP_STORE_SECRET_FILE",
+    "WARDKEEP_ADVERTISE",
+];
 
 /// Most bytes to keep of the last line that a command writes to stderr.
 const MAX_LINE: usize = 512;

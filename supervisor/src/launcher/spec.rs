@@ -9,6 +9,16 @@ pub(crate) fn launchable(node: &str, how: LaunchKind) -> Event {
     Event::NodeLaunchable { node: node.into(), takes: how.takes(), awaited: how != LaunchKind::Process }
 }
 
+/// Refuses launches that cannot work if supervisors take turns.
+pub(crate) fn check_shared(launches: &[Launch]) -> Result<(), String> {
+    let Some(child) = launches.iter().find(|launch| launch.how == LaunchKind::Process) else { return Ok(()) };
+    Err(format!(
+        "node {}: with a shared store, a node cannot be a child of one supervisor; start it with systemd or in a \
+         container, and replace `launch` by `launcher` or `container`",
+        child.node
+    ))
+}
+
 /// A node, and how to start it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Launch {

@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 use tonic_health::ServingStatus;
 use wardkeep_client::ReplicatedBuilder;
 use wardkeep_node::{ErrorBuffer, NodeError, ServerError};
-use wardkeep_proto::{Error, context::NEVER, endpoint, identity::Role, tls::Tls};
+use wardkeep_proto::{Error, context::NEVER, identity::Role, supervisors::Supervisors, tls::Tls};
 use wardkeep_server::http2::{self, Limits};
 use wardkeep_tls::Credentials;
 
@@ -47,7 +47,7 @@ pub(crate) fn check(file: &ProxyFile) -> Result<ReplicatedBuilder, String> {
             "{origin:?} is not an origin; write one like https://app.example.com, without a path"
         ));
     }
-    file.directory.as_deref().map(endpoint::address).transpose().map_err(|error| error.to_string())?;
+    file.directory.as_deref().map(Supervisors::parse).transpose().map_err(|error| error.to_string())?;
     let channel = file.channel()?;
     channel.clone().into_layer().map_err(|error| error.what().to_owned())?;
     // What a node accepts, and the header of a message.

@@ -233,6 +233,13 @@ type Events = std::pin::Pin<Box<dyn Stream<Item = Result<Event, Status>> + Send>
 
 #[tonic::async_trait]
 impl Operator for Fake {
+    async fn record_errors(
+        &self,
+        _: Request<v1::ErrorRecords>,
+    ) -> Result<Response<v1::RecordErrorsResponse>, Status> {
+        Err(Status::unimplemented("the command does not call it"))
+    }
+
     async fn poll_fleet(&self, _: Request<v1::GetFleetRequest>) -> Result<Response<v1::Fleet>, Status> {
         Err(Status::unimplemented(""))
     }

@@ -4,6 +4,7 @@
 //! * [`Running`] is a node or supervisor in the test's process, and [`LocalNode`] a node of which the test sees
 //!   more.
 //! * [`Process`] is a process of its own. The test reads what it prints.
+//! * [`Postgres`] is a database server.
 //! * [`FleetView`] is what a supervisor shows to operators.
 //!
 //! The operating system chooses all ports. What a test does not stop ends when it is dropped. Every function
@@ -13,6 +14,7 @@
 mod fleet;
 mod local;
 mod peers;
+mod postgres;
 mod process;
 
 use std::time::Duration;
@@ -23,6 +25,7 @@ use tracing_subscriber::EnvFilter;
 pub use fleet::{Events, FleetView, node, ward};
 pub use local::{LocalNode, Running, find};
 pub use peers::{python, skip};
+pub use postgres::Postgres;
 pub use process::{Printed, Process, lives, signal};
 
 /// How long a test may take, or wait for something.

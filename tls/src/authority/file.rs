@@ -7,8 +7,12 @@ use std::{
 };
 
 use rcgen::{KeyPair, PublicKeyData as _};
+use wardkeep_proto::identity::Role;
 
-use super::state::Authority;
+use super::{
+    shared::{Sealed, Secret, SharedStore},
+    state::Authority,
+};
 use crate::{
     certificate::{Details, new_key},
     error::TlsError,
@@ -17,26 +21,41 @@ use crate::{
 
 const FILE: &str = "authority.json";
 
-/// The file `authority.json` in a directory with certificates. Several processes can use it at the same time.
+/// The file `authority.json` in a directory with certificates, or its equivalent in a [`SharedStore`]. Several processes
+/// can use it at the same time.
 pub struct AuthorityFile {
     dir: PathBuf,
+    shared: Option<(Box<dyn SharedStore>, Option<Secret>)>,
     last_read: Mutex<Option<(Stamp, Arc<Authority>)>>,
 }
 
 impl AuthorityFile {
     /// The file in this directory. It need not exist.
     pub fn of(dir: &Path) -> Self {
-        Self { dir: dir.to_owned(), last_read: Mutex::default() }
+        Self { dir: dir.to_owned(), shared: None, last_read: Mutex::default() }
+    }
+
+    /// The authority in a store, where it is encrypted with `secret`. The supervisor's certificate is in `dir`.
+    pub fn shared(dir: &Path, store: Box<dyn SharedStore>, secret: Option<Secret>) -> Self {
+        Self { shared: Some((store, secret)), ..Self::of(dir) }
+    }
+
+    /// The directory with the supervisor's certificate.
+    pub fn dir(&self) -> &Path {
+        &self.dir
     }
 
     /// Where it is.
     pub fn path(&self) -> PathBuf {
-        self.dir.join(FILE)
+        self.shared.as_ref().map_or_else(|| self.dir.join(FILE), |(store, _)| store.name().into())
     }
 
-    /// Whether the directory has an authority.
+    /// Whether there is an authority. If that is not known, this is true, and [`read`](Self::read) says why.
     pub fn exists(&self) -> bool {
-        self.path().exists()
+        match &self.shared {
+            Some((store, _)) => !matches!(store.read(0), Ok(None)),
+            None => self.path().exists(),
+        }
     }
 
     /// Stores a new authority. Returns `false`, and changes nothing, if there is one for the same address.
@@ -46,24 +65,28 @@ impl AuthorityFile {
     pub fn create(&self, authority: &Authority, now: SystemTime) -> Result<bool, TlsError> {
         files::create_dir(&self.dir)?;
         let _lock = files::lock(&self.dir)?;
-        if self.exists() {
-            let known = self.parse()?;
-            let why = format!(
-                "this is the authority of {}; for a second one, name another directory with --tls-dir",
-                known.address()
-            );
-            return if known.address() == authority.address() {
-                Ok(false)
-            } else {
+        let mut is_new = false;
+        self.replace(|known| match known {
+            Some(known) if known.address() == authority.address() => Ok(None),
+            Some(known) => {
+                let other = if self.shared.is_some() { "database" } else { "directory with --tls-dir" };
+                let why = format!(
+                    "this is the authority of {}; for a second one, name another {other}",
+                    known.address()
+                );
                 Err(TlsError::file(self.path(), why))
-            };
+            }
+            None if files::has_certificate(&self.dir) && self.shared.is_none() => Err(self.is_taken()),
+            None => {
+                self.check_dir()?;
+                is_new = true;
+                Ok(Some(authority.clone()))
+            }
+        })?;
+        if is_new {
+            self.renew_supervisor(authority, now)?;
         }
-        if files::has_certificate(&self.dir) {
-            let why = "it has a certificate already; move it away, or name another directory with --tls-dir";
-            return Err(TlsError::file(&self.dir, why));
-        }
-        self.write(authority)?;
-        self.renew_supervisor(authority, now).map(|()| true)
+        Ok(is_new)
     }
 
     /// Reads the authority. If the file has not changed, this is cheap and returns the same `Arc`.
@@ -72,11 +95,24 @@ impl AuthorityFile {
     /// Fails if the file is missing or damaged, or if other users can read it.
     pub fn read(&self) -> Result<Arc<Authority>, TlsError> {
         let mut last = self.last_read.lock().unwrap_or_else(PoisonError::into_inner);
-        let stamp = files::stamp(&self.path());
-        match &*last {
-            Some((read_at, authority)) if *read_at == stamp => Ok(authority.clone()),
-            _ => Ok(last.insert((stamp, Arc::new(self.parse()?))).1.clone()),
+        let Some((store, _)) = &self.shared else {
+            let stamp = files::stamp(&self.path());
+            return match &*last {
+                Some((read_at, authority)) if *read_at == stamp => Ok(authority.clone()),
+                _ => Ok(last.insert((stamp, Arc::new(self.parse()?))).1.clone()),
+            };
+        };
+        let known = last.as_ref().and_then(|(stamp, _)| *stamp).map_or(0, |(version, ..)| version);
+        if let Some(sealed) = store.read(known)? {
+            let authority = self.unseal(&sealed)?;
+            // Whoever has changed it could not write the files of this machine: revoked keys, for example.
+            if known > 0 {
+                let _lock = files::lock(&self.dir)?;
+                self.renew_supervisor(&authority, SystemTime::now())?;
+            }
+            *last = Some((Some((sealed.version, 0, 0, 0)), Arc::new(authority)));
         }
+        last.as_ref().map(|(_, authority)| authority.clone()).ok_or_else(|| self.is_missing())
     }
 
     /// Changes the authority. When this returns, the change is on disk, and the supervisor's own files are up to date.
@@ -88,15 +124,74 @@ impl AuthorityFile {
         now: SystemTime,
         change: impl FnOnce(&mut Authority) -> Result<T, TlsError>,
     ) -> Result<T, TlsError> {
-        let _lock = files::lock(&self.dir)?;
-        let before = self.parse()?;
-        let mut authority = before.clone();
-        authority.trim(now);
-        let result = change(&mut authority)?;
-        if authority != before {
-            self.write(&authority)?;
+        if self.shared.is_some() {
+            files::create_dir(&self.dir)?;
+            self.check_dir()?;
         }
+        let _lock = files::lock(&self.dir)?;
+        let mut changed = None;
+        self.replace(|before| {
+            let before = before.ok_or_else(|| self.is_missing())?;
+            let mut authority = before.clone();
+            authority.trim(now);
+            let result = change(&mut authority)?;
+            let new = (authority != before).then(|| authority.clone());
+            changed = Some((authority, result));
+            Ok(new)
+        })?;
+        let (authority, result) = changed.ok_or_else(|| self.is_missing())?;
         self.renew_supervisor(&authority, now).map(|()| result)
+    }
+
+    /// Passes the stored authority to `new`, and stores what that returns. The directory must be locked.
+    fn replace(
+        &self,
+        new: impl FnOnce(Option<Authority>) -> Result<Option<Authority>, TlsError>,
+    ) -> Result<(), TlsError> {
+        let Some((store, _)) = &self.shared else {
+            let before = self.exists().then(|| self.parse()).transpose()?;
+            return new(before)?.map_or(Ok(()), |authority| self.write(&authority));
+        };
+        let mut new = Some(new);
+        store.change(&mut |before| {
+            let before = before.map(|sealed| self.unseal(&sealed)).transpose()?;
+            let after = new.take().map(|new| new(before)).transpose()?.flatten();
+            after.map(|authority| self.secret()?.seal(&authority)).transpose()
+        })
+    }
+
+    fn secret(&self) -> Result<&Secret, TlsError> {
+        let secret = self.shared.as_ref().and_then(|(_, secret)| secret.as_ref());
+        secret.ok_or_else(|| {
+            TlsError::file(
+                self.path(),
+                "its authority is encrypted; name the secret with --store-secret-file",
+            )
+        })
+    }
+
+    fn unseal(&self, sealed: &Sealed) -> Result<Authority, TlsError> {
+        self.secret()?.open(&sealed.bytes).map_err(|why| TlsError::file(self.path(), why))
+    }
+
+    /// Keeps the supervisor's certificate from replacing that of a node or a person.
+    fn check_dir(&self) -> Result<(), TlsError> {
+        let own = files::read(&self.dir.join(CERTIFICATE)).ok().and_then(|pem| Details::of_pem(&pem));
+        match own.map(|own| own.identity) {
+            Some(Ok(identity)) if identity.role() != Role::Supervisor => Err(self.is_taken()),
+            _ => Ok(()),
+        }
+    }
+
+    fn is_taken(&self) -> TlsError {
+        TlsError::file(
+            &self.dir,
+            "it has a certificate already; move it away, or name another directory with --tls-dir",
+        )
+    }
+
+    fn is_missing(&self) -> TlsError {
+        TlsError::file(self.path(), "there is no authority; create one with `wardkeep tls init`")
     }
 
     fn parse(&self) -> Result<Authority, TlsError> {

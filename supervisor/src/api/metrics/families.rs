@@ -88,6 +88,16 @@ pub(crate) fn families(measured: &Measured, process: Option<&Process>) -> Vec<Fa
     all
 }
 
+/// The metrics of a supervisor that does not lead.
+pub(crate) fn of_standby(process: Option<&Process>) -> Vec<Family> {
+    [leader(false)].into_iter().chain(process.into_iter().flat_map(own_process)).collect()
+}
+
+fn leader(leads: bool) -> Family {
+    metric("wardkeep_leader", "Whether this supervisor leads; one that stands by has no metrics of the fleet")
+        .gauge(flag(leads))
+}
+
 #[expect(clippy::cast_precision_loss, reason = "Prometheus values are floating-point numbers")]
 fn number(count: u64) -> f64 {
     count as f64
@@ -102,6 +112,7 @@ fn supervisor(measured: &Measured) -> Vec<Family> {
     vec![
         metric("wardkeep_build_info", "Version of the supervisor; the value is always 1")
             .series([(vec![("version", supervisor.version)], Value::Gauge(1.0))]),
+        leader(true),
         metric("wardkeep_epoch", "Epoch of the supervisor; nodes refuse commands with a lower one")
             .gauge(number(supervisor.epoch)),
         metric("wardkeep_sessions", "Connected nodes").gauge(number(measured.sessions as u64)),

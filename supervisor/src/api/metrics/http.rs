@@ -17,7 +17,7 @@ use crate::{
     api::{
         http1::{self, Access, plain, reply},
         metrics::{
-            families::{Family, families},
+            families::{Family, families, of_standby},
             process,
             text::{Format, text},
         },
@@ -91,8 +91,9 @@ async fn answer(
     }
 }
 
-/// The metrics of a supervisor; `None` if its fleet does not answer.
-pub(crate) async fn of_fleet(fleet: mpsc::Sender<FleetMessage>) -> Option<Vec<Family>> {
+/// The metrics of a supervisor, which has a fleet while it leads. `None` if that does not answer.
+pub(crate) async fn of_fleet(fleet: Option<mpsc::Sender<FleetMessage>>) -> Option<Vec<Family>> {
+    let Some(fleet) = fleet else { return Some(of_standby(process::own().as_ref())) };
     let request = async {
         let (answer, answered) = oneshot::channel();
         fleet.send(FleetMessage::Measure { answer }).await.ok()?;

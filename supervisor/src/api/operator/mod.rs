@@ -69,6 +69,7 @@ pub(crate) struct Api {
     pub(crate) snapshot: watch::Receiver<Arc<v1::Fleet>>,
     pub(crate) history: Reader,
     pub(crate) notify_failures: watch::Receiver<Vec<String>>,
+    pub(crate) leadership: watch::Receiver<v1::Leadership>,
     pub(crate) trends: watch::Receiver<trends::Trends>,
     /// Events that are still to come. Weak, so that the streams of followers end with the fleet.
     pub(crate) followers: broadcast::WeakSender<Arc<v1::Event>>,
@@ -104,6 +105,7 @@ impl Api {
         let mut fleet = v1::Fleet { at: Some(timestamp(Utc::now())), ..fleet.clone() };
         if let Some(supervisor) = &mut fleet.supervisor {
             supervisor.notify_failures = self.notify_failures.borrow().clone();
+            supervisor.leadership = Some(self.leadership.borrow().clone()).filter(|it| !it.store.is_empty());
             supervisor.job_queues = self.jobs.borrow().queues.clone();
             if let Some(certificates) = &self.certificates {
                 (supervisor.certificate_problems, supervisor.certificate_notices) =
@@ -276,6 +278,16 @@ impl Operator for Api {
             self.fleet_now().await?;
         }
         Ok(Response::new(self.published()))
+    }
+
+    async fn record_errors(&self, request: Request<v1::ErrorRecords>) -> Answer<v1::RecordErrorsResponse> {
+        let mut records = request.into_inner();
+        truncate::errors(&mut records);
+        self.fleet
+            .send(FleetMessage::Errors(records))
+            .await
+            .map_err(|_| Error::from(SupervisorError::ShuttingDown))?;
+        Ok(Response::new(v1::RecordErrorsResponse {}))
     }
 
     async fn get_trends(&self, _: Request<v1::GetTrendsRequest>) -> Answer<v1::Trends> {

@@ -3,6 +3,7 @@
 
 pub(crate) mod list;
 pub(crate) mod serve;
+pub(crate) mod store;
 pub(crate) mod tls;
 pub(crate) mod words;
 
@@ -15,6 +16,7 @@ use wardkeep_proto::v1::{EventKind, JobRate};
 pub use crate::cli::args::{
     list::{ErrorListArgs, ErrorSort, GroupListArgs, GroupSort, ListArgs, OfNodes, Sort},
     serve::{LogArgs, LogFormat, ProxyArgs, Serve, ServeNode, ServeSupervisor},
+    store::{StoreArgs, StoreCommand, TransferArgs},
     tls::{JoinArgs, TlsCommand, TokenArgs},
     words::understood,
 };
@@ -53,7 +55,7 @@ pub struct Cli {
 #[derive(Args, Clone, Debug)]
 #[command(next_help_heading = "Global options")]
 pub struct Global {
-    /// Address of the supervisor [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]
+    /// Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]
     #[arg(long, global = true, value_name = "URL", env = "WARDKEEP_SUPERVISOR", hide_env_values = true)]
     pub supervisor: Option<String>,
     /// Output format
@@ -174,8 +176,17 @@ pub enum Command {
     #[command(subcommand)]
     Job(JobCommand),
     /// Manage the certificates with which machines trust each other
+    Tls {
+        /// What to do.
+        #[command(subcommand)]
+        command: TlsCommand,
+        /// Where the authority is, if it is not in the directory with the certificate.
+        #[command(flatten)]
+        store: StoreArgs,
+    },
+    /// Back up history and jobs, restore them, or move them to PostgreSQL
     #[command(subcommand)]
-    Tls(TlsCommand),
+    Store(StoreCommand),
     /// Get a certificate for this machine, with a token from `wardkeep tls token`
     #[command(after_help = "Examples:\n  wardkeep join wk1.AUTHORITY.SECRET@sup.example.com:7400\n  \
         wardkeep join TOKEN --name shop-1 --host shop-1.example.com")]

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueEnum};
 
-use crate::config::proxy::PolicyArg;
+use crate::{cli::args::store::StoreArgs, config::proxy::PolicyArg};
 
 /// The daemons.
 #[derive(Debug, Subcommand)]
@@ -47,6 +47,18 @@ pub struct ServeSupervisor {
     /// Check the configuration, then exit
     #[arg(long)]
     pub check: bool,
+    /// The store that it shares with other supervisors, if any.
+    #[command(flatten)]
+    pub store: StoreArgs,
+    /// Where other supervisors reach this one [default: where it listens, or the name of this machine]
+    #[arg(
+        long,
+        value_name = "HOST:PORT",
+        env = "WARDKEEP_ADVERTISE",
+        hide_env_values = true,
+        help_heading = "Shared store"
+    )]
+    pub advertise: Option<String>,
 }
 
 /// Arguments of `serve node`.

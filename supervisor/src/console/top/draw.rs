@@ -13,7 +13,8 @@ use ratatui::{
 
 use crate::{
     cli::{
-        human::{age, now},
+        exit::one_line,
+        human::{age, leadership, now},
         out::wrapped,
         table::Tone,
     },
@@ -92,6 +93,8 @@ fn head(screen: &Screen, width: usize, room: usize) -> Vec<Line<'static>> {
     let queues = summary.fleet.supervisor.iter().flat_map(|it| &it.job_queues);
     let jobs: Vec<_> = in_each_state(queues).map(|(state, jobs)| format!("{jobs} {state}")).collect();
     lines.extend((!jobs.is_empty()).then(|| format!("  jobs: {}", jobs.join(", ")).into()));
+    let shared = summary.fleet.supervisor.iter().flat_map(|it| &it.leadership);
+    lines.extend(shared.map(|it| format!("  {}", one_line(&leadership(it, now(&summary.fleet))[0])).into()));
     lines.push(Line::default());
     lines
 }

@@ -13,7 +13,7 @@ use crate::{
     cli::{
         Failure,
         connect::{name_of, wards_of},
-        human::{age, bytes, node_state, now, short_duration, ward_state},
+        human::{age, bytes, leadership, node_state, now, short_duration, ward_state},
         node::labels,
         problems::{About, Finding},
         resolve::{group_name, path, short_name},
@@ -54,6 +54,7 @@ pub(super) async fn page(source: &Source) -> Result<Page, Failure> {
                 Some(history) => { "History: " (history.path) " (" (bytes(history.bytes)) ")." }
                 None => "The history is in memory only.",
             }
+            @for line in supervisor.leadership.iter().flat_map(|it| leadership(it, now(fleet))) { br; (text(&line)) }
         } }
     });
     Ok(Page::new(&summary.sentence, blocks).live())

@@ -368,7 +368,7 @@ impl Writer {
         };
         let mut progress = self.progress.borrow().clone();
         if progress.failing.is_none() {
-            tracing::error!("history: cannot be written: {error}; the supervisor continues from memory");
+            tracing::error!("history: cannot be written: {error}; trying again");
         }
         let since = progress.failing.map_or_else(Utc::now, |failing| failing.since);
         progress.failing = Some(Failing { since, why: error.to_string() });

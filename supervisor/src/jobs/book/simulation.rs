@@ -7,7 +7,7 @@ use fastrand::Rng;
 use wardkeep_proto::error::Code;
 
 use super::*;
-use crate::jobs::sqlite::Sqlite;
+use crate::jobs::sql::SqlJobs;
 
 const SERVICE: &str = "a.B";
 
@@ -62,9 +62,9 @@ fn failed(reason: &str, code: Code) -> Outcome {
 }
 
 impl World {
-    fn new(seed: u64) -> Self {
+    fn new(seed: u64, store: Box<dyn Store>) -> Self {
         let now = DateTime::UNIX_EPOCH + chrono::TimeDelta::days(20_000);
-        let mut store = JobBook::open(Sqlite::in_memory(), now).unwrap();
+        let mut store = JobBook::open(store, now).unwrap();
         let (name, concurrency) = ("q".into(), Some(CONCURRENCY));
         store.change_queue(v1::ChangeQueueRequest { name, concurrency, ..Default::default() }).unwrap();
         Self {
@@ -241,8 +241,8 @@ impl World {
     }
 }
 
-fn run(seed: u64) {
-    let mut world = World::new(seed);
+fn run(seed: u64, store: Box<dyn Store>) {
+    let mut world = World::new(seed, store);
     for _ in 0..120 {
         world.step();
     }
@@ -275,7 +275,16 @@ fn simulated_jobs_are_neither_lost_nor_stuck_nor_run_twice_at_once() {
     let seeds = std::env::var("WARDKEEP_SEEDS").ok().and_then(|seeds| seeds.parse().ok()).unwrap_or(100);
     let one = std::env::var("WARDKEEP_SEED").ok().and_then(|seed| seed.parse().ok());
     for seed in one.map_or(0..seeds, |seed: u64| seed..seed + 1) {
-        let ended = std::panic::catch_unwind(|| run(seed));
+        let ended = std::panic::catch_unwind(|| run(seed, SqlJobs::in_memory()));
         assert!(ended.is_ok(), "see above; to run only this world: WARDKEEP_SEED={seed}");
+    }
+}
+
+#[cfg(feature = "postgres")]
+#[test]
+fn the_same_holds_with_postgresql() {
+    let Some(server) = wardkeep_kit::Postgres::start() else { return };
+    for seed in 0..3 {
+        run(seed, SqlJobs::on(crate::database::postgres::tests::empty(&server)));
     }
 }

@@ -1,18 +1,21 @@
-//! Jobs in a [database](crate::database) file.
+//! Jobs in a [database](crate::database) of either engine.
 
 use std::path::Path;
 
 use prost::Message as _;
-use rusqlite::{Params, Row, params, types::FromSql};
+use rusqlite::params;
 use wardkeep_proto::v1::{self, JobState};
 
 use crate::{
-    database::{Database, Schema, StoreError, body, execute, number},
+    database::{
+        Database, Row, StoreError, body, number,
+        sqlite::{Schema, Sqlite},
+    },
     jobs::store::{Delivery, Line, Millis, Store, millis, owned_key, service_of},
 };
 
 /// "wdkj".
-const SCHEMA: Schema =
+pub(crate) const SCHEMA: Schema =
     Schema { name: "job list", application_id: 0x7764_6B6A, migrations: &[include_str!("schema_1.sql")] };
 
 const RUNNING: i32 = JobState::Running as i32;
@@ -29,16 +32,16 @@ macro_rules! runnable {
                 AND (key IS NULL OR NOT EXISTS (SELECT 1 FROM job AS other
                     WHERE other.method = this.method AND other.key = this.key AND other.ended IS NULL
                         AND (other.state = ?4 OR other.number < this.number)))
-            ORDER BY ready LIMIT ?5"
+            ORDER BY ready, number LIMIT ?5"
         )
     };
 }
 
-const READY: &str = runnable!("ready, body, request");
+const READY: &str = runnable!("body, ready, request");
 
 const FIRST: &str = runnable!("ready");
 
-const DUE: &str = "SELECT body FROM job WHERE due <= ?1 ORDER BY due LIMIT ?2";
+const DUE: &str = "SELECT body FROM job WHERE due <= ?1 ORDER BY due, number LIMIT ?2";
 
 const OLDEST: &str =
     "SELECT min(ready) FROM job WHERE queue = ?1 AND service = ?2 AND priority = ?3 AND ready IS NOT NULL";
@@ -51,70 +54,63 @@ const WITH_KEY: &str =
 const NEWEST: &str = "SELECT number FROM job WHERE queue = ?1 AND state = ?2 ORDER BY number DESC LIMIT ?3";
 
 const OLD: &str = "DELETE FROM job WHERE number IN
-    (SELECT number FROM job WHERE state = ?1 AND ended < ?2 LIMIT ?3)";
+    (SELECT number FROM job WHERE state = ?1 AND ended < ?2 LIMIT ?3) RETURNING 1";
 
 /// See the [module](self).
-pub(crate) struct Sqlite {
-    db: Database,
-    /// How many rows had been changed when [`Store::has_changed`] was last called.
-    changes: u64,
+pub(crate) struct SqlJobs {
+    db: Box<dyn Database>,
+    /// Whether something was written since [`Store::has_changed`] was last called.
+    has_changed: bool,
 }
 
-impl Sqlite {
-    /// Opens the file, or creates it.
+impl SqlJobs {
+    pub(crate) fn on(db: Box<dyn Database>) -> Box<dyn Store> {
+        Box::new(Self { db, has_changed: true })
+    }
+
+    /// Opens an SQLite file, or creates it.
     ///
     /// # Errors
     /// Fails with a message of one line that says what to do.
     pub(crate) fn open(path: &Path) -> Result<Box<dyn Store>, StoreError> {
-        Ok(Box::new(Self { db: Database::open(path, &SCHEMA)?, changes: 0 }))
+        Ok(Self::on(Box::new(Sqlite::open(path, &SCHEMA)?)))
     }
 
     #[cfg(test)]
     pub(crate) fn in_memory() -> Box<dyn Store> {
-        Box::new(Self { db: Database::in_memory(&SCHEMA).unwrap(), changes: 0 })
+        Self::on(Box::new(Sqlite::in_memory(&SCHEMA).unwrap()))
     }
 
-    fn execute(&self, sql: &str, params: impl Params) -> Result<(), StoreError> {
-        execute(&self.db.db, sql, params)
-    }
-
-    /// Runs a query that returns one value at most.
-    fn value<T: FromSql>(&self, sql: &str, params: impl Params) -> Result<Option<T>, StoreError> {
-        Ok(self.db.rows(sql, params, |row| row.get(0))?.pop().flatten())
-    }
-
-    /// After some errors, such as a full disk, SQLite ends the whole transaction.
-    fn in_transaction(&self) -> Result<(), StoreError> {
-        if self.db.db.is_autocommit() { Err(StoreError("the transaction has failed".into())) } else { Ok(()) }
+    /// The database, for a write.
+    fn changed(&mut self) -> &mut dyn Database {
+        self.has_changed = true;
+        &mut *self.db
     }
 }
 
-impl Store for Sqlite {
+impl Store for SqlJobs {
     fn begin(&mut self) -> Result<(), StoreError> {
-        self.db.check()?;
-        self.execute("BEGIN IMMEDIATE", [])
+        self.db.begin()
     }
 
     fn commit(&mut self) -> Result<(), StoreError> {
-        self.execute("COMMIT", []).inspect_err(|_| drop(self.execute("ROLLBACK", [])))
+        self.db.commit()
     }
 
     fn savepoint(&mut self) -> Result<(), StoreError> {
-        self.in_transaction()?;
-        self.execute("SAVEPOINT part", [])
+        self.db.execute("SAVEPOINT part", &[])
     }
 
     fn release(&mut self, keep: bool) -> Result<(), StoreError> {
-        self.in_transaction()?;
         if !keep {
-            self.execute("ROLLBACK TO part", [])?;
+            // A query is sent at once. In one batch with the COMMIT, this could undo the failure of an earlier part.
+            self.db.query("ROLLBACK TO part", &[])?;
         }
-        self.execute("RELEASE part", [])
+        self.db.execute("RELEASE part", &[])
     }
 
     fn has_changed(&mut self) -> bool {
-        let changes = self.db.db.total_changes();
-        std::mem::replace(&mut self.changes, changes) != changes
+        std::mem::take(&mut self.has_changed)
     }
 
     fn insert(&mut self, job: &v1::Job, ready: Option<Millis>, request: &[u8]) -> Result<(), StoreError> {
@@ -124,7 +120,7 @@ impl Store for Sqlite {
         let v1::Job { id, queue, method, priority, state, .. } = job;
         let (service, key) = (service_of(method), owned_key(&job.owner, &job.key));
         let (due, body) = (millis(job.due_at), job.encode_to_vec());
-        self.execute(
+        self.changed().execute(
             sql,
             params![id, queue, service, method, key, priority, state, ready, due, body, request],
         )
@@ -138,20 +134,20 @@ impl Store for Sqlite {
     ) -> Result<(), StoreError> {
         let sql = "UPDATE job SET state = ?2, ready = ?3, due = ?4, ended = ?5, body = ?6, reply = ?7 WHERE id = ?1";
         let (due, ended) = (millis(job.due_at), millis(job.ended_at));
-        self.execute(sql, params![job.id, job.state, ready, due, ended, job.encode_to_vec(), reply])
+        self.changed().execute(sql, params![job.id, job.state, ready, due, ended, job.encode_to_vec(), reply])
     }
 
     fn job(&mut self, id: &str) -> Result<Option<v1::Job>, StoreError> {
-        Ok(self.db.rows("SELECT body FROM job WHERE id = ?1", [id], body)?.pop())
+        Ok(self.db.rows("SELECT body FROM job WHERE id = ?1", params![id], body)?.pop())
     }
 
     fn records(&mut self, id: &str) -> Result<Vec<v1::JobRecord>, StoreError> {
         // This is the highest character, so every ID that starts with `id` is below `end`.
         let end = format!("{id}{}", char::MAX);
         let sql = "SELECT body, request, reply FROM job WHERE id >= ?1 AND id < ?2 LIMIT 2";
-        self.db.rows(sql, [id, &end], |row| {
-            let reply = row.get::<_, Option<Vec<u8>>>("reply")?.unwrap_or_default();
-            Ok(v1::JobRecord { job: Some(body(row)?), request: row.get("request")?, reply })
+        self.db.rows(sql, params![id, end], |row| {
+            let reply = row.get::<Option<Vec<u8>>>(2)?.unwrap_or_default();
+            Ok(v1::JobRecord { job: Some(body(row)?), request: row.get(1)?, reply })
         })
     }
 
@@ -168,67 +164,73 @@ impl Store for Sqlite {
         numbers.sort_unstable();
         let mut jobs = Vec::new();
         for number in numbers.into_iter().rev().take(limit) {
-            jobs.append(&mut self.db.rows("SELECT body FROM job WHERE number = ?1", [number], body)?);
+            jobs.append(&mut self.db.rows(
+                "SELECT body FROM job WHERE number = ?1",
+                params![number],
+                body,
+            )?);
         }
         Ok(jobs)
     }
 
     fn runnable(&mut self, line: &Line, limit: usize) -> Result<Vec<(Millis, Delivery)>, StoreError> {
-        let ready = |row: &Row<'_>| {
-            Ok((row.get("ready")?, Delivery { job: body(row)?, request: row.get("request")? }))
-        };
+        let ready = |row: &Row| Ok((row.get(1)?, Delivery { job: body(row)?, request: row.get(2)? }));
         self.db.rows(READY, params![line.queue, line.service, line.priority, RUNNING, number(limit)], ready)
     }
 
     fn first_runnable(&mut self, line: &Line) -> Result<Option<Millis>, StoreError> {
-        self.value(FIRST, params![line.queue, line.service, line.priority, RUNNING, 1])
+        self.db.value(FIRST, params![line.queue, line.service, line.priority, RUNNING, 1])
     }
 
     fn first_ready(&mut self, line: &Line) -> Result<Option<Millis>, StoreError> {
-        self.value(OLDEST, params![line.queue, line.service, line.priority])
+        self.db.value(OLDEST, params![line.queue, line.service, line.priority])
     }
 
     fn due(&mut self, now: Millis, limit: usize) -> Result<Vec<v1::Job>, StoreError> {
-        self.db.rows(DUE, [now, number(limit)], body)
+        self.db.rows(DUE, params![now, number(limit)], body)
     }
 
     fn next_due(&mut self) -> Result<Option<Millis>, StoreError> {
-        self.value(NEXT, [])
+        self.db.value(NEXT, &[])
     }
 
     fn remove(&mut self, state: JobState, before: Millis, limit: usize) -> Result<usize, StoreError> {
-        Ok(self.db.db.prepare_cached(OLD)?.execute(params![state as i32, before, number(limit)])?)
+        Ok(self.changed().query(OLD, params![state as i32, before, number(limit)])?.len())
     }
 
     fn counts(&mut self) -> Result<Vec<(String, v1::JobCount)>, StoreError> {
-        self.db.rows("SELECT queue, service, state, jobs FROM job_count WHERE jobs > 0", [], |row| {
-            let jobs = row.get::<_, i64>(3)?.unsigned_abs();
-            Ok((row.get(0)?, v1::JobCount { service: row.get(1)?, state: row.get(2)?, jobs }))
-        })
+        self.db.rows(
+            "SELECT queue, service, state, jobs FROM job_count WHERE jobs > 0 ORDER BY 1, 2, 3",
+            &[],
+            |row| {
+                let jobs = row.unsigned(3)?;
+                Ok((row.get(0)?, v1::JobCount { service: row.get(1)?, state: row.get(2)?, jobs }))
+            },
+        )
     }
 
     fn queues(&mut self) -> Result<Vec<v1::JobQueue>, StoreError> {
-        self.db.rows("SELECT body FROM queue", [], body)
+        self.db.rows("SELECT body FROM queue ORDER BY name", &[], body)
     }
 
     fn set_queue(&mut self, name: &str, settings: Option<&v1::JobQueue>) -> Result<(), StoreError> {
         match settings.map(v1::JobQueue::encode_to_vec) {
-            Some(body) => self.execute("INSERT OR REPLACE INTO queue VALUES (?1, ?2)", params![name, body]),
-            None => self.execute("DELETE FROM queue WHERE name = ?1", [name]),
+            Some(body) => self.changed().upsert("queue", ("name", "body"), params![name, body]),
+            None => self.changed().execute("DELETE FROM queue WHERE name = ?1", params![name]),
         }
     }
 
     fn used_until(&mut self, queue: &str, key: &str) -> Result<Option<f64>, StoreError> {
-        self.value("SELECT until FROM rate_used WHERE queue = ?1 AND key = ?2", [queue, key])
+        self.db.value("SELECT until FROM rate_used WHERE queue = ?1 AND key = ?2", params![queue, key])
     }
 
     fn use_until(&mut self, queue: &str, key: &str, until: f64) -> Result<(), StoreError> {
-        self.execute("INSERT OR REPLACE INTO rate_used VALUES (?1, ?2, ?3)", params![queue, key, until])
+        self.changed().upsert("rate_used", ("queue, key", "until"), params![queue, key, until])
     }
 
     fn tidy(&mut self, now: Millis) -> Result<(), StoreError> {
-        self.execute("DELETE FROM job_count WHERE jobs = 0", [])?;
-        self.execute("DELETE FROM rate_used WHERE until < ?1", [now as f64])
+        self.changed().execute("DELETE FROM job_count WHERE jobs = 0", &[])?;
+        self.changed().execute("DELETE FROM rate_used WHERE until < ?1", params![now as f64])
     }
 }
 
@@ -238,7 +240,7 @@ mod tests {
 
     #[test]
     fn an_index_serves_each_query() {
-        let store = Database::in_memory(&SCHEMA).unwrap();
+        let store = Sqlite::in_memory(&SCHEMA).unwrap();
         for sql in [READY, FIRST, OLDEST, DUE, NEXT, WITH_KEY, NEWEST, OLD] {
             let mut plan = store.db.prepare(&format!("EXPLAIN QUERY PLAN {sql}")).unwrap();
             let nothing = vec![None::<i64>; plan.parameter_count()];

@@ -1,5 +1,4 @@
-//! Databases of the supervisor: SQLite files in WAL mode with `synchronous=FULL`, so that committed data survives
-//! a power cut.
+//! SQLite files in WAL mode with `synchronous=FULL`, so that committed data survives a power cut.
 //!
 //! A file that is damaged, was written by a newer version, or belongs to something else is refused when it is
 //! opened. It is never replaced by a new one.
@@ -11,13 +10,18 @@ use std::{
     time::Duration,
 };
 
-use rusqlite::{Connection, ErrorCode, Params, Row, TransactionBehavior, config::DbConfig, types::Type};
+use rusqlite::{Connection, ErrorCode, TransactionBehavior, config::DbConfig};
+
+use crate::database::{Database, Params, Row, StoreError};
 
 /// How long to wait for a lock, such as that of a person who reads the file with `sqlite3`.
 const BUSY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How many compiled statements are kept: more than there are.
 const STATEMENTS: usize = 128;
+
+/// Most pages to free in one call of `shrink`.
+const SHRINK_PAGES: usize = 500;
 
 /// What a database contains.
 #[derive(Debug)]
@@ -32,12 +36,13 @@ pub(crate) struct Schema {
 }
 
 /// An open database.
-pub(crate) struct Database {
+pub(crate) struct Sqlite {
     pub(crate) db: Connection,
     schema: &'static Schema,
     /// The file's path, and what identifies the file that is open, even if another one takes its path. `None`
     /// if the database is in memory.
     file: Option<(PathBuf, FileId)>,
+    in_transaction: bool,
 }
 
 /// Device and inode.
@@ -47,7 +52,7 @@ fn file_id(path: &Path) -> io::Result<FileId> {
     fs::metadata(path).map(|data| (data.dev(), data.ino()))
 }
 
-impl Database {
+impl Sqlite {
     /// Opens the file, or creates it if it does not exist.
     ///
     /// # Errors
@@ -101,23 +106,7 @@ impl Database {
             }
         }
         tx.commit()?;
-        Ok(Self { db, schema, file })
-    }
-
-    /// Whether it is in memory only.
-    pub(crate) fn is_volatile(&self) -> bool {
-        self.file.is_none()
-    }
-
-    /// SQLite can still write to a file that was deleted, but nobody could read it again.
-    pub(crate) fn check(&self) -> Result<(), StoreError> {
-        let Some((path, opened)) = &self.file else { return Ok(()) };
-        match file_id(path) {
-            Ok(file) if file == *opened => Ok(()),
-            Ok(_) => Err(self.gone("another file is in its place")),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Err(self.gone("its file is gone")),
-            Err(error) => Err(StoreError(error.to_string())),
-        }
+        Ok(Self { db, schema, file, in_transaction: false })
     }
 
     fn gone(&self, what: &str) -> StoreError {
@@ -127,20 +116,80 @@ impl Database {
         ))
     }
 
-    /// Runs a query that returns one number.
-    pub(crate) fn number(&self, sql: &str, params: impl Params) -> Result<Option<u64>, StoreError> {
-        let found: Option<i64> = self.db.prepare_cached(sql)?.query_row(params, |row| row.get(0))?;
-        Ok(found.map(i64::unsigned_abs))
+    fn start(&mut self, sql: &str) -> Result<(), StoreError> {
+        self.check()?;
+        self.execute(sql, &[])?;
+        self.in_transaction = true;
+        Ok(())
     }
 
-    /// Runs a query, and converts each row.
-    pub(crate) fn rows<T>(
-        &self,
-        sql: &str,
-        params: impl Params,
-        convert: fn(&Row<'_>) -> rusqlite::Result<T>,
-    ) -> Result<Vec<T>, StoreError> {
-        Ok(self.db.prepare_cached(sql)?.query_map(params, convert)?.collect::<Result<_, _>>()?)
+    /// After some errors, such as a full disk, SQLite ends the whole transaction. What follows must not be stored either.
+    fn check_transaction(&self) -> Result<(), StoreError> {
+        if self.in_transaction && self.db.is_autocommit() {
+            return Err(StoreError("the transaction has failed".into()));
+        }
+        Ok(())
+    }
+}
+
+impl Database for Sqlite {
+    fn begin(&mut self) -> Result<(), StoreError> {
+        self.start("BEGIN IMMEDIATE")
+    }
+
+    fn begin_snapshot(&mut self) -> Result<(), StoreError> {
+        self.start("BEGIN")
+    }
+
+    fn commit(&mut self) -> Result<(), StoreError> {
+        let committed = self.execute("COMMIT", &[]).inspect_err(|_| self.rollback());
+        self.in_transaction = false;
+        committed
+    }
+
+    fn rollback(&mut self) {
+        // This fails if SQLite has ended the transaction itself.
+        let _ = self.execute("ROLLBACK", &[]);
+        self.in_transaction = false;
+    }
+
+    fn execute(&mut self, sql: &str, params: Params<'_>) -> Result<(), StoreError> {
+        self.check_transaction()?;
+        self.db.prepare_cached(sql)?.execute(params)?;
+        Ok(())
+    }
+
+    fn query(&mut self, sql: &str, params: Params<'_>) -> Result<Vec<Row>, StoreError> {
+        self.check_transaction()?;
+        let mut statement = self.db.prepare_cached(sql)?;
+        let columns = statement.column_count();
+        let rows = statement.query_map(params, |row| (0..columns).map(|at| row.get(at)).collect())?;
+        Ok(rows.map(|values| values.map(Row)).collect::<Result<_, _>>()?)
+    }
+
+    fn is_volatile(&self) -> bool {
+        self.file.is_none()
+    }
+
+    /// SQLite can still write to a file that was deleted, but nobody could read it again.
+    fn check(&self) -> Result<(), StoreError> {
+        let Some((path, opened)) = &self.file else { return Ok(()) };
+        match file_id(path) {
+            Ok(file) if file == *opened => Ok(()),
+            Ok(_) => Err(self.gone("another file is in its place")),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Err(self.gone("its file is gone")),
+            Err(error) => Err(StoreError(error.to_string())),
+        }
+    }
+
+    fn size(&mut self) -> Result<Option<u64>, StoreError> {
+        let pages = pragma(&self.db, "page_count")? - pragma(&self.db, "freelist_count")?;
+        Ok(Some(pages.unsigned_abs() * pragma(&self.db, "page_size")?.unsigned_abs()))
+    }
+
+    fn shrink(&mut self) -> Result<(), StoreError> {
+        // SQLite frees one page for each row that is read.
+        self.query(&format!("PRAGMA incremental_vacuum({SHRINK_PAGES})"), &[]).map(drop)
     }
 }
 
@@ -198,16 +247,8 @@ pub(crate) fn pragma(db: &Connection, name: &str) -> Result<i64, StoreError> {
     Ok(db.pragma_query_value(None, name, |row| row.get(0))?)
 }
 
-/// Why an operation failed: a message of one line for people.
-#[derive(Clone, Debug, thiserror::Error)]
-#[error("{0}")]
-pub(crate) struct StoreError(pub(crate) String);
-
 impl From<rusqlite::Error> for StoreError {
     fn from(error: rusqlite::Error) -> Self {
-        if let rusqlite::Error::FromSqlConversionFailure(_, _, cause) = &error {
-            return damaged(&cause.to_string());
-        }
         match error.sqlite_error_code() {
             Some(ErrorCode::NotADatabase | ErrorCode::DatabaseCorrupt) => damaged(&error.to_string()),
             Some(ErrorCode::DiskFull) => StoreError("the disk is full".into()),
@@ -217,20 +258,4 @@ impl From<rusqlite::Error> for StoreError {
             _ => StoreError(error.to_string()),
         }
     }
-}
-
-/// Decodes the column `body`.
-pub(crate) fn body<M: prost::Message + Default>(row: &Row<'_>) -> rusqlite::Result<M> {
-    let body: Vec<u8> = row.get("body")?;
-    let wrong = |error| rusqlite::Error::FromSqlConversionFailure(0, Type::Blob, Box::new(error));
-    M::decode(body.as_slice()).map_err(wrong)
-}
-
-pub(crate) fn number(n: impl TryInto<i64>) -> i64 {
-    n.try_into().unwrap_or(i64::MAX)
-}
-
-pub(crate) fn execute(tx: &Connection, sql: &str, params: impl Params) -> Result<(), StoreError> {
-    tx.prepare_cached(sql)?.execute(params)?;
-    Ok(())
 }

@@ -1,15 +1,16 @@
 use std::fs;
 
-use rusqlite::Connection;
+use rusqlite::{Connection, params_from_iter};
 
 use super::*;
+use crate::database::sqlite::pragma;
 
 fn refused(spoil: impl FnOnce(&Path)) -> String {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("history.db");
-    drop(SqliteStore::open(&path).unwrap());
+    drop(SqlStore::open(&path).unwrap());
     spoil(&path);
-    let line = SqliteStore::open(&path).err().expect("refused").to_string();
+    let line = SqlStore::open(&path).err().expect("refused").to_string();
     assert!(path.exists(), "it is left where it is");
     assert_eq!(line.lines().count(), 1, "{line}");
     line
@@ -53,16 +54,16 @@ fn a_damaged_file_is_refused_and_left_as_it_is() {
 fn it_is_durable_and_marked_as_ours() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("history.db");
-    let store = SqliteStore::open(&path).unwrap();
+    let store = Sqlite::open(&path, &SCHEMA).unwrap();
     let head = std::fs::read(&path).unwrap();
     assert_eq!(&head[68..72], b"wdkp", "even without its log");
-    let read = |name| pragma(&store.0.db, name).unwrap();
+    let read = |name| pragma(&store.db, name).unwrap();
     assert_eq!(
         (read("synchronous"), read("application_id"), read("user_version")),
         (2, SCHEMA.application_id, 3)
     );
     assert_eq!(read("auto_vacuum"), 2, "space can be given back in small steps");
-    let mode: String = store.0.db.pragma_query_value(None, "journal_mode", |row| row.get(0)).unwrap();
+    let mode: String = store.db.pragma_query_value(None, "journal_mode", |row| row.get(0)).unwrap();
     assert_eq!(mode, "wal");
 }
 
@@ -70,7 +71,7 @@ fn it_is_durable_and_marked_as_ours() {
 fn writes_fail_while_the_file_is_gone_or_replaced() {
     let dir = tempfile::tempdir().unwrap();
     let (path, aside) = (dir.path().join("history.db"), dir.path().join("aside"));
-    let mut store = SqliteStore::open(&path).unwrap();
+    let mut store = SqlStore::open(&path).unwrap();
     let mut commit = || store.commit(&[Arc::new(Write::default())]).map_err(|e| e.to_string());
     commit().unwrap();
     fs::rename(&path, &aside).unwrap();
@@ -84,7 +85,7 @@ fn writes_fail_while_the_file_is_gone_or_replaced() {
 #[test]
 fn an_index_serves_each_query() {
     let dir = tempfile::tempdir().unwrap();
-    let store = SqliteStore::open(&dir.path().join("history.db")).unwrap();
+    let store = Sqlite::open(&dir.path().join("history.db"), &SCHEMA).unwrap();
     let filter = Filter {
         node: "n".into(),
         ward: "w".into(),
@@ -93,7 +94,7 @@ fn an_index_serves_each_query() {
     };
     let (parts, params) = conditions(&filter, 0, 10);
     let plan = format!("EXPLAIN QUERY PLAN {}", union("sequence", &parts, "DESC"));
-    let mut plan = store.0.db.prepare(&plan).unwrap();
+    let mut plan = store.db.prepare(&plan).unwrap();
     let steps: Vec<String> =
         plan.query_map(params_from_iter(params), |row| row.get(3)).unwrap().map(Result::unwrap).collect();
     assert!(!steps.iter().any(|step| step.starts_with("SCAN event")), "{steps:#?}");

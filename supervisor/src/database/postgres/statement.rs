@@ -1,0 +1,50 @@
+//! What is sent to PostgreSQL.
+
+use std::time::Duration;
+
+use rusqlite::types::{ToSqlOutput, Value};
+
+use crate::database::{Params, StoreError};
+
+/// SQL with its parameters.
+#[derive(Debug)]
+#[cfg_attr(not(feature = "postgres"), expect(dead_code, reason = "only the driver reads it"))]
+pub(crate) enum Statement {
+    /// Any number of statements without parameters. Their rows are dropped.
+    Script(String),
+    One(String, Vec<Value>),
+}
+
+impl Statement {
+    pub(crate) fn new(sql: &str, params: Params<'_>) -> Result<Self, StoreError> {
+        let owned = |param: &&dyn rusqlite::ToSql| match param.to_sql()? {
+            ToSqlOutput::Owned(value) => Ok(value),
+            ToSqlOutput::Borrowed(value) => {
+                Value::try_from(value).map_err(|error| StoreError(error.to_string()))
+            }
+            _ => Err(StoreError("a parameter has an unknown type".into())),
+        };
+        Ok(Self::One(sql.replace('?', "$"), params.iter().map(owned).collect::<Result<_, StoreError>>()?))
+    }
+
+    /// Begins a transaction. The server ends it if a statement, or the pause between two, takes longer than `patience`.
+    pub(crate) fn begin(mode: &str, patience: Duration) -> Self {
+        let millis = patience.as_millis().max(1);
+        // An index serves each query. Without statistics, the planner would scan a table that has just begun to grow.
+        Self::Script(format!(
+            "BEGIN {mode}; SET LOCAL search_path = wardkeep;
+            SET LOCAL statement_timeout = {millis}; SET LOCAL idle_in_transaction_session_timeout = {millis};
+            SET LOCAL enable_seqscan = off; SET LOCAL enable_bitmapscan = off; SET LOCAL jit = off;
+            SELECT set_config('synchronous_commit', 'on', true) WHERE current_setting('synchronous_commit') = 'off'"
+        ))
+    }
+
+    pub(crate) fn commit() -> Self {
+        Self::Script("COMMIT".to_owned())
+    }
+}
+
+/// The mode of transactions that write. In a stricter one, they would not see that the lease has a new holder.
+pub(crate) const WRITING: &str = "ISOLATION LEVEL READ COMMITTED";
+
+pub(crate) const READING: &str = "ISOLATION LEVEL REPEATABLE READ READ ONLY";

@@ -1,0 +1,238 @@
+//! The rules for jobs, on every storage engine.
+
+use chrono::TimeDelta;
+use wardkeep_proto::error::Bug;
+
+use super::*;
+use crate::jobs::sql::SqlJobs;
+
+const METHOD: &str = "acme.Thumbs/Render";
+
+fn new(id: &str, key: &str) -> v1::NewJob {
+    let (id, method, key) = (id.into(), METHOD.into(), key.into());
+    let (queue, request) = ("thumbs".into(), b"request".into());
+    let priority = JobPriority::Normal.into();
+    v1::NewJob { id, method, key, queue, priority, repeatable: true, request, ..Default::default() }
+}
+
+fn now() -> DateTime<Utc> {
+    DateTime::UNIX_EPOCH + TimeDelta::days(20_000)
+}
+
+fn taken(book: &mut JobBook, at: DateTime<Utc>) -> Vec<v1::Job> {
+    on("n", book, at)
+}
+
+fn limit(book: &mut JobBook, change: v1::ChangeQueueRequest) {
+    book.change_queue(v1::ChangeQueueRequest { name: "thumbs".into(), ..change }).unwrap();
+}
+
+/// The jobs that are sent to this node.
+fn on(node: &str, book: &mut JobBook, at: DateTime<Utc>) -> Vec<v1::Job> {
+    let places = vec![(node.to_owned(), "boot".to_owned())];
+    let offers = Offers::of(service_of(METHOD), places);
+    let taken = book.take(&offers, HashMap::new(), at).unwrap().0;
+    taken.into_iter().map(|delivery| delivery.job).collect()
+}
+
+fn ids(jobs: &[v1::Job]) -> Vec<&str> {
+    jobs.iter().map(|job| job.id.as_str()).collect()
+}
+
+fn state(book: &mut JobBook, id: &str) -> JobState {
+    book.store.job(id).unwrap().unwrap().state()
+}
+
+fn jobs_run_in_order_when_their_time_has_come_and_there_is_room(store: Box<dyn Store>) {
+    let mut book = JobBook::open(store, now()).unwrap();
+    for id in ["a", "b", "c", "a"] {
+        book.add(new(id, ""), now()).unwrap();
+    }
+    let later = now() + TimeDelta::seconds(5);
+    let late = v1::NewJob { not_before: Some(timestamp(later)), ..new("d", "") };
+    book.add(late, now()).unwrap();
+    let urgent = v1::NewJob { priority: JobPriority::Critical.into(), ..new("e", "") };
+    book.add(urgent, now()).unwrap();
+    limit(&mut book, v1::ChangeQueueRequest { concurrency: Some(3), ..Default::default() });
+    let running = taken(&mut book, now());
+    assert_eq!(ids(&running), ["e", "a", "b"]);
+    let done = Outcome::Done { reply: Vec::new(), served_by: String::new() };
+    book.ended(&running[0], &done, now()).unwrap();
+    assert_eq!(ids(&taken(&mut book, now())), ["c"]);
+    assert_eq!(book.take(&Offers::default(), HashMap::new(), now()).unwrap().1, Some(later));
+    running.iter().for_each(|job| drop(book.ended(job, &done, now()).unwrap()));
+    assert_eq!(ids(&taken(&mut book, later)), ["d"]);
+}
+
+fn after_a_crash_jobs_go_on_where_they_run(store: Box<dyn Store>) {
+    let mut book = JobBook::open(store, now()).unwrap();
+    book.add(new("a", ""), now()).unwrap();
+    book.add(v1::NewJob { repeatable: false, ..new("b", "") }, now()).unwrap();
+    let before = taken(&mut book, now());
+    let mut book = JobBook::open(book.store, now()).unwrap();
+    assert!(taken(&mut book, now()).is_empty(), "nodes have to connect first");
+    let later = now() + CONNECTING;
+    let again = taken(&mut book, later);
+    assert_eq!((ids(&again), again[0].deliveries), (vec!["a", "b"], 2));
+    assert_eq!(again[0].call_id, before[0].call_id);
+
+    // Their node has gone.
+    let mut book = JobBook::open(book.store, later).unwrap();
+    let elsewhere = on("other", &mut book, later + CONNECTING);
+    assert_eq!(ids(&elsewhere), ["a"]);
+    assert_eq!(state(&mut book, "b"), JobState::Running, "its node may come back");
+    for look in 1..20 {
+        on("other", &mut book, later + CONNECTING + ABSENT * look);
+    }
+    assert_eq!(state(&mut book, "b"), JobState::Dead);
+    let dead = book.store.job("b").unwrap().unwrap();
+    assert!(
+        !book.retry(dead.clone(), now()).unwrap().may_run,
+        "otherwise its node would be asked for the old run"
+    );
+    book.cancel(dead, now()).unwrap();
+    let done = Outcome::Done { reply: b"reply".into(), served_by: String::new() };
+    assert!(book.ended(&again[0], &done, now()).unwrap().is_none(), "an earlier try does not count any more");
+    book.ended(&elsewhere[0], &done, now()).unwrap().unwrap();
+    let Found::One(record) = book.find("a").unwrap() else { panic!("it is there") };
+    assert_eq!((record.request, record.reply), (b"request".into(), b"reply".into()));
+}
+
+fn a_job_that_kills_its_nodes_ends_after_three_and_takes_no_other_job_with_it(store: Box<dyn Store>) {
+    let mut book = JobBook::open(store, now()).unwrap();
+    book.add(new("a", ""), now()).unwrap();
+    book.add(new("innocent", ""), now()).unwrap();
+    let error =
+        v1::Error { kind: OUTCOME_UNKNOWN.into(), domain: "wardkeep.client".into(), ..Default::default() };
+    let lost = Outcome::Failed { error: wardkeep_proto::Error::from_proto(error), begun: true };
+    let mut later = now();
+    for node in ["x", "y", "z"] {
+        for job in on(node, &mut book, later) {
+            book.ended(&job, &lost, later).unwrap();
+        }
+        later += TimeDelta::seconds(1);
+    }
+    assert_eq!(ids(&on("w", &mut book, later)), ["innocent"]);
+    assert_eq!(state(&mut book, "a"), JobState::Dead);
+}
+
+fn a_job_stays_with_a_node_that_drains_or_is_busy_but_not_with_a_ward_that_has_stopped(
+    store: Box<dyn Store>,
+) {
+    let mut book = JobBook::open(store, now()).unwrap();
+    book.add(new("a", ""), now()).unwrap();
+    let (mut job, mut later) = (taken(&mut book, now()).remove(0), now());
+    let place = |node: &str| vec![(node.to_owned(), "boot".to_owned())];
+    let offers = Offers { draining: place("n"), ..Offers::of(service_of(METHOD), place("other")) };
+    for (kind, next) in [(OUTCOME_UNKNOWN, "n"), ("DRAINING", "n"), ("WARD_NOT_RUNNING", "other")] {
+        let error = v1::Error { kind: kind.into(), domain: "wardkeep.node".into(), ..Default::default() };
+        let (error, begun) = (wardkeep_proto::Error::from_proto(error), kind == OUTCOME_UNKNOWN);
+        book.ended(&job, &Outcome::Failed { error, begun }, later).unwrap();
+        later += TimeDelta::seconds(2);
+        job = book.take(&offers, HashMap::new(), later).unwrap().0.remove(0).job;
+        assert_eq!((job.node.as_str(), job.may_run, job.losses), (next, next == "n", 0), "after {kind}");
+    }
+}
+
+fn a_job_whose_reply_is_lost_is_done_and_says_so(store: Box<dyn Store>) {
+    let mut book = JobBook::open(store, now()).unwrap();
+    book.add(new("a", ""), now()).unwrap();
+    let job = taken(&mut book, now()).remove(0);
+    let done = book.ended(&job, &Outcome::ReplyLost, now()).unwrap().unwrap();
+    assert_eq!((done.state(), done.why.as_str()), (JobState::Done, REPLY_LOST));
+}
+
+fn the_latest_job_with_a_key_wins(store: Box<dyn Store>) {
+    let mut book = JobBook::open(store, now()).unwrap();
+    book.add(new("a", "k"), now()).unwrap();
+    book.add(new("b", "k"), now()).unwrap();
+    assert_eq!(state(&mut book, "a"), JobState::Cancelled);
+    let running = taken(&mut book, now()).remove(0);
+    assert_eq!(running.id, "b");
+    assert_eq!(book.add(new("c", "k"), now()).unwrap().id, "c", "it is too late for the running one");
+    assert!(taken(&mut book, now()).is_empty(), "both would run at the same time");
+    book.ended(&running, &Outcome::Failed { error: Bug::because("broken"), begun: true }, now()).unwrap();
+    assert_eq!([state(&mut book, "b"), state(&mut book, "c")], [JobState::Cancelled, JobState::Waiting]);
+}
+
+fn a_queue_can_be_paused_and_its_rates_hold(store: Box<dyn Store>) {
+    let mut book = JobBook::open(store, now()).unwrap();
+    for (id, key) in [("a", ""), ("b", ""), ("c", ""), ("d", "k")] {
+        book.add(new(id, key), now()).unwrap();
+    }
+    limit(&mut book, v1::ChangeQueueRequest { paused: Some(true), ..Default::default() });
+    assert!(taken(&mut book, now()).is_empty());
+    let rate =
+        |jobs, seconds| Some(v1::JobRate { jobs, per: Some(prost_types::Duration { seconds, nanos: 0 }) });
+    let change = v1::ChangeQueueRequest {
+        paused: Some(false),
+        rate: rate(2, 10),
+        key_rate: rate(1, 60),
+        ..Default::default()
+    };
+    limit(&mut book, change);
+    assert_eq!(ids(&taken(&mut book, now())), ["a", "b"]);
+    let mut book = JobBook::open(book.store, now()).unwrap();
+    let next = |book: &mut JobBook, seconds| taken(book, now() + TimeDelta::seconds(seconds));
+    assert!(next(&mut book, 4).is_empty(), "the rate holds after a restart");
+    assert_eq!(ids(&next(&mut book, 5)), ["a", "b", "c"], "two of them run already, and are asked for");
+    let d = next(&mut book, 10);
+    assert_eq!(ids(&d), ["d"]);
+    book.ended(&d[0], &Outcome::Done { reply: Vec::new(), served_by: String::new() }, now()).unwrap();
+    book.add(new("e", "k"), now()).unwrap();
+    assert!(next(&mut book, 69).is_empty(), "its key has a rate of its own");
+    assert_eq!(ids(&next(&mut book, 70)), ["e"]);
+}
+
+fn old_jobs_are_removed_and_the_counts_are_right(store: Box<dyn Store>) {
+    let mut book = JobBook::open(store, now()).unwrap();
+    let add = |book: &mut JobBook, id: &str| book.add(new(id, ""), now()).unwrap();
+    let (a, b) = (add(&mut book, "a"), add(&mut book, "b"));
+    book.cancel(a, now()).unwrap();
+    let counts = |book: &mut JobBook| -> Vec<_> {
+        let counts = book.queues().unwrap().into_iter().flat_map(|queue| queue.counts);
+        counts.map(|count| (count.state(), count.jobs)).collect()
+    };
+    assert_eq!(counts(&mut book), [(JobState::Waiting, 1), (JobState::Cancelled, 1)]);
+    book.trim(now() + TimeDelta::days(2)).unwrap();
+    assert_eq!(counts(&mut book), [(JobState::Waiting, 1)]);
+    assert_eq!(book.retry(b, now()).unwrap().state(), JobState::Waiting);
+}
+
+/// Makes a test of each function, for each engine.
+macro_rules! on_every_engine {
+    ($($check:ident),* $(,)?) => {$(
+        mod $check {
+            use super::*;
+
+            #[test]
+            fn in_memory() {
+                $check(SqlJobs::in_memory());
+            }
+
+            #[test]
+            fn sqlite() {
+                let dir = tempfile::tempdir().unwrap();
+                $check(SqlJobs::open(&dir.path().join("jobs.db")).unwrap());
+            }
+        })*
+
+        #[cfg(feature = "postgres")]
+        #[test]
+        fn postgresql_conforms() {
+            let Some(server) = wardkeep_kit::Postgres::start() else { return };
+            $($check(SqlJobs::on(crate::database::postgres::tests::empty(&server)));)*
+        }
+    };
+}
+
+on_every_engine!(
+    jobs_run_in_order_when_their_time_has_come_and_there_is_room,
+    after_a_crash_jobs_go_on_where_they_run,
+    a_job_that_kills_its_nodes_ends_after_three_and_takes_no_other_job_with_it,
+    a_job_stays_with_a_node_that_drains_or_is_busy_but_not_with_a_ward_that_has_stopped,
+    a_job_whose_reply_is_lost_is_done_and_says_so,
+    the_latest_job_with_a_key_wins,
+    a_queue_can_be_paused_and_its_rates_hold,
+    old_jobs_are_removed_and_the_counts_are_right,
+);
