@@ -16,7 +16,10 @@ use tokio::{
 };
 use tonic::transport::Channel;
 use wardkeep_client::{Member, Replicated};
-use wardkeep_proto::v1::{self, Verdict, WardState, operator_client::OperatorClient};
+use wardkeep_proto::{
+    supervisors::Supervisors,
+    v1::{self, Verdict, WardState, operator_client::OperatorClient},
+};
 
 use crate::{
     Context as _, Outcome, SuiteError,
@@ -25,6 +28,7 @@ use crate::{
     pb::{Question, Trouble, answer_client::AnswerClient},
     process::{self, MARK, PARENT},
     proxy::Proxy,
+    shared::{Shared, Store},
     world::SmallDisk,
 };
 
@@ -91,6 +95,8 @@ pub struct Cluster {
     options: Options,
     supervisor: Option<Child>,
     containers: Option<Containers>,
+    /// Its three supervisors and their database, if it has these instead of one supervisor.
+    pub shared: Option<Shared>,
     address: SocketAddr,
     /// Its nodes.
     pub nodes: Vec<Place>,
@@ -138,7 +144,19 @@ impl Cluster {
         let channel = endpoint.connect_lazy();
         let program = program.to_owned();
         let (disk, supervisor, containers) = (None, None, None);
-        Ok(Self { disk, dir, run, program, options, supervisor, containers, address, nodes, channel })
+        Ok(Self {
+            disk,
+            dir,
+            run,
+            program,
+            options,
+            supervisor,
+            containers,
+            shared: None,
+            address,
+            nodes,
+            channel,
+        })
     }
 
     /// Starts a cluster in containers of this image, and waits until all nodes are healthy.
@@ -164,6 +182,49 @@ impl Cluster {
         }
         cluster.wait_until_healthy(PATIENCE).await?;
         Ok(cluster)
+    }
+
+    /// Starts three supervisors at once on an empty database, and three nodes. Waits until these are healthy.
+    ///
+    /// # Errors
+    /// Fails if the cluster does not start.
+    pub async fn start_shared(program: &FilePath, store: Store, seed: u64) -> Outcome<Self> {
+        let mut cluster = Self::prepare(program, Options::default(), seed).await?;
+        let mut ports = Ports(cluster.ports());
+        cluster.shared =
+            Some(Shared::prepare(store, [ports.free()?, ports.free()?, ports.free()?], seed).await?);
+        let supervisors = Supervisors::parse(&cluster.uri()).context("their addresses")?;
+        cluster.channel = supervisors.channel(None).context("their addresses")?;
+        (0..3).try_for_each(|n| cluster.start_member(n, &[]))?;
+        let mut shared =
+            cluster.shared.take().ok_or_else(|| SuiteError("there is no shared store".to_owned()))?;
+        // Nodes that start earlier may connect through a standby, and then miss what happens to the leader's network.
+        shared.until(PATIENCE, |leaders| leaders.len() == 1).await?;
+        for place in &cluster.nodes {
+            let mut command = cluster.command(&format!("{}.log", place.path))?;
+            command.args(["node", &format!("--path={}", place.path), &format!("--listen={}", place.address)]);
+            command.args(["--supervisor", &shared.uri(|member| member.from_nodes.address())]);
+            shared.nodes.push(command.spawn().context("a node")?);
+        }
+        cluster.shared = Some(shared);
+        cluster.wait_until_healthy(PATIENCE).await?;
+        Ok(cluster)
+    }
+
+    /// Starts one of the supervisors that share a database, with these environment variables.
+    ///
+    /// # Errors
+    /// Fails if the process cannot be started.
+    pub fn start_member(&mut self, n: usize, env: &[(&str, &str)]) -> Outcome<()> {
+        let mut command = self.command(&format!("supervisor-{n}.log"))?;
+        let shared = self.shared.as_mut().ok_or_else(|| SuiteError("there is no shared store".to_owned()))?;
+        command
+            .args(["wardkeep", "serve", "supervisor", "--store", &shared.url(n)])
+            .envs(env.iter().copied());
+        let member = &mut shared.supervisors[n];
+        member.process =
+            Some(command.arg(format!("--listen={}", member.address)).spawn().context("a supervisor")?);
+        Ok(())
     }
 
     /// Its containers.
@@ -201,9 +262,11 @@ impl Cluster {
         self.disk.as_ref().ok_or_else(|| SuiteError("there is no small disk".to_owned()))?.fill()
     }
 
-    /// URI of the supervisor.
+    /// URI of the supervisor, or of all three.
     pub fn uri(&self) -> String {
-        format!("http://{}", self.address)
+        self.shared
+            .as_ref()
+            .map_or_else(|| format!("http://{}", self.address), |it| it.uri(|member| member.address))
     }
 
     /// Address of the supervisor.
@@ -522,6 +585,10 @@ impl Cluster {
             if !status.success() {
                 ended = Err(SuiteError(format!("the supervisor ended with {status}")));
             }
+        }
+        if self.shared.is_some() {
+            // Nobody stops these nodes.
+            process::kill_marked(&self.run);
         }
         let left = process::marked(&self.run);
         if ended.is_ok() && !left.is_empty() {

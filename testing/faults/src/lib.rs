@@ -14,6 +14,7 @@ pub mod node;
 pub mod observe;
 pub mod process;
 pub mod proxy;
+pub mod shared;
 pub mod suite;
 pub mod world;
 

@@ -1,6 +1,7 @@
 //! The faults, what is promised about each of them, and how the suite checks it.
 
 mod containers;
+mod leaders;
 mod network;
 mod nodes;
 mod report;
@@ -32,6 +33,7 @@ use crate::{
     cluster::{Cluster, NodeStates, Options, PATIENCE},
     load::{Load, Pace, Tally},
     observe::Observer,
+    shared::Store,
     world::Capabilities,
 };
 
@@ -55,6 +57,8 @@ pub struct Fault {
     /// The kind of cluster that it needs.
     pub cluster_kind: ClusterKind,
     needs: Needs,
+    /// `None`: there is one supervisor, with SQLite.
+    store: Option<Store>,
     /// Calls may fail, because no healthy replica is left for a while.
     may_fail: bool,
     /// How soon it must be detected.
@@ -204,14 +208,22 @@ impl Scene {
 
 /// All faults, in the order in which they are injected.
 pub fn all() -> Vec<Fault> {
-    let parts = [nodes::FAULTS, wards::FAULTS, supervisors::FAULTS, network::FAULTS, strangers::FAULTS];
+    let parts = [
+        nodes::FAULTS,
+        wards::FAULTS,
+        supervisors::FAULTS,
+        leaders::FAULTS,
+        network::FAULTS,
+        strangers::FAULTS,
+    ];
     [&parts.concat(), containers::FAULTS].concat()
 }
 
 impl Fault {
     /// Why the fault cannot be injected here. `None` if it can.
     pub fn lacking(&self, capabilities: Capabilities) -> Option<&'static str> {
-        self.needs.lacking(capabilities)
+        let lacks_postgres = self.store.is_some() && wardkeep_kit::Postgres::programs().is_none();
+        self.needs.lacking(capabilities).or(lacks_postgres.then_some("needs PostgreSQL"))
     }
 
     /// Starts a cluster, injects the fault and returns the result. `program` is the program of this suite or,
@@ -232,9 +244,12 @@ impl Fault {
     }
 
     async fn scene(&self, program: &FilePath, capabilities: Capabilities, seed: u64) -> Outcome<Scene> {
-        let cluster = match self.cluster_kind {
-            ClusterKind::Process => Cluster::start(program, (self.cluster)(capabilities), seed).await?,
-            ClusterKind::Docker => Cluster::start_in_containers(&program.to_string_lossy()).await?,
+        let cluster = match (self.cluster_kind, self.store) {
+            (_, Some(store)) => Cluster::start_shared(program, store, seed).await?,
+            (ClusterKind::Process, None) => {
+                Cluster::start(program, (self.cluster)(capabilities), seed).await?
+            }
+            (ClusterKind::Docker, None) => Cluster::start_in_containers(&program.to_string_lossy()).await?,
         };
         let observer = Observer::begin(cluster.operator()).await;
         let load = Load::begin(&cluster.uri(), (self.pace)(), seed)?;
@@ -371,6 +386,7 @@ const TEMPLATE: Fault = Fault {
     short: false,
     cluster_kind: ClusterKind::Process,
     needs: Needs::Nothing,
+    store: None,
     may_fail: false,
     detect_within: None,
     cluster: |_| Options::default(),
