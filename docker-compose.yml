@@ -26,6 +26,12 @@
 #     docker-compose --profile docker-launcher up --build -d supervisor-with-docker
 #     docker-compose exec supervisor-with-docker /wardkeep status
 #     docker-compose --profile docker-launcher down -v
+#
+# Three supervisors that share a PostgreSQL database, with nodes of their own (docs/high-availability.md):
+#
+#     docker-compose --profile ha up --build -d ha-scan ha-trigram ha-sqlite
+#     docker-compose exec supervisors /wardkeep status
+#     docker-compose --profile ha down -v
 
 x-hardened: &hardened
   restart: unless-stopped
@@ -73,6 +79,33 @@ x-supervisor: &supervisor
   mem_limit: 256m
   ports: ["127.0.0.1:7400:7400", "127.0.0.1:7480:7480"]
   tmpfs: ["/tmp:mode=1777,size=16m"]
+
+# Services of the profile "ha". The name `supervisors` has a record for each of the three.
+x-ha-supervisor: &ha-supervisor
+  <<: *supervisor
+  profiles: [ha]
+  ports: []
+  environment:
+    <<: *telemetry
+    WARDKEEP_STORE: postgres://wardkeep@postgres/fleet
+    WARDKEEP_STORE_PASSWORD_FILE: /secrets/password
+    WARDKEEP_STORE_SECRET_FILE: /secrets/authority
+
+x-ha-node: &ha-node
+  <<: *node
+  profiles: [ha]
+  environment:
+    <<: *telemetry
+    WARDKEEP_SUPERVISOR: https://supervisors:7400
+    WARDKEEP_TOKEN_FILE: /join/token
+  volumes: ["ha-join:/join:ro"]
+  depends_on:
+    supervisors: {condition: service_started}
+
+x-postgres: &postgres
+  <<: *hardened
+  profiles: [ha]
+  image: postgres:15-bookworm
 
 services:
   tls-init:
@@ -141,6 +174,54 @@ services:
     volumes: ["supervisor:/data", "join-as-client:/join"]
     depends_on: *after-init
 
+  # Makes the database's password and the secret for the authority, once.
+  ha-secrets:
+    <<: *postgres
+    restart: "no"
+    entrypoint: [sh, -ec, 'for name in password authority; do
+      [ -s /secrets/$$name ] || od -An -N32 -tx1 /dev/urandom | tr -dc 0-9a-f >/secrets/$$name; done']
+    volumes: ["ha-secrets:/secrets"]
+
+  postgres:
+    <<: *postgres
+    user: postgres
+    environment: {POSTGRES_USER: wardkeep, POSTGRES_DB: fleet, POSTGRES_PASSWORD_FILE: /secrets/password}
+    healthcheck: {test: [CMD, pg_isready, -h, 127.0.0.1, -U, wardkeep, -d, fleet], interval: 1s, retries: 60}
+    mem_limit: 512m
+    volumes: ["ha-secrets:/secrets:ro", "postgres:/var/lib/postgresql/data"]
+    tmpfs: ["/tmp:mode=1777,size=16m", "/var/run/postgresql:mode=1777,size=1m"]
+    depends_on:
+      ha-secrets: {condition: service_completed_successfully}
+
+  ha-tls-init:
+    <<: *ha-supervisor
+    command: [tls, init, --name, supervisors, --ttl, 1h, --token-file, /join/token]
+    restart: "no"
+    healthcheck: {disable: true}
+    volumes: ["ha-secrets:/secrets:ro", "ha-join:/join"]
+    depends_on:
+      postgres: {condition: service_healthy}
+
+  supervisors:
+    <<: *ha-supervisor
+    command: [serve, supervisor, --listen, "0.0.0.0:7400", --http-listen, "0.0.0.0:7480", --public-metrics]
+    deploy: {replicas: 3}
+    volumes: ["ha-secrets:/secrets:ro"]
+    depends_on:
+      ha-tls-init: {condition: service_completed_successfully}
+
+  ha-scan:
+    <<: *ha-node
+    command: [--path, scan, --name, "scan-{hostname}", --zone, a, --machine, machine-1, --listen, "0.0.0.0:7500"]
+
+  ha-trigram:
+    <<: *ha-node
+    command: [--path, trigram, --name, "trigram-{hostname}", --zone, b, --machine, machine-2, --listen, "0.0.0.0:7500"]
+
+  ha-sqlite:
+    <<: *ha-node
+    command: [--path, sqlite, --name, "sqlite-{hostname}", --zone, c, --machine, machine-3, --listen, "0.0.0.0:7500"]
+
   collector:
     <<: *obs
     image: otel/opentelemetry-collector-contrib:0.139.0
@@ -192,7 +273,10 @@ networks:
   wardkeep:
 
 volumes:
+  ha-join:
+  ha-secrets:
   join:
   join-as-client:
+  postgres:
   prometheus:
   supervisor:

@@ -5,7 +5,8 @@
 #
 # Uses the existing images, or builds them with images.sh. First it tests the default supervisor, with two
 # nodes of one kind. Then it tests the supervisor that has access to the engine's socket: containers that are
-# killed or paused must be restarted, while calls still get answers. Stops with status 1 at the first failure.
+# killed or paused must be restarted, while calls still get answers. Last, it pauses the leader of three
+# supervisors. Stops with status 1 at the first failure.
 # Needs docker-compose or its plugin.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../../.."
@@ -20,9 +21,9 @@ readonly PATIENCE=${PATIENCE:-90}
 
 compose() {
   if command -v docker-compose >/dev/null; then
-    docker-compose --profile docker-launcher "$@"
+    docker-compose --profile docker-launcher --profile ha "$@"
   else
-    docker compose --profile docker-launcher "$@"
+    docker compose --profile docker-launcher --profile ha "$@"
   fi
 }
 
@@ -67,7 +68,7 @@ call() {
 }
 
 container() {
-  compose ps -q "$1" | head -n 1
+  compose ps -q "$1" | sed -n 1p
 }
 
 # Prints the name of a service's node, which contains the ID of its container.
@@ -107,3 +108,31 @@ for service in scan trigram; do
   until_so "$service restarted and explained" is_explained "$service"
 done
 until_so "three nodes again" well 3
+compose down --volumes --timeout 5 >/dev/null 2>&1
+
+# Runs the command in the container of the supervisor `standby`.
+wardkeep() {
+  docker exec "$standby" /wardkeep "$@"
+}
+
+# Prints the container of the leader.
+leader() {
+  wardkeep status -o json | sed -n 's|.*"leader":"https://\([0-9a-f]*\):.*|\1|p'
+}
+
+has_new_leader() {
+  [[ -n $(leader) && $(leader) != "$old" ]]
+}
+
+testing/interop/docker/postgres-image.sh
+compose up --no-build --detach ha-scan ha-trigram ha-sqlite >/dev/null 2>&1 || fail "cannot start the profile ha"
+standby=$(container supervisors)
+until_so "three nodes, with three supervisors" well 3
+old=$(leader)
+standby=$(compose ps -q supervisors | grep -v "^$old" | tail -n 1)
+docker pause "$old" >/dev/null
+until_so "another leader" has_new_leader
+until_so "three nodes, with the new leader" well 3
+until_so "a call" call
+docker unpause "$old" >/dev/null
+wardkeep status
