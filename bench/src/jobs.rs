@@ -1,9 +1,8 @@
-//! Jobs, compared with job queues that keep them in SQLite, too.
+//! Jobs, compared with other job queues: in SQLite, and on a server.
 
 use std::{
     collections::BTreeMap,
     io::{BufRead as _, BufReader},
-    path::Path,
     process::{Command, Stdio},
     sync::{Mutex, mpsc},
     time::{Duration, Instant},
@@ -11,7 +10,7 @@ use std::{
 
 use tokio::runtime::Runtime;
 use tonic::{Request, Response, Status, transport::Channel};
-use wardkeep::supervisor::Supervisor;
+use wardkeep::supervisor::{SharedStore, Supervisor};
 use wardkeep_client::{Job, Jobs};
 use wardkeep_node::{Node, Ward};
 use wardkeep_proto::{
@@ -26,71 +25,157 @@ use crate::{
         DESCRIPTORS, Words,
         v1::echo_server::{Echo, EchoServer},
     },
+    leaders::{ON_DISK, new_database, postgres},
     report::{self, Goal, Report, Table},
 };
 
-// The same as in `job-peers/src/main.rs`.
+// The same as in `job-peers/src/main.rs` and `job-peers/peers.py`.
 const LASTS: Duration = Duration::from_secs(2);
 const BATCH: u64 = 100;
 const MANY: u64 = 2_000;
-const SINGLE: (u64, Duration) = (50, Duration::from_millis(20));
+const SINGLE: (u64, Duration) = (200, Duration::from_millis(20));
 const HELD: u64 = 100;
 const HOLD: u64 = 1 << 32;
 
 /// How long to wait until the jobs of a killed worker run again.
-const PATIENCE: Duration = Duration::from_secs(30);
+const PATIENCE: Duration = Duration::from_secs(15);
 
 const WARDKEEP: &str = "wardkeep";
 
 /// How many jobs are waiting.
 const WAITING: [(&str, u64); 2] = [("a thousand", 1_000), ("a million", 1_000_000)];
 
-const PEERS: [&str; 2] = ["apalis", "fang"];
 const COLUMNS: [&str; 5] = [
     "added a second, one by one",
     "added a second, 100 at a time",
     "done a second",
     "delay, p50 in ms",
-    "delay, p98 in ms",
+    "delay, p99 in ms",
 ];
+
+/// Says where the jobs of a measurement are kept: a file or a URL. They end with the second value.
+type NewPlace<'a> = &'a dyn Fn() -> (String, Box<dyn std::any::Any>);
+
+/// A job queue. Its command gets what to do, and the place.
+struct Queue<'a> {
+    name: &'static str,
+    command: &'a dyn Fn(&str, &str, &str) -> Command,
+    place: NewPlace<'a>,
+}
+
+/// The file is on the disk, because temporary files may be in memory.
+fn new_file() -> (String, Box<dyn std::any::Any>) {
+    let dir = tempfile::tempdir_in(ON_DISK).expect("a directory can be created");
+    (dir.path().join("jobs.db").display().to_string(), Box::new(dir))
+}
+
+/// A Redis that writes each change to the disk before it answers.
+fn new_redis() -> (String, Box<dyn std::any::Any>) {
+    let (dir, address) =
+        (tempfile::tempdir_in(ON_DISK).expect("a directory can be created"), wardkeep_kit::free_address());
+    let mut redis = Command::new("redis-server");
+    redis.args([
+        "--port",
+        address.rsplit(':').next().unwrap_or_default(),
+        "--bind",
+        "127.0.0.1",
+        "--save",
+        "",
+    ]);
+    redis.args(["--appendonly", "yes", "--appendfsync", "always"]).current_dir(&dir).stdout(Stdio::null());
+    let redis = Killed(redis.spawn().expect("redis-server is installed"));
+    while std::net::TcpStream::connect(&address).is_err() {
+        std::thread::sleep(Duration::from_millis(10));
+    }
+    (format!("redis://{address}"), Box::new((redis, dir)))
+}
+
+fn ours(_: &str, what: &str, place: &str) -> Command {
+    child::command(&format!("jobs {what} {place}"))
+}
+
+/// Measures the speed of queues, and what follows when their worker is killed. The first is wardkeep.
+fn compare(store: &str, about: &str, queues: &[Queue<'_>], rounds: usize) -> [Table; 2] {
+    let speed = queues.iter().map(|queue| {
+        let figures = move |what| {
+            let (place, _kept) = (queue.place)();
+            child::figures_of((queue.command)(queue.name, what, &place))
+        };
+        Contestant::new(queue.name, move || {
+            ["add", "batch", "done", "delay"].into_iter().flat_map(figures).collect()
+        })
+    });
+    let name = format!("Jobs {store}");
+    let speed = side_by_side_in((&name, about), (&COLUMNS, &[1, 2, 3, 4]), WARDKEEP, rounds, speed.collect());
+    let killed = queues.iter().map(|queue| {
+        // It takes long, and a warm-up would change nothing.
+        let (place, _kept) = (queue.place)();
+        let worker = |what| (queue.command)(queue.name, what, &place);
+        let took = if queue.name == WARDKEEP {
+            ours_again(&place)
+        } else {
+            again(|| worker("hold"), || worker("again"))
+        };
+        Contestant::new(queue.name, move || vec![took])
+    });
+    let about = "100 jobs are running when their worker is killed (`kill -9`). A new one starts at once. This is the time \
+        until all 100 run again, with default settings. *—*: not within 15 s.";
+    let name = format!("A worker is killed, {store}");
+    [speed, side_by_side((&name, about), &["seconds"], WARDKEEP, 1, killed.collect())]
+}
+
+/// Compares with the queues for Python. `WARDKEEP_PYTHON` must have the packages in `job-peers/requirements.txt`.
+fn on_servers(rounds: usize) -> Result<[Table; 2], Box<dyn std::error::Error>> {
+    let python = std::env::var_os("WARDKEEP_PYTHON").unwrap_or_else(|| "python3".into());
+    if !Command::new(&python)
+        .args(["-c", "import celery, pgqueuer, procrastinate"])
+        .output()?
+        .status
+        .success()
+    {
+        return Err("WARDKEEP_PYTHON lacks the packages in bench/job-peers/requirements.txt".into());
+    }
+    Command::new("redis-server").arg("--version").output().map_err(|_| "Redis is not installed")?;
+    let command = &|name: &str, what: &str, url: &str| {
+        let mut command = Command::new(&python);
+        command.arg(report::path("bench/job-peers/peers.py")).args([name, what, url]);
+        command
+    };
+    let server = postgres()?;
+    let place: NewPlace<'_> = &|| (new_database(&server), Box::new(()));
+    let queues = [
+        Queue { name: WARDKEEP, command: &ours, place },
+        Queue { name: "procrastinate", command, place },
+        Queue { name: "pgqueuer", command, place },
+        Queue { name: "celery", command, place: &new_redis },
+    ];
+    let about = "The same with PostgreSQL, which has its default settings. celery uses Redis with `appendfsync always`, \
+        `acks_late` and a pool of threads. The others are Python libraries that talk to their server directly.";
+    Ok(compare("on a server", about, &queues, rounds))
+}
 
 pub fn measure(rounds: usize) -> Result<Report, Box<dyn std::error::Error>> {
     let peers = build()?;
-    let peer = |name: &str, what: &str, file: &Path| {
+    let command = &|name: &str, what: &str, file: &str| {
         let mut command = Command::new(&peers);
-        command.args([name, what]).arg(file);
+        command.args([name, what, file]);
         command
     };
-    let all = |figures: &dyn Fn(&str, &Path) -> Vec<f64>| {
-        ["add", "batch", "done", "delay"]
-            .into_iter()
-            .flat_map(|what| in_new_file(|file| figures(what, file)))
-            .collect()
-    };
-    let mut contestants = vec![Contestant::new(WARDKEEP, || {
-        all(&|what, file| child::figures(&format!("jobs {what} {}", file.display())))
-    })];
-    contestants.extend(PEERS.map(|name| {
-        Contestant::new(name, move || all(&|what, file| child::figures_of(peer(name, what, file))))
-    }));
+    let queues = [
+        Queue { name: WARDKEEP, command: &ours, place: &new_file },
+        Queue { name: "apalis", command, place: &new_file },
+        Queue { name: "fang", command, place: &new_file },
+    ];
     let about = "Everything runs in one process, with a file on the same disk, and a job counts as added when it is on \
         disk. *Done*: 2,000 jobs that do nothing are waiting when 64 workers begin. *Delay*: the time from before a job \
         is added until it begins, while all workers are idle. wardkeep adds and delivers jobs over gRPC. apalis \
         notices new jobs by a hook in its process, and fang looks every 100 ms.";
-    let speed = side_by_side_in(("Jobs", about), (&COLUMNS, &[1, 2, 3, 4]), WARDKEEP, rounds, contestants);
-
-    let mut contestants = vec![Contestant::new(WARDKEEP, || vec![in_new_file(ours_again)])];
-    contestants.extend(PEERS.map(|name| {
-        Contestant::new(name, move || {
-            vec![in_new_file(|file| again(|| peer(name, "hold", file), || peer(name, "again", file)))]
-        })
-    }));
-    let about = "100 jobs are running when their worker is killed (`kill -9`). A new one starts at once. This is the time \
-        until all 100 run again, with default settings. *—*: not within 30 s.";
-    let again = side_by_side(("A worker is killed", about), &["seconds"], WARDKEEP, 1, contestants);
+    let mut compared = vec![compare("in SQLite", about, &queues, rounds)];
+    compared.extend(on_servers(rounds).inspect_err(|why| eprintln!("skipped: {why}")));
     let contestants = WAITING.map(|(name, jobs)| {
         Contestant::new(name, move || {
-            in_new_file(|file| child::figures(&format!("jobs waiting-{jobs} {}", file.display())))
+            let (file, _kept) = new_file();
+            child::figures_of(ours(WARDKEEP, &format!("waiting-{jobs}"), &file))
         })
     });
     let about = "The same supervisor, after so many jobs were added that nobody carries out. Then 20,000 more are added, the newest \
@@ -103,13 +188,13 @@ pub fn measure(rounds: usize) -> Result<Report, Box<dyn std::error::Error>> {
         rounds.min(3),
         contestants.into(),
     );
-    let goals = goals(&speed, &again);
+    let goals = compared.iter().flat_map(|[speed, again]| goals(speed, again)).collect();
     Ok(Report {
         group: "jobs".into(),
         title: "Jobs".into(),
         command: "cargo measure jobs".into(),
         rounds,
-        tables: vec![speed, again, waiting],
+        tables: compared.into_iter().flatten().chain([waiting]).collect(),
         goals,
         ..Default::default()
     })
@@ -120,19 +205,19 @@ fn goals(speed: &Table, again: &Table) -> Vec<Goal> {
         .iter()
         .enumerate()
         .map(|(column, what)| {
-            let is_better = |peer: &&str| {
+            let is_better = |peer: &str| {
                 let (ours, theirs) = (speed.median(WARDKEEP, column), speed.median(peer, column));
                 theirs.is_nan() || if column < 3 { ours > theirs } else { ours < theirs }
             };
             let ours = speed.cell(WARDKEEP, column);
             Goal {
-                what: format!("{what}: better than each of the others: {ours}"),
-                met: PEERS.iter().all(|it| is_better(&it)),
+                what: format!("{}, {what}: better than each of the others: {ours}", speed.name),
+                met: speed.rows[1..].iter().all(|peer| is_better(&peer.name)),
             }
         })
         .collect();
     let took = again.median(WARDKEEP, 0);
-    let what = format!("the jobs of a killed worker run again within 1 s: {took:.2} s");
+    let what = format!("{}: those of a killed worker run again within 1 s: {took:.2} s", speed.name);
     goals.push(Goal { what, met: took <= 1.0 });
     goals
 }
@@ -150,13 +235,6 @@ fn build() -> Result<std::path::PathBuf, Box<dyn std::error::Error>> {
         return Err("cannot build the other job queues".into());
     }
     Ok(target.join("release/wardkeep-job-peers"))
-}
-
-/// The file is on the disk of the repository, because temporary files may be in memory.
-fn in_new_file<T>(work: impl FnOnce(&Path) -> T) -> T {
-    let target = report::path("bench/target");
-    let dir = tempfile::tempdir_in(target).expect("the target directory can be written");
-    work(&dir.path().join("jobs.db"))
 }
 
 /// Starts a worker, kills it when all jobs run, and starts another one. Returns how long it takes until they run again.
@@ -180,9 +258,9 @@ fn again(first: impl FnOnce() -> Command, second: impl FnOnce() -> Command) -> f
 }
 
 /// The same for wardkeep. The supervisor goes on.
-fn ours_again(file: &Path) -> f64 {
+fn ours_again(place: &str) -> f64 {
     let runtime = Runtime::new().expect("the runtime starts");
-    let (uri, jobs) = runtime.block_on(supervisor(file));
+    let (uri, jobs) = runtime.block_on(supervisor(place));
     let node = || child::command(&format!("jobs node {uri}"));
     runtime.block_on(async {
         let mut client = client(&uri);
@@ -221,11 +299,14 @@ fn job(number: u64) -> Job {
     Job::call("wardkeep.bench.v1.Echo/Say", &Words { call: number, ..Default::default() }).repeatable()
 }
 
-/// Starts a supervisor that keeps its data beside this file.
-async fn supervisor(file: &Path) -> (String, Jobs) {
-    let dir = file.parent().expect("it is in a directory");
-    let supervisor =
-        Supervisor::builder().data_dir(dir).bind("127.0.0.1:0").await.expect("the supervisor starts");
+/// Starts a supervisor that keeps its data in this database, or beside this file.
+async fn supervisor(place: &str) -> (String, Jobs) {
+    let supervisor = match place.strip_suffix("jobs.db") {
+        Some(dir) => Supervisor::builder().data_dir(dir),
+        None => Supervisor::builder()
+            .store(SharedStore::open(place, None).await.expect("the database can be used")),
+    };
+    let supervisor = supervisor.bind("127.0.0.1:0").await.expect("the supervisor starts");
     let uri = format!("http://{}", supervisor.local_addr());
     tokio::spawn(supervisor.run_until(std::future::pending()));
     let jobs = Jobs::at(&uri).expect("the address is valid");
@@ -253,7 +334,7 @@ pub fn job_of_child(args: &[String]) {
             child::print(&[HELD as f64]);
             return std::future::pending().await;
         }
-        let (uri, jobs) = supervisor(Path::new(place)).await;
+        let (uri, jobs) = supervisor(place).await;
         let add = async |jobs: &Jobs, number| _ = jobs.add(job(number)).await.expect("it is stored");
         let add_batch = async |jobs: &Jobs, numbers| {
             jobs.add_all(Iterator::map(numbers, job)).await.expect("they are stored")
@@ -301,7 +382,7 @@ pub fn job_of_child(args: &[String]) {
                 let mut waits: Vec<_> =
                     added.iter().zip(0..).map(|(added, number)| begun[&number] - *added).collect();
                 waits.sort_unstable();
-                [50, 98].map(|percent| waits[waits.len() * percent / 100].as_secs_f64() * 1e3).into()
+                [50, 99].map(|percent| waits[waits.len() * percent / 100].as_secs_f64() * 1e3).into()
             }
             _ => {
                 let many: u64 = what.trim_start_matches("waiting-").parse().expect("it is a number");

@@ -17,6 +17,7 @@ mod erlang;
 mod errors;
 mod heal;
 mod jobs;
+mod leaders;
 mod load;
 mod machine;
 mod node;
@@ -63,6 +64,8 @@ enum Group {
     Heal,
     /// Adding and doing jobs, beside other job queues
     Jobs,
+    /// A supervisor on PostgreSQL beside SQLite, and its failover beside etcd's
+    Leaders,
     /// Ways to call three different servers, from idle to overload, and "The Tail at Scale"
     Tail,
     /// Servers that get up to ten times as many calls as they can answer
@@ -109,6 +112,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
             Group::Errors => errors::measure(args.rounds)?,
             Group::Heal => heal::measure(args.rounds)?,
             Group::Jobs => jobs::measure(args.rounds)?,
+            Group::Leaders => leaders::measure(args.rounds)?,
             Group::Overload => overload::measure(args.rounds),
             Group::Pages => pages::measure(args.rounds)?,
             Group::Programs => programs::measure(args.rounds)?,

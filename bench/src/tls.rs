@@ -15,7 +15,7 @@ use wardkeep_tls::{
 };
 
 use crate::{
-    beside::{Contestant, side_by_side},
+    beside::{Contestant, in_short_turns, side_by_side},
     echo::{DESCRIPTORS, EchoClient, Kind, Layout, Server, for_tonic},
     load::{Caller, ClientChannel, percentile, timed},
     machine,
@@ -49,7 +49,12 @@ pub fn measure(rounds: usize) -> Result<Report, Box<dyn Error>> {
     ];
     let table = |text, columns: &[&str], work| {
         let contestants = set_ups.iter().map(|(name, set_up)| Contestant::new(*name, move || set_up(work)));
-        side_by_side(text, columns, BASELINE, rounds, contestants.collect())
+        match work {
+            Work::Connect => side_by_side(text, columns, BASELINE, rounds, contestants.collect()),
+            Work::Many | Work::One => {
+                in_short_turns(text, (columns, &[]), BASELINE, rounds, contestants.collect())
+            }
+        }
     };
     let many = "Unary calls of 100 bytes each way, with default settings on both sides: tonic as in its guide, and a \
         node with a `Replicated` channel. Both use rustls with ring, TLS 1.3 and the same P-256 certificates. The node \

@@ -22,7 +22,7 @@ const BATCH: usize = 100;
 const MANY: usize = 2_000;
 
 /// Jobs that are added one by one to idle workers, and the pause between them.
-const SINGLE: (usize, Duration) = (50, Duration::from_millis(20));
+const SINGLE: (usize, Duration) = (200, Duration::from_millis(20));
 
 /// Jobs that run at the same time.
 const WORKERS: usize = 64;
@@ -103,7 +103,7 @@ async fn measure<P: Peer>(what: &str, file: &Path) -> Vec<f64> {
             let begun = BEGUN.lock().unwrap();
             let mut waits: Vec<_> = begun.iter().map(|(number, begun)| *begun - added[*number]).collect();
             waits.sort_unstable();
-            [50, 98].map(|percent| waits[waits.len() * percent / 100].as_secs_f64() * 1e3).into()
+            [50, 99].map(|percent| waits[waits.len() * percent / 100].as_secs_f64() * 1e3).into()
         }
         "hold" | "again" => {
             if what == "hold" {

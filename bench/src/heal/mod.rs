@@ -5,6 +5,8 @@ mod local;
 pub(crate) mod probe;
 mod remote;
 
+pub use self::{local::group, remote::through};
+
 use std::time::Duration;
 
 use tokio::sync::mpsc;

@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Instant};
 
 use tokio::sync::{Notify, oneshot};
 use tonic_health::pb::{HealthCheckRequest, health_client::HealthClient};
-use wardkeep::supervisor::Supervisor;
+use wardkeep::supervisor::{Supervisor, SupervisorBuilder};
 use wardkeep_node::Node;
 use wardkeep_steward::Config;
 
@@ -35,10 +35,10 @@ pub fn table(rounds: usize) -> Table {
         records nothing.";
     let mut contestants = vec![
         Contestant::new(TRIP, || percentiles(runtime().block_on(trips()))),
-        Contestant::new(IN_MEMORY, || percentiles(runtime().block_on(heal(None)))),
+        Contestant::new(IN_MEMORY, || percentiles(runtime().block_on(through(Supervisor::builder())))),
         Contestant::new(ON_DISK, || {
             let folder = tempfile::tempdir().expect("a temporary directory can be created");
-            percentiles(runtime().block_on(heal(Some(folder.path()))))
+            percentiles(runtime().block_on(through(Supervisor::builder().data_dir(folder.path()))))
         }),
     ];
     if erlang::is_here() {
@@ -86,13 +86,10 @@ async fn trips() -> Vec<f64> {
     took
 }
 
-async fn heal(history: Option<&std::path::Path>) -> Vec<f64> {
+/// The times of restarts through this supervisor, in microseconds.
+pub async fn through(supervisor: SupervisorBuilder) -> Vec<f64> {
     let config = Config { restart_burst: 1_000_000, ..Config::default() };
-    let mut supervisor = Supervisor::builder().steward(config);
-    if let Some(folder) = history {
-        supervisor = supervisor.data_dir(folder);
-    }
-    let supervisor = supervisor.bind("127.0.0.1:0").await.expect("the supervisor starts");
+    let supervisor = supervisor.steward(config).bind("127.0.0.1:0").await.expect("the supervisor starts");
     let uri = format!("http://{}", supervisor.local_addr());
     let (stop_supervisor, stopped) = oneshot::channel::<()>();
     let supervising = tokio::task::spawn(supervisor.run_until(async { drop(stopped.await) }));
