@@ -96,7 +96,7 @@ pub struct Cluster {
     supervisor: Option<Child>,
     containers: Option<Containers>,
     /// Its three supervisors and their database, if it has these instead of one supervisor.
-    pub shared: Option<Shared>,
+    shared: Option<Shared>,
     address: SocketAddr,
     /// Its nodes.
     pub nodes: Vec<Place>,
@@ -196,17 +196,15 @@ impl Cluster {
         let supervisors = Supervisors::parse(&cluster.uri()).context("their addresses")?;
         cluster.channel = supervisors.channel(None).context("their addresses")?;
         (0..3).try_for_each(|n| cluster.start_member(n, &[]))?;
-        let mut shared =
-            cluster.shared.take().ok_or_else(|| SuiteError("there is no shared store".to_owned()))?;
         // Nodes that start earlier may connect through a standby, and then miss what happens to the leader's network.
-        shared.until(PATIENCE, |leaders| leaders.len() == 1).await?;
-        for place in &cluster.nodes {
+        cluster.shared()?.until(PATIENCE, |leaders| leaders.len() == 1).await?;
+        let supervisors = cluster.shared()?.uri(|member| member.from_nodes.address());
+        let start = |place: &Place| {
             let mut command = cluster.command(&format!("{}.log", place.path))?;
             command.args(["node", &format!("--path={}", place.path), &format!("--listen={}", place.address)]);
-            command.args(["--supervisor", &shared.uri(|member| member.from_nodes.address())]);
-            shared.nodes.push(command.spawn().context("a node")?);
-        }
-        cluster.shared = Some(shared);
+            command.args(["--supervisor", &supervisors]).spawn().context("a node")
+        };
+        cluster.shared()?.nodes = cluster.nodes.iter().map(start).collect::<Outcome<_>>()?;
         cluster.wait_until_healthy(PATIENCE).await?;
         Ok(cluster)
     }
@@ -217,7 +215,7 @@ impl Cluster {
     /// Fails if the process cannot be started.
     pub fn start_member(&mut self, n: usize, env: &[(&str, &str)]) -> Outcome<()> {
         let mut command = self.command(&format!("supervisor-{n}.log"))?;
-        let shared = self.shared.as_mut().ok_or_else(|| SuiteError("there is no shared store".to_owned()))?;
+        let shared = self.shared()?;
         command
             .args(["wardkeep", "serve", "supervisor", "--store", &shared.url(n)])
             .envs(env.iter().copied());
@@ -225,6 +223,14 @@ impl Cluster {
         member.process =
             Some(command.arg(format!("--listen={}", member.address)).spawn().context("a supervisor")?);
         Ok(())
+    }
+
+    /// Its three supervisors and their database.
+    ///
+    /// # Errors
+    /// Fails if the cluster has one supervisor.
+    pub fn shared(&mut self) -> Outcome<&mut Shared> {
+        self.shared.as_mut().ok_or_else(|| SuiteError("there is no shared store".to_owned()))
     }
 
     /// Its containers.

@@ -178,12 +178,8 @@ async fn keep_asking(mut operator: OperatorClient<Channel>, stop: CancellationTo
     acknowledged
 }
 
-fn shared(scene: &mut Scene) -> Outcome<&mut Shared> {
-    scene.cluster.shared.as_mut().ok_or_else(|| SuiteError("there is no shared store".to_owned()))
-}
-
 fn sql(scene: &mut Scene, sql: &str) -> Outcome<String> {
-    let primary = &shared(scene)?.primary;
+    let primary = &scene.cluster.shared()?.primary;
     Ok(block_in_place(|| primary.sql(sql)))
 }
 
@@ -192,30 +188,30 @@ fn epoch(scene: &mut Scene) -> Outcome<String> {
 }
 
 fn signal(scene: &mut Scene, n: usize, signal: Signal) -> Outcome<()> {
-    let pid = shared(scene)?.supervisors[n].process.as_ref().and_then(|process| process.id());
+    let pid = scene.cluster.shared()?.supervisors[n].process.as_ref().and_then(|process| process.id());
     process::signal(pid.ok_or_else(|| SuiteError(format!("supervisor {n} does not run")))?, signal)
 }
 
 async fn kill_one(scene: &mut Scene, n: usize) -> Outcome<()> {
-    let Some(mut process) = shared(scene)?.supervisors[n].process.take() else { return Ok(()) };
+    let Some(mut process) = scene.cluster.shared()?.supervisors[n].process.take() else { return Ok(()) };
     process.kill().await.context("a supervisor")
 }
 
 async fn one_leads(scene: &mut Scene, patience: Duration) -> Outcome<usize> {
-    Ok(shared(scene)?.until(patience, |leaders| leaders.len() == 1).await?[0])
+    Ok(scene.cluster.shared()?.until(patience, |leaders| leaders.len() == 1).await?[0])
 }
 
 /// Waits until a supervisor other than `old` is the only leader.
 async fn another_leads(scene: &mut Scene, old: usize) -> Outcome<Finding> {
-    shared(scene)?.until(PATIENCE, |leaders| leaders.len() == 1 && leaders[0] != old).await?;
+    scene.cluster.shared()?.until(PATIENCE, |leaders| leaders.len() == 1 && leaders[0] != old).await?;
     Ok(Finding { detected: Some(scene.begun.elapsed()), ..Finding::default() })
 }
 
 /// Waits until nobody leads, and checks that it stays so.
 async fn nobody_leads(scene: &mut Scene) -> Outcome<Finding> {
-    shared(scene)?.until(PATIENCE, <[usize]>::is_empty).await?;
+    scene.cluster.shared()?.until(PATIENCE, <[usize]>::is_empty).await?;
     let mut found = Finding { detected: Some(scene.begun.elapsed()), ..Finding::default() };
-    let leaders = shared(scene)?.until(LASTS, |leaders| !leaders.is_empty()).await;
+    let leaders = scene.cluster.shared()?.until(LASTS, |leaders| !leaders.is_empty()).await;
     found.require(leaders.is_err(), || format!("nobody should lead, but {leaders:?} does"));
     let told = scene.cluster.fleet().await.map(drop);
     found.require(told.is_err(), || "operators are not told that nobody leads".to_owned());
@@ -248,12 +244,12 @@ async fn freeze(scene: &mut Scene, leader: usize) -> Outcome<Finding> {
 }
 
 async fn cut_from_store(scene: &mut Scene, leader: usize) -> Outcome<Finding> {
-    shared(scene)?.supervisors[leader].to_store.set(Faults::partition());
+    scene.cluster.shared()?.supervisors[leader].to_store.set(Faults::partition());
     another_leads(scene, leader).await
 }
 
 async fn cut_standby_from_store(scene: &mut Scene, leader: usize) -> Outcome<Finding> {
-    let (standby, shared) = ((leader + 1) % 3, shared(scene)?);
+    let (standby, shared) = ((leader + 1) % 3, scene.cluster.shared()?);
     let says = async |status| {
         while shared.health(standby).await != Some(status) {
             sleep(Duration::from_millis(20)).await;
@@ -267,7 +263,7 @@ async fn cut_standby_from_store(scene: &mut Scene, leader: usize) -> Outcome<Fin
 
 async fn cut_from_nodes(scene: &mut Scene, leader: usize) -> Outcome<Finding> {
     let before = epoch(scene)?;
-    shared(scene)?.supervisors[leader].from_nodes.set(Faults::partition());
+    scene.cluster.shared()?.supervisors[leader].from_nodes.set(Faults::partition());
     // They may be back before the leader misses them.
     let back = "SELECT count(DISTINCT node) FROM wardkeep.event WHERE text LIKE '%connected again%'";
     while sql(scene, back)? != "3" && scene.begun.elapsed() < PATIENCE {
@@ -279,16 +275,21 @@ async fn cut_from_nodes(scene: &mut Scene, leader: usize) -> Outcome<Finding> {
 }
 
 async fn restart_store(scene: &mut Scene, _: usize) -> Outcome<Finding> {
-    let primary = &mut shared(scene)?.primary;
+    let primary = &mut scene.cluster.shared()?.primary;
     block_in_place(|| primary.crash());
     let found = nobody_leads(scene).await?;
-    let primary = &mut shared(scene)?.primary;
+    let primary = &mut scene.cluster.shared()?.primary;
     block_in_place(|| primary.resume());
     one_leads(scene, FAILOVER).await.map(|_| found)
 }
 
 async fn fill_store(scene: &mut Scene, _: usize) -> Outcome<Finding> {
-    let disk = shared(scene)?.disk.as_ref().ok_or_else(|| SuiteError("there is no small disk".to_owned()))?;
+    let disk = scene
+        .cluster
+        .shared()?
+        .disk
+        .as_ref()
+        .ok_or_else(|| SuiteError("there is no small disk".to_owned()))?;
     let filler = disk.0.fill()?;
     let found = nobody_leads(scene).await?;
     std::fs::remove_file(filler).context("the small disk")?;
@@ -297,7 +298,7 @@ async fn fill_store(scene: &mut Scene, _: usize) -> Outcome<Finding> {
 
 async fn slow_store(scene: &mut Scene, _: usize) -> Outcome<Finding> {
     let delay = |scene: &mut Scene, delay| {
-        let Shared { primary, standby, .. } = shared(scene)?;
+        let Shared { primary, standby, .. } = scene.cluster.shared()?;
         primary.set("synchronous_commit", "remote_apply");
         standby.iter().for_each(|standby| standby.set("recovery_min_apply_delay", delay));
         Ok(())
@@ -314,7 +315,7 @@ async fn fail_over(scene: &mut Scene, _: usize) -> Outcome<Finding> {
         fleet.supervisor.iter().flat_map(|it| &it.leadership).any(|it| it.survives_primary)
     };
     scene.until_fleet(is_safe).await?;
-    let Shared { primary, standby, .. } = shared(scene)?;
+    let Shared { primary, standby, .. } = scene.cluster.shared()?;
     let standby = standby.take().ok_or_else(|| SuiteError("there is no standby".to_owned()))?;
     block_in_place(|| {
         *primary = standby;
