@@ -110,7 +110,7 @@ impl Term {
     /// Fails if one of its tasks ends early or panics.
     pub(crate) async fn run(self, lasting: &Lasting, until: impl Future<Output = ()>) -> Result<(), Error> {
         let Self { epoch, history: history::Opened { start, state, path }, jobs, request_key, lease } = self;
-        let (config, error_buffer, (jobs, lost_jobs)) =
+        let (config, error_buffer, (jobs, dispatch)) =
             (lasting.config(), &lasting.error_buffer, jobs.unzip());
         let (to_fleet, inbox) = mpsc::channel(FLEET_QUEUE.saturating_add(lasting.sessions));
         let (orders, launch_orders) = mpsc::channel(64);
@@ -171,9 +171,15 @@ impl Term {
             to_fleet.clone(),
             stop.clone(),
         ));
-        if let Some((jobs, lost)) = jobs.zip(lost_jobs) {
+        if let Some((jobs, dispatch)) = jobs.zip(dispatch) {
             let credentials = lasting.certificates.as_ref().map(|it| it.own.clone());
-            tasks.spawn(jobs::deliver::run(jobs, lost, lasting.view.subscribe(), credentials, stop.clone()));
+            tasks.spawn(jobs::deliver::run(
+                jobs,
+                dispatch,
+                lasting.view.subscribe(),
+                credentials,
+                stop.clone(),
+            ));
         }
         let fatal_requests = FatalRequests::new(rules, config.block_after_deaths);
         let settings = Settings {

@@ -190,15 +190,13 @@ impl Api {
         let jobs = self.jobs()?;
         let new = request.jobs.into_iter().map(checked).collect::<Result<Vec<_>, _>>()?;
         let now = Utc::now();
-        let (notify, room) = (jobs.added.clone(), jobs.room());
+        let room = jobs.room();
         let add = move |store: &mut JobBook| {
             room()?;
             if let Some(why) = store.refuse_queues(new.iter().map(|job| &job.queue))? {
                 return Ok(Err(why));
             }
-            // Here, so that it happens even if the caller has gone.
-            notify.notify_one();
-            new.into_iter().map(|job| store.add(job, now)).collect::<Result<_, _>>().map(Ok)
+            store.add(new, now).map(Ok)
         };
         let added: Vec<v1::Job> = jobs.store(add).await?.map_err(SupervisorError::BadJob)?;
         if let Some(taken) = only_owner().and_then(|only| added.iter().find(|job| job.owner != only)) {
@@ -266,7 +264,6 @@ impl Api {
                 if job.state() == v1::JobState::Cancelled {
                     self.stop_run(jobs, &job).await;
                 }
-                jobs.added.notify_one();
                 self.record(format!("job {} is {}", job.id, job_state(job.state())), actor).await;
                 Ok(redacted(job))
             }
@@ -308,7 +305,6 @@ impl v1::jobs_server::Jobs for Api {
                 None => store.change_queue(change).map(Ok),
             };
             let changed = jobs.store(change).await?.map_err(SupervisorError::BadJob)?;
-            jobs.added.notify_one();
             self.record(format!("the settings of queue {} have changed", changed.name), String::new()).await;
             Ok(changed)
         };

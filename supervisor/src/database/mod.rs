@@ -8,11 +8,24 @@ pub(crate) mod sqlite;
 
 use rusqlite::{
     ToSql,
-    types::{FromSql, Value},
+    types::{FromSql, Type, Value},
 };
 
 /// The parameters of a statement. `rusqlite::params!` makes them.
 pub(crate) type Params<'a> = &'a [&'a dyn ToSql];
+
+/// A statement that is run for many rows.
+pub(crate) struct Bulk {
+    /// The statement for one row.
+    pub(crate) one: &'static str,
+    /// The same for all rows at once, in PostgreSQL. Each parameter is an array with a value for each row.
+    pub(crate) all: &'static str,
+    /// The types of the parameters.
+    pub(crate) types: &'static [Type],
+}
+
+/// The parameters of a [`Bulk`] for one row.
+pub(crate) type Values = Vec<Value>;
 
 /// An open database. All methods may block.
 pub(crate) trait Database: Send {
@@ -34,6 +47,21 @@ pub(crate) trait Database: Send {
 
     /// Runs a statement, and returns its rows.
     fn query(&mut self, sql: &str, params: Params<'_>) -> Result<Vec<Row>, StoreError>;
+
+    /// Like [`execute`](Self::execute), for many rows.
+    fn execute_all(&mut self, bulk: &Bulk, rows: Vec<Values>) -> Result<(), StoreError> {
+        self.query_all(bulk, rows).map(drop)
+    }
+
+    /// Like [`query`](Self::query), for many rows.
+    fn query_all(&mut self, bulk: &Bulk, rows: Vec<Values>) -> Result<Vec<Row>, StoreError> {
+        let mut found = Vec::new();
+        for row in &rows {
+            let params: Vec<_> = row.iter().map(|value| value as &dyn ToSql).collect();
+            found.append(&mut self.query(bulk.one, &params)?);
+        }
+        Ok(found)
+    }
 
     /// Checks that the storage is still in place.
     fn check(&self) -> Result<(), StoreError> {

@@ -5,11 +5,12 @@
 mod queues;
 #[cfg(test)]
 mod simulation;
+mod summary;
 #[cfg(test)]
 mod tests;
 
 use std::{
-    collections::{BTreeMap, BTreeSet, HashMap},
+    collections::{BTreeMap, BTreeSet, HashMap, hash_map::Entry},
     time::Duration,
 };
 
@@ -18,9 +19,10 @@ use wardkeep_proto::{
     date,
     error::OUTCOME_UNKNOWN,
     new_id, timestamp,
-    v1::{self, JobPriority, JobState},
+    v1::{self, JobState},
 };
 
+use self::summary::Summary;
 use crate::{
     database::StoreError,
     failpoint,
@@ -53,6 +55,10 @@ const WAIT_BUCKETS: &[f64] = &[0.01, 0.1, 1.0, 10.0, 60.0, 600.0, 3_600.0, 36_00
 /// See the [module](self).
 pub(crate) struct JobBook {
     store: Box<dyn Store>,
+    /// `None` after writes were undone. Then it is read again.
+    summary: Option<Summary>,
+    /// Grows with each write.
+    pub(crate) writes: u64,
     /// How long jobs waited that could have run.
     pub(crate) waits: Histogram,
 }
@@ -71,7 +77,7 @@ const REPLY_LOST: &str = "it was carried out, but its node no longer had the rep
 pub(crate) type Place = (String, String);
 
 /// Where jobs can be sent.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, PartialEq)]
 pub(crate) struct Offers {
     /// Where each service is ready.
     pub(crate) ready: BTreeMap<String, Vec<Place>>,
@@ -109,10 +115,9 @@ pub(crate) enum Outcome {
     },
 }
 
-/// One line for each priority.
-fn lines_of(queue: &str, service: &str) -> impl Iterator<Item = Line> {
-    let priorities = JobPriority::Critical as i32..=JobPriority::Batch as i32;
-    priorities.map(|priority| Line { queue: queue.to_owned(), service: service.to_owned(), priority })
+/// Where a job was sent last.
+pub(crate) fn place_of(job: &v1::Job) -> Place {
+    (job.node.clone(), job.boot_id.clone())
 }
 
 fn has_ended(job: &v1::Job) -> bool {
@@ -135,51 +140,46 @@ fn may_still_run(job: &v1::Job, error: &wardkeep_proto::Error, begun: bool) -> b
 impl JobBook {
     /// Takes over the jobs of a store. Those that were running when the last supervisor ended may still run.
     pub(crate) fn open(store: Box<dyn Store>, now: DateTime<Utc>) -> Result<Self, StoreError> {
-        let mut book = Self { store, waits: Histogram::new(WAIT_BUCKETS) };
+        let mut book = Self { store, summary: None, writes: 0, waits: Histogram::new(WAIT_BUCKETS) };
         book.begin()?;
-        for mut job in book.running()? {
+        for mut job in book.summary()?.running.clone().into_values() {
             (job.may_run, job.due_at) = (true, Some(timestamp(now + CONNECTING)));
-            book.update(&job, now, None)?;
+            book.update(JobState::Running, &job, now, None)?;
         }
         book.commit()?;
         Ok(book)
     }
 
-    fn running(&mut self) -> Result<Vec<v1::Job>, StoreError> {
-        self.newest(usize::MAX, |_, state| state == JobState::Running as i32)
+    fn summary(&mut self) -> Result<&mut Summary, StoreError> {
+        Ok(self.summary_and_store()?.0)
     }
 
-    /// The newest jobs whose queue and state are wanted.
-    fn newest(
-        &mut self,
-        limit: usize,
-        is_wanted: impl Fn(&str, i32) -> bool,
-    ) -> Result<Vec<v1::Job>, StoreError> {
-        let all = self.store.counts()?.into_iter().map(|(queue, count)| (queue, count.state));
-        let wanted: BTreeSet<_> = all.filter(|(queue, state)| is_wanted(queue, *state)).collect();
-        self.store.newest(&Vec::from_iter(wanted), limit)
+    fn summary_and_store(&mut self) -> Result<(&mut Summary, &mut dyn Store), StoreError> {
+        let summary = match &mut self.summary {
+            Some(summary) => summary,
+            unknown => unknown.insert(Summary::of(&mut *self.store)?),
+        };
+        Ok((summary, &mut *self.store))
     }
 
     /// The places that must not get this job now.
     fn places_to_avoid(&mut self, job: &v1::Job) -> Result<Vec<Place>, StoreError> {
-        let running = if is_suspect(job) { self.running()? } else { Vec::new() };
-        Ok(running.into_iter().filter(is_suspect).map(|other| (other.node, other.boot_id)).collect())
+        if !is_suspect(job) {
+            return Ok(Vec::new());
+        }
+        Ok(self.summary()?.running.values().filter(|other| is_suspect(other)).map(place_of).collect())
     }
 
     pub(crate) fn begin(&mut self) -> Result<(), StoreError> {
         if failpoint::disk_is_full() {
             return Err(StoreError("the disk is full".into()));
         }
-        self.store.begin()
+        self.store.begin();
+        Ok(())
     }
 
     pub(crate) fn commit(&mut self) -> Result<(), StoreError> {
-        self.store.commit()
-    }
-
-    /// Whether something has changed since the last call.
-    pub(crate) fn has_changed(&mut self) -> bool {
-        self.store.has_changed()
+        self.store.commit().inspect_err(|_| self.summary = None)
     }
 
     /// Does a part of a transaction. If it fails, nothing of it remains.
@@ -187,21 +187,37 @@ impl JobBook {
         &mut self,
         work: impl FnOnce(&mut Self) -> Result<T, StoreError>,
     ) -> Result<T, StoreError> {
-        self.store.savepoint()?;
+        self.store.savepoint();
+        let before = self.writes;
         let done = work(self);
+        if done.is_err() && self.writes != before {
+            self.summary = None;
+        }
         let released = self.store.release(done.is_ok());
         done.and_then(|done| released.map(|()| done))
     }
 
+    /// Adds jobs, and returns them. One whose ID is known is returned as it is now, and not added again.
+    pub(crate) fn add(
+        &mut self,
+        new: Vec<v1::NewJob>,
+        now: DateTime<Utc>,
+    ) -> Result<Vec<v1::Job>, StoreError> {
+        let ids: Vec<_> = new.iter().map(|job| job.id.as_str()).collect();
+        let mut known: HashMap<_, _> =
+            self.store.jobs(&ids)?.into_iter().map(|job| (job.id.clone(), job)).collect();
+        let add = |new: v1::NewJob| match known.entry(new.id.clone()) {
+            Entry::Occupied(known) => Ok(known.get().clone()),
+            Entry::Vacant(unknown) => Ok(unknown.insert(self.add_new(new, now)?).clone()),
+        };
+        new.into_iter().map(add).collect()
+    }
+
     /// Adds a job. It replaces the waiting one with the same key.
-    pub(crate) fn add(&mut self, new: v1::NewJob, now: DateTime<Utc>) -> Result<v1::Job, StoreError> {
-        if let Some(known) = self.store.job(&new.id)? {
-            return Ok(known);
-        }
+    fn add_new(&mut self, new: v1::NewJob, now: DateTime<Utc>) -> Result<v1::Job, StoreError> {
         if let Some(mut replaced) = self.waiting(&new.method, &owned_key(&new.owner, &new.key))? {
             REPLACED.clone_into(&mut replaced.why);
-            end(&mut replaced, JobState::Cancelled, now);
-            self.update(&replaced, now, None)?;
+            self.cancel(replaced, now)?;
         }
         let later = date(new.not_before).is_some_and(|at| at > now);
         let job = v1::Job {
@@ -219,7 +235,8 @@ impl JobBook {
             priority: new.priority,
             ..Default::default()
         };
-        self.store.insert(&job, ready(&job, now), &new.request)?;
+        let ready = self.note(None, &job, now);
+        self.store.insert(&job, ready, new.request)?;
         Ok(job)
     }
 
@@ -228,40 +245,64 @@ impl JobBook {
         if key.is_empty() { Ok(None) } else { self.store.waiting(method, key) }
     }
 
-    /// Stores a changed job.
-    fn update(&mut self, job: &v1::Job, now: DateTime<Utc>, reply: Option<&[u8]>) -> Result<(), StoreError> {
-        self.store.update(job, ready(job, now), reply)
+    /// Stores a changed job. `before` is the state in which it is stored now.
+    fn update(
+        &mut self,
+        before: JobState,
+        job: &v1::Job,
+        now: DateTime<Utc>,
+        reply: Option<&[u8]>,
+    ) -> Result<(), StoreError> {
+        let ready = self.note(Some(before), job, now);
+        self.store.update(job, ready, reply)
     }
 
-    /// Takes jobs that can run and gives each a place, the one with the least load. Also returns when to look again.
+    /// Notes that a job is about to be stored. Returns since when it is ready, if it is.
+    fn note(&mut self, before: Option<JobState>, job: &v1::Job, now: DateTime<Utc>) -> Option<i64> {
+        let ready = ready(job, now);
+        self.writes += 1;
+        if let Some(summary) = &mut self.summary {
+            summary.stored(before, job, ready);
+        }
+        ready
+    }
+
+    /// The lines whose jobs could be sent, in the order in which they get their turns.
+    fn lines_to_serve(&mut self, offers: &Offers) -> Result<Vec<Line>, StoreError> {
+        let (summary, store) = self.summary_and_store()?;
+        let can_run =
+            |line: &&Line| offers.ready.contains_key(&line.service) && summary.room_in(&line.queue) > 0;
+        let lines: Vec<_> = summary.lines.keys().filter(can_run).collect();
+        // Services in the same queue share its room. Whose next job is the most important, and then the oldest, comes
+        // first.
+        let mut ranked = Vec::new();
+        for &line in &lines {
+            let is_rival = |other: &&Line| {
+                *other != line && other.queue == line.queue && other.priority == line.priority
+            };
+            let first = if lines.iter().any(is_rival) { store.first_runnable(line)? } else { None };
+            ranked.push((line.priority, first, line.clone()));
+        }
+        ranked.sort();
+        Ok(ranked.into_iter().map(|(.., line)| line).collect())
+    }
+
+    /// Takes jobs that can run and gives each a place, the one with the fewest. Also returns when to look again.
     pub(crate) fn take(
         &mut self,
         offers: &Offers,
-        mut load: HashMap<Place, usize>,
         now: DateTime<Utc>,
     ) -> Result<(Vec<Delivery>, Option<DateTime<Utc>>), StoreError> {
         let mut taken = self.wake(offers, now)?;
-        let (mut lines, mut running) = (Vec::new(), HashMap::<String, usize>::new());
-        for (queue, count) in self.store.counts()? {
-            match count.state() {
-                JobState::Running => *running.entry(queue).or_default() += count.jobs as usize,
-                JobState::Waiting if offers.ready.contains_key(&count.service) => {
-                    for line in lines_of(&queue, &count.service) {
-                        lines.extend(self.store.first_runnable(&line)?.map(|first| (first, line)));
-                    }
-                }
-                _ => {}
-            }
+        let (lines, mut load, mut next) =
+            (self.lines_to_serve(offers)?, HashMap::<Place, usize>::new(), None);
+        if !lines.is_empty() {
+            self.summary()?.running.values().for_each(|job| *load.entry(place_of(job)).or_default() += 1);
         }
-        // Services in the same queue share its room. Whose next job is the most important, and then the oldest, comes
-        // first.
-        lines.sort_by_key(|(first, line)| (line.priority, *first));
-        let (mut next, settings) = (None, self.store.queues()?);
-        for (_, line) in lines {
-            let queue = queues::named(&line.queue, &settings);
-            let busy = running.entry(line.queue.clone()).or_default();
+        for line in lines {
+            let summary = self.summary()?;
+            let (queue, most) = (summary.queue(&line.queue), summary.room_in(&line.queue));
             let mut used = self.used(&queue.name, "", queue.rate.as_ref(), now)?;
-            let most = if queue.paused { 0 } else { (queue.concurrency as usize).saturating_sub(*busy) };
             let room = used.as_ref().map_or(most, |used| most.min(used.left()));
             let (places, before) = (offers.ready.get(&line.service).into_iter().flatten(), taken.len());
             for (since, mut delivery) in self.store.runnable(&line, room)? {
@@ -275,7 +316,7 @@ impl JobBook {
                 };
                 let (Some(place), None) = (least, later) else {
                     job.due_at = later.map(timestamp);
-                    self.update(job, now, None)?;
+                    self.update(JobState::Waiting, job, now, None)?;
                     // There may be room for another one instead.
                     next = Some(now);
                     continue;
@@ -287,7 +328,6 @@ impl JobBook {
                 }
                 self.send(job, now)?;
                 taken.push(delivery);
-                *busy += 1;
             }
             if let Some(used) = &mut used {
                 if taken.len() > before {
@@ -297,25 +337,30 @@ impl JobBook {
                 next = [next, used.next()].into_iter().flatten().min();
             }
         }
-        let due = self.store.next_due()?;
+        let due = self.summary()?.next_due;
         Ok((taken, [next, due.and_then(DateTime::from_timestamp_millis)].into_iter().flatten().min()))
     }
 
     fn send(&mut self, job: &mut v1::Job, now: DateTime<Utc>) -> Result<(), StoreError> {
+        let before = job.state();
         job.set_state(JobState::Running);
         job.deliveries += 1;
         job.due_at = None;
         if !job.may_run {
             job.began_at = Some(timestamp(now));
         }
-        self.update(job, now, None)
+        self.update(before, job, now, None)
     }
 
     /// Makes the jobs ready whose time has come. If the connection to a running one was lost, returns it, so that its node
     /// is asked for the reply.
     fn wake(&mut self, offers: &Offers, now: DateTime<Utc>) -> Result<Vec<Delivery>, StoreError> {
         let mut lost = Vec::new();
+        if self.summary()?.next_due.is_none_or(|due| due > now.timestamp_millis()) {
+            return Ok(lost);
+        }
         for mut job in self.store.due(now.timestamp_millis(), BATCH)? {
+            let before = job.state();
             job.due_at = None;
             if !job.may_run {
                 job.set_state(JobState::Waiting);
@@ -345,8 +390,9 @@ impl JobBook {
                     end(&mut job, JobState::Dead, now);
                 }
             }
-            self.update(&job, now, None)?;
+            self.update(before, &job, now, None)?;
         }
+        self.summary()?.next_due = self.store.next_due()?;
         Ok(lost)
     }
 
@@ -357,10 +403,8 @@ impl JobBook {
         outcome: &Outcome,
         now: DateTime<Utc>,
     ) -> Result<Option<v1::Job>, StoreError> {
-        let Some(mut known) = self.store.job(&job.id)? else { return Ok(None) };
-        if known.state() != JobState::Running || known.deliveries != job.deliveries {
-            return Ok(None);
-        }
+        let known = self.summary()?.running.get(&job.id).filter(|known| known.deliveries == job.deliveries);
+        let Some(mut known) = known.cloned() else { return Ok(None) };
         let mut kept = None;
         match outcome {
             Outcome::Done { reply, served_by } => {
@@ -399,7 +443,7 @@ impl JobBook {
                 known.error = Some(error.as_proto().clone());
             }
         }
-        self.update(&known, now, kept)?;
+        self.update(JobState::Running, &known, now, kept)?;
         Ok(has_ended(&known).then_some(known))
     }
 
@@ -419,37 +463,43 @@ impl JobBook {
     /// Lists jobs, the newest first.
     pub(crate) fn list(&mut self, wanted: &v1::ListJobsRequest) -> Result<v1::JobList, StoreError> {
         let limit = if wanted.limit == 0 { 100 } else { wanted.limit.min(1_000) } as usize;
-        let jobs = self.newest(limit, |queue, state| {
-            (wanted.queue.is_empty() || queue == wanted.queue)
-                && (wanted.states.is_empty() || wanted.states.contains(&state))
-        })?;
+        let is_wanted = |(queue, state): &(String, i32)| {
+            (wanted.queue.is_empty() || *queue == wanted.queue)
+                && (wanted.states.is_empty() || wanted.states.contains(state))
+        };
+        let all = self.summary()?.counts().map(|(queue, count)| (queue.clone(), count.state));
+        let among: BTreeSet<_> = all.filter(is_wanted).collect();
+        let jobs = self.store.newest(&Vec::from_iter(among), limit)?;
         Ok(v1::JobList { jobs, queues: self.queues()? })
     }
 
     /// Makes a job ready, unless it runs. Returns it as it is now.
     pub(crate) fn retry(&mut self, mut job: v1::Job, now: DateTime<Utc>) -> Result<v1::Job, StoreError> {
-        if job.state() != JobState::Running {
+        let before = job.state();
+        if before != JobState::Running {
             // With the old ID, its node would answer with the old reply.
             (job.may_run, job.call_id) = (false, new_id().to_string());
             (job.failures, job.losses, job.due_at, job.ended_at) = (0, 0, None, None);
             job.why.clear();
             job.set_state(JobState::Waiting);
-            self.update(&job, now, None)?;
+            self.update(before, &job, now, None)?;
         }
         Ok(job)
     }
 
     /// Ends a job that is not done. Returns it as it is now. A dead one does not count as dead any more.
     pub(crate) fn cancel(&mut self, mut job: v1::Job, now: DateTime<Utc>) -> Result<v1::Job, StoreError> {
-        if job.state() != JobState::Done {
+        let before = job.state();
+        if before != JobState::Done {
             end(&mut job, JobState::Cancelled, now);
-            self.update(&job, now, None)?;
+            self.update(before, &job, now, None)?;
         }
         Ok(job)
     }
 
     /// Removes some of the jobs that ended long ago. Returns whether there may be more.
     pub(crate) fn trim(&mut self, now: DateTime<Utc>) -> Result<bool, StoreError> {
+        self.writes += 1;
         self.store.tidy(now.timestamp_millis())?;
         let kept =
             [(JobState::Done, KEEP_DONE), (JobState::Cancelled, KEEP_DONE), (JobState::Dead, KEEP_DEAD)];
@@ -457,6 +507,8 @@ impl JobBook {
         for (state, kept) in kept {
             more |= self.store.remove(state, (now - kept).timestamp_millis(), BATCH)? == BATCH;
         }
+        let (summary, store) = self.summary_and_store()?;
+        summary.recount(store)?;
         Ok(more)
     }
 }

@@ -4,16 +4,16 @@
 //! the job is tried again. If only the connection is lost, the node goes on, and is asked for the reply.
 
 use std::{
-    collections::{HashMap, HashSet, hash_map::Entry},
+    collections::{HashMap, HashSet},
     pin::pin,
     sync::Arc,
     time::Duration,
 };
 
-use chrono::{TimeDelta, Utc};
+use chrono::{DateTime, TimeDelta, Utc};
 use http::uri::PathAndQuery;
 use tokio::{
-    sync::{mpsc, watch},
+    sync::watch,
     task::JoinSet,
     time::{interval, sleep, timeout},
 };
@@ -33,17 +33,17 @@ use wardkeep_tls::Credentials;
 use crate::{
     config::convert::with,
     jobs::{
-        Jobs,
-        book::{Offers, Outcome, Place},
+        Dispatch, Jobs,
+        book::{Offers, Outcome, Place, place_of},
         codec::RawCodec,
         store::Delivery,
     },
 };
 
-/// Longest pause between two looks at the jobs. Also how often old ones are removed.
-const LOOK_INTERVAL: Duration = Duration::from_secs(60);
+/// How often old jobs are removed.
+const TRIM_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Pause after the jobs could not be read.
+/// Pause after the jobs could not be stored.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Most cancelled jobs that wait for their nodes, and how long.
@@ -83,7 +83,7 @@ impl Link {
             biased;
             called = call(self.channel.clone(), job, request) => called.unwrap_or_else(|status| failed(job, &status)),
             () = self.given_up.cancelled() => {
-                Outcome::Failed { error: NodeLost(job.node.clone()).into(), begun: true }
+                Outcome::Failed { error: NodeLost::WhileRunning(job.node.clone()).into(), begun: true }
             }
         }
     }
@@ -91,8 +91,12 @@ impl Link {
 
 /// The steward has given up on the node of a job.
 #[derive(Debug, thiserror::Error)]
-#[error("node {0} has stopped answering while the job ran")]
-struct NodeLost(String);
+enum NodeLost {
+    #[error("node {0} stopped answering before the job was sent")]
+    BeforeSending(String),
+    #[error("node {0} has stopped answering while the job ran")]
+    WhileRunning(String),
+}
 
 impl Kind for NodeLost {
     fn domain(&self) -> &'static str {
@@ -100,7 +104,10 @@ impl Kind for NodeLost {
     }
 
     fn reason(&self) -> &'static str {
-        OUTCOME_UNKNOWN
+        match self {
+            Self::BeforeSending(_) => "NODE_LOST",
+            Self::WhileRunning(_) => OUTCOME_UNKNOWN,
+        }
     }
 
     fn code(&self) -> Code {
@@ -108,7 +115,13 @@ impl Kind for NodeLost {
     }
 
     fn user_message(&self) -> String {
-        "It is not known whether that was done. Please check before you try again.".to_owned()
+        match self {
+            Self::BeforeSending(_) => "That was not begun. Please try again.",
+            Self::WhileRunning(_) => {
+                "It is not known whether that was done. Please check before you try again."
+            }
+        }
+        .to_owned()
     }
 }
 
@@ -116,9 +129,7 @@ impl Kind for NodeLost {
 #[derive(Default)]
 struct Deliveries {
     tls: Option<Credentials>,
-    running: JoinSet<Place>,
-    /// How many of them there are on each node.
-    on_node: HashMap<Place, usize>,
+    running: JoinSet<()>,
     links: HashMap<Place, Link>,
     withdrawals: JoinSet<()>,
     /// Cancelled jobs whose nodes are not connected.
@@ -128,37 +139,54 @@ struct Deliveries {
 /// Delivers jobs until `stop`. What runs then goes on, and the next supervisor asks for it.
 pub(crate) async fn run(
     jobs: Jobs,
-    mut lost: mpsc::Receiver<v1::Job>,
+    dispatch: Dispatch,
     mut view: watch::Receiver<Arc<v1::DirectoryView>>,
     tls: Option<Credentials>,
     stop: CancellationToken,
 ) {
+    let Dispatch { offers, mut taken, next_look, mut lost } = dispatch;
+    let looks = look(&jobs, offers.subscribe(), next_look);
     let mut deliveries = Deliveries { tls, ..Default::default() };
-    let mut trim = interval(LOOK_INTERVAL);
-    loop {
-        let offers = deliveries.offers(&view.borrow_and_update());
-        let nobody_is_ready = offers.ready.is_empty();
-        let pause = match take(&jobs, offers, deliveries.on_node.clone()).await {
-            Ok((taken, pause)) => {
-                taken.into_iter().for_each(|taken| deliveries.begin(&jobs, taken));
-                pause
+    view.mark_changed();
+    let sends = async {
+        loop {
+            tokio::select! {
+                Ok(()) = view.changed() => {
+                    let new = Some(Arc::new(deliveries.offers(&view.borrow_and_update())));
+                    offers.send_if_modified(|known| std::mem::replace(known, new) != *known);
+                }
+                Some(taken) = taken.recv() => taken.into_iter().for_each(|taken| deliveries.begin(&jobs, taken)),
+                Some(job) = lost.recv() => deliveries.withdraw(job),
+                else => return,
             }
+        }
+    };
+    stop.run_until_cancelled(async { tokio::join!(looks, sends) }).await;
+}
+
+/// Jobs are taken at the end of each transaction. This makes sure that there is one when time has passed or nodes have
+/// changed, and removes old jobs.
+async fn look(
+    jobs: &Jobs,
+    mut offers: watch::Receiver<Option<Arc<Offers>>>,
+    mut next_look: watch::Receiver<Option<DateTime<Utc>>>,
+) {
+    let mut trim = interval(TRIM_INTERVAL);
+    loop {
+        let left = next_look.borrow_and_update().map(|at| (at - Utc::now()).to_std().unwrap_or_default());
+        let trims = tokio::select! {
+            // Milliseconds are cut off.
+            () = sleep(left.unwrap_or(TRIM_INTERVAL) + Duration::from_millis(1)) => false,
+            Ok(()) = offers.changed() => false,
+            _ = trim.tick() => true,
+            Ok(()) = next_look.changed() => continue,
+        };
+        match jobs.store(move |book| if trims { book.trim(Utc::now()) } else { Ok(false) }).await {
+            Ok(true) => trim.reset_immediately(),
+            Ok(false) => {}
             Err(error) => {
                 tracing::warn!("{error}");
-                RETRY_INTERVAL
-            }
-        };
-        tokio::select! {
-            () = stop.cancelled() => return,
-            () = jobs.added.notified(), if !nobody_is_ready => {}
-            Ok(()) = view.changed() => {}
-            Some(Ok(ended)) = deliveries.running.join_next() => deliveries.end(ended),
-            () = sleep(pause) => {}
-            Some(job) = lost.recv() => deliveries.withdraw(job),
-            _ = trim.tick() => match jobs.store(|store| store.trim(Utc::now())).await {
-                Ok(true) => trim.reset_immediately(),
-                Ok(false) => {}
-                Err(error) => tracing::warn!("{error}"),
+                sleep(RETRY_INTERVAL).await;
             }
         }
     }
@@ -190,20 +218,14 @@ impl Deliveries {
     }
 
     fn begin(&mut self, jobs: &Jobs, (delivery, cancelled): (Delivery, CancellationToken)) {
-        let place = (delivery.job.node.clone(), delivery.job.boot_id.clone());
-        // It was in the view from which the place comes.
-        let Some(link) = self.links.get(&place) else { return };
-        *self.on_node.entry(place.clone()).or_default() += 1;
-        let delivered = deliver(jobs.clone(), link.clone(), delivery, cancelled);
-        self.running.spawn(async move {
-            delivered.await;
-            place
-        });
+        let link = self.links.get(&place_of(&delivery.job)).cloned();
+        self.running.spawn(deliver(jobs.clone(), link, delivery, cancelled));
+        while self.running.try_join_next().is_some() {}
     }
 
     /// Cancels a job that may still run although the connection to its node was lost.
     fn withdraw(&mut self, job: v1::Job) {
-        match self.links.get(&(job.node.clone(), job.boot_id.clone())) {
+        match self.links.get(&place_of(&job)) {
             Some(link) => {
                 let channel = link.channel.clone();
                 self.withdrawals.spawn(async move { withdraw(channel, &job).await });
@@ -213,52 +235,16 @@ impl Deliveries {
         }
         while self.withdrawals.try_join_next().is_some() {}
     }
-
-    /// Makes room for others after a delivery has ended, and after all that have ended since.
-    fn end(&mut self, first: Place) {
-        let mut next = Some(first);
-        while let Some(place) = next {
-            if let Entry::Occupied(mut running) = self.on_node.entry(place) {
-                *running.get_mut() -= 1;
-                if *running.get() == 0 {
-                    running.remove();
-                }
-            }
-            next = self.running.try_join_next().and_then(Result::ok);
-        }
-    }
 }
 
-/// Takes the jobs that can run. Also returns when to look again.
-async fn take(
-    jobs: &Jobs,
-    offers: Offers,
-    load: HashMap<Place, usize>,
-) -> Result<(Vec<(Delivery, CancellationToken)>, Duration), Error> {
-    let cancels = jobs.clone();
-    let (taken, next) = jobs
-        .store(move |store| {
-            let now = Utc::now();
-            let (taken, next) = store.take(&offers, load, now)?;
-            // Here, so that no request to cancel one of them can come before.
-            let mut running = cancels.running();
-            let taken = taken.into_iter().map(|delivery| {
-                let cancelled = CancellationToken::new();
-                running.insert(delivery.job.call_id.clone(), cancelled.clone());
-                (delivery, cancelled)
-            });
-            let taken = taken.collect();
-            Ok((taken, next))
-        })
-        .await?;
-    let pause = next.map(|at| (at - Utc::now()).to_std().unwrap_or_default());
-    // Milliseconds are cut off.
-    Ok((taken, pause.map_or(LOOK_INTERVAL, |pause| (pause + Duration::from_millis(1)).min(LOOK_INTERVAL))))
-}
-
-/// Sends a job to a node, and stores how it ended.
-async fn deliver(jobs: Jobs, link: Link, Delivery { job, request }: Delivery, cancelled: CancellationToken) {
-    let outcome = {
+/// Sends a job to a node, and stores how it ended. There is no link if the node has gone since the job was taken.
+async fn deliver(
+    jobs: Jobs,
+    link: Option<Link>,
+    Delivery { job, request }: Delivery,
+    cancelled: CancellationToken,
+) {
+    let outcome = if let Some(link) = link {
         let mut called = pin!(link.ask(&job, request));
         let outcome = cancelled.run_until_cancelled(called.as_mut()).await;
         if outcome.is_none() {
@@ -266,6 +252,9 @@ async fn deliver(jobs: Jobs, link: Link, Delivery { job, request }: Delivery, ca
             withdraw(link.channel.clone(), &job).await;
         }
         outcome
+    } else {
+        let gone = Outcome::Failed { error: NodeLost::BeforeSending(job.node.clone()).into(), begun: false };
+        Some(gone).filter(|_| !cancelled.is_cancelled())
     };
     jobs.running().remove(&job.call_id);
     let Some(outcome) = outcome else {

@@ -4,7 +4,8 @@
 //! * [`book`]: what happens to jobs. [`retry`] decides what follows a failure, and [`rate`]
 //!   how many may begin.
 //! * [`deliver`]: sends jobs to nodes.
-//! * This module: a thread that writes what many callers ask for in one transaction.
+//! * This module: a thread that writes what many callers ask for in one transaction. At the end of each, it takes the jobs
+//!   that can run, so that they need no write of their own.
 
 pub(crate) mod book;
 mod codec;
@@ -19,16 +20,24 @@ use std::{
     path::Path,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     thread,
+    time::{Duration, Instant},
 };
 
-use chrono::Utc;
+use chrono::{DateTime, TimeDelta, Utc};
 use nix::sys::statvfs::statvfs;
-use tokio::sync::{Notify, broadcast, mpsc, oneshot, watch};
+use tokio::sync::{broadcast, mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 use wardkeep_proto::{Error, v1};
 
 use crate::{
-    database::StoreError, error::SupervisorError, failpoint, fleet::tally::Histogram, jobs::book::JobBook,
+    database::StoreError,
+    error::SupervisorError,
+    failpoint,
+    fleet::tally::Histogram,
+    jobs::{
+        book::{JobBook, Offers},
+        store::Delivery,
+    },
 };
 
 /// File name in the data directory.
@@ -46,6 +55,12 @@ const BATCH: usize = 1_000;
 /// Most ends of jobs that a caller who waits for one may have missed. Then it looks at its job again.
 const ENDS: usize = 1_024;
 
+/// While requests keep coming, the statistics are brought up to date at this interval.
+const STATS_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Pause after jobs could not be taken.
+const TAKE_AGAIN: TimeDelta = TimeDelta::seconds(1);
+
 /// Does its work in a transaction, or gets the reason why there is none. What it returns is called after the commit.
 type Request = Box<dyn FnOnce(Result<&mut JobBook, StoreError>) -> Reply + Send>;
 
@@ -59,8 +74,36 @@ pub(crate) struct JobStats {
     pub(crate) waits: Option<Histogram>,
 }
 
-/// Jobs, and those that were cancelled while they may still run.
-pub(crate) type Opened = (Jobs, mpsc::Receiver<v1::Job>);
+/// Jobs, and what [`deliver::run`] needs.
+pub(crate) type Opened = (Jobs, Dispatch);
+
+/// Cancels the deliveries of running jobs, by the IDs of their calls.
+type Cancels = Arc<Mutex<HashMap<String, CancellationToken>>>;
+
+/// Jobs that are stored as running, and have to be sent.
+type Taken = Vec<(Delivery, CancellationToken)>;
+
+/// Connects the thread with whoever sends the jobs.
+pub(crate) struct Dispatch {
+    /// No job is taken while this is `None`.
+    offers: watch::Sender<Option<Arc<Offers>>>,
+    /// The thread waits while this is full, so its receiver must not wait for the thread.
+    taken: mpsc::Receiver<Taken>,
+    /// When there has to be a transaction, because jobs may be able to run then.
+    next_look: watch::Receiver<Option<DateTime<Utc>>>,
+    /// See [`Jobs::lost`].
+    lost: mpsc::Receiver<v1::Job>,
+}
+
+/// The thread's side of a [`Dispatch`].
+struct Taker {
+    offers: watch::Receiver<Option<Arc<Offers>>>,
+    taken: mpsc::Sender<Taken>,
+    next_look: watch::Sender<Option<DateTime<Utc>>>,
+    running: Cancels,
+    /// Taking has failed, and is not tried again before this.
+    paused_until: DateTime<Utc>,
+}
 
 /// The jobs of a supervisor. Clones share them.
 #[derive(Clone)]
@@ -68,20 +111,16 @@ pub(crate) struct Jobs {
     requests: mpsc::Sender<Request>,
     /// The data directory, if the jobs are there.
     dir: Option<Arc<Path>>,
-    /// Tells when jobs may have become ready.
-    pub(crate) added: Arc<Notify>,
     /// IDs of jobs that have ended.
     pub(crate) ends: broadcast::Sender<Arc<str>>,
     pub(crate) stats: watch::Receiver<JobStats>,
     /// Jobs that were cancelled, and that may still run although they are not being delivered.
     pub(crate) lost: mpsc::Sender<v1::Job>,
-    /// Cancels the deliveries of running jobs, by the IDs of their calls.
-    running: Arc<Mutex<HashMap<String, CancellationToken>>>,
+    running: Cancels,
 }
 
 impl Jobs {
-    /// Opens the jobs in a data directory, and starts their thread. It ends with the last clone. Also returns what
-    /// [`deliver::run`] needs.
+    /// Opens the jobs in a data directory, and starts their thread. It ends with the last clone.
     ///
     /// # Errors
     /// Fails with a message of one line if the file is damaged, or cannot be written.
@@ -102,22 +141,22 @@ impl Jobs {
         let store = opened.map_err(|e| unusable(e.to_string()))?.map_err(|e| unusable(e.to_string()))?;
         let (requests, asked) = mpsc::channel(QUEUE);
         let (count, stats) = watch::channel(JobStats::default());
-        let run = move || write(store, asked, &count);
+        let (offers, next_look, running) = (watch::channel(None), watch::channel(None), Cancels::default());
+        let (taken, lost) = (mpsc::channel(QUEUE), mpsc::channel(QUEUE));
+        let taker = Taker {
+            offers: offers.1,
+            taken: taken.0,
+            next_look: next_look.0,
+            running: running.clone(),
+            paused_until: DateTime::UNIX_EPOCH,
+        };
+        let run = move || write(store, asked, taker, &count);
         thread::Builder::new()
             .name("wardkeep-jobs".into())
             .spawn(run)
             .map_err(|e| unusable(e.to_string()))?;
-        let (lost, cancelled) = mpsc::channel(QUEUE);
-        let jobs = Self {
-            requests,
-            dir,
-            stats,
-            lost,
-            added: Arc::default(),
-            ends: broadcast::Sender::new(ENDS),
-            running: Arc::default(),
-        };
-        Ok((jobs, cancelled))
+        let jobs = Self { requests, dir, stats, lost: lost.0, ends: broadcast::Sender::new(ENDS), running };
+        Ok((jobs, Dispatch { offers: offers.0, taken: taken.1, next_look: next_look.1, lost: lost.1 }))
     }
 
     /// Does work in a transaction. When this returns `Ok`, it is on disk.
@@ -189,27 +228,69 @@ pub(crate) fn in_each_state<'a>(
 }
 
 /// Carries out requests, as many as are waiting in one transaction.
-fn write(mut store: JobBook, mut requests: mpsc::Receiver<Request>, count: &watch::Sender<JobStats>) {
+fn write(
+    mut book: JobBook,
+    mut requests: mpsc::Receiver<Request>,
+    mut taker: Taker,
+    stats: &watch::Sender<JobStats>,
+) {
+    let (mut counted_writes, mut counted_at) = (None, Instant::now());
     while let Some(first) = requests.blocking_recv() {
-        if let Err(error) = store.begin() {
+        if let Err(error) = book.begin() {
             first(Err(error))(Ok(()));
+            taker.hand_over(None);
             continue;
         }
-        let mut replies = vec![first(Ok(&mut store))];
+        let mut replies = vec![first(Ok(&mut book))];
         while replies.len() < BATCH
             && let Ok(next) = requests.try_recv()
         {
-            replies.push(next(Ok(&mut store)));
+            replies.push(next(Ok(&mut book)));
         }
+        let taken = taker.take(&mut book);
         failpoint::reach("jobs-write");
-        let committed = store.commit();
+        let committed = book.commit();
         failpoint::reach("jobs-written");
+        taker.hand_over(taken.filter(|_| committed.is_ok()));
         replies.into_iter().for_each(|reply| reply(committed.clone()));
-        if store.has_changed()
-            && let Ok(queues) = store.queues()
+        if counted_writes != Some(book.writes)
+            && (requests.is_empty() || counted_at.elapsed() > STATS_INTERVAL)
+            && let Ok(queues) = book.queues()
         {
-            let stats = JobStats { queues, waits: Some(store.waits.clone()) };
-            count.send_if_modified(|known| std::mem::replace(known, stats) != *known);
+            (counted_writes, counted_at) = (Some(book.writes), Instant::now());
+            let new = JobStats { queues, waits: Some(book.waits.clone()) };
+            stats.send_if_modified(|known| std::mem::replace(known, new) != *known);
         }
+    }
+}
+
+impl Taker {
+    /// Takes the jobs that can run, and says when to look again. `None` if that has failed.
+    fn take(&mut self, book: &mut JobBook) -> Option<(Vec<Delivery>, Option<DateTime<Utc>>)> {
+        let offers = self.offers.borrow().clone().filter(|_| !self.taken.is_closed());
+        let (Some(offers), now) = (offers, Utc::now()) else { return Some(Default::default()) };
+        if now < self.paused_until {
+            return Some((Vec::new(), Some(self.paused_until)));
+        }
+        let failed = |error: &StoreError| {
+            tracing::warn!("jobs cannot be sent: {error}");
+            self.paused_until = now + TAKE_AGAIN;
+        };
+        book.atomically(|book| book.take(&offers, now)).inspect_err(failed).ok()
+    }
+
+    /// Passes on what was taken, once it is stored. No request to cancel one of these jobs can come before.
+    fn hand_over(&self, taken: Option<(Vec<Delivery>, Option<DateTime<Utc>>)>) {
+        let (taken, next) = taken.unwrap_or_else(|| (Vec::new(), Some(Utc::now() + TAKE_AGAIN)));
+        if !taken.is_empty() {
+            let taken: Taken =
+                taken.into_iter().map(|delivery| (delivery, CancellationToken::new())).collect();
+            let cancels =
+                taken.iter().map(|(delivery, cancel)| (delivery.job.call_id.clone(), cancel.clone()));
+            self.running.lock().unwrap_or_else(PoisonError::into_inner).extend(cancels);
+            // This fails if the supervisor is ending. The next one asks for these jobs.
+            let _ = self.taken.blocking_send(taken);
+        }
+        self.next_look.send_if_modified(|known| std::mem::replace(known, next) != next);
     }
 }

@@ -16,22 +16,19 @@ pub(crate) type Millis = i64;
 /// the number of jobs that wait.
 pub(crate) trait Store: Send {
     /// Begins a transaction.
-    fn begin(&mut self) -> Result<(), StoreError>;
+    fn begin(&mut self);
 
     /// When this returns `Ok`, the transaction is durable. After an error, nothing of it is stored.
     fn commit(&mut self) -> Result<(), StoreError>;
 
     /// Begins a part of the transaction that can be undone.
-    fn savepoint(&mut self) -> Result<(), StoreError>;
+    fn savepoint(&mut self);
 
     /// Ends that part, and keeps or undoes it.
     fn release(&mut self, keep: bool) -> Result<(), StoreError>;
 
-    /// Whether something was written since the last call.
-    fn has_changed(&mut self) -> bool;
-
-    /// Stores a new job. `ready`: since when it can be sent to a node.
-    fn insert(&mut self, job: &v1::Job, ready: Option<Millis>, request: &[u8]) -> Result<(), StoreError>;
+    /// Stores a new job. `ready`: since when it can be sent to a node. In a transaction, a later call may get its error.
+    fn insert(&mut self, job: &v1::Job, ready: Option<Millis>, request: Vec<u8>) -> Result<(), StoreError>;
 
     /// Stores a changed job.
     fn update(
@@ -41,7 +38,8 @@ pub(crate) trait Store: Send {
         reply: Option<&[u8]>,
     ) -> Result<(), StoreError>;
 
-    fn job(&mut self, id: &str) -> Result<Option<v1::Job>, StoreError>;
+    /// The jobs that have one of these IDs, in any order.
+    fn jobs(&mut self, ids: &[&str]) -> Result<Vec<v1::Job>, StoreError>;
 
     /// Up to two jobs whose ID starts with `id`.
     fn records(&mut self, id: &str) -> Result<Vec<v1::JobRecord>, StoreError>;
@@ -88,7 +86,7 @@ pub(crate) trait Store: Send {
 }
 
 /// Jobs that wait behind each other.
-#[derive(Debug)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Line {
     pub(crate) queue: String,
     pub(crate) service: String,

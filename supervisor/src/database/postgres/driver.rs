@@ -16,7 +16,7 @@ use futures_util::{
     future::{MaybeDone, maybe_done},
     stream::FuturesUnordered,
 };
-use rusqlite::types::Value;
+use rusqlite::types::{Type as ValueType, Value};
 use tokio::{
     sync::Notify,
     task::{JoinSet, yield_now},
@@ -276,11 +276,13 @@ impl Connection {
 }
 
 async fn run(client: &Client, statement: &Statement) -> Result<Option<Vec<Row>>, tokio_postgres::Error> {
-    let (sql, values) = match statement {
+    let (sql, params): (_, Vec<_>) = match statement {
         Statement::Script(sql) => return client.batch_execute(sql).await.map(|()| None),
-        Statement::One(sql, values) => (sql, values),
+        Statement::One(sql, values) => (sql, values.iter().map(Param::One).collect()),
+        Statement::Arrays(sql, arrays) => {
+            (sql, arrays.iter().map(|(kind, values)| Param::Array(*kind, values)).collect())
+        }
     };
-    let params: Vec<_> = values.iter().map(Param).collect();
     let typed: Vec<_> = params.iter().map(|param| (param as &(dyn ToSql + Sync), param.kind())).collect();
     // Not prepared: behind a pooler, the next transaction may have another session.
     let rows = client.query_typed(sql, &typed).await?;
@@ -302,29 +304,37 @@ fn values_of(row: &tokio_postgres::Row) -> Result<Row, tokio_postgres::Error> {
 }
 
 #[derive(Debug)]
-struct Param<'a>(&'a Value);
+enum Param<'a> {
+    One(&'a Value),
+    Array(ValueType, &'a [Value]),
+}
 
 impl Param<'_> {
     fn kind(&self) -> Type {
-        match self.0 {
-            Value::Null => Type::UNKNOWN,
-            Value::Integer(_) => Type::INT8,
-            Value::Real(_) => Type::FLOAT8,
-            Value::Text(_) => Type::TEXT,
-            Value::Blob(_) => Type::BYTEA,
+        let types = |kind| match kind {
+            ValueType::Null => (Type::UNKNOWN, Type::UNKNOWN),
+            ValueType::Integer => (Type::INT8, Type::INT8_ARRAY),
+            ValueType::Real => (Type::FLOAT8, Type::FLOAT8_ARRAY),
+            ValueType::Text => (Type::TEXT, Type::TEXT_ARRAY),
+            ValueType::Blob => (Type::BYTEA, Type::BYTEA_ARRAY),
+        };
+        match self {
+            Self::One(value) => types(value.data_type()).0,
+            Self::Array(kind, _) => types(*kind).1,
         }
     }
 }
 
 impl ToSql for Param<'_> {
     fn to_sql(&self, kind: &Type, out: &mut BytesMut) -> Result<IsNull, Box<dyn Error + Sync + Send>> {
-        match self.0 {
-            Value::Null => Ok(IsNull::Yes),
-            Value::Integer(number) => number.to_sql(kind, out),
-            Value::Real(number) => number.to_sql(kind, out),
+        match self {
+            Self::One(Value::Null) => Ok(IsNull::Yes),
+            Self::One(Value::Integer(number)) => number.to_sql(kind, out),
+            Self::One(Value::Real(number)) => number.to_sql(kind, out),
             // PostgreSQL refuses this character, and one bad name must not keep the history from being written.
-            Value::Text(text) => text.replace('\0', "\u{fffd}").to_sql(kind, out),
-            Value::Blob(bytes) => bytes.to_sql(kind, out),
+            Self::One(Value::Text(text)) => text.replace('\0', "\u{fffd}").to_sql(kind, out),
+            Self::One(Value::Blob(bytes)) => bytes.to_sql(kind, out),
+            Self::Array(_, values) => values.iter().map(Param::One).collect::<Vec<_>>().to_sql(kind, out),
         }
     }
 

@@ -10,7 +10,7 @@ use super::{
 use crate::database::{StoreError, number};
 
 /// Each migration upgrades the tables from the version before.
-const MIGRATIONS: [&str; 1] = [include_str!("schema_1.sql")];
+const MIGRATIONS: [&str; 2] = [include_str!("schema_1.sql"), include_str!("schema_2.sql")];
 
 /// The table of the version. A lock on it lets one supervisor migrate at a time. Advisory locks would not work behind a
 /// pooler. A user who owns the schema need not have the right to create one.

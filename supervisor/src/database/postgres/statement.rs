@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use rusqlite::types::{ToSqlOutput, Value};
+use rusqlite::types::{ToSqlOutput, Type, Value};
 
-use crate::database::{Params, StoreError};
+use crate::database::{Bulk, Params, StoreError, Values};
 
 /// SQL with its parameters.
 #[derive(Debug)]
@@ -13,6 +13,8 @@ pub(crate) enum Statement {
     /// Any number of statements without parameters. Their rows are dropped.
     Script(String),
     One(String, Vec<Value>),
+    /// Each parameter is an array.
+    Arrays(String, Vec<(Type, Vec<Value>)>),
 }
 
 impl Statement {
@@ -27,6 +29,19 @@ impl Statement {
         Ok(Self::One(sql.replace('?', "$"), params.iter().map(owned).collect::<Result<_, StoreError>>()?))
     }
 
+    /// One statement for all these rows. `None` if there are none.
+    pub(crate) fn bulk(bulk: &Bulk, mut rows: Vec<Values>) -> Option<Self> {
+        if rows.len() <= 1 {
+            // The server needs less time to plan this one.
+            return rows.pop().map(|row| Self::One(bulk.one.replace('?', "$"), row));
+        }
+        let mut arrays: Vec<_> = bulk.types.iter().map(|kind| (*kind, Vec::new())).collect();
+        for row in rows {
+            arrays.iter_mut().zip(row).for_each(|((_, array), value)| array.push(value));
+        }
+        Some(Self::Arrays(bulk.all.to_owned(), arrays))
+    }
+
     /// Begins a transaction. The server ends it if a statement, or the pause between two, takes longer than `patience`.
     pub(crate) fn begin(mode: &str, patience: Duration) -> Self {
         let millis = patience.as_millis().max(1);
@@ -35,6 +50,7 @@ impl Statement {
             "BEGIN {mode}; SET LOCAL search_path = wardkeep;
             SET LOCAL statement_timeout = {millis}; SET LOCAL idle_in_transaction_session_timeout = {millis};
             SET LOCAL enable_seqscan = off; SET LOCAL enable_bitmapscan = off; SET LOCAL jit = off;
+            SET LOCAL enable_hashjoin = off; SET LOCAL enable_mergejoin = off;
             SELECT set_config('synchronous_commit', 'on', true) WHERE current_setting('synchronous_commit') = 'off'"
         ))
     }

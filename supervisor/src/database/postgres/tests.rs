@@ -92,7 +92,7 @@ async fn supervisors_migrate_at_the_same_time_and_refuse_a_later_version() {
     futures_util::future::try_join_all((0..6).map(|_| migrate(&address))).await.unwrap();
     assert_eq!(server.sql("SELECT count(*) FROM wardkeep.lease, wardkeep.version"), "1");
     server.sql("UPDATE wardkeep.version SET number = 99");
-    let newer = "it was written by a newer wardkeep (version 99, this one reads up to 1); use that one";
+    let newer = "it was written by a newer wardkeep (version 99, this one reads up to 2); use that one";
     assert_eq!(migrate(&address).await.unwrap_err().0, newer);
     assert_eq!(PostgresLease::new(&address, "a".into(), LENGTH).look().await.err().unwrap().0, newer);
 }

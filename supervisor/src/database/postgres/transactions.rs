@@ -12,7 +12,7 @@ use super::{
     statement::{READING, Statement, WRITING},
 };
 use crate::{
-    database::{Database, Params, Row, StoreError},
+    database::{Bulk, Database, Params, Row, StoreError, Values},
     election::lease::Lease,
 };
 
@@ -97,6 +97,21 @@ impl Postgres {
             .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
     }
 
+    /// Lets a statement wait if there is a transaction.
+    fn run_later(&mut self, statement: Statement) -> Result<(), StoreError> {
+        match &mut self.transaction {
+            Some(transaction) if transaction.waiting.len() < MAX_WAITING => {
+                transaction.waiting.push(statement);
+                Ok(())
+            }
+            _ => self.run_now(statement, false).map(drop),
+        }
+    }
+
+    fn run_now(&mut self, statement: Statement, only_reads: bool) -> Result<Vec<Row>, StoreError> {
+        if self.transaction.is_some() { self.send(statement) } else { self.alone(statement, only_reads) }
+    }
+
     /// Runs a statement in a transaction of its own.
     fn alone(&mut self, statement: Statement, only_reads: bool) -> Result<Vec<Row>, StoreError> {
         if only_reads {
@@ -153,24 +168,20 @@ impl Database for Postgres {
     }
 
     fn execute(&mut self, sql: &str, params: Params<'_>) -> Result<(), StoreError> {
-        let statement = Statement::new(sql, params)?;
-        match &mut self.transaction {
-            None => self.alone(statement, false).map(drop),
-            Some(transaction) if transaction.waiting.len() >= MAX_WAITING => self.send(statement).map(drop),
-            Some(transaction) => {
-                transaction.waiting.push(statement);
-                Ok(())
-            }
-        }
+        self.run_later(Statement::new(sql, params)?)
     }
 
     fn query(&mut self, sql: &str, params: Params<'_>) -> Result<Vec<Row>, StoreError> {
-        let statement = Statement::new(sql, params)?;
-        if self.transaction.is_some() {
-            self.send(statement)
-        } else {
-            self.alone(statement, sql.starts_with("SELECT"))
-        }
+        self.run_now(Statement::new(sql, params)?, sql.starts_with("SELECT"))
+    }
+
+    fn execute_all(&mut self, bulk: &Bulk, rows: Vec<Values>) -> Result<(), StoreError> {
+        Statement::bulk(bulk, rows).map_or(Ok(()), |statement| self.run_later(statement))
+    }
+
+    fn query_all(&mut self, bulk: &Bulk, rows: Vec<Values>) -> Result<Vec<Row>, StoreError> {
+        let Some(statement) = Statement::bulk(bulk, rows) else { return Ok(Vec::new()) };
+        self.run_now(statement, bulk.one.starts_with("SELECT"))
     }
 }
 

@@ -3,22 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use chrono::{DateTime, Utc};
-use wardkeep_proto::{
-    timestamp,
-    v1::{self, JobState},
-};
+use wardkeep_proto::{timestamp, v1};
 
-use super::{JobBook, lines_of};
-use crate::{
-    database::StoreError,
-    jobs::{rate::Used, store::millis},
-};
+use super::{JobBook, summary::default_queue};
+use crate::{database::StoreError, jobs::rate::Used};
 
 /// Most queues. Their names are values of a label in metrics.
 const MOST_QUEUES: usize = 200;
-
-/// How many jobs of a queue run at the same time, unless it has a limit of its own.
-const MOST_RUNNING: u32 = 64;
 
 impl JobBook {
     /// Says why these queues cannot all be used, if there would be too many.
@@ -26,9 +17,9 @@ impl JobBook {
         &mut self,
         names: impl IntoIterator<Item = &'a String>,
     ) -> Result<Option<String>, StoreError> {
-        let (counts, stored) = (self.store.counts()?, self.store.queues()?);
-        let mut all: BTreeSet<_> =
-            counts.iter().map(|(name, _)| name).chain(stored.iter().map(|queue| &queue.name)).collect();
+        let summary = self.summary()?;
+        let with_settings = summary.settings.iter().map(|queue| &queue.name);
+        let mut all: BTreeSet<_> = summary.counts().map(|(name, _)| name).chain(with_settings).collect();
         let surplus = names.into_iter().find(|name| all.insert(name) && all.len() > MOST_QUEUES);
         Ok(surplus.map(|name| {
             format!("there are {MOST_QUEUES} queues already; use one of them instead of {name:?}")
@@ -69,7 +60,7 @@ impl JobBook {
         &mut self,
         change: v1::ChangeQueueRequest,
     ) -> Result<v1::JobQueue, StoreError> {
-        let old = named(&change.name, &self.store.queues()?);
+        let old = self.summary()?.queue(&change.name);
         let rate =
             |new: Option<v1::JobRate>, old| new.map_or(old, |new| Some(new).filter(|new| new.jobs > 0));
         let queue = v1::JobQueue {
@@ -79,37 +70,27 @@ impl JobBook {
             key_rate: rate(change.key_rate, old.key_rate),
             ..old
         };
-        let is_default = queue == default_queue(queue.name.clone());
+        let is_default = queue == default_queue(&queue.name);
+        self.writes += 1;
         self.store.set_queue(&queue.name, (!is_default).then_some(&queue))?;
+        self.summary()?.settings = self.store.queues()?;
         Ok(self.queues()?.into_iter().find(|known| known.name == queue.name).unwrap_or(queue))
     }
 
     /// All queues, and how many jobs they have.
     pub(crate) fn queues(&mut self) -> Result<Vec<v1::JobQueue>, StoreError> {
-        let stored = self.store.queues()?;
+        let (summary, store) = self.summary_and_store()?;
+        summary.find_oldest(store)?;
         let mut queues: BTreeMap<_, _> =
-            stored.into_iter().map(|queue| (queue.name.clone(), queue)).collect();
-        for (name, count) in self.store.counts()? {
-            let queue = queues.entry(name).or_insert_with_key(|name| default_queue(name.clone()));
-            if count.state() == JobState::Waiting {
-                for line in lines_of(&queue.name, &count.service) {
-                    let oldest = self.store.first_ready(&line)?;
-                    let known = millis(queue.waiting_since);
-                    let oldest = [oldest, known].into_iter().flatten().min();
-                    queue.waiting_since = oldest.and_then(DateTime::from_timestamp_millis).map(timestamp);
-                }
-            }
-            queue.counts.push(count);
+            summary.settings.iter().map(|queue| (&queue.name, queue.clone())).collect();
+        for (name, count) in summary.counts() {
+            queues.entry(name).or_insert_with(|| default_queue(name)).counts.push(count);
+        }
+        for (name, queue) in &mut queues {
+            let own = summary.lines.iter().filter(|(line, _)| line.queue == **name);
+            let oldest = own.filter_map(|(_, oldest)| *oldest).min();
+            queue.waiting_since = oldest.and_then(DateTime::from_timestamp_millis).map(timestamp);
         }
         Ok(queues.into_values().collect())
     }
-}
-
-/// The settings of a queue, given all that are stored.
-pub(super) fn named(name: &str, stored: &[v1::JobQueue]) -> v1::JobQueue {
-    stored.iter().find(|queue| queue.name == name).cloned().unwrap_or_else(|| default_queue(name.to_owned()))
-}
-
-fn default_queue(name: String) -> v1::JobQueue {
-    v1::JobQueue { name, concurrency: MOST_RUNNING, ..Default::default() }
 }

@@ -91,15 +91,20 @@ impl World {
     /// Does work in a transaction. `None` if it was not written, or if nobody knows that it was.
     fn write<T>(&mut self, work: impl FnOnce(&mut JobBook) -> Result<T, StoreError>) -> Option<T> {
         self.store().begin().unwrap();
-        self.store().store.savepoint().unwrap();
-        let done = work(self.store()).unwrap();
         let (is_full, dies) = (self.chance(3), self.chance(3));
-        self.store().store.release(!is_full).unwrap();
+        let done = self.store().atomically(|book| {
+            let done = work(book).unwrap();
+            if is_full { Err(StoreError::of("the disk is full")) } else { Ok(done) }
+        });
         self.store().commit().unwrap();
+        if self.chance(10) {
+            let (summary, store) = self.store().summary_and_store().unwrap();
+            summary.assert_matches(store);
+        }
         if dies {
             self.supervisor_dies();
         }
-        (!is_full && !dies).then_some(done)
+        done.ok().filter(|_| !dies)
     }
 
     fn supervisor_dies(&mut self) {
@@ -124,7 +129,7 @@ impl World {
             ..Default::default()
         };
         let now = self.now;
-        if self.write(|store| store.add(new, now)).is_some() {
+        if self.write(|store| store.add(vec![new], now)).is_some() {
             self.stored.insert(id);
         }
     }
@@ -149,7 +154,7 @@ impl World {
         };
         let places = self.nodes.iter().enumerate().filter_map(here).collect();
         let (offers, now) = (Offers::of(SERVICE, places), self.now);
-        let Some((taken, _)) = self.write(|store| store.take(&offers, HashMap::new(), now)) else { return };
+        let Some((taken, _)) = self.write(|store| store.take(&offers, now)) else { return };
         for Delivery { job, .. } in taken {
             let node = job.node.parse::<usize>().unwrap();
             let outcome = self.arrives(node, &job);
@@ -257,7 +262,7 @@ fn run(seed: u64, store: Box<dyn Store>) {
         world.step();
     }
     for id in std::mem::take(&mut world.stored) {
-        let job = world.store().store.job(&id).unwrap().unwrap_or_else(|| panic!("a job is lost"));
+        let job = world.store().store.jobs(&[&id]).unwrap().pop().expect("no job is lost");
         match job.state() {
             JobState::Done => assert!(world.begun.contains_key(&id), "it has never begun"),
             JobState::Cancelled => assert_eq!(job.why, REPLACED),

@@ -1,7 +1,7 @@
 //! The rules for jobs, on every storage engine.
 
 use chrono::TimeDelta;
-use wardkeep_proto::error::Bug;
+use wardkeep_proto::{error::Bug, v1::JobPriority};
 
 use super::*;
 use crate::jobs::sql::SqlJobs;
@@ -19,6 +19,10 @@ fn now() -> DateTime<Utc> {
     DateTime::UNIX_EPOCH + TimeDelta::days(20_000)
 }
 
+fn add(book: &mut JobBook, job: v1::NewJob) -> v1::Job {
+    book.add(vec![job], now()).unwrap().remove(0)
+}
+
 fn taken(book: &mut JobBook, at: DateTime<Utc>) -> Vec<v1::Job> {
     on("n", book, at)
 }
@@ -31,7 +35,7 @@ fn limit(book: &mut JobBook, change: v1::ChangeQueueRequest) {
 fn on(node: &str, book: &mut JobBook, at: DateTime<Utc>) -> Vec<v1::Job> {
     let places = vec![(node.to_owned(), "boot".to_owned())];
     let offers = Offers::of(service_of(METHOD), places);
-    let taken = book.take(&offers, HashMap::new(), at).unwrap().0;
+    let taken = book.take(&offers, at).unwrap().0;
     taken.into_iter().map(|delivery| delivery.job).collect()
 }
 
@@ -40,34 +44,34 @@ fn ids(jobs: &[v1::Job]) -> Vec<&str> {
 }
 
 fn state(book: &mut JobBook, id: &str) -> JobState {
-    book.store.job(id).unwrap().unwrap().state()
+    book.store.jobs(&[id]).unwrap()[0].state()
 }
 
 fn jobs_run_in_order_when_their_time_has_come_and_there_is_room(store: Box<dyn Store>) {
     let mut book = JobBook::open(store, now()).unwrap();
     for id in ["a", "b", "c", "a"] {
-        book.add(new(id, ""), now()).unwrap();
+        add(&mut book, new(id, ""));
     }
     let later = now() + TimeDelta::seconds(5);
     let late = v1::NewJob { not_before: Some(timestamp(later)), ..new("d", "") };
-    book.add(late, now()).unwrap();
+    add(&mut book, late);
     let urgent = v1::NewJob { priority: JobPriority::Critical.into(), ..new("e", "") };
-    book.add(urgent, now()).unwrap();
+    add(&mut book, urgent);
     limit(&mut book, v1::ChangeQueueRequest { concurrency: Some(3), ..Default::default() });
     let running = taken(&mut book, now());
     assert_eq!(ids(&running), ["e", "a", "b"]);
     let done = Outcome::Done { reply: Vec::new(), served_by: String::new() };
     book.ended(&running[0], &done, now()).unwrap();
     assert_eq!(ids(&taken(&mut book, now())), ["c"]);
-    assert_eq!(book.take(&Offers::default(), HashMap::new(), now()).unwrap().1, Some(later));
+    assert_eq!(book.take(&Offers::default(), now()).unwrap().1, Some(later));
     running.iter().for_each(|job| drop(book.ended(job, &done, now()).unwrap()));
     assert_eq!(ids(&taken(&mut book, later)), ["d"]);
 }
 
 fn after_a_crash_jobs_go_on_where_they_run(store: Box<dyn Store>) {
     let mut book = JobBook::open(store, now()).unwrap();
-    book.add(new("a", ""), now()).unwrap();
-    book.add(v1::NewJob { repeatable: false, ..new("b", "") }, now()).unwrap();
+    add(&mut book, new("a", ""));
+    add(&mut book, v1::NewJob { repeatable: false, ..new("b", "") });
     let before = taken(&mut book, now());
     let mut book = JobBook::open(book.store, now()).unwrap();
     assert!(taken(&mut book, now()).is_empty(), "nodes have to connect first");
@@ -85,7 +89,7 @@ fn after_a_crash_jobs_go_on_where_they_run(store: Box<dyn Store>) {
         on("other", &mut book, later + CONNECTING + ABSENT * look);
     }
     assert_eq!(state(&mut book, "b"), JobState::Dead);
-    let dead = book.store.job("b").unwrap().unwrap();
+    let dead = book.store.jobs(&["b"]).unwrap().remove(0);
     assert!(
         !book.retry(dead.clone(), now()).unwrap().may_run,
         "otherwise its node would be asked for the old run"
@@ -100,8 +104,8 @@ fn after_a_crash_jobs_go_on_where_they_run(store: Box<dyn Store>) {
 
 fn a_job_that_kills_its_nodes_ends_after_three_and_takes_no_other_job_with_it(store: Box<dyn Store>) {
     let mut book = JobBook::open(store, now()).unwrap();
-    book.add(new("a", ""), now()).unwrap();
-    book.add(new("innocent", ""), now()).unwrap();
+    add(&mut book, new("a", ""));
+    add(&mut book, new("innocent", ""));
     let error =
         v1::Error { kind: OUTCOME_UNKNOWN.into(), domain: "wardkeep.client".into(), ..Default::default() };
     let lost = Outcome::Failed { error: wardkeep_proto::Error::from_proto(error), begun: true };
@@ -120,7 +124,7 @@ fn a_job_stays_with_a_node_that_drains_or_is_busy_but_not_with_a_ward_that_has_s
     store: Box<dyn Store>,
 ) {
     let mut book = JobBook::open(store, now()).unwrap();
-    book.add(new("a", ""), now()).unwrap();
+    add(&mut book, new("a", ""));
     let (mut job, mut later) = (taken(&mut book, now()).remove(0), now());
     let place = |node: &str| vec![(node.to_owned(), "boot".to_owned())];
     let offers = Offers { draining: place("n"), ..Offers::of(service_of(METHOD), place("other")) };
@@ -129,14 +133,14 @@ fn a_job_stays_with_a_node_that_drains_or_is_busy_but_not_with_a_ward_that_has_s
         let (error, begun) = (wardkeep_proto::Error::from_proto(error), kind == OUTCOME_UNKNOWN);
         book.ended(&job, &Outcome::Failed { error, begun }, later).unwrap();
         later += TimeDelta::seconds(2);
-        job = book.take(&offers, HashMap::new(), later).unwrap().0.remove(0).job;
+        job = book.take(&offers, later).unwrap().0.remove(0).job;
         assert_eq!((job.node.as_str(), job.may_run, job.losses), (next, next == "n", 0), "after {kind}");
     }
 }
 
 fn a_job_whose_reply_is_lost_is_done_and_says_so(store: Box<dyn Store>) {
     let mut book = JobBook::open(store, now()).unwrap();
-    book.add(new("a", ""), now()).unwrap();
+    add(&mut book, new("a", ""));
     let job = taken(&mut book, now()).remove(0);
     let done = book.ended(&job, &Outcome::ReplyLost, now()).unwrap().unwrap();
     assert_eq!((done.state(), done.why.as_str()), (JobState::Done, REPLY_LOST));
@@ -144,12 +148,12 @@ fn a_job_whose_reply_is_lost_is_done_and_says_so(store: Box<dyn Store>) {
 
 fn the_latest_job_with_a_key_wins(store: Box<dyn Store>) {
     let mut book = JobBook::open(store, now()).unwrap();
-    book.add(new("a", "k"), now()).unwrap();
-    book.add(new("b", "k"), now()).unwrap();
+    add(&mut book, new("a", "k"));
+    add(&mut book, new("b", "k"));
     assert_eq!(state(&mut book, "a"), JobState::Cancelled);
     let running = taken(&mut book, now()).remove(0);
     assert_eq!(running.id, "b");
-    assert_eq!(book.add(new("c", "k"), now()).unwrap().id, "c", "it is too late for the running one");
+    assert_eq!(add(&mut book, new("c", "k")).id, "c", "it is too late for the running one");
     assert!(taken(&mut book, now()).is_empty(), "both would run at the same time");
     book.ended(&running, &Outcome::Failed { error: Bug::because("broken"), begun: true }, now()).unwrap();
     assert_eq!([state(&mut book, "b"), state(&mut book, "c")], [JobState::Cancelled, JobState::Waiting]);
@@ -158,7 +162,7 @@ fn the_latest_job_with_a_key_wins(store: Box<dyn Store>) {
 fn a_queue_can_be_paused_and_its_rates_hold(store: Box<dyn Store>) {
     let mut book = JobBook::open(store, now()).unwrap();
     for (id, key) in [("a", ""), ("b", ""), ("c", ""), ("d", "k")] {
-        book.add(new(id, key), now()).unwrap();
+        add(&mut book, new(id, key));
     }
     limit(&mut book, v1::ChangeQueueRequest { paused: Some(true), ..Default::default() });
     assert!(taken(&mut book, now()).is_empty());
@@ -179,15 +183,14 @@ fn a_queue_can_be_paused_and_its_rates_hold(store: Box<dyn Store>) {
     let d = next(&mut book, 10);
     assert_eq!(ids(&d), ["d"]);
     book.ended(&d[0], &Outcome::Done { reply: Vec::new(), served_by: String::new() }, now()).unwrap();
-    book.add(new("e", "k"), now()).unwrap();
+    add(&mut book, new("e", "k"));
     assert!(next(&mut book, 69).is_empty(), "its key has a rate of its own");
     assert_eq!(ids(&next(&mut book, 70)), ["e"]);
 }
 
 fn old_jobs_are_removed_and_the_counts_are_right(store: Box<dyn Store>) {
     let mut book = JobBook::open(store, now()).unwrap();
-    let add = |book: &mut JobBook, id: &str| book.add(new(id, ""), now()).unwrap();
-    let (a, b) = (add(&mut book, "a"), add(&mut book, "b"));
+    let (a, b) = (add(&mut book, new("a", "")), add(&mut book, new("b", "")));
     book.cancel(a, now()).unwrap();
     let counts = |book: &mut JobBook| -> Vec<_> {
         let counts = book.queues().unwrap().into_iter().flat_map(|queue| queue.counts);
@@ -197,6 +200,40 @@ fn old_jobs_are_removed_and_the_counts_are_right(store: Box<dyn Store>) {
     book.trim(now() + TimeDelta::days(2)).unwrap();
     assert_eq!(counts(&mut book), [(JobState::Waiting, 1)]);
     assert_eq!(book.retry(b, now()).unwrap().state(), JobState::Waiting);
+}
+
+fn many_jobs_are_written_together_and_a_part_that_fails_leaves_nothing(store: Box<dyn Store>) {
+    let mut book = JobBook::open(store, now()).unwrap();
+    let jobs = |ids: &str| ids.chars().map(|id| new(&id.to_string(), "")).collect::<Vec<_>>();
+    let fail = || Err::<(), _>(StoreError::of("no"));
+    book.begin().unwrap();
+    let added = book.atomically(|book| book.add(jobs("cbab"), now())).unwrap();
+    assert_eq!((ids(&added), &added[1]), (vec!["c", "b", "a", "b"], &added[3]));
+    // One part fails before anything of it is sent, the other one after that.
+    book.atomically(|book| book.add(jobs("xy"), now()).and(fail())).unwrap_err();
+    let large = v1::NewJob { request: vec![0; 1 << 20], ..new("z", "") };
+    book.atomically(|book| book.add([vec![large], jobs("v")].concat(), now()).and(fail())).unwrap_err();
+    assert_eq!(book.atomically(|book| book.add(jobs("ad"), now())).unwrap()[0], added[2]);
+    let cancelled = book.cancel(added[0].clone(), now()).unwrap();
+    book.retry(cancelled, now()).unwrap();
+    book.cancel(added[1].clone(), now()).unwrap();
+    book.commit().unwrap();
+    assert_eq!(ids(&book.list(&Default::default()).unwrap().jobs), ["d", "a", "b", "c"]);
+    assert_eq!(ids(&taken(&mut book, now())), ["c", "a", "d"]);
+    let (summary, store) = book.summary_and_store().unwrap();
+    summary.assert_matches(store);
+}
+
+fn nothing_is_committed_if_the_write_of_an_earlier_part_fails(store: Box<dyn Store>) {
+    let mut book = JobBook::open(store, now()).unwrap();
+    let known = add(&mut book, new("a", ""));
+    book.begin().unwrap();
+    book.atomically(|book| book.add(vec![new("b", "")], now())).unwrap();
+    book.atomically(|book| book.store.insert(&known, None, Vec::new())).unwrap();
+    book.atomically(|book| book.add(vec![new("c", "")], now())).unwrap_err();
+    book.commit().unwrap_err();
+    assert_eq!(book.queues().unwrap()[0].counts[0].jobs, 1);
+    assert_eq!(ids(&taken(&mut book, now())), ["a"]);
 }
 
 /// Makes a test of each function, for each engine.
@@ -235,4 +272,6 @@ on_every_engine!(
     the_latest_job_with_a_key_wins,
     a_queue_can_be_paused_and_its_rates_hold,
     old_jobs_are_removed_and_the_counts_are_right,
+    many_jobs_are_written_together_and_a_part_that_fails_leaves_nothing,
+    nothing_is_committed_if_the_write_of_an_earlier_part_fails,
 );
