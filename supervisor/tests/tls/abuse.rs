@@ -8,6 +8,7 @@ use tokio::{
     net::TcpStream,
     time::{interval, timeout},
 };
+use wardkeep_kit::frames::{CONTINUATION, END_HEADERS, HEADERS, PING, PREFACE, RST_STREAM, SETTINGS, frame};
 use wardkeep_proto::tls::{Io, Server, Tls as _};
 use wardkeep_tls::Credentials;
 
@@ -15,15 +16,6 @@ use crate::{
     binary::within,
     support::{FLEET, Fleet, WHO, call, channel, who},
 };
-
-const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
-
-const HEADERS: u8 = 1;
-const RST_STREAM: u8 = 3;
-const SETTINGS: u8 = 4;
-const PING: u8 = 6;
-const CONTINUATION: u8 = 9;
-const END_HEADERS: u8 = 4;
 
 /// Servers wait for a silent peer for 20 s at most.
 const CUT_OFF: Duration = Duration::from_secs(60);
@@ -45,11 +37,6 @@ enum Attack {
 }
 
 use Attack::*;
-
-fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
-    let length = u32::try_from(payload.len()).unwrap().to_be_bytes();
-    [&length[1..], &[kind, flags], &stream.to_be_bytes(), payload].concat()
-}
 
 /// Opens a stream for a health check, and cancels it.
 fn reset_request(stream: u32) -> Vec<u8> {

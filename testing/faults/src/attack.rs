@@ -12,13 +12,8 @@ use tokio::{
     task::JoinSet,
     time::{Instant, sleep, timeout},
 };
+use wardkeep_kit::frames::{CONTINUATION, END_HEADERS, END_STREAM, HEADERS, PREFACE, SETTINGS, frame_header};
 
-const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
-const HEADERS: u8 = 1;
-const SETTINGS: u8 = 4;
-const CONTINUATION: u8 = 9;
-const END_STREAM: u8 = 1;
-const END_HEADERS: u8 = 4;
 /// Time limit of one attack.
 const PATIENCE: Duration = Duration::from_secs(30);
 
@@ -117,13 +112,6 @@ async fn handshake(server: SocketAddr) -> io::Result<TcpStream> {
     stream.write_all(PREFACE).await?;
     stream.write_all(&frame_header(0, SETTINGS, 0, 0)).await?;
     Ok(stream)
-}
-
-/// The header of an HTTP/2 frame.
-fn frame_header(length: u32, kind: u8, flags: u8, stream: u32) -> [u8; 9] {
-    let [_, a, b, c] = length.to_be_bytes();
-    let [d, e, f, g] = stream.to_be_bytes();
-    [a, b, c, kind, flags, d, e, f, g]
 }
 
 /// The result of a flood.

@@ -12,6 +12,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod fleet;
+pub mod frames;
 mod local;
 mod peers;
 mod postgres;
