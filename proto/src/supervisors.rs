@@ -15,7 +15,7 @@ use tower::{BoxError, ServiceExt as _, service_fn};
 use crate::{
     Error,
     endpoint::{BadAddress, address, node_endpoint, port, tcp_connector, tls_endpoint},
-    tls::{Connector, bare_host, boxed},
+    tls::{Connector, bare_host, boxed, encrypts},
 };
 
 /// The service whose gRPC health says what a supervisor does: `SERVING` if it leads, `NOT_SERVING` if it stands by, and
@@ -79,6 +79,14 @@ impl Supervisors {
     /// All addresses.
     pub fn all(&self) -> &[Uri] {
         &self.all
+    }
+
+    /// Whether a process that has a certificate encrypts its connections to them. They all have the same scheme.
+    ///
+    /// # Errors
+    /// Fails if [`encrypts`] refuses one of them.
+    pub fn are_encrypted(&self) -> Result<bool, String> {
+        self.all.iter().try_fold(false, |_, uri| encrypts(uri))
     }
 
     /// A channel to the best of them, which connects when it is first used. If its connection ends, it chooses again.

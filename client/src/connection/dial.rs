@@ -90,10 +90,10 @@ impl Dialer {
 
     /// Connects to the first address of the host at which an HTTP/2 server answers.
     pub(super) async fn open(&self, uri: &Uri) -> Result<(Connection, Driver), ConnectError> {
-        let all = self.supervisors.as_ref().map_or(std::slice::from_ref(uri), Supervisors::all);
         let tls = match &self.tls {
             Some(tls) => {
-                let is_encrypted = all.iter().try_fold(false, |_, uri| encrypts(uri));
+                let is_encrypted =
+                    self.supervisors.as_ref().map_or_else(|| encrypts(uri), Supervisors::are_encrypted);
                 is_encrypted.map_err(|why| ConnectError(why.into()))?.then(|| tls.clone())
             }
             // A connector of the user may have TLS of its own.

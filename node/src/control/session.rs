@@ -22,7 +22,7 @@ use wardkeep_proto::{
     checked::Checked,
     endpoint::{endpoint, is_tls, reconnect_backoff, tls_endpoint},
     supervisors::Supervisors,
-    tls::{Connector, Server, Tls, connector, encrypts},
+    tls::{Connector, Server, Tls, connector},
     v1::{
         ClaimNameRequest, DeadProcess, NodeInfo, NodeMessage, RequestRules, StewardMessage,
         node_message::Kind as Up, stewardship_client::StewardshipClient,
@@ -104,9 +104,8 @@ impl Supervisor {
     pub(crate) fn new(text: &str, dial: Option<Connector>, tls: Option<Arc<dyn Tls>>) -> Result<Self, Error> {
         let addresses = Supervisors::parse(text)?;
         let (first, looks_up) = (addresses.first().to_string(), dial.is_none());
-        let is_encrypted = || addresses.all().iter().try_fold(false, |_, uri| encrypts(uri));
         let (endpoint, dial) = match &tls {
-            Some(tls) if is_encrypted().map_err(NodeError::Misconfigured)? => {
+            Some(tls) if addresses.are_encrypted().map_err(NodeError::Misconfigured)? => {
                 if dial.is_some() {
                     return Err(NodeError::Misconfigured(
                         "a node cannot have both TLS and a connector".to_owned(),
