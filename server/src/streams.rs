@@ -166,7 +166,7 @@ impl Streams {
     }
 
     /// Completes when the connection has to be closed, because it is abused or others need its room. If it has
-    /// calls, it is told to go away a moment before.
+    /// made calls, it first gets a GOAWAY frame and a moment to finish them.
     async fn evicted(&self) {
         let is_unused = select! {
             () = self.resets.spent() => {

@@ -181,7 +181,7 @@ impl SharedStore {
     }
 }
 
-/// Stays connected to whoever leads, and runs the programs of `[[notify]]` while nobody does.
+/// Keeps a connection to the leader. While there is no leader, this supervisor runs the programs of `[[notify]]`.
 async fn follow(lasting: &Lasting, own: &str) -> Infallible {
     let mut leadership = lasting.leadership.subscribe();
     let following = async {
