@@ -183,14 +183,20 @@ fn goals(table: &Table) -> Vec<Goal> {
 
 /// What tonic can answer at most, in calls per second.
 fn capacity(work: Work) -> f64 {
+    // Too few callers leave the server idle while all of them wait.
+    [24, 96].map(|callers| answered(work, callers)).into_iter().fold(0.0, f64::max)
+}
+
+/// What tonic answers in a second if so many callers make one call after another.
+fn answered(work: Work, callers: usize) -> f64 {
     let server = Server::start(Guard::Nothing, work);
     Layout::Pinned(0).runtime().block_on(async {
         let channel = connect(&server).await.remove(0);
         let (begin, lasts) = (Instant::now(), Duration::from_secs(3));
-        let mut callers = JoinSet::new();
-        for _ in 0..24 {
+        let mut running = JoinSet::new();
+        for _ in 0..callers {
             let channel = channel.clone();
-            callers.spawn(async move {
+            running.spawn(async move {
                 let mut good = 0.0;
                 while begin.elapsed() < lasts {
                     good += f64::from(u8::from(ask(channel.clone(), vec![7; 100]).await.is_ok()));
@@ -198,7 +204,7 @@ fn capacity(work: Work) -> f64 {
                 good
             });
         }
-        let good: f64 = callers.join_all().await.into_iter().sum();
+        let good: f64 = running.join_all().await.into_iter().sum();
         good / begin.elapsed().as_secs_f64()
     })
 }

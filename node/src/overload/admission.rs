@@ -41,7 +41,7 @@ const GROWTH: f64 = 0.05;
 /// of the two counts.
 const STANDING: f64 = 0.01;
 
-const STANDING_SHARE: f64 = 0.5;
+const STANDING_SHARE: f64 = 0.3;
 
 /// The same for tenants that send little.
 const MODEST: f64 = 0.1;
