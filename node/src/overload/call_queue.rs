@@ -1,4 +1,9 @@
 //! The queue in front of a service ward: [`Admission`] with a clock, a lock, and callers that wait.
+//!
+//! [`permit`] follows a call that was admitted, and [`load`] reports on all of them.
+
+mod load;
+mod permit;
 
 use std::{
     sync::{
@@ -13,10 +18,10 @@ use tokio::{
     time::{Instant, timeout},
 };
 
+use self::load::{LoadAverage, Reported};
+pub(crate) use self::permit::CallPermit;
 use super::{
     admission::{Admission, Arrival, Limit},
-    load::{LoadAverage, Reported},
-    permit::CallPermit,
     tenants::Tenant,
     waiting::{Position, Priority},
 };
@@ -40,17 +45,15 @@ type Waiter = oneshot::Sender<Result<CallPermit, QueueFull>>;
 pub(crate) struct CallQueue {
     /// All times are relative to this.
     created: Instant,
-    pub(super) is_adaptive: bool,
+    is_adaptive: bool,
     admission: Mutex<Admission<Waiter>>,
     /// Calls begin late at the moment, so `busy` has to be measured.
-    pub(super) is_late: AtomicBool,
-    /// Calls are so short that they cannot keep the runtime from its sockets for long.
-    pub(super) is_quick: AtomicBool,
+    is_late: AtomicBool,
     /// Computing time of the ward while calls began late, in nanoseconds.
-    pub(super) busy: AtomicU64,
+    busy: AtomicU64,
     /// Updated when somebody asks for the load.
-    pub(super) average: Mutex<LoadAverage>,
-    pub(super) reported: Mutex<Reported>,
+    average: Mutex<LoadAverage>,
+    reported: Mutex<Reported>,
 }
 
 /// The ward cannot take the call.
@@ -123,22 +126,21 @@ impl CallQueue {
             is_adaptive: matches!(limit, Limit::Adaptive(_)),
             admission: Mutex::new(Admission::new(limit, threads)),
             is_late: AtomicBool::new(false),
-            is_quick: AtomicBool::new(false),
             busy: AtomicU64::new(0),
             average: Mutex::default(),
             reported: Mutex::default(),
         })
     }
 
-    pub(super) fn lock(&self) -> MutexGuard<'_, Admission<Waiter>> {
+    fn lock(&self) -> MutexGuard<'_, Admission<Waiter>> {
         self.admission.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn at(&self, instant: Instant) -> Duration {
+    fn at(&self, instant: Instant) -> Duration {
         instant.saturating_duration_since(self.created)
     }
 
-    pub(super) fn now(&self) -> Duration {
+    fn now(&self) -> Duration {
         self.at(Instant::now())
     }
 
@@ -181,7 +183,7 @@ impl CallQueue {
     }
 
     /// Admits waiting calls if there are places.
-    pub(super) fn admit<'a>(self: &'a Arc<Self>, mut admission: MutexGuard<'a, Admission<Waiter>>) {
+    fn admit<'a>(self: &'a Arc<Self>, mut admission: MutexGuard<'a, Admission<Waiter>>) {
         while let Some(waiter) = admission.admit_next() {
             drop(admission);
             // If the caller has just left, the permit comes back, is dropped, and admits the next call.

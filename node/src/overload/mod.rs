@@ -1,7 +1,7 @@
 //! Protects service wards from more calls than they can handle.
 //!
 //! * [`call_queue`]: admits calls, lets them wait, or refuses them. [`admission`] has the rules, [`waiting`]
-//!   the order. [`permit`] follows a call that was admitted, and [`load`] reports on all of them.
+//!   the order.
 //! * [`tenants`]: who is calling, and how much each caller may use.
 //! * [`configured`]: limits that people have set. They can change at any time.
 //! * [`refusal`]: refusing a call must cost next to nothing.
@@ -12,8 +12,6 @@ pub(crate) mod admission;
 pub(crate) mod call_queue;
 pub(crate) mod configured;
 pub(crate) mod limit;
-pub(crate) mod load;
-pub(crate) mod permit;
 pub(crate) mod refusal;
 #[cfg(test)]
 mod simulation;
@@ -21,7 +19,6 @@ pub(crate) mod tenants;
 pub(crate) mod waiting;
 
 pub(crate) use self::{
-    admission::Limit, call_queue::*, configured::ConfiguredLimits, limit::AdaptiveLimit, permit::CallPermit,
-    refusal::Refusal,
+    admission::Limit, call_queue::*, configured::ConfiguredLimits, limit::AdaptiveLimit, refusal::Refusal,
 };
 pub use self::{tenants::*, waiting::Priority};

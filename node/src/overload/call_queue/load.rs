@@ -5,7 +5,8 @@ use std::{sync::PoisonError, time::Duration};
 use chrono::{DateTime, Utc};
 use wardkeep_proto::{duration, timestamp, v1};
 
-use super::{admission::Totals, call_queue::CallQueue};
+use super::CallQueue;
+use crate::overload::admission::Totals;
 
 /// The load is a moving average over the duration of about this many calls, within the two bounds below.
 const LOAD_WINDOW_CALLS: f64 = 16.0;
@@ -72,10 +73,9 @@ impl CallQueue {
     /// How busy the ward is, in percent: the average share of its places that are taken. If many calls wait, the
     /// load rises at once, before the average can follow. `None` if nothing limits the ward at the moment.
     pub(crate) fn load(&self) -> Option<usize> {
-        let now = self.now();
         let mut admission = self.lock();
+        let (limit, now) = (admission.limit()?, self.now());
         admission.advance(now);
-        let limit = admission.limit()?;
         let waiting = admission.waiting();
         let (total, duration) = (admission.totals.inside, admission.mean_duration);
         let is_full = admission.is_full();

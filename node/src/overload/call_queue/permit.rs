@@ -7,10 +7,8 @@ use std::{
 
 use tokio::time::Instant;
 
-use super::{admission::Times, call_queue::CallQueue};
-
-/// Calls that take less than this on average are quick, in seconds.
-const QUICK: f64 = 0.000_1;
+use super::CallQueue;
+use crate::overload::admission::Times;
 
 /// Lets one call run, until this is dropped.
 #[derive(Debug)]
@@ -45,9 +43,9 @@ impl CallPermit {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether calls had to wait lately, for a place or for a thread, and are long enough to hold up others.
+    /// Whether calls had to wait lately, for a place or for a thread.
     pub(crate) fn is_contended(&self) -> bool {
-        (self.queue.is_late.load(Relaxed) || self.waited) && !self.queue.is_quick.load(Relaxed)
+        self.queue.is_late.load(Relaxed) || self.waited
     }
 
     /// The call's work begins.
@@ -112,10 +110,6 @@ impl CallPermit {
             PermitState::Answered(since) => {
                 let delay = since.saturating_duration_since(self.admitted);
                 admission.end(at, Times { delay, work: now.saturating_duration_since(since) });
-                let is_quick = admission.mean_duration < QUICK;
-                if is_quick != queue.is_quick.load(Relaxed) {
-                    queue.is_quick.store(is_quick, Relaxed);
-                }
             }
             // Its caller has left.
             _ => admission.abandon(at),
