@@ -192,10 +192,10 @@ pub(crate) struct Attempt {
 impl Attempt {
     /// Marks the attempt as running. Returns false if it was withdrawn before; its handler must not start
     /// then.
-    pub(crate) fn begin(&self) -> bool {
+    pub(crate) fn begin(&self, now: Instant) -> bool {
         let begun = self.stage.compare_exchange(QUEUED, RUNNING, SeqCst, SeqCst).is_ok();
         if begun {
-            let _ = self.began.set(Instant::now());
+            let _ = self.began.set(now);
         }
         begun
     }
@@ -366,7 +366,7 @@ mod tests {
         let runs = enter(&calls, running).unwrap();
         let ends = enter(&calls, finished).unwrap();
         assert!(enter(&calls, running).is_none(), "an attempt with this key is in flight");
-        assert!(runs.attempt.begin() && ends.attempt.begin());
+        assert!(runs.attempt.begin(Instant::now()) && ends.attempt.begin(Instant::now()));
         drop(ends);
         let wanted = [v1::Fate::Queued, v1::Fate::Running, v1::Fate::Finished, v1::Fate::Unknown];
         let names = [queued, running, finished, stranger];
@@ -375,7 +375,7 @@ mod tests {
             waits.attempt.cancellation(&abort).is_cancelled()
                 && runs.attempt.cancellation(&abort).is_cancelled()
         );
-        assert!(!waits.attempt.begin(), "a withdrawn attempt never begins");
+        assert!(!waits.attempt.begin(Instant::now()), "a withdrawn attempt never begins");
         drop((waits, runs));
         assert_eq!(names.map(|name| fate(&calls, name)), wanted);
         assert!(enter(&calls, running).is_some(), "the key of an attempt that has ended can be used again");
@@ -386,7 +386,7 @@ mod tests {
         let calls = Arc::new(AttemptRegistry::default());
         let name = (Uuid::now_v7(), 1);
         let ticket = enter(&calls, name).unwrap();
-        assert!(ticket.attempt.begin());
+        assert!(ticket.attempt.begin(Instant::now()));
         ticket.attempt.worked(Duration::from_secs(1_000));
         let attempt = ticket.attempt.clone();
         drop(ticket);

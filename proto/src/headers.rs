@@ -93,7 +93,9 @@ pub const GRPC_TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
 /// W3C trace context.
 pub const TRACEPARENT: HeaderName = HeaderName::from_static("traceparent");
 
-/// Looks up a header of a reply. Replies have few headers, so comparing them is quicker than hashing the name.
+/// Looks up a header. Calls have few headers, so comparing their names is quicker than hashing one.
+#[inline]
 pub fn find_header<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Option<&'a HeaderValue> {
-    headers.iter().find_map(|(key, value)| (key == name).then_some(value))
+    let name = name.as_str();
+    headers.iter().find_map(|(key, value)| (key.as_str() == name).then_some(value))
 }

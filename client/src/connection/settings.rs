@@ -87,11 +87,11 @@ impl Read for SettingsReader {
         mut buf: ReadBufCursor<'_>,
     ) -> Poll<io::Result<()>> {
         let this = &mut *self;
-        let mut space = [0; 1_024];
-        let room = buf.remaining().min(space.len());
-        let Some((frame, _)) = this.waiting.as_mut().filter(|_| room > 0) else {
+        let Some((frame, _)) = this.waiting.as_mut().filter(|_| buf.remaining() > 0) else {
             return Pin::new(&mut this.io).poll_read(cx, buf);
         };
+        let mut space = [0; 1_024];
+        let room = buf.remaining().min(space.len());
         let mut read = ReadBuf::new(&mut space[..room]);
         if let Err(error) = ready!(Pin::new(&mut this.io).poll_read(cx, read.unfilled())) {
             this.report(Err(io::Error::new(error.kind(), error.to_string()).into()));

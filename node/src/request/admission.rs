@@ -62,24 +62,25 @@ impl Call {
     /// Fails if the queue is full, or if the call ends or its ward stops first.
     pub(crate) async fn admit(&self, entry: Option<Entry>) -> Result<Option<Arc<CallPermit>>, Rejection> {
         // The ward may have begun to stop since the router found its route. It might not wait for this call.
-        let now = Instant::now();
+        let mut now = Instant::now();
         if self.should_end(now) || self.incarnation().is_stopped() {
             return Err(self.ending().into());
         }
         let permit = match entry {
-            None => return Ok(self.begin().map(|()| None)?),
+            None => return Ok(self.begin(now).map(|()| None)?),
             Some(Entry::Admitted(permit)) => permit,
-            Some(entry) => Box::pin(self.wait_for_permit(entry)).await?,
+            Some(entry) => Box::pin(self.wait_for_permit(entry)).await.inspect(|_| now = Instant::now())?,
         };
         if permit.is_contended() {
             // While there is always something to run, tokio looks at its sockets only after 61 polls. If handlers
             // compute for long, calls would wait there, unseen. It also looks after a yield.
             yield_now().await;
-            if self.should_end(Instant::now()) {
+            now = Instant::now();
+            if self.should_end(now) {
                 return Err(self.ending().into());
             }
         }
-        self.begin()?;
+        self.begin(now)?;
         Ok(Some(Arc::new(permit)))
     }
 

@@ -195,9 +195,9 @@ impl Call {
     ///
     /// # Errors
     /// Fails if the attempt has been withdrawn. The handler must not run then.
-    pub(crate) fn begin(&self) -> Result<(), Error> {
+    pub(crate) fn begin(&self, now: Instant) -> Result<(), Error> {
         match self.attempt() {
-            Some(attempt) if !attempt.begin() => Err(self.error_before_start()),
+            Some(attempt) if !attempt.begin(now) => Err(self.error_before_start()),
             _ => Ok(()),
         }
     }

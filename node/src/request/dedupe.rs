@@ -92,7 +92,7 @@ pub(crate) async fn serve(
         Err(error) => return call.fail(error),
     };
     let begun = call.run_until_cancelled(waiting.begins(), Call::error_before_start).await;
-    if let Err(error) = begun.and_then(|()| call.begin()) {
+    if let Err(error) = begun.and_then(|()| call.begin(Instant::now())) {
         return call.fail(error);
     }
     let answered_call = call.clone();

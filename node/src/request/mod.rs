@@ -207,31 +207,34 @@ fn serve(
     Box::pin(run(call, entry, registration, request))
 }
 
-async fn run(
+#[expect(clippy::manual_async_fn, reason = "the future of an `async fn` has space for each argument twice")]
+fn run(
     call: Arc<Call>,
     entry: Option<Entry>,
     registration: Registration,
     request: Request<Body>,
-) -> Response<Body> {
-    let permit = match call.admit(entry).await {
-        Ok(permit) => permit,
-        Err(rejection) => return call.reject(rejection),
-    };
+) -> impl Future<Output = Response<Body>> {
+    async move {
+        let permit = match call.admit(entry).await {
+            Ok(permit) => permit,
+            Err(rejection) => return call.reject(rejection),
+        };
 
-    // 7. The handler runs until it answers, the deadline passes, the caller disconnects or the ward is
-    //    stopped.
-    //    `handler` makes its errors well-formed. `body` applies the same limits to the reply, up to its last
-    //    byte.
-    if call.is_tied {
-        // The caller sent the request to several nodes, and needs to know as soon as one of them begins. The
-        // handler makes progress, and ends at its deadline, even if the caller does not read.
-        let answer = isolated::serve(call.clone(), permit, registration, request);
-        early_headers::respond(call, answer)
-    } else if call.live.isolated {
-        // The ward has a stall timeout. The caller must get an answer even if the handler blocks its thread.
-        isolated::serve(call, permit, registration, request).await
-    } else {
-        call.handle(permit, registration, request).await
+        // 7. The handler runs until it answers, the deadline passes, the caller disconnects or the ward is
+        //    stopped.
+        //    `handler` makes its errors well-formed. `body` applies the same limits to the reply, up to its last
+        //    byte.
+        if call.is_tied {
+            // The caller sent the request to several nodes, and needs to know as soon as one of them begins. The
+            // handler makes progress, and ends at its deadline, even if the caller does not read.
+            let answer = isolated::serve(call.clone(), permit, registration, request);
+            early_headers::respond(call, answer)
+        } else if call.live.isolated {
+            // The ward has a stall timeout. The caller must get an answer even if the handler blocks its thread.
+            Box::pin(isolated::serve(call, permit, registration, request)).await
+        } else {
+            call.handle(permit, registration, request).await
+        }
     }
 }
 
@@ -247,7 +250,8 @@ fn register(
     let headers = request.headers();
     let mut context = RequestContext::from_headers(request.uri().path(), headers, now);
     let id = context::call_id(headers, &context);
-    let is_tied = context.identified && headers.get(headers::TIED).is_some_and(|value| value == "1");
+    let is_tied =
+        context.identified && headers::find_header(headers, &headers::TIED).is_some_and(|value| value == "1");
     let priority = Priority::of(headers, context.attempt).unwrap_or_else(|| live.priority(&context.method));
     context.enter(incarnation.place().served_by.clone(), now);
     let span = tracing::info_span!(target: trace::CALLS, "ward.call", otel.name = %context.method, otel.kind = "server",
