@@ -77,6 +77,10 @@ fn checked(mut job: v1::NewJob) -> Result<v1::NewJob, Error> {
     if job.method.len().max(job.key.len()).max(job.queue.len()) > MAX_NAME_BYTES {
         return refuse(format!("the method, the key or the queue has more than {MAX_NAME_BYTES} bytes"));
     }
+    // PostgreSQL cannot store it.
+    if job.key.contains('\0') || job.queue.contains('\0') {
+        return refuse("the key or the queue has a NUL character".to_owned());
+    }
     if matches!(job.priority(), JobPriority::Unspecified) {
         job.set_priority(JobPriority::Normal);
     }
@@ -104,6 +108,7 @@ fn checked_change(change: v1::ChangeQueueRequest) -> Result<v1::ChangeQueueReque
         it if it.name.is_empty() || it.name.len() > MAX_NAME_BYTES => {
             "the name of the queue is too short or too long"
         }
+        it if it.name.contains('\0') => "the name of the queue has a NUL character",
         it if it.concurrency == Some(0) => {
             "with concurrency 0, no job would ever run; pause the queue instead"
         }

@@ -29,7 +29,7 @@ use crate::{
     fleet::tally::Histogram,
     jobs::{
         retry::{After, MOST_FAILURES, UNSURE, after},
-        store::{Delivery, Line, Store, millis, owned_key, service_of},
+        store::{Delivery, Key, Line, Store, millis, owned_key, service_of},
     },
 };
 
@@ -46,8 +46,8 @@ const BATCH: usize = 500;
 /// whole fleet.
 const MOST_LOSSES: u32 = 3;
 
-/// Pause of a [suspect](is_suspect) while each node runs another one.
-const SUSPECT_PAUSE: chrono::TimeDelta = chrono::TimeDelta::milliseconds(250);
+/// Pause of a [suspect](is_suspect) while each node runs another one, and of a job while one with its key is stopping.
+const SHORT_PAUSE: chrono::TimeDelta = chrono::TimeDelta::milliseconds(250);
 
 /// Bounds of a histogram, in seconds.
 const WAIT_BUCKETS: &[f64] = &[0.01, 0.1, 1.0, 10.0, 60.0, 600.0, 3_600.0, 36_000.0];
@@ -57,8 +57,10 @@ pub(crate) struct JobBook {
     store: Box<dyn Store>,
     /// `None` after writes were undone. Then it is read again.
     summary: Option<Summary>,
-    /// Grows with each write.
-    pub(crate) writes: u64,
+    /// Grows with each write, and when something else may let jobs run.
+    pub(crate) changes: u64,
+    /// Cancelled jobs that may not have stopped yet. They still count for their queues and keys.
+    pub(crate) stopping: Vec<v1::Job>,
     /// How long jobs waited that could have run.
     pub(crate) waits: Histogram,
 }
@@ -120,6 +122,10 @@ pub(crate) fn place_of(job: &v1::Job) -> Place {
     (job.node.clone(), job.boot_id.clone())
 }
 
+fn key_of(job: &v1::Job) -> Key {
+    (job.method.clone(), owned_key(&job.owner, &job.key))
+}
+
 fn has_ended(job: &v1::Job) -> bool {
     matches!(job.state(), JobState::Done | JobState::Dead | JobState::Cancelled)
 }
@@ -140,7 +146,13 @@ fn may_still_run(job: &v1::Job, error: &wardkeep_proto::Error, begun: bool) -> b
 impl JobBook {
     /// Takes over the jobs of a store. Those that were running when the last supervisor ended may still run.
     pub(crate) fn open(store: Box<dyn Store>, now: DateTime<Utc>) -> Result<Self, StoreError> {
-        let mut book = Self { store, summary: None, writes: 0, waits: Histogram::new(WAIT_BUCKETS) };
+        let mut book = Self {
+            store,
+            summary: None,
+            changes: 0,
+            stopping: Vec::new(),
+            waits: Histogram::new(WAIT_BUCKETS),
+        };
         book.begin()?;
         for mut job in book.summary()?.running.clone().into_values() {
             (job.may_run, job.due_at) = (true, Some(timestamp(now + CONNECTING)));
@@ -188,37 +200,47 @@ impl JobBook {
         work: impl FnOnce(&mut Self) -> Result<T, StoreError>,
     ) -> Result<T, StoreError> {
         self.store.savepoint();
-        let before = self.writes;
+        let before = self.changes;
         let done = work(self);
-        if done.is_err() && self.writes != before {
+        if done.is_err() && self.changes != before {
             self.summary = None;
         }
         let released = self.store.release(done.is_ok());
         done.and_then(|done| released.map(|()| done))
     }
 
-    /// Adds jobs, and returns them. One whose ID is known is returned as it is now, and not added again.
+    /// Adds jobs, and returns them. Each replaces the waiting one with the same key. One whose ID is known is returned as it
+    /// is now, and not added again.
     pub(crate) fn add(
         &mut self,
         new: Vec<v1::NewJob>,
         now: DateTime<Utc>,
     ) -> Result<Vec<v1::Job>, StoreError> {
-        let ids: Vec<_> = new.iter().map(|job| job.id.as_str()).collect();
+        let (summary, store) = self.summary_and_store()?;
+        let ids: Vec<_> = new.iter().map(|job| job.id.as_str()).filter(|id| summary.may_have(id)).collect();
         let mut known: HashMap<_, _> =
-            self.store.jobs(&ids)?.into_iter().map(|job| (job.id.clone(), job)).collect();
-        let add = |new: v1::NewJob| match known.entry(new.id.clone()) {
-            Entry::Occupied(known) => Ok(known.get().clone()),
-            Entry::Vacant(unknown) => Ok(unknown.insert(self.add_new(new, now)?).clone()),
+            store.jobs(&ids)?.into_iter().map(|job| (job.id.clone(), job)).collect();
+        let keys = new.iter().filter(|job| !job.key.is_empty());
+        let keys = keys.map(|job| (job.method.clone(), owned_key(&job.owner, &job.key))).collect();
+        let mut waiting: HashMap<_, _> =
+            store.waiting(keys)?.into_iter().map(|job| (key_of(&job), job)).collect();
+        let add = |new: v1::NewJob| {
+            let job = match known.entry(new.id.clone()) {
+                Entry::Occupied(known) => return Ok(known.get().clone()),
+                Entry::Vacant(unknown) => unknown.insert(self.insert(new, now)?),
+            };
+            if !job.key.is_empty()
+                && let Some(mut replaced) = waiting.insert(key_of(job), job.clone())
+            {
+                REPLACED.clone_into(&mut replaced.why);
+                self.cancel(replaced, now)?;
+            }
+            Ok(job.clone())
         };
         new.into_iter().map(add).collect()
     }
 
-    /// Adds a job. It replaces the waiting one with the same key.
-    fn add_new(&mut self, new: v1::NewJob, now: DateTime<Utc>) -> Result<v1::Job, StoreError> {
-        if let Some(mut replaced) = self.waiting(&new.method, &owned_key(&new.owner, &new.key))? {
-            REPLACED.clone_into(&mut replaced.why);
-            self.cancel(replaced, now)?;
-        }
+    fn insert(&mut self, new: v1::NewJob, now: DateTime<Utc>) -> Result<v1::Job, StoreError> {
         let later = date(new.not_before).is_some_and(|at| at > now);
         let job = v1::Job {
             id: new.id,
@@ -235,14 +257,14 @@ impl JobBook {
             priority: new.priority,
             ..Default::default()
         };
-        let ready = self.note(None, &job, now);
+        let ready = self.update_summary(None, &job, now);
         self.store.insert(&job, ready, new.request)?;
         Ok(job)
     }
 
-    /// The job for a method that waits and has this key.
-    fn waiting(&mut self, method: &str, key: &str) -> Result<Option<v1::Job>, StoreError> {
-        if key.is_empty() { Ok(None) } else { self.store.waiting(method, key) }
+    /// Whether a job with the key of this running one waits.
+    fn is_replaced(&mut self, job: &v1::Job) -> Result<bool, StoreError> {
+        Ok(!job.key.is_empty() && !self.store.waiting(vec![key_of(job)])?.is_empty())
     }
 
     /// Stores a changed job. `before` is the state in which it is stored now.
@@ -253,14 +275,14 @@ impl JobBook {
         now: DateTime<Utc>,
         reply: Option<&[u8]>,
     ) -> Result<(), StoreError> {
-        let ready = self.note(Some(before), job, now);
+        let ready = self.update_summary(Some(before), job, now);
         self.store.update(job, ready, reply)
     }
 
     /// Notes that a job is about to be stored. Returns since when it is ready, if it is.
-    fn note(&mut self, before: Option<JobState>, job: &v1::Job, now: DateTime<Utc>) -> Option<i64> {
+    fn update_summary(&mut self, before: Option<JobState>, job: &v1::Job, now: DateTime<Utc>) -> Option<i64> {
         let ready = ready(job, now);
-        self.writes += 1;
+        self.changes += 1;
         if let Some(summary) = &mut self.summary {
             summary.stored(before, job, ready);
         }
@@ -273,21 +295,22 @@ impl JobBook {
         let can_run =
             |line: &&Line| offers.ready.contains_key(&line.service) && summary.room_in(&line.queue) > 0;
         let lines: Vec<_> = summary.lines.keys().filter(can_run).collect();
-        // Services in the same queue share its room. Whose next job is the most important, and then the oldest, comes
-        // first.
+        // Services in the same queue share its room. The line whose next job is the most important, and then the oldest,
+        // comes first.
         let mut ranked = Vec::new();
-        for &line in &lines {
-            let is_rival = |other: &&Line| {
-                *other != line && other.queue == line.queue && other.priority == line.priority
-            };
-            let first = if lines.iter().any(is_rival) { store.first_runnable(line)? } else { None };
-            ranked.push((line.priority, first, line.clone()));
+        for of_queue in lines.chunk_by(|one, other| one.queue == other.queue) {
+            let is_shared = of_queue.iter().any(|line| line.service != of_queue[0].service);
+            for &line in of_queue {
+                let first = if is_shared { store.first_runnable(line)? } else { None };
+                ranked.push((line.priority, first, line.clone()));
+            }
         }
         ranked.sort();
         Ok(ranked.into_iter().map(|(.., line)| line).collect())
     }
 
-    /// Takes jobs that can run and gives each a place, the one with the fewest. Also returns when to look again.
+    /// Takes jobs that can run and gives each a place, the one with the fewest running jobs. Also returns when to look
+    /// again.
     pub(crate) fn take(
         &mut self,
         offers: &Offers,
@@ -302,17 +325,25 @@ impl JobBook {
         for line in lines {
             let summary = self.summary()?;
             let (queue, most) = (summary.queue(&line.queue), summary.room_in(&line.queue));
+            let most =
+                most.saturating_sub(self.stopping.iter().filter(|job| job.queue == line.queue).count());
             let mut used = self.used(&queue.name, "", queue.rate.as_ref(), now)?;
             let room = used.as_ref().map_or(most, |used| most.min(used.left()));
             let (places, before) = (offers.ready.get(&line.service).into_iter().flatten(), taken.len());
-            for (since, mut delivery) in self.store.runnable(&line, room)? {
+            let runnable = if room > 0 { self.store.runnable(&line, room)? } else { Vec::new() };
+            for (since, mut delivery) in runnable {
                 let job = &mut delivery.job;
                 let avoided = self.places_to_avoid(job)?;
                 let free = places.clone().filter(|place| !avoided.contains(place));
                 let least = free.min_by_key(|place| load.get(place).copied().unwrap_or_default());
+                let is_same = |other: &v1::Job| {
+                    other.id == job.id || !job.key.is_empty() && key_of(other) == key_of(job)
+                };
                 let later = match least {
-                    Some(_) => self.key_is_over_its_rate(&queue, &owned_key(&job.owner, &job.key), now)?,
-                    None => Some(now + SUSPECT_PAUSE),
+                    Some(_) if !self.stopping.iter().any(is_same) => {
+                        self.key_is_over_its_rate(&queue, &owned_key(&job.owner, &job.key), now)?
+                    }
+                    _ => Some(now + SHORT_PAUSE),
                 };
                 let (Some(place), None) = (least, later) else {
                     job.due_at = later.map(timestamp);
@@ -333,6 +364,7 @@ impl JobBook {
                 if taken.len() > before {
                     used.add(taken.len() - before);
                     self.store.use_until(&queue.name, "", used.until)?;
+                    self.summary()?.used_until.insert(queue.name, used.until);
                 }
                 next = [next, used.next()].into_iter().flatten().min();
             }
@@ -403,6 +435,8 @@ impl JobBook {
         outcome: &Outcome,
         now: DateTime<Utc>,
     ) -> Result<Option<v1::Job>, StoreError> {
+        // It may have been stopping.
+        self.changes += 1;
         let known = self.summary()?.running.get(&job.id).filter(|known| known.deliveries == job.deliveries);
         let Some(mut known) = known.cloned() else { return Ok(None) };
         let mut kept = None;
@@ -419,12 +453,7 @@ impl JobBook {
             Outcome::Failed { error, begun } => {
                 let may_run = may_still_run(&known, error, *begun);
                 match after(&known, error, *begun, fastrand::f64()) {
-                    After::Again { .. }
-                        if !may_run
-                            && self
-                                .waiting(&known.method, &owned_key(&known.owner, &known.key))?
-                                .is_some() =>
-                    {
+                    After::Again { .. } if !may_run && self.is_replaced(&known)? => {
                         REPLACED.clone_into(&mut known.why);
                         end(&mut known, JobState::Cancelled, now);
                     }
@@ -490,6 +519,9 @@ impl JobBook {
     /// Ends a job that is not done. Returns it as it is now. A dead one does not count as dead any more.
     pub(crate) fn cancel(&mut self, mut job: v1::Job, now: DateTime<Utc>) -> Result<v1::Job, StoreError> {
         let before = job.state();
+        if before == JobState::Running {
+            self.stopping.push(job.clone());
+        }
         if before != JobState::Done {
             end(&mut job, JobState::Cancelled, now);
             self.update(before, &job, now, None)?;
@@ -499,7 +531,7 @@ impl JobBook {
 
     /// Removes some of the jobs that ended long ago. Returns whether there may be more.
     pub(crate) fn trim(&mut self, now: DateTime<Utc>) -> Result<bool, StoreError> {
-        self.writes += 1;
+        self.changes += 1;
         self.store.tidy(now.timestamp_millis())?;
         let kept =
             [(JobState::Done, KEEP_DONE), (JobState::Cancelled, KEEP_DONE), (JobState::Dead, KEEP_DEAD)];
@@ -507,8 +539,11 @@ impl JobBook {
         for (state, kept) in kept {
             more |= self.store.remove(state, (now - kept).timestamp_millis(), BATCH)? == BATCH;
         }
-        let (summary, store) = self.summary_and_store()?;
-        summary.recount(store)?;
+        match &mut self.summary {
+            Some(summary) if more => summary.recount(&mut *self.store)?,
+            // This also heals it if the database has lost writes in a failover.
+            summary => *summary = None,
+        }
         Ok(more)
     }
 }

@@ -164,8 +164,7 @@ pub(crate) async fn run(
     stop.run_until_cancelled(async { tokio::join!(looks, sends) }).await;
 }
 
-/// Jobs are taken at the end of each transaction. This makes sure that there is one when time has passed or nodes have
-/// changed, and removes old jobs.
+/// Looks for jobs that can run when time has passed or nodes have changed, and removes old jobs.
 async fn look(
     jobs: &Jobs,
     mut offers: watch::Receiver<Option<Arc<Offers>>>,
@@ -181,7 +180,11 @@ async fn look(
             _ = trim.tick() => true,
             Ok(()) = next_look.changed() => continue,
         };
-        match jobs.store(move |book| if trims { book.trim(Utc::now()) } else { Ok(false) }).await {
+        let more = match trims {
+            true => jobs.store(|book| book.trim(Utc::now())).await,
+            false => jobs.look().await.map(|()| false),
+        };
+        match more {
             Ok(true) => trim.reset_immediately(),
             Ok(false) => {}
             Err(error) => {
@@ -260,6 +263,8 @@ async fn deliver(
     let Some(outcome) = outcome else {
         // Whoever has cancelled it waits for this.
         let _ = jobs.ends.send(job.id.as_str().into());
+        // Another job can have its place. If this fails, there is another look soon.
+        let _ = jobs.look().await;
         return;
     };
     let id: Arc<str> = job.id.as_str().into();

@@ -4,8 +4,8 @@
 //! * [`book`]: what happens to jobs. [`retry`] decides what follows a failure, and [`rate`]
 //!   how many may begin.
 //! * [`deliver`]: sends jobs to nodes.
-//! * This module: a thread that writes what many callers ask for in one transaction. At the end of each, it takes the jobs
-//!   that can run, so that they need no write of their own.
+//! * This module: a thread that writes what many callers ask for in one transaction. If that has changed
+//!   something, it also takes the jobs that can run, so that they need no transaction of their own.
 
 pub(crate) mod book;
 mod codec;
@@ -89,7 +89,7 @@ pub(crate) struct Dispatch {
     offers: watch::Sender<Option<Arc<Offers>>>,
     /// The thread waits while this is full, so its receiver must not wait for the thread.
     taken: mpsc::Receiver<Taken>,
-    /// When there has to be a transaction, because jobs may be able to run then.
+    /// When to call [`Jobs::look`], because jobs may be able to run then.
     next_look: watch::Receiver<Option<DateTime<Utc>>>,
     /// See [`Jobs::lost`].
     lost: mpsc::Receiver<v1::Job>,
@@ -178,6 +178,18 @@ impl Jobs {
         Ok(done.map_err(|e| SupervisorError::Jobs { what: format!("jobs cannot be stored: {e}") })?)
     }
 
+    /// Takes the jobs that can run, although no job has changed.
+    ///
+    /// # Errors
+    /// Like [`store`](Self::store).
+    async fn look(&self) -> Result<(), Error> {
+        self.store(|book| {
+            book.changes += 1;
+            Ok(())
+        })
+        .await
+    }
+
     /// A check that fails if the disk is too full for new jobs. It may block.
     pub(crate) fn room(&self) -> impl FnOnce() -> Result<(), StoreError> + use<> {
         let dir = self.dir.clone();
@@ -199,8 +211,12 @@ impl Jobs {
     }
 
     pub(crate) fn running(&self) -> MutexGuard<'_, HashMap<String, CancellationToken>> {
-        self.running.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.running)
     }
+}
+
+fn lock(cancels: &Cancels) -> MutexGuard<'_, HashMap<String, CancellationToken>> {
+    cancels.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// The name of a state, for people and for metrics.
@@ -234,30 +250,33 @@ fn write(
     mut taker: Taker,
     stats: &watch::Sender<JobStats>,
 ) {
-    let (mut counted_writes, mut counted_at) = (None, Instant::now());
+    let (mut counted, mut counted_at) = (None, Instant::now());
     while let Some(first) = requests.blocking_recv() {
         if let Err(error) = book.begin() {
             first(Err(error))(Ok(()));
             taker.hand_over(None);
             continue;
         }
+        let before = book.changes;
         let mut replies = vec![first(Ok(&mut book))];
         while replies.len() < BATCH
             && let Ok(next) = requests.try_recv()
         {
             replies.push(next(Ok(&mut book)));
         }
-        let taken = taker.take(&mut book);
+        let taken = (book.changes != before).then(|| taker.take(&mut book));
         failpoint::reach("jobs-write");
         let committed = book.commit();
         failpoint::reach("jobs-written");
-        taker.hand_over(taken.filter(|_| committed.is_ok()));
+        if let Some(taken) = taken {
+            taker.hand_over(taken.filter(|_| committed.is_ok()));
+        }
         replies.into_iter().for_each(|reply| reply(committed.clone()));
-        if counted_writes != Some(book.writes)
+        if counted != Some(book.changes)
             && (requests.is_empty() || counted_at.elapsed() > STATS_INTERVAL)
             && let Ok(queues) = book.queues()
         {
-            (counted_writes, counted_at) = (Some(book.writes), Instant::now());
+            (counted, counted_at) = (Some(book.changes), Instant::now());
             let new = JobStats { queues, waits: Some(book.waits.clone()) };
             stats.send_if_modified(|known| std::mem::replace(known, new) != *known);
         }
@@ -267,6 +286,7 @@ fn write(
 impl Taker {
     /// Takes the jobs that can run, and says when to look again. `None` if that has failed.
     fn take(&mut self, book: &mut JobBook) -> Option<(Vec<Delivery>, Option<DateTime<Utc>>)> {
+        book.stopping.retain(|job| lock(&self.running).contains_key(&job.call_id));
         let offers = self.offers.borrow().clone().filter(|_| !self.taken.is_closed());
         let (Some(offers), now) = (offers, Utc::now()) else { return Some(Default::default()) };
         if now < self.paused_until {
@@ -287,7 +307,7 @@ impl Taker {
                 taken.into_iter().map(|delivery| (delivery, CancellationToken::new())).collect();
             let cancels =
                 taken.iter().map(|(delivery, cancel)| (delivery.job.call_id.clone(), cancel.clone()));
-            self.running.lock().unwrap_or_else(PoisonError::into_inner).extend(cancels);
+            lock(&self.running).extend(cancels);
             // This fails if the supervisor is ending. The next one asks for these jobs.
             let _ = self.taken.blocking_send(taken);
         }

@@ -11,10 +11,10 @@ use wardkeep_proto::v1::{self, JobState};
 use self::writes::Writes;
 use crate::{
     database::{
-        Bulk, Database, Row, StoreError, body, number,
+        Bulk, Database, Row, StoreError, Values, body, number,
         sqlite::{Schema, Sqlite},
     },
-    jobs::store::{Delivery, Line, Millis, Store},
+    jobs::store::{Delivery, Key, Line, Millis, Store},
 };
 
 /// "wdkj".
@@ -51,8 +51,14 @@ const OLDEST: &str =
 
 const NEXT: &str = "SELECT min(due) FROM job WHERE due IS NOT NULL";
 
-const WITH_KEY: &str =
-    "SELECT body FROM job WHERE method = ?1 AND key = ?2 AND ended IS NULL AND state != ?3";
+const WITH_KEY: Bulk = Bulk {
+    one: "SELECT body FROM job WHERE method = ?1 AND key = ?2 AND ended IS NULL AND state != ?3",
+    all: "SELECT body FROM unnest($1, $2, $3) AS wanted (method, key, running) JOIN job
+        ON job.method = wanted.method AND job.key = wanted.key WHERE ended IS NULL AND state != running",
+    types: &[Type::Text, Type::Text, Type::Integer],
+};
+
+const HIGHEST: &str = "SELECT id FROM job ORDER BY id DESC LIMIT ?1";
 
 const NEWEST: &str = "SELECT number FROM job WHERE queue = ?1 AND state = ?2 ORDER BY number DESC LIMIT ?3";
 
@@ -93,6 +99,19 @@ impl SqlJobs {
     pub(crate) fn in_memory() -> Box<dyn Store> {
         Self::on(Box::new(Sqlite::in_memory(&SCHEMA).unwrap()))
     }
+
+    /// Looks up jobs. If none are wanted, buffered writes can stay so.
+    fn jobs_with(
+        &mut self,
+        query: &Bulk,
+        wanted: impl Iterator<Item = Values>,
+    ) -> Result<Vec<v1::Job>, StoreError> {
+        let wanted: Vec<_> = wanted.collect();
+        if wanted.is_empty() {
+            return Ok(Vec::new());
+        }
+        self.db.read()?.query_all(query, wanted)?.iter().map(body).collect()
+    }
 }
 
 impl Store for SqlJobs {
@@ -126,8 +145,7 @@ impl Store for SqlJobs {
     }
 
     fn jobs(&mut self, ids: &[&str]) -> Result<Vec<v1::Job>, StoreError> {
-        let ids = ids.iter().map(|&id| vec![id.to_owned().into()]).collect();
-        self.db.read()?.query_all(&WITH_ID, ids)?.iter().map(body).collect()
+        self.jobs_with(&WITH_ID, ids.iter().map(|&id| vec![id.to_owned().into()]))
     }
 
     fn records(&mut self, id: &str) -> Result<Vec<v1::JobRecord>, StoreError> {
@@ -140,8 +158,15 @@ impl Store for SqlJobs {
         })
     }
 
-    fn waiting(&mut self, method: &str, key: &str) -> Result<Option<v1::Job>, StoreError> {
-        Ok(self.db.read()?.rows(WITH_KEY, params![method, key, RUNNING], body)?.into_iter().next())
+    fn highest_ids(&mut self, limit: usize) -> Result<Vec<String>, StoreError> {
+        self.db.read()?.rows(HIGHEST, params![number(limit)], |row| row.get(0))
+    }
+
+    fn waiting(&mut self, keys: Vec<Key>) -> Result<Vec<v1::Job>, StoreError> {
+        self.jobs_with(
+            &WITH_KEY,
+            keys.into_iter().map(|(method, key)| vec![method.into(), key.into(), RUNNING.into()]),
+        )
     }
 
     fn newest(&mut self, among: &[(String, i32)], limit: usize) -> Result<Vec<v1::Job>, StoreError> {
@@ -154,8 +179,7 @@ impl Store for SqlJobs {
             )?);
         }
         numbers.sort_unstable();
-        let newest = numbers.into_iter().rev().take(limit).map(|number| vec![number.into()]).collect();
-        self.db.read()?.query_all(&WITH_NUMBER, newest)?.iter().map(body).collect()
+        self.jobs_with(&WITH_NUMBER, numbers.into_iter().rev().take(limit).map(|number| vec![number.into()]))
     }
 
     fn runnable(&mut self, line: &Line, limit: usize) -> Result<Vec<(Millis, Delivery)>, StoreError> {
@@ -232,7 +256,7 @@ mod tests {
     #[test]
     fn an_index_serves_each_query() {
         let store = Sqlite::in_memory(&SCHEMA).unwrap();
-        for sql in [READY, FIRST, OLDEST, DUE, NEXT, WITH_KEY, NEWEST, OLD] {
+        for sql in [READY, FIRST, OLDEST, DUE, NEXT, WITH_KEY.one, HIGHEST, NEWEST, OLD] {
             let mut plan = store.db.prepare(&format!("EXPLAIN QUERY PLAN {sql}")).unwrap();
             let nothing = vec![None::<i64>; plan.parameter_count()];
             let steps =

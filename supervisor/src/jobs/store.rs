@@ -12,6 +12,9 @@ use crate::database::StoreError;
 /// Milliseconds since 1970, UTC.
 pub(crate) type Millis = i64;
 
+/// A method and an [`owned_key`].
+pub(crate) type Key = (String, String);
+
 /// A storage engine for jobs. All methods may block, and all are called from one thread. None may become slower with
 /// the number of jobs that wait.
 pub(crate) trait Store: Send {
@@ -44,8 +47,11 @@ pub(crate) trait Store: Send {
     /// Up to two jobs whose ID starts with `id`.
     fn records(&mut self, id: &str) -> Result<Vec<v1::JobRecord>, StoreError>;
 
-    /// The job with this method and [`owned_key`] that neither runs nor has ended.
-    fn waiting(&mut self, method: &str, key: &str) -> Result<Option<v1::Job>, StoreError>;
+    /// The highest IDs.
+    fn highest_ids(&mut self, limit: usize) -> Result<Vec<String>, StoreError>;
+
+    /// The jobs with one of these keys that neither run nor have ended, in any order.
+    fn waiting(&mut self, keys: Vec<Key>) -> Result<Vec<v1::Job>, StoreError>;
 
     /// The jobs that are in one of these queues and states, the newest first.
     fn newest(&mut self, among: &[(String, i32)], limit: usize) -> Result<Vec<v1::Job>, StoreError>;

@@ -35,7 +35,15 @@ impl JobBook {
         now: DateTime<Utc>,
     ) -> Result<Option<Used>, StoreError> {
         let Some(rate) = rate else { return Ok(None) };
-        Ok(Some(Used::new(rate, self.store.used_until(queue, key)?.unwrap_or_default(), now)))
+        let (summary, store) = self.summary_and_store()?;
+        let until = match summary.used_until.get(queue).filter(|_| key.is_empty()) {
+            Some(until) => *until,
+            None => store.used_until(queue, key)?.unwrap_or_default(),
+        };
+        if key.is_empty() {
+            summary.used_until.insert(queue.to_owned(), until);
+        }
+        Ok(Some(Used::new(rate, until, now)))
     }
 
     /// When a job with this key may begin, if not now. Otherwise it counts as begun.
@@ -71,7 +79,7 @@ impl JobBook {
             ..old
         };
         let is_default = queue == default_queue(&queue.name);
-        self.writes += 1;
+        self.changes += 1;
         self.store.set_queue(&queue.name, (!is_default).then_some(&queue))?;
         self.summary()?.settings = self.store.queues()?;
         Ok(self.queues()?.into_iter().find(|known| known.name == queue.name).unwrap_or(queue))

@@ -1,7 +1,7 @@
-//! What the rules need to know about the jobs at every turn. Only one supervisor writes to a store, so it can keep this
+//! What the rules need to know about the jobs in each transaction. Only one supervisor writes to a store, so it can keep this
 //! in memory. Its size does not depend on the number of jobs that wait.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use wardkeep_proto::v1::{self, JobPriority, JobState};
 
@@ -12,6 +12,9 @@ use crate::{
 
 /// How many jobs of a queue run at the same time, unless it has a limit of its own.
 const MOST_RUNNING: u32 = 64;
+
+/// How many of the highest IDs are kept.
+pub(super) const HIGHEST_IDS: usize = 2_000;
 
 /// See the [module](self).
 #[derive(Debug, Default)]
@@ -26,11 +29,17 @@ pub(super) struct Summary {
     pub(super) lines: BTreeMap<Line, Option<Millis>>,
     /// No job is due before this.
     pub(super) next_due: Option<Millis>,
+    /// What [`Store::used_until`] has said about queues.
+    pub(super) used_until: HashMap<String, f64>,
+    /// All IDs from the first one of these on, or all if there are fewer than [`HIGHEST_IDS`]. IDs usually begin with the
+    /// time, so this shows that a job is new without a query.
+    highest_ids: BTreeSet<String>,
 }
 
 impl Summary {
     pub(super) fn of(store: &mut dyn Store) -> Result<Self, StoreError> {
         let mut summary = Self { settings: store.queues()?, next_due: store.next_due()?, ..Self::default() };
+        summary.highest_ids = store.highest_ids(HIGHEST_IDS)?.into_iter().collect();
         summary.recount(store)?;
         let mut busy = Vec::new();
         for (queue, service, state) in summary.counts.keys() {
@@ -70,6 +79,12 @@ impl Summary {
         })
     }
 
+    /// Whether a job with this ID might be stored.
+    pub(super) fn may_have(&self, id: &str) -> bool {
+        let is_lower = || self.highest_ids.first().is_some_and(|first| id < first.as_str());
+        self.highest_ids.contains(id) || self.highest_ids.len() == HIGHEST_IDS && is_lower()
+    }
+
     /// The settings of a queue.
     pub(super) fn queue(&self, name: &str) -> v1::JobQueue {
         self.settings.iter().find(|queue| queue.name == name).cloned().unwrap_or_else(|| default_queue(name))
@@ -90,6 +105,10 @@ impl Summary {
         let count = |state: JobState| (queue.clone(), service.to_owned(), state as i32);
         let line = || Line { queue: queue.clone(), service: service.to_owned(), priority: job.priority };
         *self.counts.entry(count(job.state())).or_default() += 1;
+        if before.is_none() && self.highest_ids.insert(job.id.clone()) && self.highest_ids.len() > HIGHEST_IDS
+        {
+            self.highest_ids.pop_first();
+        }
         if before == Some(JobState::Waiting) {
             // It may have been the oldest.
             self.lines.entry(line()).and_modify(|oldest| *oldest = None);
@@ -129,6 +148,7 @@ impl Summary {
         for (line, oldest) in self.lines.iter().filter(|(_, oldest)| oldest.is_some()) {
             assert_eq!(Some(oldest), real.lines.get(line));
         }
+        assert!(real.highest_ids.iter().all(|id| self.may_have(id)));
         assert!(real.next_due.is_none_or(|real| self.next_due.is_some_and(|due| due <= real)));
     }
 }

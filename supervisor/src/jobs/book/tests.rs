@@ -230,10 +230,52 @@ fn nothing_is_committed_if_the_write_of_an_earlier_part_fails(store: Box<dyn Sto
     book.begin().unwrap();
     book.atomically(|book| book.add(vec![new("b", "")], now())).unwrap();
     book.atomically(|book| book.store.insert(&known, None, Vec::new())).unwrap();
-    book.atomically(|book| book.add(vec![new("c", "")], now())).unwrap_err();
+    book.atomically(|book| book.find("b").map(drop)).unwrap_err();
     book.commit().unwrap_err();
     assert_eq!(book.queues().unwrap()[0].counts[0].jobs, 1);
     assert_eq!(ids(&taken(&mut book, now())), ["a"]);
+}
+
+fn a_job_is_added_once_however_old_or_odd_its_id_is(store: Box<dyn Store>) {
+    let mut book = JobBook::open(store, now()).unwrap();
+    let many =
+        |from: usize| (from..from + summary::HIGHEST_IDS + 10).map(|n| new(&format!("{n:05}"), "")).collect();
+    let write = |book: &mut JobBook, jobs| {
+        book.begin().unwrap();
+        book.add(jobs, now()).unwrap();
+        book.commit().unwrap();
+    };
+    write(&mut book, vec![new("zzz", "")]);
+    write(&mut book, many(5));
+    write(&mut book, many(5));
+    let mut book = JobBook::open(book.store, now()).unwrap();
+    write(&mut book, many(0));
+    write(&mut book, vec![new("zzz", ""), new("zz", "")]);
+    let counted = book.store.counts().unwrap()[0].1.jobs as usize;
+    assert_eq!(counted, summary::HIGHEST_IDS + 10 + 5 + 2);
+}
+
+fn keys_replace_each_other_within_a_batch(store: Box<dyn Store>) {
+    let mut book = JobBook::open(store, now()).unwrap();
+    book.add(vec![new("a", "k"), new("b", "l"), new("c", "m")], now()).unwrap();
+    book.begin().unwrap();
+    book.add(vec![new("d", "k"), new("e", "l"), new("f", "k"), new("c", "m")], now()).unwrap();
+    book.commit().unwrap();
+    assert_eq!(ids(&taken(&mut book, now())), ["c", "e", "f"]);
+}
+
+fn a_cancelled_job_holds_its_key_and_its_place_until_it_has_stopped(store: Box<dyn Store>) {
+    let mut book = JobBook::open(store, now()).unwrap();
+    limit(&mut book, v1::ChangeQueueRequest { concurrency: Some(2), ..Default::default() });
+    add(&mut book, new("a", "k"));
+    let running = taken(&mut book, now()).remove(0);
+    book.add(vec![new("b", "k"), new("c", ""), new("d", "")], now()).unwrap();
+    book.cancel(running, now()).unwrap();
+    let meanwhile = [(); 3].map(|()| taken(&mut book, now())).concat();
+    assert_eq!(ids(&meanwhile), ["c"]);
+    book.stopping.clear();
+    limit(&mut book, v1::ChangeQueueRequest { concurrency: Some(3), ..Default::default() });
+    assert_eq!(ids(&taken(&mut book, now() + SHORT_PAUSE)), ["d", "b"]);
 }
 
 /// Makes a test of each function, for each engine.
@@ -274,4 +316,7 @@ on_every_engine!(
     old_jobs_are_removed_and_the_counts_are_right,
     many_jobs_are_written_together_and_a_part_that_fails_leaves_nothing,
     nothing_is_committed_if_the_write_of_an_earlier_part_fails,
+    a_job_is_added_once_however_old_or_odd_its_id_is,
+    keys_replace_each_other_within_a_batch,
+    a_cancelled_job_holds_its_key_and_its_place_until_it_has_stopped,
 );

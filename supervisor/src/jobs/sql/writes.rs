@@ -58,7 +58,7 @@ enum Write {
 #[derive(Clone, Copy)]
 enum Part {
     /// Its writes are those that wait, from this one on.
-    Waits(usize),
+    Buffered(usize),
     HasSavepoint,
 }
 
@@ -82,18 +82,19 @@ impl Writes {
 
     pub(super) fn savepoint(&mut self) {
         if let Some(transaction) = &mut self.transaction {
-            transaction.part = Some(Part::Waits(transaction.waiting.len()));
+            transaction.part = Some(Part::Buffered(transaction.waiting.len()));
         }
     }
 
     pub(super) fn release(&mut self, keep: bool) -> Result<(), StoreError> {
         let Some(transaction) = &mut self.transaction else { return Ok(()) };
         match transaction.part.take() {
-            Some(Part::Waits(from)) if !keep => transaction.waiting.truncate(from),
+            Some(Part::Buffered(from)) if !keep => transaction.waiting.truncate(from),
             Some(Part::HasSavepoint) => {
                 if !keep {
                     transaction.waiting.clear();
-                    // A query is sent at once. In one batch with the COMMIT, this could undo the failure of an earlier part.
+                    // As a query, it is sent at once. If it were sent together with the COMMIT, it could hide that an earlier
+                    // statement has failed.
                     self.db.query("ROLLBACK TO part", &[])?;
                 }
                 self.db.execute("RELEASE part", &[])?;
@@ -105,15 +106,15 @@ impl Writes {
 
     /// The database with all writes so far, for a query.
     pub(super) fn read(&mut self) -> Result<&mut dyn Database, StoreError> {
-        self.sent(false)
+        self.flushed(false)
     }
 
     /// The same for a statement that writes.
     pub(super) fn write(&mut self) -> Result<&mut dyn Database, StoreError> {
-        self.sent(true)
+        self.flushed(true)
     }
 
-    fn sent(&mut self, will_write: bool) -> Result<&mut dyn Database, StoreError> {
+    fn flushed(&mut self, will_write: bool) -> Result<&mut dyn Database, StoreError> {
         if let Some(transaction) = &mut self.transaction {
             transaction.send(&mut *self.db, will_write)?;
         }
@@ -190,7 +191,7 @@ impl Transaction {
         }
         self.waiting_bytes = 0;
         let mut waiting = std::mem::take(&mut self.waiting);
-        if let Some(Part::Waits(from)) = &mut self.part {
+        if let Some(Part::Buffered(from)) = &mut self.part {
             let own = waiting.split_off(std::mem::take(from));
             execute(db, std::mem::replace(&mut waiting, own))?;
             if will_write || !waiting.is_empty() {
