@@ -10,6 +10,7 @@ use std::{
 
 use tokio::runtime::Runtime;
 use tonic::{Request, Response, Status, transport::Channel};
+use tonic_health::pb::{HealthCheckRequest, health_client::HealthClient};
 use wardkeep::supervisor::{SharedStore, Supervisor};
 use wardkeep_client::{Job, Jobs};
 use wardkeep_node::{Node, Ward};
@@ -189,6 +190,7 @@ pub fn measure(rounds: usize) -> Result<Report, Box<dyn std::error::Error>> {
         contestants.into(),
     );
     let goals = compared.iter().flat_map(|[speed, again]| goals(speed, again)).collect();
+    let notes = vec![bound(compared.iter().map(|[speed, _]| speed))];
     Ok(Report {
         group: "jobs".into(),
         title: "Jobs".into(),
@@ -196,8 +198,27 @@ pub fn measure(rounds: usize) -> Result<Report, Box<dyn std::error::Error>> {
         rounds,
         tables: compared.into_iter().flatten().chain([waiting]).collect(),
         goals,
+        notes,
         ..Default::default()
     })
+}
+
+/// The note about what limits a caller that adds one job after another.
+fn bound<'a>(speeds: impl Iterator<Item = &'a Table>) -> String {
+    let (file, _kept) = new_file();
+    let trip = child::figures_of(ours(WARDKEEP, "trip", &file))[0];
+    let times = speeds.map(|speed| {
+        let best = speed.rows[1..].iter().map(|peer| speed.median(&peer.name, 0)).fold(0.0, f64::max);
+        let (ours, theirs) = (1e6 / speed.median(WARDKEEP, 0), 1e6 / best);
+        format!("{}: {ours:.0} µs, and {theirs:.0} µs with the fastest of the others.", speed.name)
+    });
+    format!(
+        "What limits adding jobs one by one: the others write to their store from the caller's process. wardkeep's \
+        caller goes through the supervisor, and a call to it takes {trip:.0} µs even if it does nothing. This is the time \
+        for one job. {} With PostgreSQL, each transaction also checks the supervisor's lease and updates the counts, and no \
+        statement is prepared, so that it works behind a pooler. Callers that add jobs at the same time share one transaction.",
+        times.collect::<Vec<_>>().join(" ")
+    )
 }
 
 fn goals(speed: &Table, again: &Table) -> Vec<Goal> {
@@ -314,7 +335,11 @@ async fn supervisor(place: &str) -> (String, Jobs) {
 }
 
 fn client(uri: &str) -> JobsClient<Channel> {
-    JobsClient::new(node_endpoint(uri).expect("the address is valid").connect_lazy())
+    JobsClient::new(channel(uri))
+}
+
+fn channel(uri: &str) -> Channel {
+    node_endpoint(uri).expect("the address is valid").connect_lazy()
 }
 
 async fn node(uri: &str) {
@@ -344,6 +369,14 @@ pub fn job_of_child(args: &[String]) {
         add(&jobs, FIRST).await;
         let (begin, mut added) = (Instant::now(), 0);
         match what.as_str() {
+            "trip" => {
+                let mut health = HealthClient::new(channel(&uri));
+                while begin.elapsed() < LASTS {
+                    health.check(HealthCheckRequest::default()).await.expect("the supervisor answers");
+                    added += 1;
+                }
+                vec![begin.elapsed().as_secs_f64() * 1e6 / f64::from(added)]
+            }
             "add" => {
                 while begin.elapsed() < LASTS {
                     add(&jobs, 0).await;

@@ -120,8 +120,10 @@ fn bound(busy: &Table) -> String {
 }
 
 const DEFAULTS: &str = "What limits the default set-ups: client and server share two cores, so a call costs \
-    what both use together. With 64 calls in flight, the clients wait for whole batches of replies, and for a \
-    part of the time neither side has anything to do.";
+    what both use together. With 64 calls in flight, tonic writes almost each call by itself, and wardkeep writes many \
+    together. With 512, both keep the two cores busy, and the writes that wardkeep saves only pay for what it does in \
+    addition: IDs, the choice of a member, admission, and the checks of each reply. With one call in flight, each \
+    thread has slept and its caches are cold, so the time follows the amount of code that a call runs through.";
 
 /// A server and its only client.
 pub struct Pair<W> {

@@ -50,6 +50,9 @@ pub const NOTE: &str = "With its default settings, tonic's client closes a conne
     wardkeep's client lifts that limit, and small late frames do not use up its window. After two million \
     cancels it replaces the connection, between calls. This does not count as a lost connection.";
 
+/// A flood fails if nothing is cancelled for so long.
+const STUCK: Duration = Duration::from_secs(20);
+
 /// Number of floods that share the cancels.
 const WAYS: u64 = 4;
 
@@ -174,10 +177,16 @@ async fn flood(way: &str, at_a_time: usize, cancels: u64) -> Vec<f64> {
         });
     }
     let (mut early, mut late) = (Means::default(), Means::default());
-    let mut cancelled = 0;
+    let (mut cancelled, mut last_progress) = (0, Instant::now());
     while cancelled < cancels {
         tokio::time::sleep(Duration::from_millis(10)).await;
-        cancelled = way.cancelled();
+        if std::mem::replace(&mut cancelled, way.cancelled()) < cancelled {
+            last_progress = Instant::now();
+        }
+        assert!(
+            last_progress.elapsed() < STUCK,
+            "no call has been cancelled for {STUCK:?}, after {cancelled}"
+        );
         if (cancels / 20..cancels / 20 * 3).contains(&cancelled) {
             early.look();
         } else if cancelled >= cancels / 10 * 9 {

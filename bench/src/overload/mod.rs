@@ -78,13 +78,17 @@ pub fn measure(rounds: usize) -> Report {
         rounds,
         tables,
         goals,
-        notes: vec![NOTE_ON_LIMITS.to_owned(), NOTE.to_owned()],
+        notes: vec![NOTE_ON_LIMITS.to_owned(), NOTE.to_owned(), NOTE_ON_REFUSALS.to_owned()],
         ..Default::default()
     }
 }
 
 const NOTE: &str = "Calls that compute for several milliseconds without a pause also keep tokio from looking at its sockets \
     and timers: it does so after 61 polls, unless it runs out of work. A node makes pauses between such calls.";
+
+const NOTE_ON_REFUSALS: &str = "What limits the answers if calls compute: the server has one core, which also has to read \
+    and refuse the other calls. At ten times the capacity, these are nine for each call of 5 ms. If a refusal takes 30 µs, \
+    system calls included, that is 5 % of the core.";
 
 const NOTE_ON_LIMITS: &str = "A limit on the number of calls in progress cannot protect a service that computes without \
     a pause: with one thread, only one such call is ever in progress, and all others wait for the thread. A node \
