@@ -30,9 +30,6 @@ const SLOW_CALLS: f64 = 256.0;
 /// So many calls tell how long they usually take.
 const MANY_CALLS: f64 = 10.0;
 
-/// The first trial after an overload was noticed goes down to this share of the limit.
-const BIG_STEP_DOWN: f64 = 0.25;
-
 const BIG_STEP_UP: f64 = 2.0;
 
 const STEP_DOWN: f64 = 0.67;
@@ -81,6 +78,12 @@ impl Window {
     /// Calls per second.
     pub(crate) fn throughput(&self) -> f64 {
         self.ended / self.span
+    }
+
+    /// How many calls at a time this throughput takes, by Little's law. Unlike `inside`, it leaves out calls that have
+    /// just begun to pile up.
+    fn needed(&self) -> f64 {
+        self.throughput() * self.duration
     }
 }
 
@@ -156,7 +159,7 @@ impl Trial {
         let limit = self.current.limit;
         if self.other.limit < limit && needed > 0.0 {
             let is_far = self.confirmations < 2 && limit > 2.0 * needed + 1.0;
-            let other = if is_far { 1.6 * needed } else { self.other.limit.max(needed) };
+            let other = if is_far { 1.6 * needed } else { self.other.limit.max(1.1 * needed) };
             self.other = if other.round() < limit {
                 Level::new(other)
             } else {
@@ -211,8 +214,7 @@ impl AdaptiveLimit {
 
     /// All calls of the last moments began late, and the ward itself has kept the threads busy.
     pub(crate) fn begins_late(&mut self, inside: usize, begun: usize) {
-        // By Little's law, the ward worked on so many when it was calm.
-        let usual = self.calm.map_or(1.0, |calm| calm.throughput() * calm.duration * 1.5);
+        let usual = self.calm.map_or(1.0, |calm| calm.needed() * 1.5);
         let needed = f64::max(begun as f64, usual);
         if needed * 2.0 + FEW_CALLS >= self.get().unwrap_or(usize::MAX).min(inside) as f64 {
             return;
@@ -256,7 +258,7 @@ impl AdaptiveLimit {
             trial.rest -= now.span;
             return;
         }
-        let usual = calm.inside.ceil();
+        let usual = calm.needed().ceil();
         let is_small = usual > trial.current.limit.max(trial.other.limit);
         if is_small && trial.confirmations == 0 && now.duration < 1.5 * calm.duration {
             // Calls take as long as usual again, so the cause of the overload may have gone.
@@ -272,13 +274,7 @@ impl AdaptiveLimit {
                 if is_up && trial.guessed && gains_much {
                     self.ignored_signs = IGNORED_SIGNS;
                 }
-                let step = if is_up {
-                    BIG_STEP_UP
-                } else if trial.is_big() {
-                    BIG_STEP_DOWN
-                } else {
-                    STEP_DOWN
-                };
+                let step = if is_up { BIG_STEP_UP } else { STEP_DOWN };
                 *trial = Trial { guessed: trial.guessed, ..Trial::new(trial.other, step) };
                 trial.aim(calm);
             }
@@ -309,7 +305,7 @@ impl AdaptiveLimit {
         let harmless = if now.quick > OVERTAKING { SLOW_CALLS } else { FEW_CALLS };
         if slow && now.inside > 3.0 * calm.inside + harmless && !more_end {
             // By Little's law, this many calls were in progress when they did not hinder each other.
-            let needed = (now.throughput() * calm.duration).max(calm.inside);
+            let needed = (now.throughput() * calm.duration).max(calm.needed());
             let current = Level { limit: now.inside.ceil(), ended: now.ended, span: now.span };
             let other = Level::new(f64::max(needed * 1.5, 4.0));
             return Some(Trial { other, on_other: true, ..Trial::new(current, STEP_DOWN) });
@@ -332,5 +328,35 @@ impl AdaptiveLimit {
         } else {
             *trial = Trial::new(Level::new((limit * 1.5).max(limit + 1.0)), STEP_DOWN);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn calls_that_have_just_begun_to_pile_up_do_not_raise_the_limit() {
+        let window = |per_second: f64, inside, duration| Window {
+            span: 20.0 / per_second,
+            ended: 20.0,
+            inside,
+            duration,
+            delay: 0.0,
+            waited: 0.0,
+            quick: 0.0,
+        };
+        let mut limit = AdaptiveLimit::default();
+        limit.observe(&window(90.0, 5.4, 0.06));
+        // The overload has begun, but the calls that end are still from before.
+        limit.observe(&window(100.0, 19.0, 0.06));
+        limit.observe(&window(190.0, 140.0, 0.13));
+        // 190 calls a second of 60 ms each need 11.4 places.
+        assert_eq!(limit.get(), Some(17));
+
+        // Nor are they tried as a limit later.
+        limit.trial = Some(Trial::new(Level::new(12.0), STEP_DOWN));
+        limit.observe(&Window { waited: 1.0, ..window(190.0, 12.0, 0.063) });
+        assert!(limit.get() <= Some(12), "{limit:?}");
     }
 }
