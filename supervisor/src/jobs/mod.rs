@@ -20,12 +20,15 @@ use std::{
     path::Path,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     thread,
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use chrono::{DateTime, TimeDelta, Utc};
 use nix::sys::statvfs::statvfs;
-use tokio::sync::{broadcast, mpsc, oneshot, watch};
+use tokio::{
+    sync::{broadcast, mpsc, oneshot, watch},
+    time::Instant,
+};
 use tokio_util::sync::CancellationToken;
 use wardkeep_proto::{Error, v1};
 
@@ -83,7 +86,7 @@ type Cancels = Arc<Mutex<HashMap<String, CancellationToken>>>;
 /// Jobs that are stored as running, and have to be sent.
 type Taken = Vec<(Delivery, CancellationToken)>;
 
-/// Connects the thread with whoever sends the jobs.
+/// The channels between the thread that writes jobs and [`deliver::run`], which sends them to nodes.
 pub(crate) struct Dispatch {
     /// No job is taken while this is `None`.
     offers: watch::Sender<Option<Arc<Offers>>>,
