@@ -3,7 +3,6 @@
 
 use std::{
     future::poll_fn,
-    pin::pin,
     sync::{Arc, atomic::Ordering::Relaxed},
     task::Poll,
 };
@@ -91,30 +90,27 @@ impl Call {
     ) -> Response<Body> {
         let incarnation = self.incarnation();
         // All of it runs within the request's context, so that every error records the hops of the request.
-        // Pinned here, because each wrapper that owned the future would copy it.
-        let answered = {
-            let answer = pin!(async {
-                tokio::select! {
-                    biased;
-                    // Checked first: a handler that notices the cancellation may return an error of its own, but
-                    // the caller must get ours.
-                    () = self.already_cancelled() => Err(self.error_after_start()),
-                    answered = handler => {
-                        if let Some(permit) = &guard.permit {
-                            permit.answered();
-                        }
-                        // The fence: replies of an aborted incarnation are dropped and counted.
-                        if incarnation.is_aborted() {
-                            self.live.fence();
-                            return Err(self.error_after_start());
-                        }
-                        answered
+        let guarded = context::scope(self.context().clone(), async {
+            tokio::select! {
+                biased;
+                // Checked first: a handler that notices the cancellation may return an error of its own, but
+                // the caller must get ours.
+                () = self.already_cancelled() => Err(self.error_after_start()),
+                answered = handler => {
+                    if let Some(permit) = &guard.permit {
+                        permit.answered();
                     }
-                    () = self.cancelled_or_expired() => Err(self.error_after_start()),
+                    // The fence: replies of an aborted incarnation are dropped and counted.
+                    if incarnation.is_aborted() {
+                        self.live.fence();
+                        return Err(self.error_after_start());
+                    }
+                    answered
                 }
-            });
-            context::scope(self.context().clone(), answer).instrument(self.span.clone()).await
-        };
+                () = self.cancelled_or_expired() => Err(self.error_after_start()),
+            }
+        });
+        let answered = guarded.instrument(self.span.clone()).await;
         // What a stream does from now on is not noted. Otherwise subscriptions would be in progress at every death.
         guard.progress.answered();
         if let Some(attempt) = self.attempt() {
