@@ -113,18 +113,17 @@ impl RequestContext {
     /// Reads the context of an incoming request. Missing or unreadable headers get a default: a new ID,
     /// attempt 1, no deadline.
     pub fn from_headers(method: &str, headers: &HeaderMap, now: Instant) -> Self {
-        let names = [REQUEST_ID, ATTEMPT, HOPS, GRPC_TIMEOUT, TRACEPARENT];
-        let [request_id, attempt, received, timeout, traceparent] = find_headers(headers, &names);
-        let request_id = request_id.and_then(id);
+        let text = |name: &HeaderName| find_header(headers, name).and_then(|v| v.to_str().ok());
+        let request_id = id(headers, &REQUEST_ID);
         let identified = request_id.is_some();
-        let attempt = text(attempt).filter(|_| identified).and_then(|t| t.parse().ok());
-        let received = received.filter(|_| identified).cloned();
+        let attempt = if identified { text(&ATTEMPT).and_then(|t| t.parse().ok()) } else { None };
+        let received = if identified { find_header(headers, &HOPS).cloned() } else { None };
         Self {
             request_id: request_id.unwrap_or_else(new_id),
             attempt: attempt.unwrap_or(1),
             method: method.into(),
-            deadline: now + text(timeout).and_then(parse_timeout).unwrap_or(NEVER).min(NEVER),
-            traceparent: text(traceparent).filter(|t| is_traceparent(t)).map(Into::into),
+            deadline: now + text(&GRPC_TIMEOUT).and_then(parse_timeout).unwrap_or(NEVER).min(NEVER),
+            traceparent: text(&TRACEPARENT).filter(|t| is_traceparent(t)).map(Into::into),
             identified,
             chain: Some(Arc::new(HopChain { received, ..Default::default() })),
         }
@@ -274,27 +273,8 @@ fn first_hop() -> Option<HeaderValue> {
     FIRST.get_or_init(|| write_hops(vec![v1::Hop { machine: machine(), ..Default::default() }])).clone()
 }
 
-/// The first value of each of these headers.
-fn find_headers<'a, const N: usize>(
-    headers: &'a HeaderMap,
-    names: &[HeaderName; N],
-) -> [Option<&'a HeaderValue>; N] {
-    let (names, mut found) = (names.each_ref().map(HeaderName::as_str), [None; N]);
-    for (name, value) in headers {
-        let name = name.as_str();
-        if let Some(at) = names.iter().position(|wanted| *wanted == name) {
-            found[at].get_or_insert(value);
-        }
-    }
-    found
-}
-
-fn text(header: Option<&HeaderValue>) -> Option<&str> {
-    header?.to_str().ok()
-}
-
-fn id(header: &HeaderValue) -> Option<Uuid> {
-    Uuid::try_parse_ascii(header.as_bytes()).ok()
+fn id(headers: &HeaderMap, name: &HeaderName) -> Option<Uuid> {
+    find_header(headers, name).and_then(|v| Uuid::try_parse_ascii(v.as_bytes()).ok())
 }
 
 /// Identifies an incoming call, whatever its attempt. `None` if it has no request ID, or one that other calls
@@ -305,7 +285,7 @@ pub fn call_id(headers: &HeaderMap, context: &RequestContext) -> Option<Uuid> {
         return None;
     }
     let is_first = || context.received().is_none_or(is_one_hop) || context.hops().len() <= 1;
-    find_header(headers, &CALL_ID).and_then(id).or_else(|| is_first().then_some(context.request_id))
+    id(headers, &CALL_ID).or_else(|| is_first().then_some(context.request_id))
 }
 
 /// When an ID was created, if it has the time in it (UUID version 7).

@@ -363,8 +363,7 @@ impl JobBook {
             if let Some(used) = &mut used {
                 if taken.len() > before {
                     used.add(taken.len() - before);
-                    self.store.use_until(&queue.name, "", used.until)?;
-                    self.summary()?.used_until.insert(queue.name, used.until);
+                    self.store_used(&queue.name, "", used)?;
                 }
                 next = [next, used.next()].into_iter().flatten().min();
             }

@@ -46,6 +46,15 @@ impl JobBook {
         Ok(Some(Used::new(rate, until, now)))
     }
 
+    /// Stores what [`used`](Self::used) returns from now on.
+    pub(super) fn store_used(&mut self, queue: &str, key: &str, used: &Used) -> Result<(), StoreError> {
+        self.store.use_until(queue, key, used.until)?;
+        if key.is_empty() {
+            self.summary()?.used_until.insert(queue.to_owned(), used.until);
+        }
+        Ok(())
+    }
+
     /// When a job with this key may begin, if not now. Otherwise it counts as begun.
     pub(super) fn key_is_over_its_rate(
         &mut self,
@@ -58,7 +67,7 @@ impl JobBook {
         let later = used.next();
         if later.is_none() {
             used.add(1);
-            self.store.use_until(&queue.name, key, used.until)?;
+            self.store_used(&queue.name, key, &used)?;
         }
         Ok(later)
     }
