@@ -213,7 +213,10 @@ impl Incarnation {
 
     /// The error of a ward whose Rust code has stalled, with what it is doing.
     pub(crate) async fn inspect(&self) -> Option<Error> {
-        let activities = self.tracker.as_ref()?.inspect(Instant::now() + INSPECTION_TIME).await;
+        let tracker = self.tracker.as_ref()?;
+        // The first stack of a process reads its executable. If that happened in a poll, the poll would seem to block.
+        wardkeep_proto::error::Frames::capture();
+        let activities = tracker.inspect(Instant::now() + INSPECTION_TIME).await;
         let error = Error::from(NodeError::Stalled(activities.first()?.what.clone()));
         Some(error.of_program(&self.ward, Vec::new()).doing(activities))
     }
