@@ -139,7 +139,12 @@ pub(crate) fn details(ward: &Ward, now: DateTime<Utc>) -> Table {
     if ward.state() == WardState::Running {
         table.fact("verdict", word(ward.verdict()));
     }
-    table.fact("incarnation", format!("{}, up {}", ward.incarnation, age(ward.started_at, now)));
+    let incarnation = match ward.state() {
+        _ if ward.started_at.is_none() => ward.incarnation.to_string(),
+        WardState::Running => format!("{}, up {}", ward.incarnation, age(ward.started_at, now)),
+        _ => format!("{}, started {} ago", ward.incarnation, age(ward.started_at, now)),
+    };
+    table.fact("incarnation", incarnation);
     table.fact("restarts", format!("{} ({})", ward.restarts, word(spec.restart())));
     table.fact("group", &spec.group);
     table.fact("work", work);
