@@ -295,6 +295,10 @@ pub(crate) async fn join(session: &Session, args: &JoinArgs) -> Result<Exit, Fai
         Role::Proxy => "wardkeep proxy --listen 0.0.0.0:7600",
         Role::Client => "wardkeep call SERVICE/METHOD JSON",
     };
+    let next = match *dir == wardkeep_tls::default_dir() {
+        true => next.to_owned(),
+        false => format!("{next} --tls-dir {}", dir.display()),
+    };
     let replaced = replaced.map(|old| format!(" It replaces that of {old}.")).unwrap_or_default();
     let text = format!("Joined as {identity}. The certificate is in {}.{replaced}", dir.display());
     let document = json!({ "schema": "wardkeep.join/v1", "identity": identity.to_string(), "dir": dir.display().to_string() });
