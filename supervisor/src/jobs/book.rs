@@ -6,13 +6,11 @@ mod queues;
 #[cfg(test)]
 mod simulation;
 mod summary;
+mod take;
 #[cfg(test)]
 mod tests;
 
-use std::{
-    collections::{BTreeMap, BTreeSet, HashMap, hash_map::Entry},
-    time::Duration,
-};
+use std::collections::{BTreeMap, BTreeSet, HashMap, hash_map::Entry};
 
 use chrono::{DateTime, Utc};
 use wardkeep_proto::{
@@ -28,8 +26,8 @@ use crate::{
     failpoint,
     fleet::tally::Histogram,
     jobs::{
-        retry::{After, MOST_FAILURES, UNSURE, after},
-        store::{Delivery, Key, Line, Store, millis, owned_key, service_of},
+        retry::{After, after},
+        store::{Key, Store, millis, owned_key},
     },
 };
 
@@ -41,13 +39,6 @@ const KEEP_DEAD: chrono::TimeDelta = chrono::TimeDelta::days(30);
 
 /// Most rows to change in one call of `take` or `trim`.
 const BATCH: usize = 500;
-
-/// A job is dead if so many nodes were lost while it ran: it may be what kills them. Otherwise it would go through the
-/// whole fleet.
-const MOST_LOSSES: u32 = 3;
-
-/// Pause of a [suspect](is_suspect) while each node runs another one, and of a job while one with its key is stopping.
-const SHORT_PAUSE: chrono::TimeDelta = chrono::TimeDelta::milliseconds(250);
 
 /// Bounds of a histogram, in seconds.
 const WAIT_BUCKETS: &[f64] = &[0.01, 0.1, 1.0, 10.0, 60.0, 600.0, 3_600.0, 36_000.0];
@@ -68,9 +59,6 @@ pub(crate) struct JobBook {
 /// Time for nodes to connect to a new supervisor.
 const CONNECTING: chrono::TimeDelta = chrono::TimeDelta::seconds(5);
 
-/// Pause before the next look for the node on which a job may still run.
-const ABSENT: chrono::TimeDelta = chrono::TimeDelta::seconds(3);
-
 const REPLACED: &str = "a later job with its key replaces it";
 
 const REPLY_LOST: &str = "it was carried out, but its node no longer had the reply";
@@ -87,17 +75,11 @@ pub(crate) struct Offers {
     pub(crate) draining: Vec<Place>,
 }
 
+#[cfg(test)]
 impl Offers {
     /// One service that is ready in these places.
-    #[cfg(test)]
     fn of(service: &str, places: Vec<Place>) -> Self {
         Self { ready: [(service.to_owned(), places)].into(), draining: Vec::new() }
-    }
-
-    /// Whether the node that got this job last can be asked for its reply.
-    fn can_ask_for(&self, job: &v1::Job) -> bool {
-        let ready = self.ready.get(service_of(&job.method)).into_iter().flatten();
-        ready.chain(&self.draining).any(|(node, boot)| (node, boot) == (&job.node, &job.boot_id))
     }
 }
 
@@ -128,12 +110,6 @@ fn key_of(job: &v1::Job) -> Key {
 
 fn has_ended(job: &v1::Job) -> bool {
     matches!(job.state(), JobState::Done | JobState::Dead | JobState::Cancelled)
-}
-
-/// Whether a job is dead if one more node is lost while it runs. A node gets only one such job at a time. Otherwise the
-/// job that kills would take those that ran beside it with it.
-fn is_suspect(job: &v1::Job) -> bool {
-    job.losses + 1 >= MOST_LOSSES
 }
 
 /// Whether a job may still run on its node after its delivery has failed.
@@ -172,14 +148,6 @@ impl JobBook {
             unknown => unknown.insert(Summary::of(&mut *self.store)?),
         };
         Ok((summary, &mut *self.store))
-    }
-
-    /// The places that must not get this job now.
-    fn places_to_avoid(&mut self, job: &v1::Job) -> Result<Vec<Place>, StoreError> {
-        if !is_suspect(job) {
-            return Ok(Vec::new());
-        }
-        Ok(self.summary()?.running.values().filter(|other| is_suspect(other)).map(place_of).collect())
     }
 
     pub(crate) fn begin(&mut self) -> Result<(), StoreError> {
@@ -287,144 +255,6 @@ impl JobBook {
             summary.stored(before, job, ready);
         }
         ready
-    }
-
-    /// The lines whose jobs could be sent, in the order in which they get their turns.
-    fn lines_to_serve(&mut self, offers: &Offers) -> Result<Vec<Line>, StoreError> {
-        let (summary, store) = self.summary_and_store()?;
-        let can_run =
-            |line: &&Line| offers.ready.contains_key(&line.service) && summary.room_in(&line.queue) > 0;
-        let lines: Vec<_> = summary.lines.keys().filter(can_run).collect();
-        // Services in the same queue share its room. The line whose next job is the most important, and then the oldest,
-        // comes first.
-        let mut ranked = Vec::new();
-        for of_queue in lines.chunk_by(|one, other| one.queue == other.queue) {
-            let is_shared = of_queue.iter().any(|line| line.service != of_queue[0].service);
-            for &line in of_queue {
-                let first = if is_shared { store.first_runnable(line)? } else { None };
-                ranked.push((line.priority, first, line.clone()));
-            }
-        }
-        ranked.sort();
-        Ok(ranked.into_iter().map(|(.., line)| line).collect())
-    }
-
-    /// Takes jobs that can run and gives each a place, the one with the fewest running jobs. Also returns when to look
-    /// again.
-    pub(crate) fn take(
-        &mut self,
-        offers: &Offers,
-        now: DateTime<Utc>,
-    ) -> Result<(Vec<Delivery>, Option<DateTime<Utc>>), StoreError> {
-        let mut taken = self.wake(offers, now)?;
-        let (lines, mut load, mut next) =
-            (self.lines_to_serve(offers)?, HashMap::<Place, usize>::new(), None);
-        if !lines.is_empty() {
-            self.summary()?.running.values().for_each(|job| *load.entry(place_of(job)).or_default() += 1);
-        }
-        for line in lines {
-            let summary = self.summary()?;
-            let (queue, most) = (summary.queue(&line.queue), summary.room_in(&line.queue));
-            let most =
-                most.saturating_sub(self.stopping.iter().filter(|job| job.queue == line.queue).count());
-            let mut used = self.used(&queue.name, "", queue.rate.as_ref(), now)?;
-            let room = used.as_ref().map_or(most, |used| most.min(used.left()));
-            let (places, before) = (offers.ready.get(&line.service).into_iter().flatten(), taken.len());
-            let runnable = if room > 0 { self.store.runnable(&line, room)? } else { Vec::new() };
-            for (since, mut delivery) in runnable {
-                let job = &mut delivery.job;
-                let avoided = self.places_to_avoid(job)?;
-                let free = places.clone().filter(|place| !avoided.contains(place));
-                let least = free.min_by_key(|place| load.get(place).copied().unwrap_or_default());
-                let is_same = |other: &v1::Job| {
-                    other.id == job.id || !job.key.is_empty() && key_of(other) == key_of(job)
-                };
-                let later = match least {
-                    Some(_) if !self.stopping.iter().any(is_same) => {
-                        self.key_is_over_its_rate(&queue, &owned_key(&job.owner, &job.key), now)?
-                    }
-                    _ => Some(now + SHORT_PAUSE),
-                };
-                let (Some(place), None) = (least, later) else {
-                    job.due_at = later.map(timestamp);
-                    self.update(JobState::Waiting, job, now, None)?;
-                    // There may be room for another one instead.
-                    next = Some(now);
-                    continue;
-                };
-                *load.entry(place.clone()).or_default() += 1;
-                (job.node, job.boot_id) = place.clone();
-                if job.deliveries == 0 {
-                    self.waits.observe(Duration::from_millis(now.timestamp_millis().abs_diff(since)));
-                }
-                self.send(job, now)?;
-                taken.push(delivery);
-            }
-            if let Some(used) = &mut used {
-                if taken.len() > before {
-                    used.add(taken.len() - before);
-                    self.store_used(&queue.name, "", used)?;
-                }
-                next = [next, used.next()].into_iter().flatten().min();
-            }
-        }
-        let due = self.summary()?.next_due;
-        Ok((taken, [next, due.and_then(DateTime::from_timestamp_millis)].into_iter().flatten().min()))
-    }
-
-    fn send(&mut self, job: &mut v1::Job, now: DateTime<Utc>) -> Result<(), StoreError> {
-        let before = job.state();
-        job.set_state(JobState::Running);
-        job.deliveries += 1;
-        job.due_at = None;
-        if !job.may_run {
-            job.began_at = Some(timestamp(now));
-        }
-        self.update(before, job, now, None)
-    }
-
-    /// Makes the jobs ready whose time has come. If the connection to a running one was lost, returns it, so that its node
-    /// is asked for the reply.
-    fn wake(&mut self, offers: &Offers, now: DateTime<Utc>) -> Result<Vec<Delivery>, StoreError> {
-        let mut lost = Vec::new();
-        if self.summary()?.next_due.is_none_or(|due| due > now.timestamp_millis()) {
-            return Ok(lost);
-        }
-        for mut job in self.store.due(now.timestamp_millis(), BATCH)? {
-            let before = job.state();
-            job.due_at = None;
-            if !job.may_run {
-                job.set_state(JobState::Waiting);
-            } else if offers.can_ask_for(&job) {
-                if !job.repeatable {
-                    // It was only missing.
-                    job.failures = 0;
-                }
-                self.send(&mut job, now)?;
-                let request = self.store.records(&job.id)?.pop().unwrap_or_default().request;
-                lost.push(Delivery { job, request });
-                continue;
-            } else if job.repeatable {
-                job.losses += 1;
-                job.may_run = false;
-                job.set_state(JobState::Waiting);
-                if job.losses >= MOST_LOSSES {
-                    job.why = format!("its node has died or vanished {MOST_LOSSES} times while it ran");
-                    end(&mut job, JobState::Dead, now);
-                }
-            } else {
-                // Its node may come back.
-                job.failures += 1;
-                job.due_at = Some(timestamp(now + ABSENT));
-                if job.failures >= MOST_FAILURES {
-                    job.why = UNSURE.to_owned();
-                    end(&mut job, JobState::Dead, now);
-                }
-            }
-            self.update(before, &job, now, None)?;
-        }
-        self.summary()?.next_due = self.store.next_due()?;
-        Ok(lost)
     }
 
     /// Records how a delivery ended, unless the job was cancelled meanwhile. Returns the job if it has ended.

@@ -6,8 +6,8 @@ use std::collections::HashSet;
 use fastrand::Rng;
 use wardkeep_proto::error::Code;
 
-use super::*;
-use crate::jobs::sql::SqlJobs;
+use super::{take::MOST_LOSSES, *};
+use crate::jobs::{retry::MOST_FAILURES, sql::SqlJobs, store::Delivery};
 
 const SERVICE: &str = "a.B";
 

@@ -3,8 +3,11 @@
 use chrono::TimeDelta;
 use wardkeep_proto::{error::Bug, v1::JobPriority};
 
-use super::*;
-use crate::jobs::sql::SqlJobs;
+use super::{
+    take::{ABSENT, SHORT_PAUSE},
+    *,
+};
+use crate::jobs::{sql::SqlJobs, store::service_of};
 
 const METHOD: &str = "acme.Thumbs/Render";
 
