@@ -178,6 +178,7 @@ impl Term {
                 dispatch,
                 lasting.view.subscribe(),
                 credentials,
+                lease.clone(),
                 stop.clone(),
             ));
         }

@@ -12,6 +12,7 @@ use std::{
 };
 
 use binary::{Site, Tmpfs, within};
+use nix::sys::signal::Signal;
 use prost::Message as _;
 use tonic::{
     Request, Response, Status,
@@ -23,7 +24,7 @@ use wardkeep_proto::{
     Error,
     v1::{
         AddJobsRequest, ChangeQueueRequest, GetJobRequest, Job, JobList, JobQueue, JobRecord, JobRequest,
-        JobState, ListJobsRequest, NewJob,
+        JobState, ListJobsRequest, NewJob, WardState,
         jobs_client::JobsClient,
         jobs_server::{Jobs, JobsServer},
     },
@@ -136,6 +137,34 @@ async fn no_job_is_lost_or_done_twice_wherever_the_supervisor_dies() {
         }
         assert!(dead <= 8, "{dead} of {next} are dead");
         assert!(carried_out.values().all(|times| *times == 1), "{carried_out:?}");
+        node.run.stop().await;
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_supervisor_that_is_stopped_first_sends_the_jobs_that_it_has_taken() {
+    const AT_A_TIME: usize = 100;
+    within(async {
+        let site = Site::empty();
+        site.write_supervisor("");
+        let mut supervisor = site.supervisor(&[]).await;
+        let (node, worker) = node(&site).await;
+        for round in 0..3 {
+            site.until(|fleet| {
+                fleet.wards.iter().any(|ward| ward.state() == WardState::Running).then_some(())
+            })
+            .await;
+            // Jobs with odd numbers must not be repeated.
+            let numbers = (round * AT_A_TIME..).take(AT_A_TIME).map(|number| 2 * number + 1);
+            let jobs = numbers.flat_map(|number| job(number).jobs).collect();
+            connected(&site).await.add_jobs(AddJobsRequest { jobs }).await.unwrap();
+            supervisor.signal(Signal::SIGTERM);
+            assert!(supervisor.ended().await.success());
+            supervisor = site.supervisor(&[]).await;
+        }
+        assert_eq!(all_ended(&mut connected(&site).await).await, 0);
+        assert_eq!(Vec::from_iter(worker.0.lock().unwrap().values().copied()), [1; 3 * AT_A_TIME]);
         node.run.stop().await;
     })
     .await;

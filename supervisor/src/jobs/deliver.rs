@@ -11,9 +11,10 @@ use std::{
 };
 
 use chrono::{DateTime, TimeDelta, Utc};
+use futures_util::future::OptionFuture;
 use http::uri::PathAndQuery;
 use tokio::{
-    sync::watch,
+    sync::{mpsc, watch},
     task::JoinSet,
     time::{interval, sleep, timeout},
 };
@@ -32,8 +33,9 @@ use wardkeep_tls::Credentials;
 
 use crate::{
     config::convert::with,
+    election::lease::Lease,
     jobs::{
-        Dispatch, Jobs,
+        Dispatch, Jobs, Taken,
         book::{Offers, Outcome, Place, place_of},
         codec::RawCodec,
         store::Delivery,
@@ -53,6 +55,9 @@ const UNREACHED_FOR: TimeDelta = TimeDelta::minutes(10);
 
 /// How long it may take to cancel a running job.
 const WITHDRAW_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How long deliveries go on when the supervisor stops. That is enough to reach their nodes.
+const LAST_DELIVERIES: Duration = Duration::from_millis(500);
 
 /// Largest reply that is kept, in bytes.
 const MAX_REPLY_BYTES: usize = 4 << 20;
@@ -142,6 +147,7 @@ pub(crate) async fn run(
     dispatch: Dispatch,
     mut view: watch::Receiver<Arc<v1::DirectoryView>>,
     tls: Option<Credentials>,
+    lease: Option<Lease>,
     stop: CancellationToken,
 ) {
     let Dispatch { offers, mut taken, next_look, mut lost } = dispatch;
@@ -155,13 +161,21 @@ pub(crate) async fn run(
                     let new = Some(Arc::new(deliveries.offers(&view.borrow_and_update())));
                     offers.send_if_modified(|known| std::mem::replace(known, new) != *known);
                 }
-                Some(taken) = taken.recv() => taken.into_iter().for_each(|taken| deliveries.begin(&jobs, taken)),
+                Some(taken) = taken.recv() => deliveries.begin(&jobs, taken),
                 Some(job) = lost.recv() => deliveries.withdraw(job),
                 else => return,
             }
         }
     };
     stop.run_until_cancelled(async { tokio::join!(looks, sends) }).await;
+
+    offers.send_replace(None);
+    tokio::select! {
+        biased;
+        // Another supervisor may be asking for these jobs already.
+        Some(_) = OptionFuture::from(lease.as_ref().map(Lease::ended)) => {}
+        _ = timeout(LAST_DELIVERIES, deliveries.finish(&jobs, taken)) => {}
+    }
 }
 
 /// Looks for jobs that can run when time has passed or nodes have changed, and removes old jobs.
@@ -220,10 +234,30 @@ impl Deliveries {
         offers
     }
 
-    fn begin(&mut self, jobs: &Jobs, (delivery, cancelled): (Delivery, CancellationToken)) {
-        let link = self.links.get(&place_of(&delivery.job)).cloned();
-        self.running.spawn(deliver(jobs.clone(), link, delivery, cancelled));
+    fn begin(&mut self, jobs: &Jobs, taken: Taken) {
+        for (delivery, cancelled) in taken {
+            let link = self.links.get(&place_of(&delivery.job)).cloned();
+            self.running.spawn(deliver(jobs.clone(), link, delivery, cancelled));
+        }
         while self.running.try_join_next().is_some() {}
+    }
+
+    /// Sends the jobs that are stored as running, and waits for all deliveries. The next supervisor cannot tell a job
+    /// that was never sent from one that its node has forgotten.
+    async fn finish(&mut self, jobs: &Jobs, mut taken: mpsc::Receiver<Taken>) {
+        // After this, the thread has passed on all that it has taken.
+        let mut written = pin!(jobs.look());
+        loop {
+            tokio::select! {
+                biased;
+                Some(taken) = taken.recv() => self.begin(jobs, taken),
+                _ = &mut written => break,
+            }
+        }
+        while let Ok(taken) = taken.try_recv() {
+            self.begin(jobs, taken);
+        }
+        while self.running.join_next().await.is_some() {}
     }
 
     /// Cancels a job that may still run although the connection to its node was lost.
