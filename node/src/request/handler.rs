@@ -66,16 +66,15 @@ impl Call {
         if self.live.forwards {
             request.extensions_mut().insert(guard.progress.clone());
         }
-        let (live, parts, tenant) = (self.live.clone(), self.parts.clone(), self.tenant().cloned());
-        let mut serving = Contained::new(live.service.serve(request));
-        let mut turn = Turn::new(incarnation.home.turns.clone());
+        let mut serving = Contained::new(self.live.service.serve(request));
+        let (call, mut turn) = (self.clone(), Turn::default());
         let handler = poll_fn(move |cx| {
-            turn.poll(cx, |cx, now| {
+            turn.poll(&call.incarnation().home.turns, cx, |cx, now| {
                 if let Some(permit) = not_begun.take() {
                     permit.begin(now);
                 }
                 let poll = || Tracked::poll(tracked.as_deref(), cx, |cx| serving.poll_unpin(cx));
-                live.metered(parts.attempt.as_deref(), tenant.as_ref(), poll)
+                call.live.metered(call.attempt(), call.tenant(), poll)
             })
         });
         // `handle` is not an `async fn`: its future would reserve space for the request until the handler

@@ -4,14 +4,14 @@
 //! 5 ms, nobody on this node hears from a client for 300 ms. It also looks after a task has yielded, once there is
 //! nothing else to run. So handlers line up, and whoever is first yields before it goes on.
 //!
-//! A handler's first turn comes at once, so that it can soon ask others for what it needs. It lines up only if the last
-//! one to compute for long had its first turn, too. Otherwise new calls could keep the others from ever ending.
+//! A handler's first turn comes at once, so that it can soon ask others for what it needs. It lines up only if other
+//! first turns have just taken long. Otherwise new calls could keep the others from ever ending.
 
 use std::{
     pin::{Pin, pin},
     sync::{
         Arc,
-        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
+        atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed},
     },
     task::{Context, Poll, ready},
     time::Duration,
@@ -31,6 +31,10 @@ const LONG: Duration = Duration::from_millis(1);
 /// If nobody in front has moved for this time, they may block their threads. Then nobody lines up until they move.
 const STUCK: Duration = Duration::from_millis(100);
 
+/// After so many short polls, a long first turn is forgotten: a line that quick calls keep joining would never end. One
+/// long turn alone means nothing, because its thread may only have been interrupted.
+const FORGET_AFTER: u32 = 32;
+
 /// What all handlers of a node share. See the [module](self).
 #[derive(Debug)]
 pub(crate) struct Turns {
@@ -43,8 +47,8 @@ pub(crate) struct Turns {
     computed: AtomicU64,
     /// How long the last yield took. If other tasks keep the threads busy, handlers may compute as long as they do.
     yielded: AtomicU64,
-    /// The last handler that computed for long had its first turn.
-    was_beginner: AtomicBool,
+    /// [`FORGET_AFTER`] for each of the last two long first turns, less one for each short poll since.
+    long_firsts: AtomicU32,
 }
 
 impl Turns {
@@ -55,7 +59,7 @@ impl Turns {
             is_stuck: AtomicBool::new(false),
             computed: AtomicU64::new(0),
             yielded: AtomicU64::new(0),
-            was_beginner: AtomicBool::new(false),
+            long_firsts: AtomicU32::new(0),
         })
     }
 
@@ -65,7 +69,7 @@ impl Turns {
     }
 
     fn may_go_on(&self, is_first: bool) -> bool {
-        is_first && !self.was_beginner.load(Relaxed)
+        is_first && self.long_firsts.load(Relaxed) <= FORGET_AFTER
             || self.is_stuck.load(Relaxed)
             || !self.must_yield() && self.line.available_permits() > 0
     }
@@ -96,25 +100,21 @@ impl Turns {
 }
 
 /// The turns of one handler.
+#[derive(Default)]
 pub(crate) struct Turn {
-    turns: Arc<Turns>,
-    is_first: bool,
+    has_begun: bool,
     waits: Option<Pin<Box<dyn Future<Output = Option<OwnedSemaphorePermit>> + Send>>>,
 }
 
 impl Turn {
-    pub(crate) fn new(turns: Arc<Turns>) -> Self {
-        Self { turns, is_first: true, waits: None }
-    }
-
     /// Polls the handler as soon as it is its turn, and tells it the time.
     pub(crate) fn poll<T>(
         &mut self,
+        turns: &Arc<Turns>,
         cx: &mut Context<'_>,
         handler: impl FnOnce(&mut Context<'_>, Instant) -> Poll<T>,
     ) -> Poll<T> {
-        let turns = &self.turns;
-        if self.waits.is_none() && !turns.may_go_on(self.is_first) {
+        if self.waits.is_none() && !turns.may_go_on(!self.has_begun) {
             self.waits = Some(Box::pin(turns.clone().line_up()));
         }
         let permit = match &mut self.waits {
@@ -126,14 +126,17 @@ impl Turn {
         let polled = handler(cx, begun);
         let took = begun.elapsed();
         if took > LONG {
-            turns.was_beginner.store(self.is_first, Relaxed);
+            let more = turns.long_firsts.load(Relaxed).min(FORGET_AFTER) + FORGET_AFTER;
+            turns.long_firsts.store(if self.has_begun { 0 } else { more }, Relaxed);
             turns.computed.fetch_add(nanos(took), Relaxed);
+        } else {
+            let _ = turns.long_firsts.fetch_update(Relaxed, Relaxed, |polls| polls.checked_sub(1));
         }
         if permit.is_some() {
             turns.ended.fetch_add(1, Relaxed);
             turns.is_stuck.store(false, Relaxed);
         }
-        self.is_first = false;
+        self.has_begun = true;
         polled
     }
 }
@@ -146,6 +149,7 @@ mod tests {
         thread,
     };
 
+    use futures_util::FutureExt as _;
     use tokio::{
         io::{AsyncReadExt as _, AsyncWriteExt as _},
         net::UnixStream,
@@ -156,8 +160,8 @@ mod tests {
     use super::*;
 
     async fn take_turns<T>(turns: Arc<Turns>, handler: impl Future<Output = T>) -> T {
-        let (mut turn, mut handler) = (Turn::new(turns), pin!(handler));
-        poll_fn(|cx| turn.poll(cx, |cx, _| handler.as_mut().poll(cx))).await
+        let (mut turn, mut handler) = (Turn::default(), pin!(handler));
+        poll_fn(|cx| turn.poll(&turns, cx, |cx, _| handler.as_mut().poll(cx))).await
     }
 
     #[tokio::test]
@@ -216,7 +220,7 @@ mod tests {
     #[tokio::test]
     async fn other_busy_tasks_do_not_keep_handlers_from_going_on() {
         let turns = Turns::new(1);
-        turns.was_beginner.store(true, Relaxed);
+        turns.long_firsts.store(2 * FORGET_AFTER, Relaxed);
         let mut others = JoinSet::new();
         for _ in 0..2 {
             others.spawn(async {
@@ -240,13 +244,31 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn first_turns_line_up_only_while_others_take_long() {
+        let turns = Turns::new(1);
+        let slow = || take_turns(turns.clone(), async { thread::sleep(2 * LONG) });
+        let has_to_wait = || {
+            let _somebody_in_line = turns.line.try_acquire().unwrap();
+            take_turns(turns.clone(), async {}).now_or_never().is_none()
+        };
+        slow().await;
+        assert!(!has_to_wait());
+        slow().await;
+        assert!(has_to_wait());
+        for _ in 0..3 * FORGET_AFTER {
+            take_turns(turns.clone(), async {}).await;
+        }
+        assert!(!has_to_wait());
+    }
+
+    #[tokio::test]
     async fn a_handler_that_leaves_the_line_holds_up_nobody() {
         let turns = Turns::new(1);
         turns.computed.store(1, Relaxed);
-        turns.was_beginner.store(true, Relaxed);
+        turns.long_firsts.store(2 * FORGET_AFTER, Relaxed);
         for _ in 0..3 {
-            let mut turn = Turn::new(turns.clone());
-            let mut poll = poll_fn(|cx| turn.poll(cx, |cx, _| pin!(pending::<()>()).poll(cx)));
+            let mut turn = Turn::default();
+            let mut poll = poll_fn(|cx| turn.poll(&turns, cx, |cx, _| pin!(pending::<()>()).poll(cx)));
             assert!(futures_util::poll!(&mut poll).is_pending());
         }
         take_turns(turns, async {}).await;
@@ -256,7 +278,7 @@ mod tests {
     async fn handlers_that_block_hold_up_nobody() {
         let turns = Turns::new(2);
         turns.computed.store(1, Relaxed);
-        turns.was_beginner.store(true, Relaxed);
+        turns.long_firsts.store(2 * FORGET_AFTER, Relaxed);
         let (mut blocked, mut ends) = (JoinSet::new(), Vec::new());
         for _ in 0..2 {
             let (end, ended) = mpsc::channel::<()>();
