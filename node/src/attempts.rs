@@ -5,7 +5,7 @@
 //! usual, but cannot be withdrawn by ID.
 
 use std::{
-    collections::{HashMap, VecDeque},
+    collections::{HashMap, VecDeque, hash_map::Entry},
     ops::Range,
     sync::{
         Arc, Mutex, MutexGuard, OnceLock, PoisonError,
@@ -55,20 +55,14 @@ pub(crate) struct AttemptRegistry {
 
 #[derive(Debug, Default)]
 struct Shard {
-    slots: HashMap<AttemptKey, Slot>,
-    in_flight: usize,
-    /// The attempts that have ended, oldest first.
-    ended: VecDeque<AttemptKey>,
-}
-
-#[derive(Debug)]
-enum Slot {
-    InFlight(Arc<Attempt>),
-    Ended(Ended),
+    in_flight: HashMap<AttemptKey, Arc<Attempt>>,
+    /// The attempts that have ended, oldest first. Each call adds one and few look for one, so there is no index.
+    ended: VecDeque<Ended>,
 }
 
 #[derive(Clone, Debug)]
 struct Ended {
+    name: AttemptKey,
     end: v1::AttemptEnd,
     method: Arc<str>,
     during: Range<Instant>,
@@ -89,26 +83,24 @@ impl AttemptRegistry {
         now: Instant,
     ) -> Option<Ticket> {
         let mut shard = self.shard(&name);
-        if shard.in_flight >= MAX_IN_FLIGHT_PER_SHARD
-            || matches!(shard.slots.get(&name), Some(Slot::InFlight(_)))
-        {
-            return None;
-        }
-        let attempt = Arc::new(Attempt::default());
-        shard.in_flight += 1;
-        shard.slots.insert(name, Slot::InFlight(attempt.clone()));
+        let has_room = shard.in_flight.len() < MAX_IN_FLIGHT_PER_SHARD;
+        let attempt = match shard.in_flight.entry(name) {
+            Entry::Vacant(free) if has_room => free.insert(Arc::default()).clone(),
+            _ => return None,
+        };
         drop(shard);
         Some(Ticket { calls: self.clone(), name, attempt, method: method.clone(), arrived: now })
     }
 
     /// Cancels an attempt if it is in flight. Returns its fate.
     pub(crate) fn withdraw(&self, name: AttemptKey) -> v1::AttemptEnd {
-        let attempt = match self.shard(&name).slots.get(&name) {
-            None => return v1::AttemptEnd { fate: v1::Fate::Unknown.into(), ..Default::default() },
-            Some(Slot::Ended(ended)) => return ended.end,
-            Some(Slot::InFlight(attempt)) => attempt.clone(),
+        let shard = self.shard(&name);
+        let Some(attempt) = shard.in_flight.get(&name).cloned() else {
+            let unknown = v1::AttemptEnd { fate: v1::Fate::Unknown.into(), ..Default::default() };
+            return shard.ended.iter().rfind(|ended| ended.name == name).map_or(unknown, |ended| ended.end);
         };
-        // Not under the lock of the shard: the call that this cancels may need the lock to unregister itself.
+        // The call that this cancels may need the lock to unregister itself.
+        drop(shard);
         attempt.withdraw()
     }
 
@@ -118,20 +110,19 @@ impl AttemptRegistry {
         let mut found = Vec::new();
         for shard in &self.shards {
             let shard = shard.lock().unwrap_or_else(PoisonError::into_inner);
-            let wanted = |name: &AttemptKey| {
-                let Slot::Ended(ended) = shard.slots.get(name)? else { return None };
-                let has_raced = name.1 > 1 || ended.outcome == v1::AttemptOutcome::Cancelled;
+            let is_wanted = |ended: &&Ended| {
+                let (id, number) = ended.name;
+                let has_raced = number > 1 || ended.outcome == v1::AttemptOutcome::Cancelled;
                 // Number 0 is the shared run of a job.
-                (name.1 > 0 && (ids.contains(&name.0) || calls.is_empty() && has_raced))
-                    .then(|| (*name, ended.clone()))
+                number > 0 && (ids.contains(&id) || calls.is_empty() && has_raced)
             };
-            found.extend(shard.ended.iter().rev().filter_map(wanted).take(MAX_FOUND));
+            found.extend(shard.ended.iter().rev().filter(is_wanted).take(MAX_FOUND).cloned());
         }
-        found.sort_by_key(|(_, ended)| ended.during.start);
+        found.sort_by_key(|ended| ended.during.start);
         let (now, today) = (Instant::now(), chrono::Utc::now());
-        let message = |((id, attempt), ended): (AttemptKey, Ended)| v1::EndedAttempt {
-            call_id: id.to_string(),
-            attempt,
+        let message = |ended: Ended| v1::EndedAttempt {
+            call_id: ended.name.0.to_string(),
+            attempt: ended.name.1,
             node: String::new(),
             method: ended.method.to_string(),
             arrived_at: Some(timestamp(today - (now - ended.during.start))),
@@ -142,22 +133,27 @@ impl AttemptRegistry {
         found.into_iter().rev().take(MAX_FOUND).map(message).collect()
     }
 
-    fn leave(&self, name: AttemptKey, end: Ended) {
-        let mut shard = self.shard(&name);
-        shard.in_flight = shard.in_flight.saturating_sub(1);
-        shard.slots.insert(name, Slot::Ended(end));
-        shard.ended.push_back(name);
-        if shard.ended.len() > MAX_ENDED_PER_SHARD
-            && let Some(oldest) = shard.ended.pop_front()
-            && let Some(Slot::Ended(_)) = shard.slots.get(&oldest)
-        {
-            shard.slots.remove(&oldest);
+    fn leave(&self, ticket: &Ticket, now: Instant) {
+        let Ticket { name, attempt, method, arrived, .. } = ticket;
+        let (end, outcome) = (attempt.finish(now), attempt.outcome());
+        let mut shard = self.shard(name);
+        shard.in_flight.remove(name);
+        let method = match shard.ended.back() {
+            // Thousands of small strings that outlive their calls would slow the allocator down.
+            Some(last) if last.method == *method => last.method.clone(),
+            _ if method.len() > MAX_METHOD_BYTES => Arc::default(),
+            _ => method.clone(),
+        };
+        if shard.ended.len() == MAX_ENDED_PER_SHARD {
+            shard.ended.pop_front();
         }
+        shard.ended.push_back(Ended { name: *name, end, method, during: *arrived..now, outcome });
     }
 
     #[cfg(test)]
     fn known(&self) -> usize {
-        self.shards.iter().map(|shard| shard.lock().unwrap().slots.len()).sum()
+        let shards = self.shards.iter().map(|shard| shard.lock().unwrap());
+        shards.map(|shard| shard.in_flight.len() + shard.ended.len()).sum()
     }
 }
 
@@ -180,6 +176,7 @@ pub(crate) struct Attempt {
     stage: AtomicU8,
     /// See [`Attempt::cancellation`].
     cancellation: OnceLock<CancellationToken>,
+    /// Means nothing unless the stage says that the attempt has begun.
     began: OnceLock<Instant>,
     /// Nanoseconds from `began` to its end. 0 while it is in flight.
     wall: AtomicU64,
@@ -193,11 +190,9 @@ impl Attempt {
     /// Marks the attempt as running. Returns false if it was withdrawn before; its handler must not start
     /// then.
     pub(crate) fn begin(&self, now: Instant) -> bool {
-        let begun = self.stage.compare_exchange(QUEUED, RUNNING, SeqCst, SeqCst).is_ok();
-        if begun {
-            let _ = self.began.set(now);
-        }
-        begun
+        // The time comes first, so that whoever sees the new stage finds it.
+        let _ = self.began.set(now);
+        self.stage.compare_exchange(QUEUED, RUNNING, SeqCst, SeqCst).is_ok()
     }
 
     /// The handler has returned a reply, or an error.
@@ -248,7 +243,7 @@ impl Attempt {
     /// Its fate. If it is still in flight, this includes what it has cost so far.
     fn end(&self) -> v1::AttemptEnd {
         let stage = self.stage.load(SeqCst);
-        let Some(began) = self.began.get().filter(|_| stage != WITHDRAWN_QUEUED) else {
+        let Some(began) = self.began.get().filter(|_| !matches!(stage, QUEUED | WITHDRAWN_QUEUED)) else {
             return v1::AttemptEnd { fate: v1::Fate::Queued.into(), ..Default::default() };
         };
         let wall = match self.wall.load(Relaxed) {
@@ -299,10 +294,7 @@ pub(crate) struct Ticket {
 
 impl Drop for Ticket {
     fn drop(&mut self) {
-        let now = Instant::now();
-        let (end, outcome) = (self.attempt.finish(now), self.attempt.outcome());
-        let method = if self.method.len() > MAX_METHOD_BYTES { Arc::default() } else { self.method.clone() };
-        self.calls.leave(self.name, Ended { end, method, during: self.arrived..now, outcome });
+        self.calls.leave(self, Instant::now());
     }
 }
 
@@ -379,6 +371,31 @@ mod tests {
         drop((waits, runs));
         assert_eq!(names.map(|name| fate(&calls, name)), wanted);
         assert!(enter(&calls, running).is_some(), "the key of an attempt that has ended can be used again");
+    }
+
+    #[test]
+    fn an_attempt_that_is_reported_as_queued_never_begins() {
+        let attempts: Vec<_> = (0..200_000).map(|_| Attempt::default()).collect();
+        let (now, turn) = (Instant::now(), AtomicU64::new(0));
+        let (begun, fates) = std::thread::scope(|threads| {
+            let begin = |(attempt, number): (&Attempt, u64)| {
+                turn.store(number, Relaxed);
+                attempt.begin(now)
+            };
+            let attempts = &attempts;
+            let begins = threads.spawn(move || attempts.iter().zip(0..).map(begin).collect::<Vec<_>>());
+            let mut fates = Vec::new();
+            while !begins.is_finished() {
+                let number = turn.load(Relaxed) as usize;
+                if fates.last().is_none_or(|(last, _)| *last != number) {
+                    fates.push((number, attempts[number].withdraw().fate()));
+                }
+            }
+            (begins.join().unwrap(), fates)
+        });
+        for (number, fate) in fates {
+            assert_eq!(fate == v1::Fate::Queued, !begun[number], "attempt {number} was {fate:?}");
+        }
     }
 
     #[test]
