@@ -307,8 +307,10 @@ fn write_hops(hops: Vec<v1::Hop>) -> Option<HeaderValue> {
 /// as the rest. Returns false if the hop has more than 127 bytes.
 fn is_one_hop(header: &HeaderValue) -> bool {
     let text = header.as_bytes();
-    let start = text.get(..4).and_then(|start| STANDARD_NO_PAD.decode(start).ok());
-    matches!(start.as_deref(), Some(&[_, length, _]) if length < 0x80 && usize::from(length) + 2 == text.len() * 3 / 4)
+    let mut start = [0; 3];
+    let is_read = text.get(..4).is_some_and(|text| STANDARD_NO_PAD.decode_slice(text, &mut start).is_ok());
+    let [_, length, _] = start;
+    is_read && length < 0x80 && usize::from(length) + 2 == text.len() * 3 / 4
 }
 
 /// Decodes the hops of a request. Size and number are bounded because the header comes from a peer.

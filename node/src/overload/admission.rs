@@ -445,8 +445,11 @@ impl<T> Admission<T> {
         }
         let Sums { since, ended, inside, durations, delays, waited, refused } = self.sums;
         let span = now - since;
+        if span < MIN_WINDOW {
+            return;
+        }
         // With a limit, the time has to be long enough for a whole generation of calls.
-        let is_long = span >= MIN_WINDOW && (self.limit().is_none() || span * ended >= durations);
+        let is_long = self.limit().is_none() || span * ended >= durations;
         // Calls arrive as fast as ever, but they do not end.
         let pile_up = self.inside as f64 - inside / span
             > 0.5 * self.calm().map_or(f64::INFINITY, Window::throughput) * span;

@@ -8,7 +8,7 @@
 
 use std::{
     pin::Pin,
-    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak, atomic::Ordering::Relaxed},
+    sync::{Arc, Mutex, PoisonError, Weak, atomic::Ordering::Relaxed},
     task::{Context, Poll, Waker, ready},
     time::Duration,
 };
@@ -147,17 +147,35 @@ impl Drop for OpenBody {
     }
 }
 
-/// Shared with the watchdog, which drops the body at the deadline. `None`: the body has ended.
-type SharedBody = Arc<Mutex<Option<OpenBody>>>;
+/// Where the ward's response body is. `None`: it has ended.
+enum Holder {
+    /// Most bodies end before they need a watchdog.
+    Own(Option<OpenBody>),
+    /// Shared with the watchdog, which drops the body at the deadline.
+    Watched(
+        Arc<Mutex<Option<OpenBody>>>,
+        #[expect(dead_code, reason = "it is only dropped")] AbortOnDropHandle<()>,
+    ),
+}
 
-fn lock(body: &Mutex<Option<OpenBody>>) -> MutexGuard<'_, Option<OpenBody>> {
-    // Panics of the ward's code are caught while the lock is held, so its content is always consistent.
-    body.lock().unwrap_or_else(PoisonError::into_inner)
+impl Holder {
+    fn with<T>(&mut self, work: impl FnOnce(&mut Option<OpenBody>) -> T) -> T {
+        match self {
+            Self::Own(body) => work(body),
+            // Panics of the ward's code are caught while the lock is held, so its content is always consistent.
+            Self::Watched(body, _) => work(&mut body.lock().unwrap_or_else(PoisonError::into_inner)),
+        }
+    }
+
+    /// Does something with what the call holds, unless the body has ended.
+    fn with_guard(&mut self, work: impl FnOnce(&CallGuard)) {
+        self.with(|body| body.as_ref().map(|body| work(&body.guard)));
+    }
 }
 
 /// The response body of a call.
 pub(crate) struct CallBody {
-    body: SharedBody,
+    body: Holder,
     /// A frame that was read ahead, so that a complete response releases its ward before it is sent.
     next: Option<Frame<Bytes>>,
     /// The frame after `next`.
@@ -168,7 +186,6 @@ pub(crate) struct CallBody {
     /// Completes when the call is cancelled or its deadline passes. Created at the first wait; most bodies
     /// never wait.
     limit: Option<BoxFuture<'static, ()>>,
-    watchdog: Option<AbortOnDropHandle<()>>,
 }
 
 type Polled = Poll<Option<Result<Frame<Bytes>, Status>>>;
@@ -177,12 +194,11 @@ impl CallBody {
     pub(crate) fn new(inner: Body, guard: CallGuard, call: Arc<Call>) -> Self {
         let finished = inner.is_end_stream();
         Self {
-            body: Arc::new(Mutex::new((!finished).then_some(OpenBody { inner, guard }))),
+            body: Holder::Own((!finished).then_some(OpenBody { inner, guard })),
             next: None,
             after_next: None,
             finished,
             limit: None,
-            watchdog: None,
             call,
         }
     }
@@ -195,8 +211,7 @@ impl CallBody {
         if self.finished {
             return self;
         }
-        let call = self.call.clone();
-        let _entered = call.span.enter();
+        let _entered = self.call.span.clone().entered();
         // No wake-up is needed: whoever wants more frames polls the body again.
         let cx = &mut Context::from_waker(Waker::noop());
         if let Poll::Ready(frame) = self.poll_ward(cx) {
@@ -214,9 +229,7 @@ impl CallBody {
     /// The next step is up to the caller. Until then the unit of work does not age, and the watchdog drops
     /// the rest of the body at the deadline.
     fn pause_for_caller(&mut self) {
-        if let Some(body) = lock(&self.body).as_ref() {
-            body.guard.progress.pause();
-        }
+        self.body.with_guard(|guard| guard.progress.pause());
         if !self.finished {
             self.start_watchdog();
         }
@@ -224,13 +237,14 @@ impl CallBody {
 
     /// Polls the ward's body within the call's context. Panics and errors become well-formed trailers.
     fn poll_ward(&mut self, cx: &mut Context<'_>) -> Poll<Option<Frame<Bytes>>> {
-        let polled: Option<Result<Polled, Error>> = lock(&self.body).as_mut().map(|body| {
+        let polled: Option<Result<Polled, Error>> = self.body.with(|body| {
+            let body = body.as_mut()?;
             body.guard.progress.resume();
             let inner = Pin::new(&mut body.inner);
             let poll =
                 || Tracked::poll(body.guard.progress.tracked.as_deref(), cx, |cx| inner.poll_frame(cx));
             let poll = || self.call.live.metered(self.call.attempt(), self.call.tenant(), poll);
-            self.call.within(|| panics::contain(poll))
+            Some(self.call.within(|| panics::contain(poll)))
         });
         let Some(polled) = polled else { return Poll::Ready(Some(self.end_early())) };
         match polled {
@@ -269,20 +283,13 @@ impl CallBody {
     /// Runs after each message. Finds out whether it was the last one, and makes sure that the rest is
     /// dropped at the deadline if the caller does not read on.
     fn read_ahead(&mut self, cx: &mut Context<'_>) {
-        if let Some(body) = lock(&self.body).as_ref() {
-            body.guard.progress.renew();
-        }
+        self.body.with_guard(|guard| guard.progress.renew());
         match self.poll_ward(cx) {
             Poll::Ready(Some(frame)) => self.next = Some(frame),
             Poll::Ready(None) => {}
             Poll::Pending => self.start_watchdog(),
         }
-        if !self.finished
-            && let Some(body) = lock(&self.body).as_ref()
-            && let Some(permit) = &body.guard.permit
-        {
-            permit.first_message();
-        }
+        self.body.with_guard(|guard| guard.permit.iter().for_each(|permit| permit.first_message()));
         if self.next.is_some() {
             self.pause_for_caller();
         }
@@ -291,10 +298,11 @@ impl CallBody {
     /// Starts the watchdog, a task that drops the body at the deadline. `poll_frame` cannot do that: it runs
     /// only while the caller reads.
     fn start_watchdog(&mut self) {
-        if self.watchdog.is_none() {
+        if let Holder::Own(body) = &mut self.body {
+            let body = Arc::new(Mutex::new(body.take()));
             let runtime = &self.call.incarnation().home.runtime;
-            let watchdog = runtime.spawn(drop_at_limit(self.call.clone(), self.body.clone()));
-            self.watchdog = Some(AbortOnDropHandle::new(watchdog));
+            let watchdog = runtime.spawn(drop_at_limit(self.call.clone(), body.clone()));
+            self.body = Holder::Watched(body, AbortOnDropHandle::new(watchdog));
         }
     }
 
@@ -311,15 +319,14 @@ impl CallBody {
 
     fn finish(&mut self) {
         self.finished = true;
-        self.watchdog = None;
-        // In two steps, so that the ward's code does not run while the lock is held.
-        let body = lock(&self.body).take();
-        drop(body);
+        // Taken first, so that the ward's code does not run while the lock is held.
+        drop(self.body.with(Option::take));
+        self.body = Holder::Own(None);
     }
 }
 
 /// Drops a body when its call is cancelled or its deadline passes.
-async fn drop_at_limit(call: Arc<Call>, body: SharedBody) {
+async fn drop_at_limit(call: Arc<Call>, body: Arc<Mutex<Option<OpenBody>>>) {
     call.cancelled_or_expired().await;
     let taken = loop {
         // Another thread may be polling the body. Waiting for the lock would block this thread until that
@@ -338,8 +345,7 @@ impl http_body::Body for CallBody {
 
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Polled {
         let this = &mut *self;
-        let call = this.call.clone();
-        let _entered = call.span.enter();
+        let _entered = this.call.span.clone().entered();
         let ready = match this.next.take() {
             Some(frame) => {
                 this.next = this.after_next.take();

@@ -61,7 +61,8 @@ pub(super) struct LoadAverage {
 impl LoadAverage {
     fn update(&mut self, now: f64, total: f64, window: f64) {
         let passed = now - self.at;
-        if passed > 0.0 {
+        // The window is far longer, and a busy ward is asked for each reply.
+        if passed > 0.001 {
             let inside = (total - self.total) / passed;
             self.mean += (inside - self.mean) * (1.0 - (-passed / window).exp());
             (self.at, self.total) = (now, total);
