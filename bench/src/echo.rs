@@ -19,6 +19,7 @@ use tonic::{
 };
 use tower_http::trace::TraceLayer;
 use wardkeep_node::{Node, Ward};
+use wardkeep_server::http2;
 
 use crate::{child, counted, machine};
 
@@ -53,6 +54,8 @@ pub enum Kind {
     Bare,
     /// tonic with the usual layers: timeout, concurrency limit and trace.
     Layers,
+    /// The HTTP/2 server of a node, without a node. No ward can be faster.
+    Http2,
     /// A wardkeep ward with a concurrency limit, and the usual log of a node.
     Ward,
 }
@@ -167,8 +170,8 @@ impl Drop for Server {
 /// Runs a server. It obeys the commands on its standard input.
 pub fn job(args: &[String]) {
     let [kind, layout, seed] = args else { panic!("echo KIND LAYOUT SEED") };
-    let kind = [Kind::Bare, Kind::Layers, Kind::Ward].into_iter().find(|it| format!("{it:?}") == *kind);
-    let kind = kind.expect("the kind of server is known");
+    let kinds = [Kind::Bare, Kind::Layers, Kind::Http2, Kind::Ward];
+    let kind = kinds.into_iter().find(|it| format!("{it:?}") == *kind).expect("the kind of server is known");
     let layout = layout.parse().map_or(Layout::Default, Layout::Pinned);
     let seed: u64 = seed.parse().expect("it is a number");
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port is free");
@@ -192,11 +195,12 @@ async fn serve(kind: Kind, listener: TcpListener, speaker: Speaker) {
     let log =
         || wardkeep_node::telemetry::init("echo", Default::default(), 0).expect("the log can be set up");
     let _log = (kind != Kind::Bare).then(log);
-    let incoming = || {
+    let accepting = || {
         listener.set_nonblocking(true).expect("the socket is usable");
         let listener = tokio::net::TcpListener::from_std(listener.try_clone().expect("the socket is usable"));
-        TcpIncoming::from(listener.expect("the socket is usable")).with_nodelay(Some(true))
+        listener.expect("the socket is usable")
     };
+    let incoming = || TcpIncoming::from(accepting()).with_nodelay(Some(true));
     let tls = std::env::var_os(TLS_DIR);
     match kind {
         Kind::Bare => {
@@ -217,6 +221,10 @@ async fn serve(kind: Kind, listener: TcpListener, speaker: Speaker) {
                 ))
                 .add_service(EchoServer::new(speaker));
             server.serve_with_incoming(incoming()).await.expect("the server runs");
+        }
+        Kind::Http2 => {
+            let (limits, never) = (http2::Limits::default(), http2::Ending::default());
+            http2::serve(accepting(), EchoServer::new(speaker), limits, never, None).await;
         }
         Kind::Ward => {
             let ward = Ward::service("echo", move |_| EchoServer::new(speaker)).descriptors(DESCRIPTORS);

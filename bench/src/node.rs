@@ -17,9 +17,11 @@ use crate::{
 
 const BARE: &str = "tonic";
 const LAYERS: &str = "tonic with timeout, concurrency limit, trace";
+const HTTP2: &str = "wardkeep's HTTP/2 server alone";
 const WARD: &str = "wardkeep: a ward, everything on";
 const TONIC_DEFAULT: &str = "tonic, as in its guide";
 const TONIC_MANY: &str = "tonic, with four channels";
+const NO_NODE: &str = "Replicated and wardkeep's HTTP/2 server, without a node";
 const WARDKEEP_DEFAULT: &str = "wardkeep: node and Replicated, default settings";
 
 pub const THROUGHPUT: [&str; 4] = [
@@ -39,10 +41,11 @@ const PAUSE: Duration = Duration::from_millis(1);
 pub const CHANNELS: usize = 4;
 
 pub fn measure(rounds: usize) -> Result<Report, Box<dyn std::error::Error>> {
-    let pairs: Vec<_> = [(BARE, Kind::Bare), (LAYERS, Kind::Layers), (WARD, Kind::Ward)]
-        .into_iter()
-        .map(|(name, kind)| (name, Pair::pinned(kind)))
-        .collect();
+    let pairs: Vec<_> =
+        [(BARE, Kind::Bare), (LAYERS, Kind::Layers), (HTTP2, Kind::Http2), (WARD, Kind::Ward)]
+            .into_iter()
+            .map(|(name, kind)| (name, Pair::pinned(kind)))
+            .collect();
     let mut tables: Vec<Table> =
         [64, 1, 512].into_iter().map(|at_a_time| throughput(rounds, &pairs, at_a_time)).collect();
     tables.push(low_load(rounds, &pairs));
@@ -112,7 +115,7 @@ fn bound(busy: &Table) -> String {
         "What limits a ward: with 64 calls in flight, each call takes {:.1} µs more CPU than with tonic alone, \
         and {:.0} more allocations. The ward reads the request's context, counts the call as work, applies \
         deadline and cancellation to the handler and the reply, and checks the reply. Its own HTTP/2 server \
-        does less for each call than tonic's, which makes up for most of that. Spans of calls are made only if \
+        does less for each call than tonic's, which makes up for a part of that. Spans of calls are made only if \
         traces are exported.",
         more(1),
         more(3),
@@ -120,10 +123,11 @@ fn bound(busy: &Table) -> String {
 }
 
 const DEFAULTS: &str = "What limits the default set-ups: client and server share two cores, so a call costs \
-    what both use together. With 64 calls in flight, tonic writes almost each call by itself, and wardkeep writes many \
-    together. With 512, both keep the two cores busy, and the writes that wardkeep saves only pay for what it does in \
-    addition: IDs, the choice of a member, admission, and the checks of each reply. With one call in flight, each \
-    thread has slept and its caches are cold, so the time follows the amount of code that a call runs through.";
+    what both use together. The row without a node shows how far h2, tonic's codec and the kernel let us go. A node \
+    spends part of that lead on IDs, admission, heartbeats and the checks of each reply. With 64 calls in flight, tonic \
+    writes almost each call by itself, and wardkeep writes many together. With 512, tonic's writes are larger, too. With \
+    one call in flight, each thread has slept and its caches are cold, so the time follows the amount of code that a \
+    call runs through.";
 
 /// A server and its only client.
 pub struct Pair<W> {
@@ -212,20 +216,27 @@ fn low_load(rounds: usize, pairs: &[(&str, Pair<Channel>)]) -> Table {
 struct Defaults {
     tonic: Pair<Channel>,
     many: Pair<Channel>,
+    no_node: Pair<Replicated>,
     wardkeep: Pair<Replicated>,
 }
 
 impl Defaults {
     fn new() -> Self {
-        let (bare, other) =
-            (Server::start(Kind::Bare, Layout::Default), Server::start(Kind::Bare, Layout::Default));
-        let ward = Server::start(Kind::Ward, Layout::Default);
-        let [uri, uri_of_other, uri_of_ward] = [&bare, &other, &ward].map(Server::uri);
-        let open = || (0..CHANNELS).map(|_| channel(&uri_of_other)).collect();
+        let tonic = |channels| {
+            let server = Server::start(Kind::Bare, Layout::Default);
+            let uri = server.uri();
+            Pair::new(server, Caller::new(Layout::Default, || (0..channels).map(|_| channel(&uri)).collect()))
+        };
+        let ours = |kind| {
+            let server = Server::start(kind, Layout::Default);
+            let uri = server.uri();
+            Pair::new(server, Caller::new(Layout::Default, || vec![single(&uri)]))
+        };
         Self {
-            tonic: Pair::new(bare, Caller::new(Layout::Default, || vec![channel(&uri)])),
-            many: Pair::new(other, Caller::new(Layout::Default, open)),
-            wardkeep: Pair::new(ward, Caller::new(Layout::Default, || vec![single(&uri_of_ward)])),
+            tonic: tonic(1),
+            many: tonic(CHANNELS),
+            no_node: ours(Kind::Http2),
+            wardkeep: ours(Kind::Ward),
         }
     }
 
@@ -240,6 +251,7 @@ impl Defaults {
         let contestants = vec![
             Contestant::new(TONIC_DEFAULT, || self.tonic.throughput(at_a_time)),
             Contestant::new(TONIC_MANY, || self.many.throughput(at_a_time)),
+            Contestant::new(NO_NODE, || self.no_node.throughput(at_a_time)),
             Contestant::new(WARDKEEP_DEFAULT, || self.wardkeep.throughput(at_a_time)),
         ];
         in_short_turns((&name, &about), (&THROUGHPUT, &[]), TONIC_DEFAULT, rounds, contestants)
@@ -249,6 +261,7 @@ impl Defaults {
         let about = "The same servers and clients, with one call after another.";
         let contestants = vec![
             Contestant::new(TONIC_DEFAULT, || self.tonic.one_by_one(Duration::ZERO)),
+            Contestant::new(NO_NODE, || self.no_node.one_by_one(Duration::ZERO)),
             Contestant::new(WARDKEEP_DEFAULT, || self.wardkeep.one_by_one(Duration::ZERO)),
         ];
         let name = "Default set-ups, one call in flight";
