@@ -563,8 +563,9 @@ impl Cluster {
     pub async fn trouble(&self, path: Path, trouble: Trouble) -> Outcome<()> {
         let question = Question { number: 1, wait_ms: 0, trouble: Some(trouble) };
         let mut alone = self.client_of(path)?;
-        // Depending on the trouble, the call is never answered.
-        let _ = timeout(Duration::from_millis(200), alone.ask_once(question)).await;
+        // Depending on the trouble, the call is never answered. But if it is dropped before it has connected and
+        // begun, there is no trouble.
+        let _ = timeout(Duration::from_secs(1), alone.ask_once(question)).await;
         Ok(())
     }
 
