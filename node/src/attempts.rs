@@ -190,7 +190,7 @@ impl Attempt {
     /// Marks the attempt as running. Returns false if it was withdrawn before; its handler must not start
     /// then.
     pub(crate) fn begin(&self, now: Instant) -> bool {
-        // The time comes first, so that whoever sees the new stage finds it.
+        // Set the time before the stage. Otherwise `end` could see a running attempt without a start time.
         let _ = self.began.set(now);
         self.stage.compare_exchange(QUEUED, RUNNING, SeqCst, SeqCst).is_ok()
     }
