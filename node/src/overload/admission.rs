@@ -37,6 +37,9 @@ const NEW_CALLERS: f64 = 16.0;
 /// For each call that ends, so many more callers may come.
 const GROWTH: f64 = 0.05;
 
+/// If the number of callers was steady for this long, in seconds, it may jump once, within the same time.
+const BURST: f64 = 0.5;
+
 /// Longest wait if callers send too much, in seconds, or as a share of the time that a call usually takes. The longer
 /// of the two counts.
 const STANDING: f64 = 0.01;
@@ -108,8 +111,11 @@ struct Sums {
 enum Callers {
     /// The queue is not crowded.
     Few,
-    /// The queue is crowded, but there are never more than about so many calls. So callers seem to wait for answers.
-    Patient(f64),
+    /// The queue is crowded, but there are never more than about `known` calls. So callers seem to wait for answers.
+    /// From the time `steady` on, more of them are taken for a burst.
+    Patient { known: f64, steady: f64 },
+    /// Many more have joined patient callers. They are counted again at this time.
+    Burst { until: f64 },
     /// They send more than the ward can answer.
     Flood,
 }
@@ -291,10 +297,23 @@ impl<T> Admission<T> {
     /// Finds out whether callers send more than the ward can answer.
     fn count_callers(&mut self) {
         let calls = (self.inside + self.waiting.len()) as f64;
+        let (now, is_full) = (self.at, self.is_full());
         self.callers = match self.callers {
-            Callers::Few if self.crowded >= CROWDED => Callers::Patient(calls),
-            Callers::Patient(_) | Callers::Flood if self.crowded < CROWDED_NO_MORE => Callers::Few,
-            Callers::Patient(known) if calls > known + NEW_CALLERS || self.is_full() => Callers::Flood,
+            Callers::Few if self.crowded < CROWDED => Callers::Few,
+            Callers::Few => Callers::Patient { known: calls, steady: now + BURST },
+            _ if self.crowded < CROWDED_NO_MORE => Callers::Few,
+            _ if is_full => Callers::Flood,
+            Callers::Patient { known, steady } if calls > known + NEW_CALLERS => {
+                if now < steady {
+                    Callers::Flood
+                } else {
+                    Callers::Burst { until: now + BURST }
+                }
+            }
+            // If the number grows again, it was no burst.
+            Callers::Burst { until } if now >= until => {
+                Callers::Patient { known: calls, steady: f64::INFINITY }
+            }
             callers => callers,
         };
     }
@@ -319,7 +338,7 @@ impl<T> Admission<T> {
     pub(crate) fn give_up(&mut self, now: Duration, position: Position, is_impatient: bool) {
         self.advance(now);
         self.waiting.remove(position);
-        if let Callers::Patient(known) = &mut self.callers
+        if let Callers::Patient { known, .. } = &mut self.callers
             && is_impatient
         {
             // Others come instead, so it still counts.
@@ -388,7 +407,7 @@ impl<T> Admission<T> {
         self.leave(now);
         let (delay, work) = (times.delay.as_secs_f64(), times.work.as_secs_f64());
         self.totals.ended += 1;
-        if let Callers::Patient(known) = &mut self.callers {
+        if let Callers::Patient { known, .. } = &mut self.callers {
             *known += GROWTH;
         }
         self.totals.worked += work;

@@ -462,6 +462,39 @@ fn callers_that_wait_for_their_answers_are_not_refused() {
     }
 }
 
+#[test]
+fn a_burst_is_not_refused_although_callers_that_wait_keep_the_ward_busy() {
+    for (name, service) in services() {
+        let mut simulation = adaptive(&service, 1);
+        simulation.callers_wait = true;
+        for _ in 1..64 {
+            simulation.schedule(0.0, Event::Arrives);
+        }
+        simulation.run(5.0, 0.0);
+        for call in 0..400 {
+            simulation.schedule(f64::from(call) * 0.0005, Event::Arrives);
+        }
+        simulation.run(20.0, 0.0);
+        assert_eq!(simulation.refused.len(), 0, "{name}");
+    }
+}
+
+#[test]
+fn a_flood_is_refused_although_it_follows_callers_that_wait() {
+    let (_, service) = &services()[0];
+    let mut simulation = adaptive(service, 1);
+    simulation.callers_wait = true;
+    for _ in 1..64 {
+        simulation.schedule(0.0, Event::Arrives);
+    }
+    simulation.run(5.0, 0.0);
+    simulation.callers_wait = false;
+    simulation.schedule(0.0, Event::Arrives);
+    simulation.run(9.0, service.capacity() * 2.0);
+    let (_, slowest) = simulation.answered(7.0, 8.5, 0.99);
+    assert!(slowest < 0.1, "calls take {slowest} s");
+}
+
 /// Each call goes to another node, too, and is cancelled when that one answers first.
 #[test]
 fn callers_that_race_two_nodes_are_not_refused() {
