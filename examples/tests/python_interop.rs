@@ -30,9 +30,9 @@ fn report(output: &Output, log: &str) -> String {
 }
 
 /// Runs a script from `testing/interop/python` against a new node. The node must still run afterwards.
-async fn run(name: &str, log_filter: &str) {
+async fn run(name: &str, args: &[&str], log_filter: &str) {
     let Some(python) = python().await else { return };
-    let mut node = Trouble::start(&[], log_filter).await;
+    let mut node = Trouble::start(args, log_filter).await;
     let mut check = Command::new(python);
     check.arg(script(name)).arg(&node.address).kill_on_drop(true);
     let output = in_time(300, "the Python peer", check.output()).await.unwrap();
@@ -44,13 +44,13 @@ async fn run(name: &str, log_filter: &str) {
 
 #[tokio::test]
 async fn a_python_peer_calls_a_node_and_reads_its_errors() {
-    run("check.py", "info").await;
+    run("check.py", &[], "info").await;
 }
 
 #[tokio::test]
 async fn a_python_peer_reads_each_kind_of_error_500_times_out_of_500() {
-    // With logging, the huge errors would write a gigabyte.
-    run("errors.py", "off").await;
+    // With logging, the huge errors would write a gigabyte. On a slow machine, the script overloads the ward.
+    run("errors.py", &["--unlimited"], "off").await;
 }
 
 const FIND: &str = "/third.Party/Find";

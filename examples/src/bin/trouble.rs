@@ -35,6 +35,9 @@ struct Args {
     /// How much callers learn about errors
     #[arg(long, value_name = "WHO", value_enum, default_value_t = Callers::Trusted)]
     audience: Callers,
+    /// Never refuse a call because of overload
+    #[arg(long, conflicts_with = "next")]
+    unlimited: bool,
     /// Log format: text or json
     #[arg(long, value_name = "FORMAT", env = "WARDKEEP_LOG_FORMAT", default_value = "text")]
     log_format: LogFormat,
@@ -84,7 +87,7 @@ async fn run(args: Args) -> Result<(), Error> {
         .descriptors(pb::FILE_DESCRIPTOR_SET)
         .audience(args.audience.into())
         .restartable()
-        .ward(ward(args.next.as_deref())?);
+        .ward(ward(args.next.as_deref(), args.unlimited)?);
     if let Some(supervisor) = args.supervisor {
         builder = builder.supervisor(supervisor);
     }
@@ -98,12 +101,11 @@ async fn run(args: Args) -> Result<(), Error> {
 }
 
 /// The ward: the service itself, or with `next` the one that forwards calls to it.
-fn ward(next: Option<&str>) -> Result<Ward, Error> {
+fn ward(next: Option<&str>, unlimited: bool) -> Result<Ward, Error> {
     let Some(next) = next else {
         let counters = Arc::new(Counters::default());
-        return Ok(
-            Ward::service("trouble", move |_| TroubleServer::new(Trouble::new(counters.clone()))).into()
-        );
+        let ward = Ward::service("trouble", move |_| TroubleServer::new(Trouble::new(counters.clone())));
+        return Ok(if unlimited { ward.unlimited() } else { ward }.into());
     };
     let relay = Relay::to(next, next)?;
     Ok(Ward::service("relay", move |_| TroubleServer::new(relay.clone())).into())
