@@ -105,29 +105,45 @@ fn find_module() -> Option<Module> {
     None
 }
 
-/// Finds the module from its mapping in memory. This reads only a few pages of the file.
+/// Finds the module from its mapping in memory. The first error of a process waits for this, so it reads only
+/// the headers of the file. `object::File` would read all symbols, which are megabytes.
 #[cfg(target_os = "linux")]
 fn find_module() -> Option<Module> {
-    use object::{Object as _, ObjectSegment as _};
+    #[cfg(target_pointer_width = "32")]
+    use object::elf::FileHeader32 as Header;
+    #[cfg(target_pointer_width = "64")]
+    use object::elf::FileHeader64 as Header;
+    use object::{
+        NativeEndian,
+        elf::{ELF_NOTE_GNU, NT_GNU_BUILD_ID, PF_X, PT_LOAD},
+        read::elf::{FileHeader as _, ProgramHeader as _},
+    };
 
     const PAGE: u64 = 4_096;
     let maps = std::fs::read_to_string("/proc/self/maps").ok()?;
     let here = find_module as *const () as u64;
     let (code, mapped_from) = maps.lines().filter_map(mapping).find(|(memory, _)| memory.contains(&here))?;
     // Opened through the link and not by name, because the file may have been replaced since.
-    let file = object::ReadCache::new(std::fs::File::open("/proc/self/exe").ok()?);
-    let elf = object::File::parse(&file).ok()?;
-    let segment = elf.segments().find(|segment| {
-        let (offset, len) = segment.file_range();
-        (offset & !(PAGE - 1)..offset + len).contains(&mapped_from) && segment.permissions().executable()
+    let file = &object::ReadCache::new(std::fs::File::open("/proc/self/exe").ok()?);
+    let header = Header::<NativeEndian>::parse(file).ok()?;
+    let endian = header.endian().ok()?;
+    let segments = header.program_headers(endian, file).ok()?;
+    let segment = segments.iter().find(|segment| {
+        let (offset, len) = segment.file_range(endian);
+        let is_code = segment.p_type(endian) == PT_LOAD && segment.p_flags(endian).contains(PF_X);
+        is_code && (offset & !(PAGE - 1)..offset + len).contains(&mapped_from)
     })?;
-    let (offset, _) = segment.file_range();
+    let (offset, _) = segment.file_range(endian);
     let begins = code.start - mapped_from + offset;
-    let build_id = match elf.build_id() {
-        Ok(Some(id)) => hash::hex(id),
-        _ => code_id(segment.data().ok()?),
+    let notes = segments.iter().filter_map(|segment| segment.notes(endian, file).ok()?);
+    let id = notes
+        .flat_map(|notes| notes.map_while(Result::ok))
+        .find(|note| note.name() == ELF_NOTE_GNU && note.n_type(endian) == NT_GNU_BUILD_ID);
+    let build_id = match id {
+        Some(id) => hash::hex(id.desc()),
+        None => code_id(segment.data(endian, file).ok()?),
     };
-    Some(Module { code, bias: begins.wrapping_sub(segment.address()), build_id })
+    Some(Module { code, bias: begins.wrapping_sub(segment.p_vaddr(endian) as _), build_id })
 }
 
 /// Identifies a build that has no build ID by its code, which stripping does not change.
@@ -172,6 +188,19 @@ mod tests {
         let cut = Frames::from_here(|| deep(5)).0.len();
         assert!((6..whole).contains(&cut), "{cut} of {whole}");
         assert_eq!(deep(5).0.len(), whole);
+    }
+
+    #[test]
+    fn the_first_stack_reads_little_of_the_executable() {
+        let bytes_read = || {
+            let io = std::fs::read_to_string("/proc/thread-self/io").ok()?;
+            io.split_whitespace().nth(1)?.parse::<u64>().ok()
+        };
+        // Not every kernel counts them.
+        let Some(before) = bytes_read() else { return };
+        let is_hashed = find_module().unwrap().build_id.starts_with("t1-");
+        let read = bytes_read().unwrap() - before;
+        assert!(is_hashed || read < 100_000, "{read} bytes");
     }
 
     #[test]
