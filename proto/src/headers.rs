@@ -96,6 +96,5 @@ pub const TRACEPARENT: HeaderName = HeaderName::from_static("traceparent");
 /// Looks up a header. Calls have few headers, so comparing their names is quicker than hashing one.
 #[inline]
 pub fn find_header<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Option<&'a HeaderValue> {
-    let name = name.as_str();
-    headers.iter().find_map(|(key, value)| (key.as_str() == name).then_some(value))
+    headers.iter().find_map(|(key, value)| (key == name).then_some(value))
 }

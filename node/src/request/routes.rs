@@ -3,7 +3,7 @@
 //! When wards are added or removed, the whole table is replaced at once. A call sees either the old table or
 //! the new one.
 
-use std::{collections::HashMap, sync::Arc};
+use std::{collections::BTreeMap, sync::Arc};
 
 use arc_swap::ArcSwap;
 use tonic::server::NamedService as _;
@@ -16,8 +16,8 @@ use crate::{
     ward::{Route, Ward},
 };
 
-/// Targets by the full name of their gRPC service.
-pub(crate) type Targets = HashMap<String, RouteTarget>;
+/// Targets by the full name of their gRPC service. There are few, so comparing names is quicker than hashing one.
+pub(crate) type Targets = BTreeMap<String, RouteTarget>;
 
 /// Stands for the services of a program that has not been ready yet. Its callers must hear that it does not run, and not
 /// that their service does not exist.
