@@ -30,7 +30,30 @@ mod opentelemetry {
 
 /// Tracing target of the spans of calls, in clients and in nodes. These spans are only for export. Log lines
 /// get their fields from the context of the call.
+///
+/// A span has the level `INFO` if its call is part of a trace, and `DEBUG` otherwise. So a usual log does not
+/// pay for spans that nobody exports.
 pub const CALLS: &str = "wardkeep::call";
+
+/// Creates the span of a call: see [`CALLS`]. The first argument says whether the call is part of a trace. The
+/// others are those of [`tracing::info_span`].
+#[doc(hidden)]
+#[macro_export]
+macro_rules! call_span {
+    ($is_traced:expr, $($span:tt)*) => {
+        if $is_traced {
+            ::tracing::info_span!(target: $crate::trace::CALLS, $($span)*)
+        } else {
+            ::tracing::debug_span!(target: $crate::trace::CALLS, $($span)*)
+        }
+    };
+}
+
+/// Whether an OpenTelemetry layer records the current span.
+pub fn is_traced() -> bool {
+    let span = Span::current();
+    !span.is_disabled() && opentelemetry::trace_id(&span).is_some()
+}
 
 /// Writes the span's trace context into the headers. If it has none, the `traceparent` of the request being
 /// served is passed on.

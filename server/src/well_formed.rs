@@ -202,7 +202,7 @@ pub fn serve(
     let (headers, now) = (request.headers(), Instant::now());
     let mut context = RequestContext::from_headers(request.uri().path(), headers, now);
     context.enter(place.served_by.clone(), now);
-    let span = tracing::debug_span!(target: trace::CALLS, "call", otel.name = %context.method, otel.kind = "server",
+    let span = tracing::trace_span!(target: trace::CALLS, "call", otel.name = %context.method, otel.kind = "server",
         rpc.system = "grpc");
     trace::follow(&span, headers);
     let call = Call { place, context: Arc::new(context) };

@@ -1,7 +1,9 @@
-//! Decisions of the supervisor belong to the trace of the call that led to them.
+//! Traces in a program that sets up OpenTelemetry itself, at the level `INFO`.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::disallowed_methods, missing_docs)]
 
 mod fleet_support;
+
+use std::sync::LazyLock;
 
 use fleet_support::*;
 use opentelemetry::trace::TracerProvider as _;
@@ -10,8 +12,15 @@ use opentelemetry_sdk::{
     trace::{InMemorySpanExporter, SdkTracerProvider, SpanData},
 };
 use tonic::Request;
+use tonic_health::pb::{HealthCheckRequest, health_client::HealthClient};
+use tracing::{Instrument as _, info_span};
 use tracing_subscriber::layer::SubscriberExt as _;
+use wardkeep_client::{Member, Replicated};
+use wardkeep_kit::LocalNode;
+use wardkeep_node::{Node, Ward};
 use wardkeep_proto::v1::{self, command::Kind};
+
+static SPANS: LazyLock<InMemorySpanExporter> = LazyLock::new(record_spans);
 
 fn record_spans() -> InMemorySpanExporter {
     let exporter = InMemorySpanExporter::default();
@@ -34,7 +43,7 @@ fn decisions(exporter: &InMemorySpanExporter, trace: &str) -> Vec<SpanData> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_decision_belongs_to_the_trace_of_the_call_that_led_to_it() {
     within(async {
-        let exporter = record_spans();
+        let exporter = SPANS.clone();
         let sup = supervisor(quick()).await;
         let (mut fake, _) = FakeNode::attend(&sup, hello("n", &["w"])).await.unwrap();
 
@@ -73,6 +82,34 @@ async fn a_decision_belongs_to_the_trace_of_the_call_that_led_to_it() {
             assert_eq!(command.reason, "requested by ana@ops: a test");
         }
         assert!(!decisions(&exporter, trace).is_empty());
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn only_calls_that_are_part_of_a_trace_have_spans() {
+    within(async {
+        let exporter = SPANS.clone();
+        let ward = Ward::service("w", |_| tonic_health::server::health_reporter().1);
+        let node = LocalNode::start(Node::builder("traced").ward(ward)).await;
+        node.all_running().await;
+        let mut client =
+            HealthClient::new(Replicated::from_static_members([Member::new("traced", node.uri())]));
+        client.check(HealthCheckRequest::default()).await.unwrap();
+        client
+            .check(HealthCheckRequest::default())
+            .instrument(info_span!(target: "wardkeep", "order"))
+            .await
+            .unwrap();
+        drop(client);
+        node.stop().await;
+
+        let spans = exporter.get_finished_spans().unwrap();
+        let named = |name: &str| spans.iter().filter(|span| span.name == name).collect::<Vec<_>>();
+        let (attempts, served) = (named("attempt"), named("/grpc.health.v1.Health/Check"));
+        let ([attempt], [served]) = (&attempts[..], &served[..]) else { panic!("{spans:?}") };
+        assert_eq!(attempt.parent_span_id, named("order")[0].span_context.span_id());
+        assert_eq!(served.parent_span_id, attempt.span_context.span_id());
     })
     .await;
 }

@@ -12,7 +12,7 @@ use tonic::{Status, body::Body};
 use tower::{Service as _, ServiceExt as _};
 use tracing::{Instrument as _, Span, field};
 use wardkeep_proto::{
-    Error,
+    Error, call_span,
     context::{self, RequestContext},
     headers::{GRPC_ACCEPT_ENCODING, RETRY, SERVED_BY, TIED, find_header},
     trace,
@@ -94,23 +94,25 @@ impl RunningAttempt {
 
     /// The span of an attempt. Names follow OpenTelemetry's conventions for RPC and gRFC A72.
     fn span(&self) -> Span {
-        if !tracing::enabled!(target: trace::CALLS, tracing::Level::INFO) {
-            return Span::none();
-        }
         let Self { call, link, number, .. } = self;
-        let path = call.context.method.trim_start_matches('/');
-        let (service, method) = path.split_once('/').unwrap_or((path, ""));
-        let address = link.peer.uri.split("//").last().unwrap_or_default();
-        let (host, port) = address.rsplit_once(':').unwrap_or((address, ""));
-        tracing::info_span!(
-            target: trace::CALLS,
+        // Evaluated only if the span is enabled.
+        let path = || {
+            let path = call.context.method.trim_start_matches('/');
+            path.split_once('/').unwrap_or((path, ""))
+        };
+        let address = || {
+            let address = link.peer.uri.split("//").last().unwrap_or_default();
+            address.rsplit_once(':').unwrap_or((address, ""))
+        };
+        call_span!(
+            trace::is_traced(),
             "attempt",
             otel.kind = "client",
             rpc.system = "grpc",
-            rpc.service = service,
-            rpc.method = method,
-            server.address = host,
-            server.port = port,
+            rpc.service = path().0,
+            rpc.method = path().1,
+            server.address = address().0,
+            server.port = address().1,
             node = link.peer.name,
             number,
             "previous-rpc-attempts" = number.saturating_sub(1),

@@ -39,6 +39,7 @@ use tonic::body::Body;
 use tower::Service;
 use uuid::Uuid;
 use wardkeep_proto::{
+    call_span,
     context::{self, RequestContext},
     headers, trace,
 };
@@ -254,7 +255,7 @@ fn register(
         context.identified && headers::find_header(headers, &headers::TIED).is_some_and(|value| value == "1");
     let priority = Priority::of(headers, context.attempt).unwrap_or_else(|| live.priority(&context.method));
     context.enter(incarnation.place().served_by.clone(), now);
-    let span = tracing::info_span!(target: trace::CALLS, "ward.call", otel.name = %context.method, otel.kind = "server",
+    let span = call_span!(context.traceparent.is_some(), "ward.call", otel.name = %context.method, otel.kind = "server",
         rpc.system = "grpc", ward = %incarnation.ward, incarnation = incarnation.number,
         request = %context.request_id, attempt = context.attempt);
     trace::follow(&span, headers);

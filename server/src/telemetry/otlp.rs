@@ -43,7 +43,8 @@ impl Export {
             opentelemetry::global::set_text_map_propagator(TraceContextPropagator::new());
             // Spans of the transport are left out, because the exporter's own transport would create more of
             // them forever.
-            let traced = EnvFilter::new("info,h2=off,hyper=off,tonic=off,tower=off,opentelemetry=off");
+            let transport = "h2=off,hyper=off,tonic=off,tower=off,opentelemetry=off";
+            let traced = EnvFilter::new(format!("info,{}=debug,{transport}", wardkeep_proto::trace::CALLS));
             tracing_opentelemetry::layer()
                 .with_tracer(provider.tracer("wardkeep"))
                 .with_filter(traced)
