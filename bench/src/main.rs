@@ -101,6 +101,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         return Ok(());
     }
     let args = Args::parse();
+    // Most programs have a log, and what it enables takes time.
+    errors::log_into_nothing();
     let groups = if args.groups.is_empty() { Group::value_variants() } else { &args.groups };
     for group in groups.iter().filter(|_| !args.render) {
         let machine = machine::describe()?;

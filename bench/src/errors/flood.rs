@@ -245,9 +245,10 @@ impl io::Write for &Written {
     }
 }
 
-/// Sets up a log for this process that only counts what is written.
+/// Sets up a usual log for this process, which only counts what is written. Further calls change nothing.
 pub fn log_into_nothing() -> &'static Written {
-    let written: &'static Written = Box::leak(Box::default());
+    static WRITTEN: std::sync::OnceLock<Written> = std::sync::OnceLock::new();
+    let written = WRITTEN.get_or_init(Written::default);
     let log = tracing_subscriber::fmt().with_ansi(false).with_writer(move || written);
     let _ = log.with_max_level(tracing::Level::INFO).try_init();
     written

@@ -18,7 +18,6 @@ pub use freeze::job as frozen;
 pub fn measure(rounds: usize) -> Result<Report, Box<dyn std::error::Error>> {
     // Printing the panics would take most of the time.
     std::panic::set_hook(Box::new(|_| {}));
-    crate::errors::log_into_nothing();
     let local = local::table(rounds);
     let remote = remote::table(rounds);
     let freeze = freeze::table(rounds.div_ceil(3));

@@ -66,7 +66,7 @@ fn about(work: Work) -> (&'static str, &'static str) {
 }
 
 pub fn measure(rounds: usize) -> Report {
-    let mut tables: Vec<Table> = WORKS.into_iter().map(|work| table(work, rounds.div_ceil(3))).collect();
+    let mut tables: Vec<Table> = WORKS.into_iter().map(|work| table(work, rounds)).collect();
     let mut goals: Vec<Goal> = tables.iter().flat_map(goals).collect();
     let greedy = greedy::table(capacity(Work::Computes), rounds.div_ceil(3));
     goals.push(greedy::goal(&greedy));
@@ -118,6 +118,10 @@ fn table(work: Work, rounds: usize) -> Table {
     for round in 0..rounds {
         for turn in 0..GUARDS.len() {
             let at = (turn + round) % GUARDS.len();
+            // One run takes 25 s, and a pause of the machine can spoil it. The goals need more than one.
+            if GUARDS[at] != Guard::Wardkeep && round % 3 != 0 {
+                continue;
+            }
             eprintln!("{title}: {}, round {} of {rounds}", name(GUARDS[at]), round + 1);
             let mut values = Vec::new();
             let mut normal = 0.0;
@@ -150,7 +154,7 @@ fn table(work: Work, rounds: usize) -> Table {
         "{what} tonic can answer {capacity:.0} calls a second. Calls arrive at random, two, five and ten times as \
         many, for 4 s. \"Answered\" is the share of {capacity:.0} a second that got a good answer within 1 s, and \
         p99 is that of these answers. The first two seconds are left out: limits adapt in that time. Before and after, there are half as many calls \
-        as the server can answer."
+        as the server can answer. The ward runs in each round, the others in every third."
     );
     Table {
         name: title.to_owned(),
