@@ -35,8 +35,8 @@ mod opentelemetry {
 /// pay for spans that nobody exports.
 pub const CALLS: &str = "wardkeep::call";
 
-/// Creates the span of a call: see [`CALLS`]. The first argument says whether the call is part of a trace. The
-/// others are those of [`tracing::info_span`].
+/// Creates the span of a call: see `CALLS`. The first argument says whether the call is part of a trace. The
+/// others are those of `tracing::info_span`.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! call_span {
