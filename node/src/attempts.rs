@@ -298,15 +298,6 @@ impl Drop for Ticket {
     }
 }
 
-/// Runs a closure, and adds the time it takes to the attempt.
-pub(crate) fn metered<T>(attempt: Option<&Attempt>, work: impl FnOnce() -> T) -> T {
-    let Some(attempt) = attempt else { return work() };
-    let begun = Instant::now();
-    let done = work();
-    attempt.worked(begun.elapsed());
-    done
-}
-
 /// Most attempts that one request can withdraw.
 const MAX_PER_REQUEST: usize = 1_024;
 

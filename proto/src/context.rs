@@ -238,14 +238,8 @@ impl RequestContext {
             id.set_sensitive(true);
             headers.insert(REQUEST_ID, id);
         }
-        match self.attempt {
-            1 => headers.remove(ATTEMPT),
-            number => headers.insert(ATTEMPT, HeaderValue::from(number)),
-        };
-        match self.limit(now) {
-            Some(left) => headers.insert(GRPC_TIMEOUT, format_timeout(left)),
-            None => headers.remove(GRPC_TIMEOUT),
-        };
+        set(headers, ATTEMPT, (self.attempt != 1).then(|| self.attempt.into()));
+        set(headers, GRPC_TIMEOUT, self.limit(now).map(format_timeout));
         let hops = match &self.chain {
             Some(chain) => chain.outgoing.get_or_init(|| self.outgoing_hops()).clone(),
             None => first_hop(),
@@ -263,6 +257,15 @@ impl RequestContext {
         let mut header = write_hops(hops)?;
         header.set_sensitive(true);
         Some(header)
+    }
+}
+
+/// Sets a header, or removes it.
+fn set(headers: &mut HeaderMap, name: HeaderName, value: Option<HeaderValue>) {
+    match value {
+        Some(value) => _ = headers.insert(name, value),
+        None if find_header(headers, &name).is_some() => _ = headers.remove(name),
+        None => {}
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::{
     hash::{BuildHasher as _, RandomState},
-    time::Duration,
+    time::{Duration, UNIX_EPOCH},
 };
 
 use chrono::{DateTime, Utc};
@@ -47,7 +47,7 @@ pub fn cut(text: &mut String, most: usize) -> bool {
 pub fn new_id() -> Uuid {
     let keys = RandomState::new();
     let random = u128::from(keys.hash_one(0)) << 64 | u128::from(keys.hash_one(1));
-    let millis = u128::from(Utc::now().timestamp_millis().cast_unsigned());
+    let millis = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis();
     uuid::Builder::from_u128(millis << 80 | random >> 48)
         .with_version(uuid::Version::SortRand)
         .with_variant(uuid::Variant::RFC4122)

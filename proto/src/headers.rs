@@ -94,7 +94,9 @@ pub const GRPC_TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
 pub const TRACEPARENT: HeaderName = HeaderName::from_static("traceparent");
 
 /// Looks up a header. Calls have few headers, so comparing their names is quicker than hashing one.
-#[inline]
+//
+// Each call looks up a dozen. One copy of this loop stays in the processor's cache, and a dozen do not.
+#[inline(never)]
 pub fn find_header<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Option<&'a HeaderValue> {
     headers.iter().find_map(|(key, value)| (key == name).then_some(value))
 }

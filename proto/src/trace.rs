@@ -21,6 +21,10 @@ mod opentelemetry {
         false
     }
 
+    pub(super) fn is_traced(_: &Span) -> bool {
+        false
+    }
+
     pub(super) fn follow(_: &Span, _: &HeaderMap) {}
 
     pub(super) fn trace_id(_: &Span) -> Option<String> {
@@ -52,13 +56,13 @@ macro_rules! call_span {
 /// Whether an OpenTelemetry layer records the current span.
 pub fn is_traced() -> bool {
     let span = Span::current();
-    !span.is_disabled() && opentelemetry::trace_id(&span).is_some()
+    !span.is_disabled() && opentelemetry::is_traced(&span)
 }
 
 /// Writes the span's trace context into the headers. If it has none, the `traceparent` of the request being
 /// served is passed on.
 pub fn inject(span: &Span, headers: &mut HeaderMap) {
-    if !opentelemetry::inject(span, headers)
+    if (span.is_disabled() || !opentelemetry::inject(span, headers))
         && let Some(parent) = context::current().and_then(|c| c.traceparent.clone())
         && let Ok(value) = HeaderValue::from_str(&parent)
     {

@@ -4,6 +4,7 @@ use std::{
     convert::Infallible,
     future::poll_fn,
     ops::ControlFlow,
+    pin::{Pin, pin},
     sync::{Arc, OnceLock},
     task::{Context, Poll, Waker, ready},
     time::Duration,
@@ -17,7 +18,6 @@ use h2::{
 };
 use http::{Request, Response};
 use http_body::Body as _;
-use http_body_util::BodyExt as _;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     select,
@@ -220,7 +220,7 @@ impl Streams {
         S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>,
         S::Future: Send + 'static,
     {
-        let (streams, most) = (self.clone(), self.limits.message_bytes);
+        let streams = self.clone();
         let mut request = request
             .map(|stream| Body::new(Limited::request(ReceivedBody::new(stream, ()), self.request_bytes)));
         if let Some(info) = &self.info {
@@ -232,30 +232,40 @@ impl Streams {
         }
         // The service is always ready, because it limits calls itself.
         let answer = service.call(request);
+        // tokio copies this future many times, so it keeps no response or frame across an `await`.
         async move {
             if is_reset(&mut respond) {
                 return streams.resets.abandoned(Instant::now());
             }
             let _calling = streams.connection.call();
-            let Ok(response) = select! {
-                biased;
-                response = answer => response,
-                _ = poll_fn(|cx| respond.poll_reset(cx)) => return,
+            let begun = {
+                let mut answer = pin!(answer);
+                poll_fn(|cx| match answer.as_mut().poll(cx) {
+                    Poll::Ready(Ok(response)) => Poll::Ready(streams.begin_reply(response, &mut respond)),
+                    Poll::Pending => respond.poll_reset(cx).map(|_| None),
+                })
+                .await
             };
-            streams.resets.answered();
-            let (head, body) = response.into_parts();
-            if head.extensions.get::<GoAway>().is_some() {
-                streams.leaves.cancel();
-            }
-            let body = Limited::reply(body, most);
-            let ends = body.is_end_stream();
-            // This fails if the client has reset the stream.
-            if let Ok(stream) = respond.send_response(Response::from_parts(head, ()), ends)
-                && !ends
-            {
-                send(body, stream).await;
-            }
+            let Some((mut body, mut stream)) = begun else { return };
+            send(&mut body, &mut stream).await;
         }
+    }
+
+    /// Sends the head of a reply. Returns its body and where that goes, unless it has none or the client has reset the
+    /// stream.
+    fn begin_reply(
+        &self,
+        response: Response<Body>,
+        respond: &mut SendResponse<Bytes>,
+    ) -> Option<(Limited<Body>, SendStream<Bytes>)> {
+        self.resets.answered();
+        let (head, body) = response.into_parts();
+        if head.extensions.get::<GoAway>().is_some() {
+            self.leaves.cancel();
+        }
+        let ends = body.is_end_stream();
+        let stream = respond.send_response(Response::from_parts(head, ()), ends).ok()?;
+        (!ends).then(|| (Limited::reply(body, self.limits.message_bytes), stream))
     }
 }
 
@@ -277,29 +287,31 @@ fn builder(limits: &Limits) -> h2::server::Builder {
 }
 
 /// Sends a body. Ends early if the client resets the stream.
-async fn send(mut body: Limited<Body>, mut stream: SendStream<Bytes>) {
+async fn send(body: &mut Limited<Body>, stream: &mut SendStream<Bytes>) {
     let mut is_first = true;
-    loop {
-        let frame = select! {
-            biased;
-            frame = body.frame() => frame,
-            _ = poll_fn(|cx| stream.poll_reset(cx)) => return,
-        };
-        let ends = !matches!(&frame, Some(Ok(frame)) if frame.is_data());
-        let sent = match frame.map(|frame| frame.map(http_body::Frame::into_data)) {
-            Some(Ok(Ok(data))) => {
-                if !is_first && !data.is_empty() && !has_room(&mut stream).await {
-                    return;
-                }
-                is_first = false;
-                stream.send_data(data, false)
-            }
-            Some(Ok(Err(frame))) => stream.send_trailers(frame.into_trailers().unwrap_or_default()),
-            Some(Err(_)) => return stream.send_reset(Reason::INTERNAL_ERROR),
-            None => stream.send_data(Bytes::new(), true),
-        };
-        if sent.is_err() || ends {
+    while let Some(data) = poll_fn(|cx| poll_data(body, stream, cx)).await {
+        let may_send = std::mem::take(&mut is_first) || data.is_empty() || has_room(stream).await;
+        if !may_send || stream.send_data(data, false).is_err() {
             return;
         }
     }
+}
+
+/// Polls for the next data of a body. If there is no more, ends the stream as the body ends.
+fn poll_data(
+    body: &mut Limited<Body>,
+    stream: &mut SendStream<Bytes>,
+    cx: &mut Context<'_>,
+) -> Poll<Option<Bytes>> {
+    let Poll::Ready(frame) = Pin::new(body).poll_frame(cx) else {
+        return stream.poll_reset(cx).map(|_| None);
+    };
+    // Sending fails only if the stream has ended already.
+    match frame.map(|frame| frame.map(http_body::Frame::into_data)) {
+        Some(Ok(Ok(data))) => return Poll::Ready(Some(data)),
+        Some(Ok(Err(frame))) => _ = stream.send_trailers(frame.into_trailers().unwrap_or_default()),
+        Some(Err(_)) => stream.send_reset(Reason::INTERNAL_ERROR),
+        None => _ = stream.send_data(Bytes::new(), true),
+    }
+    Poll::Ready(None)
 }

@@ -192,15 +192,16 @@ impl CallQueue {
         }
     }
 
-    /// Runs a part of a call's work.
-    pub(crate) fn metered<T>(&self, work: impl FnOnce() -> T) -> T {
-        if !self.is_late.load(Relaxed) {
-            return work();
+    /// Whether calls have to say how long they have [worked](Self::worked).
+    pub(crate) fn is_metered(&self) -> bool {
+        self.is_late.load(Relaxed)
+    }
+
+    /// A call has computed for this time.
+    pub(crate) fn worked(&self, time: Duration) {
+        if self.is_metered() {
+            self.busy.fetch_add(nanos(time), Relaxed);
         }
-        let begun = Instant::now();
-        let done = work();
-        self.busy.fetch_add(nanos(begun.elapsed()), Relaxed);
-        done
     }
 
     fn refusal(&self, admission: &Admission<Waiter>) -> QueueFull {

@@ -299,15 +299,11 @@ impl Tenant {
         self.charge(Unit::Bytes, bytes as f64);
     }
 
-    /// Runs a part of a call's work.
-    pub(crate) fn metered<T>(&self, work: impl FnOnce() -> T) -> T {
-        if !self.is_metered {
-            return work();
+    /// One of its calls has computed for this time.
+    pub(crate) fn worked(&self, time: Duration) {
+        if self.is_metered {
+            self.charge(Unit::Work, time.as_secs_f64());
         }
-        let begun = Instant::now();
-        let done = work();
-        self.charge(Unit::Work, begun.elapsed().as_secs_f64());
-        done
     }
 
     /// Nothing would be lost if it was forgotten.

@@ -14,19 +14,18 @@ use std::{
 };
 
 use bytes::Bytes;
-use futures_util::future::BoxFuture;
 use http_body::{Body as _, Frame, SizeHint};
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 use tonic::{Status, body::Body};
-use wardkeep_proto::Error;
+use wardkeep_proto::{Error, context};
 use wardkeep_server::panics;
 
 use crate::{
     error::NodeError,
     fatal_requests::{Recognised, Recogniser},
     overload::{CallPermit, Tenant},
-    request::{Call, Registration},
+    request::{Call, Interruption, Registration},
     stall::Tracked,
     ward::{CallProgress, EndOnDrop},
 };
@@ -183,9 +182,7 @@ pub(crate) struct CallBody {
     /// The whole body has been read from the ward.
     pub(crate) finished: bool,
     call: Arc<Call>,
-    /// Completes when the call is cancelled or its deadline passes. Created at the first wait; most bodies
-    /// never wait.
-    limit: Option<BoxFuture<'static, ()>>,
+    interruption: Interruption,
 }
 
 type Polled = Poll<Option<Result<Frame<Bytes>, Status>>>;
@@ -198,7 +195,7 @@ impl CallBody {
             next: None,
             after_next: None,
             finished,
-            limit: None,
+            interruption: Interruption::default(),
             call,
         }
     }
@@ -208,22 +205,28 @@ impl CallBody {
     ///
     /// Use it for a body that is not polled before the caller has read what comes first, which may be never.
     pub(crate) fn prefetch(mut self) -> Self {
-        if self.finished {
-            return self;
+        if !self.finished {
+            self.within(|this| {
+                // No wake-up is needed: whoever wants more frames polls the body again.
+                let cx = &mut Context::from_waker(Waker::noop());
+                if let Poll::Ready(frame) = this.poll_ward(cx) {
+                    this.next = frame;
+                    if !this.finished
+                        && let Poll::Ready(frame) = this.poll_ward(cx)
+                    {
+                        this.after_next = frame;
+                    }
+                }
+                this.pause_for_caller();
+            });
         }
-        let _entered = self.call.span.clone().entered();
-        // No wake-up is needed: whoever wants more frames polls the body again.
-        let cx = &mut Context::from_waker(Waker::noop());
-        if let Poll::Ready(frame) = self.poll_ward(cx) {
-            self.next = frame;
-            if !self.finished
-                && let Poll::Ready(frame) = self.poll_ward(cx)
-            {
-                self.after_next = frame;
-            }
-        }
-        self.pause_for_caller();
         self
+    }
+
+    /// Runs a closure within the span and the context of the call.
+    fn within<T>(&mut self, work: impl FnOnce(&mut Self) -> T) -> T {
+        let _entered = self.call.span.clone().entered();
+        context::sync_scope(self.call.context().clone(), || work(self))
     }
 
     /// The next step is up to the caller. Until then the unit of work does not age, and the watchdog drops
@@ -235,16 +238,21 @@ impl CallBody {
         }
     }
 
-    /// Polls the ward's body within the call's context. Panics and errors become well-formed trailers.
+    /// Polls the ward's body. Call it [`within`](Self::within) the call. Panics and errors become well-formed trailers.
     fn poll_ward(&mut self, cx: &mut Context<'_>) -> Poll<Option<Frame<Bytes>>> {
+        let begun = self.call.is_metered().then(Instant::now);
         let polled: Option<Result<Polled, Error>> = self.body.with(|body| {
             let body = body.as_mut()?;
             body.guard.progress.resume();
             let inner = Pin::new(&mut body.inner);
             let poll =
                 || Tracked::poll(body.guard.progress.tracked.as_deref(), cx, |cx| inner.poll_frame(cx));
-            let poll = || self.call.live.metered(self.call.attempt(), self.call.tenant(), poll);
-            Some(self.call.within(|| panics::contain(poll)))
+            Some(panics::contain(poll))
+        });
+        let ended = begun.map(|begun| {
+            let now = Instant::now();
+            self.call.worked(now - begun);
+            now
         });
         let Some(polled) = polled else { return Poll::Ready(Some(self.end_early())) };
         match polled {
@@ -254,10 +262,7 @@ impl CallBody {
                 self.finish();
                 Poll::Ready(None)
             }
-            Ok(Poll::Ready(Some(Err(status)))) => {
-                let error = self.call.within(|| Error::from_status(&status));
-                Poll::Ready(Some(self.fail(error)))
-            }
+            Ok(Poll::Ready(Some(Err(status)))) => Poll::Ready(Some(self.fail(Error::from_status(&status)))),
             Ok(Poll::Ready(Some(Ok(mut frame)))) => {
                 // The fence: replies of an aborted incarnation are dropped and counted.
                 if self.call.incarnation().is_aborted() {
@@ -268,16 +273,39 @@ impl CallBody {
                     tenant.passed(frame.data_ref().map_or(0, Bytes::len));
                 }
                 if let Some(trailers) = frame.trailers_mut() {
-                    let place = self.call.incarnation().place();
-                    self.call.within(|| place.check(trailers));
+                    self.call.incarnation().place().check(trailers);
                     self.finish();
                     self.call.add_fate_and_load(trailers);
-                } else if self.call.should_end(Instant::now()) {
+                } else if self.call.should_end(ended.unwrap_or_else(Instant::now)) {
                     return Poll::Ready(Some(self.end_early()));
                 }
                 Poll::Ready(Some(frame))
             }
         }
+    }
+
+    /// The next frame for the caller.
+    fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Frame<Bytes>>> {
+        let ready = match self.take_next() {
+            Some(frame) => frame,
+            None => match self.poll_ward(cx) {
+                Poll::Ready(Some(frame)) => frame,
+                Poll::Ready(None) => return Poll::Ready(None),
+                Poll::Pending => {
+                    ready!(self.interruption.poll(&self.call, cx));
+                    self.end_early()
+                }
+            },
+        };
+        if ready.is_data() && !self.finished && self.next.is_none() {
+            self.read_ahead(cx);
+        }
+        Poll::Ready(Some(ready))
+    }
+
+    /// Takes a frame that was read ahead.
+    fn take_next(&mut self) -> Option<Frame<Bytes>> {
+        std::mem::replace(&mut self.next, self.after_next.take())
     }
 
     /// Runs after each message. Finds out whether it was the last one, and makes sure that the rest is
@@ -344,31 +372,10 @@ impl http_body::Body for CallBody {
     type Error = Status;
 
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Polled {
-        let this = &mut *self;
-        let _entered = this.call.span.clone().entered();
-        let ready = match this.next.take() {
-            Some(frame) => {
-                this.next = this.after_next.take();
-                frame
-            }
-            None if this.finished => return Poll::Ready(None),
-            None => match this.poll_ward(cx) {
-                Poll::Ready(Some(frame)) => frame,
-                Poll::Ready(None) => return Poll::Ready(None),
-                Poll::Pending => {
-                    let limit = this.limit.get_or_insert_with(|| {
-                        let call = this.call.clone();
-                        Box::pin(async move { call.cancelled_or_expired().await })
-                    });
-                    ready!(limit.as_mut().poll(cx));
-                    this.end_early()
-                }
-            },
-        };
-        if ready.is_data() && !this.finished && this.next.is_none() {
-            this.read_ahead(cx);
+        if self.finished {
+            return Poll::Ready(self.take_next().map(Ok));
         }
-        Poll::Ready(Some(Ok(ready)))
+        self.within(|this| this.poll_next(cx)).map(|frame| frame.map(Ok))
     }
 
     fn is_end_stream(&self) -> bool {

@@ -5,12 +5,17 @@
 //!
 //! [`admission`](super::admission) and [`handler`](super::handler) run the call.
 
-use std::sync::{
-    Arc, OnceLock,
-    atomic::{AtomicBool, Ordering::Relaxed},
+use std::{
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    task::{Context, Poll},
+    time::Duration,
 };
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use http::{HeaderMap, HeaderValue, Response};
 use http_body::Frame;
 use tokio::time::Instant;
@@ -54,6 +59,21 @@ pub(crate) struct Registration {
     pub(crate) _ticket: Option<Ticket>,
 }
 
+/// Waits until a call is cancelled or its deadline passes. It costs nothing before it is polled, and most calls end
+/// without a wait.
+#[derive(Default)]
+pub(crate) struct Interruption(Option<BoxFuture<'static, ()>>);
+
+impl Interruption {
+    pub(crate) fn poll(&mut self, call: &Arc<Call>, cx: &mut Context<'_>) -> Poll<()> {
+        let waits = self.0.get_or_insert_with(|| {
+            let call = call.clone();
+            Box::pin(async move { call.cancelled_or_expired().await })
+        });
+        waits.as_mut().poll(cx)
+    }
+}
+
 impl Call {
     pub(crate) fn incarnation(&self) -> &Arc<Incarnation> {
         &self.live.incarnation
@@ -84,6 +104,18 @@ impl Call {
 
     pub(crate) fn is_cancelled(&self) -> bool {
         self.parts.is_cancelled(self.incarnation())
+    }
+
+    /// Whether somebody wants to know how long the call has [worked](Self::worked).
+    pub(crate) fn is_metered(&self) -> bool {
+        let queue = self.live.call_queue.as_ref();
+        self.attempt().is_some() || self.tenant().is_some() || queue.is_some_and(|queue| queue.is_metered())
+    }
+
+    /// The ward's code has computed for this time, on a thread of the runtime.
+    pub(crate) fn worked(&self, time: Duration) {
+        self.parts.worked(time);
+        self.live.call_queue.iter().for_each(|queue| queue.worked(time));
     }
 
     /// Runs a future within the context and the tracing span of this call.

@@ -2,15 +2,15 @@
 //! stopped.
 
 use std::{
-    future::poll_fn,
+    pin::Pin,
     sync::{Arc, atomic::Ordering::Relaxed},
-    task::Poll,
+    task::{Context, Poll, ready},
 };
 
-use futures_util::FutureExt as _;
+use futures_util::{FutureExt as _, future::BoxFuture};
 use http::{HeaderMap, Request, Response};
+use tokio::time::Instant;
 use tonic::body::Body;
-use tracing::Instrument as _;
 use wardkeep_proto::{Error, context, headers};
 use wardkeep_server::{
     panics::{self, Contained},
@@ -20,7 +20,7 @@ use wardkeep_server::{
 use crate::{
     error::NodeError,
     overload::CallPermit,
-    request::{Call, CallBody, CallGuard, Inbound, Registration, isolated, turns::Turn},
+    request::{Call, CallBody, CallGuard, Inbound, Interruption, Registration, isolated, turns::Turn},
     stall::{Code, Tracked},
     ward::{CallProgress, EndOnDrop, WardContext},
 };
@@ -32,15 +32,14 @@ impl Call {
         permit: Option<Arc<CallPermit>>,
         registration: Registration,
         request: Request<Body>,
-    ) -> impl Future<Output = Response<Body>> + Send + use<> {
+    ) -> Handler {
         let incarnation = self.incarnation();
         let work = incarnation.heart.work();
         let method = &self.context().method;
         let tracked = incarnation.track(|| Code::Call(method.clone()));
-        let progress = CallProgress::new(work, tracked.clone());
+        let progress = CallProgress::new(work, tracked);
         let recogniser = incarnation.home.fatal_requests.recognise(method, incarnation.run());
         let waiting_permit = permit.as_ref().map(Arc::downgrade);
-        let mut not_begun = permit.clone();
         if let Some(permit) = &waiting_permit {
             let _ = self.parts.permit.set(permit.clone());
         }
@@ -66,50 +65,18 @@ impl Call {
         if self.live.forwards {
             request.extensions_mut().insert(guard.progress.clone());
         }
-        let mut serving = Contained::new(self.live.service.serve(request));
-        let (call, mut turn) = (self.clone(), Turn::default());
-        let handler = poll_fn(move |cx| {
-            turn.poll(&call.incarnation().home.turns, cx, |cx, now| {
-                if let Some(permit) = not_begun.take() {
-                    permit.begin(now);
-                }
-                let poll = || Tracked::poll(tracked.as_deref(), cx, |cx| serving.poll_unpin(cx));
-                call.live.metered(call.attempt(), call.tenant(), poll)
-            })
-        });
-        // `handle` is not an `async fn`: its future would reserve space for the request until the handler
-        // answers.
-        self.await_answer(handler, guard)
+        let serving = Some(Contained::new(self.live.service.serve(request)));
+        let (turn, interruption, has_begun) = Default::default();
+        Handler { call: self, serving, guard: Some(guard), turn, has_begun, interruption }
     }
 
-    async fn await_answer(
-        self: Arc<Self>,
-        handler: impl Future<Output = Result<Response<Body>, Error>>,
+    /// Makes the response from what the handler has returned.
+    fn respond(
+        self: &Arc<Self>,
+        answered: Result<Response<Body>, Error>,
         guard: CallGuard,
     ) -> Response<Body> {
         let incarnation = self.incarnation();
-        // All of it runs within the request's context, so that every error records the hops of the request.
-        let guarded = context::scope(self.context().clone(), async {
-            tokio::select! {
-                biased;
-                // Checked first: a handler that notices the cancellation may return an error of its own, but
-                // the caller must get ours.
-                () = self.already_cancelled() => Err(self.error_after_start()),
-                answered = handler => {
-                    if let Some(permit) = &guard.permit {
-                        permit.answered();
-                    }
-                    // The fence: replies of an aborted incarnation are dropped and counted.
-                    if incarnation.is_aborted() {
-                        self.live.fence();
-                        return Err(self.error_after_start());
-                    }
-                    answered
-                }
-                () = self.cancelled_or_expired() => Err(self.error_after_start()),
-            }
-        });
-        let answered = guarded.instrument(self.span.clone()).await;
         // What a stream does from now on is not noted. Otherwise subscriptions would be in progress at every death.
         guard.progress.answered();
         if let Some(attempt) = self.attempt() {
@@ -155,10 +122,82 @@ impl Call {
             }
         }
     }
+}
 
-    /// Completes if the call is already cancelled. It registers no waker, which would be wasted on the many
-    /// handlers that answer at the first poll.
-    async fn already_cancelled(&self) {
-        poll_fn(|_| if self.is_cancelled() { Poll::Ready(()) } else { Poll::Pending }).await;
+/// The handler of a call, until it has answered.
+//
+// Not an `async` block: that would be four times as large, and each call would copy it several times.
+pub(crate) struct Handler {
+    call: Arc<Call>,
+    /// The ward's code. `None` once it has ended.
+    serving: Option<Contained<BoxFuture<'static, Response<Body>>>>,
+    /// `None` once the response has it.
+    guard: Option<CallGuard>,
+    turn: Turn,
+    has_begun: bool,
+    interruption: Interruption,
+}
+
+impl Handler {
+    /// Polls the ward's code when it is its turn. `None` if the call has to end without its answer.
+    fn poll_answer(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Response<Body>, Error>>> {
+        let Self { call, serving: Some(serving), guard: Some(guard), turn, has_begun, interruption } = self
+        else {
+            return Poll::Pending;
+        };
+        // Checked first: a handler that notices the cancellation may return an error of its own, but the caller must get
+        // ours.
+        if call.is_cancelled() {
+            return Poll::Ready(None);
+        }
+        let (turns, permit) = (&call.incarnation().home.turns, guard.permit.as_ref());
+        if turn.poll_begin(turns, cx).is_ready() {
+            let begun = Instant::now();
+            if !std::mem::replace(has_begun, true) {
+                permit.inspect(|permit| permit.begin(begun));
+            }
+            let polled = Tracked::poll(guard.progress.tracked.as_deref(), cx, |cx| serving.poll_unpin(cx));
+            let took = begun.elapsed();
+            call.worked(took);
+            turn.end(turns, took);
+            if let Poll::Ready(answered) = polled {
+                permit.inspect(|permit| permit.answered());
+                // The fence: replies of an aborted incarnation are dropped and counted.
+                if call.incarnation().is_aborted() {
+                    call.live.fence();
+                    return Poll::Ready(None);
+                }
+                return Poll::Ready(Some(answered));
+            }
+        }
+        interruption.poll(call, cx).map(|()| None)
+    }
+
+    /// Runs a closure within the span and the context of the call, so that every error records the request's hops.
+    fn within<T>(&mut self, work: impl FnOnce(&mut Self) -> T) -> T {
+        let _entered = self.call.span.clone().entered();
+        context::sync_scope(self.call.context().clone(), || work(self))
+    }
+}
+
+impl Future for Handler {
+    type Output = Response<Body>;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Response<Body>> {
+        let answered = ready!(self.within(|this| {
+            let answered = ready!(this.poll_answer(cx));
+            this.serving = None;
+            Poll::Ready(answered.unwrap_or_else(|| Err(this.call.error_after_start())))
+        }));
+        self.guard.take().map_or(Poll::Pending, |guard| Poll::Ready(self.call.respond(answered, guard)))
+    }
+}
+
+impl Drop for Handler {
+    /// The ward's code may make errors or panic while it is dropped.
+    fn drop(&mut self) {
+        if self.serving.is_some() {
+            self.within(|this| this.serving = None);
+        }
     }
 }

@@ -104,27 +104,25 @@ impl Turns {
 pub(crate) struct Turn {
     has_begun: bool,
     waits: Option<Pin<Box<dyn Future<Output = Option<OwnedSemaphorePermit>> + Send>>>,
+    /// Held during a turn for which it has lined up.
+    permit: Option<OwnedSemaphorePermit>,
 }
 
 impl Turn {
-    /// Polls the handler as soon as it is its turn, and tells it the time.
-    pub(crate) fn poll<T>(
-        &mut self,
-        turns: &Arc<Turns>,
-        cx: &mut Context<'_>,
-        handler: impl FnOnce(&mut Context<'_>, Instant) -> Poll<T>,
-    ) -> Poll<T> {
+    /// Waits until it is the handler's turn. Then poll it once, and call [`end`](Self::end).
+    pub(crate) fn poll_begin(&mut self, turns: &Arc<Turns>, cx: &mut Context<'_>) -> Poll<()> {
         if self.waits.is_none() && !turns.may_go_on(!self.has_begun) {
             self.waits = Some(Box::pin(turns.clone().line_up()));
         }
-        let permit = match &mut self.waits {
-            Some(waits) => ready!(waits.as_mut().poll(cx)),
-            None => None,
-        };
-        self.waits = None;
-        let begun = Instant::now();
-        let polled = handler(cx, begun);
-        let took = begun.elapsed();
+        if let Some(waits) = &mut self.waits {
+            self.permit = ready!(waits.as_mut().poll(cx));
+            self.waits = None;
+        }
+        Poll::Ready(())
+    }
+
+    /// Ends a turn that has taken so long.
+    pub(crate) fn end(&mut self, turns: &Turns, took: Duration) {
         if took > LONG {
             let more = turns.long_firsts.load(Relaxed).min(FORGET_AFTER) + FORGET_AFTER;
             turns.long_firsts.store(if self.has_begun { 0 } else { more }, Relaxed);
@@ -132,12 +130,11 @@ impl Turn {
         } else {
             let _ = turns.long_firsts.fetch_update(Relaxed, Relaxed, |polls| polls.checked_sub(1));
         }
-        if permit.is_some() {
+        if let Some(_permit) = self.permit.take() {
             turns.ended.fetch_add(1, Relaxed);
             turns.is_stuck.store(false, Relaxed);
         }
         self.has_begun = true;
-        polled
     }
 }
 
@@ -161,7 +158,14 @@ mod tests {
 
     async fn take_turns<T>(turns: Arc<Turns>, handler: impl Future<Output = T>) -> T {
         let (mut turn, mut handler) = (Turn::default(), pin!(handler));
-        poll_fn(|cx| turn.poll(&turns, cx, |cx, _| handler.as_mut().poll(cx))).await
+        poll_fn(|cx| {
+            ready!(turn.poll_begin(&turns, cx));
+            let begun = Instant::now();
+            let polled = handler.as_mut().poll(cx);
+            turn.end(&turns, begun.elapsed());
+            polled
+        })
+        .await
     }
 
     #[tokio::test]
@@ -267,9 +271,7 @@ mod tests {
         turns.computed.store(1, Relaxed);
         turns.long_firsts.store(2 * FORGET_AFTER, Relaxed);
         for _ in 0..3 {
-            let mut turn = Turn::default();
-            let mut poll = poll_fn(|cx| turn.poll(&turns, cx, |cx, _| pin!(pending::<()>()).poll(cx)));
-            assert!(futures_util::poll!(&mut poll).is_pending());
+            assert!(futures_util::poll!(pin!(take_turns(turns.clone(), pending::<()>()))).is_pending());
         }
         take_turns(turns, async {}).await;
     }

@@ -20,7 +20,7 @@ use wardkeep_proto::{
 use wardkeep_server::panics;
 
 use crate::{
-    attempts::{Attempt, metered},
+    attempts::Attempt,
     error::NodeError,
     overload::{CallPermit, Tenant},
     process::{Program, ProgramOutput, subprocess},
@@ -85,6 +85,12 @@ impl CallParts {
         incarnation.is_aborted()
             || self.run.as_ref().is_some_and(CancellationToken::is_cancelled)
             || self.attempt.as_ref().is_some_and(|attempt| attempt.is_withdrawn())
+    }
+
+    /// Charges time that was spent computing to the attempt and to the tenant.
+    pub(crate) fn worked(&self, time: Duration) {
+        self.attempt.iter().for_each(|attempt| attempt.worked(time));
+        self.tenant.get().inspect(|tenant| tenant.worked(time));
     }
 
     fn token(&self, incarnation: &Incarnation) -> &CancellationToken {
@@ -332,14 +338,13 @@ impl WardContext {
             let _entered = span.enter();
             // A panic becomes an error within the request's context, so that the error records the request's
             // hops.
-            let run = || panics::contain(|| metered(context.attempt().as_deref(), || work(&context)));
-            let tenant = context.call.as_ref().and_then(|call| call.tenant.get());
-            let run = || if let Some(tenant) = tenant { tenant.metered(run) } else { run() };
+            let run = || panics::contain(|| work(&context));
             let run = || if let Some(tracked) = tracked { tracked.run(run) } else { run() };
-            match &context.call {
-                Some(call) => context::sync_scope(call.request.clone(), run),
-                None => run(),
-            }
+            let Some(call) = &context.call else { return run() };
+            let begun = Instant::now();
+            let done = context::sync_scope(call.request.clone(), run);
+            call.worked(begun.elapsed());
+            done
         });
         async move {
             match run.await {

@@ -25,9 +25,8 @@ use wardkeep_server::{boxed_service::BoxedService, panics::Contained};
 
 use crate::{
     allow::AllowList,
-    attempts::{self, Attempt},
     error::NodeError,
-    overload::{AdaptiveLimit, CallQueue, Limit, Priority, Refusal, Tenant},
+    overload::{AdaptiveLimit, CallQueue, Limit, Priority, Refusal},
     process::Serve,
     ward::{
         ABORT_TIMEOUT, CacheLimits, Ended, Incarnation, Panicked, ReplyCache, StopSignal, WardContext,
@@ -232,21 +231,6 @@ impl Live {
             return Priority::Normal;
         }
         self.priorities.get(method_of(path)).copied().unwrap_or_default()
-    }
-
-    /// Runs a part of a call's work, and measures it if somebody wants to know how long it takes.
-    pub(crate) fn metered<T>(
-        &self,
-        attempt: Option<&Attempt>,
-        tenant: Option<&Arc<Tenant>>,
-        work: impl FnOnce() -> T,
-    ) -> T {
-        let work = || attempts::metered(attempt, work);
-        let work = || if let Some(tenant) = tenant { tenant.metered(work) } else { work() };
-        match &self.call_queue {
-            Some(call_queue) => call_queue.metered(work),
-            None => work(),
-        }
     }
 
     /// Counts a reply that was dropped because the incarnation had been aborted.

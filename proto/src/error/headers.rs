@@ -38,7 +38,7 @@ fn is_plain_success(headers: &HeaderMap) -> Option<bool> {
     let is_ok = find_header(headers, &GRPC_STATUS)? == "0";
     let has_more =
         || find_header(headers, &GRPC_MESSAGE).is_some() || find_header(headers, &GRPC_DETAILS).is_some();
-    Some(is_ok && (headers.len() == 1 || headers.len() == headers.keys_len() && !has_more()))
+    Some(is_ok && headers.len() == headers.keys_len() && !has_more())
 }
 
 /// Replaces the error in headers or trailers by this one. Other metadata stays.

@@ -41,6 +41,11 @@ pub(super) fn inject(span: &Span, headers: &mut HeaderMap) -> bool {
     is_valid
 }
 
+/// Whether the span has a trace context.
+pub(super) fn is_traced(span: &Span) -> bool {
+    span.context().span().span_context().is_valid()
+}
+
 /// Makes the span a child of the trace context in the headers, if there is one.
 pub(super) fn follow(span: &Span, headers: &HeaderMap) {
     let cx = global::get_text_map_propagator(|p| p.extract(&ReadHeaders(headers)));
