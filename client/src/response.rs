@@ -84,7 +84,7 @@ pub enum Ending {
 
 /// All attempts of a call. They are in the extensions of its response.
 #[derive(Clone, Debug)]
-pub(crate) struct AttemptList(pub(crate) Arc<[Attempt]>);
+pub(crate) struct AttemptList(pub(crate) Vec<Attempt>);
 
 /// Information about the call, for responses that came through a [`Replicated`](crate::Replicated) channel.
 pub trait ResponseExt {

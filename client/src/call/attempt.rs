@@ -64,7 +64,8 @@ impl RunningAttempt {
             }
         };
         // Pinned here because every wrapper that owned the future would add its whole size again.
-        let running = pin!(self.exchange(&context, &span).instrument(span.clone()));
+        let running = pin!(self.exchange(&context, &span));
+        let running = running.instrument(span.clone());
         let limited = pin!(async {
             match limit {
                 None => running.await,
@@ -121,13 +122,13 @@ impl RunningAttempt {
         )
     }
 
-    /// Describes the attempt as it is now, for the caller and the observer.
-    pub(super) fn describe(&self, ending: Ending) -> Attempt {
+    /// Describes the attempt, for the caller and the observer.
+    pub(super) fn describe(&self, ending: Ending, took: Duration) -> Attempt {
         Attempt {
             number: self.number,
             node: self.link.peer.name.clone(),
             started_after: self.started.saturating_duration_since(self.call.started),
-            took: self.started.elapsed(),
+            took,
             phase: self.progress.phase(),
             ending,
             late_cost: self.progress.cost.clone(),
@@ -135,20 +136,21 @@ impl RunningAttempt {
     }
 
     /// Records how the attempt has ended.
-    pub(super) fn record_end(&self, outcome: &AttemptOutcome) {
+    pub(super) fn record_end(&self, outcome: &AttemptOutcome, now: Instant) {
         let (rules, limit) = (&self.call.rules, self.call.shared.settings.attempt_timeout);
-        self.record(|took| Record::ended(rules, self.number, took, outcome.for_race(0), limit));
+        self.record(now, |took| Record::ended(rules, self.number, took, outcome.for_race(0), limit));
     }
 
     /// Records that the attempt is cancelled.
     pub(super) fn record_cancelled(&self, verdict: Verdict) {
         let Verdict { won_in, expired } = verdict;
         let expired = expired.then_some(self.call.allowed);
-        self.record(|took| Some(Record::cancelled(&self.call.rules, self.number, took, won_in, expired)));
+        self.record(Instant::now(), |took| {
+            Some(Record::cancelled(&self.call.rules, self.number, took, won_in, expired))
+        });
     }
 
-    fn record(&self, record: impl FnOnce(Duration) -> Option<Record>) {
-        let now = Instant::now();
+    fn record(&self, now: Instant, record: impl FnOnce(Duration) -> Option<Record>) {
         let took = now.saturating_duration_since(self.started);
         if let Some(Record { sample, is_timed }) = record(took) {
             self.link.record(now, sample);
@@ -238,6 +240,12 @@ impl RunningAttempt {
         request: impl FnOnce() -> http::Request<Body>,
     ) -> Result<Result<Response<Body>, BoxError>, AttemptOutcome> {
         let link = &self.link;
+        let request = || {
+            let mut request = request();
+            // The user's layers may read them.
+            request.extensions_mut().clone_from(&self.call.template.parts.extensions);
+            request
+        };
         // Built when it can be sent, so that its `grpc-timeout` is right.
         let mut sending = pin!(async { channel.ready().await?.call(request()).await });
         // A call that cannot move on to another member waits until its own deadline.

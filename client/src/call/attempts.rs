@@ -45,17 +45,15 @@ struct End {
 }
 
 impl Started {
-    fn end(&mut self, ending: Ending, outcome: Option<AttemptOutcome>, answer: u32) {
-        let (took, phase) = (self.attempt.started.elapsed(), self.attempt.progress.phase());
+    fn end(&mut self, now: Instant, ending: Ending, outcome: Option<AttemptOutcome>, answer: u32) {
+        let (took, phase) = (now - self.attempt.started, self.attempt.progress.phase());
         self.end = Some(End { took, phase, ending, outcome, answer });
     }
 
     fn summary(&self) -> Attempt {
-        let ending = self.end.as_ref().map_or(Ending::Cancelled, |end| end.ending);
-        let summary = self.attempt.describe(ending);
         match &self.end {
-            Some(end) => Attempt { took: end.took, phase: end.phase, ..summary },
-            None => summary,
+            Some(end) => Attempt { phase: end.phase, ..self.attempt.describe(end.ending, end.took) },
+            None => self.attempt.describe(Ending::Cancelled, self.attempt.started.elapsed()),
         }
     }
 }
@@ -160,7 +158,7 @@ impl RunningAttempts {
         let Shared { tasks, stats, .. } = &*self.call.shared;
         stats.withdrawn.fetch_add(1, Relaxed);
         let begun = &mut self.begun[number as usize - 1];
-        begun.end(Ending::Withdrawn, None, 0);
+        begun.end(Instant::now(), Ending::Withdrawn, None, 0);
         if let Some(running) = begun.running.take()
             && let Some(rest) =
                 begun.attempt.cancel(running, Ending::Withdrawn, self.verdict, tasks.room() > 0)
@@ -172,7 +170,8 @@ impl RunningAttempts {
     /// Notes how an attempt has ended.
     fn ended(&mut self, number: u32, outcome: AttemptOutcome) -> Event {
         let begun = &mut self.begun[number as usize - 1];
-        begun.attempt.record_end(&outcome);
+        let now = Instant::now();
+        begun.attempt.record_end(&outcome, now);
         let (ending, answer) = match &outcome {
             AttemptOutcome::Good(_, bytes) if self.call.rules.equal > 1 => {
                 let known = self.answers.iter().position(|known| known == bytes);
@@ -191,7 +190,7 @@ impl RunningAttempts {
         if !self.call.template.payload.can_be_resent() {
             seen = seen.without_resend();
         }
-        begun.end(ending, Some(outcome), answer);
+        begun.end(now, ending, Some(outcome), answer);
         Event::Ended(number, seen)
     }
 
@@ -232,7 +231,7 @@ impl RunningAttempts {
             elapsed: call.started.elapsed(),
             sent_once: rules::sent_once(&call.method.plan, &call.rules).filter(|_| attempts == 1),
         });
-        reply.extensions_mut().insert(AttemptList(self.summaries().into()));
+        reply.extensions_mut().insert(AttemptList(self.summaries()));
         Some(reply)
     }
 

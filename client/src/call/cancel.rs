@@ -38,7 +38,7 @@ impl RunningAttempt {
         let (attempt, grace) = (self.clone(), self.call.shared.settings.hedging_limits.loser_grace);
         Some(Box::pin(async move {
             match timeout(grace, running).await {
-                Ok(outcome) => attempt.record_end(&outcome),
+                Ok(outcome) => attempt.record_end(&outcome, Instant::now()),
                 Err(_) => attempt.record_cancelled(verdict),
             }
         }))
@@ -81,7 +81,7 @@ impl RunningAttempt {
             self.progress.may_reset(Instant::now(), self.started.elapsed());
         }
         let shared = &self.call.shared;
-        let attempt = self.describe(ending);
+        let attempt = self.describe(ending, self.started.elapsed());
         let cost = attempt.cost();
         shared.stats.lost(cost.filter(|_| has_ended));
         if let (Some(observer), Some(_)) = (&shared.settings.observer, cost) {

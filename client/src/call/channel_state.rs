@@ -108,7 +108,7 @@ impl Shared {
         }
         let mut source = self.source.clone();
         // The result does not matter. The next call of `order` shows whether there are members now.
-        let _ = timeout(self.settings.connect_timeout, source.wait_for(|source| source.seen)).await;
+        let _ = Box::pin(timeout(self.settings.connect_timeout, source.wait_for(|source| source.seen))).await;
         let why = || self.source.borrow().why_none.clone();
         order().ok_or_else(|| CallError::NoMembers { method: method.to_owned(), why: why() })
     }

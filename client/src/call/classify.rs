@@ -45,7 +45,7 @@ impl RunningAttempt {
             let reply = Response::from_parts(head, Body::empty());
             return Ok(self.settle(failure, pushback, reply, 0, Bytes::new()));
         }
-        let accepted = call.template.parts.headers.get(GRPC_ACCEPT_ENCODING);
+        let accepted = find_header(&call.template.parts.headers, &GRPC_ACCEPT_ENCODING);
         let accepted = accepted.and_then(|text| text.to_str().ok()).filter(|_| call.rules.equal == 1);
         peer.check_head(&mut head, accepted)?;
         let mut next = None;

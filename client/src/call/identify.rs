@@ -8,7 +8,7 @@ use tonic::body::Body;
 use uuid::Uuid;
 use wardkeep_proto::{
     context::{self, NEVER, RequestContext},
-    headers::{CALL_ID, GRPC_TIMEOUT, REQUEST_ID},
+    headers::{CALL_ID, GRPC_TIMEOUT, REQUEST_ID, find_header},
     new_id,
 };
 
@@ -24,7 +24,7 @@ pub(crate) fn context_of(
     now: Instant,
 ) -> RequestContext {
     let outer = context::current();
-    let text = |name| request.headers().get(name)?.to_str().ok();
+    let text = |name| find_header(request.headers(), &name)?.to_str().ok();
     let set = text(GRPC_TIMEOUT).and_then(context::parse_timeout);
     let left = outer.as_ref().and_then(|outer| outer.limit(now));
     let limit = set.into_iter().chain(left).min().or(default);
@@ -42,7 +42,8 @@ pub(crate) fn context_of(
 pub(crate) fn assign_call_id(request: &mut Request<Body>, context: &RequestContext) -> Option<Uuid> {
     let serving = context::current().is_some();
     let headers = request.headers_mut();
-    let named = headers.contains_key(CALL_ID) || (headers.contains_key(REQUEST_ID) && !serving);
+    let has = |name| find_header(headers, &name).is_some();
+    let named = has(CALL_ID) || (has(REQUEST_ID) && !serving);
     if named || !serving {
         return (!named).then_some(context.request_id);
     }

@@ -7,10 +7,10 @@ use std::{
     task::{Context, Poll, ready},
 };
 
-use bytes::Bytes;
-use http::request::Parts;
+use bytes::{Bytes, BytesMut};
+use http::{HeaderMap, request::Parts};
 use http_body::{Body as HttpBody, Frame};
-use http_body_util::{BodyExt as _, Limited};
+use http_body_util::BodyExt as _;
 use tonic::{Status, body::Body};
 
 use crate::{AttemptPhase, CallError, Progress, call::PolledFrame};
@@ -63,15 +63,33 @@ impl Payload {
     }
 
     /// Buffers a body of at most `limit` bytes. The body of a unary request is one chunk, which is not copied.
-    pub(crate) async fn read(body: Body, limit: usize, method: &str) -> Result<Self, CallError> {
-        let read = Limited::new(body, limit).collect().await;
-        let whole = read.map_err(|error| match error.downcast() {
-            Ok(status) => CallError::RequestUnreadable { method: method.to_owned(), status: *status },
-            Err(_) => CallError::RequestTooLarge { method: method.to_owned(), limit },
-        })?;
-        Ok(Self::Shared(whole.to_bytes()))
+    pub(crate) async fn read(mut body: Body, limit: usize, method: &str) -> Result<Self, CallError> {
+        let mut whole = Bytes::new();
+        loop {
+            let chunk = match body.frame().await {
+                Some(Ok(frame)) => frame.into_data().unwrap_or_default(),
+                Some(Err(status)) => {
+                    return Err(CallError::RequestUnreadable { method: method.to_owned(), status });
+                }
+                None => return Ok(Self::Shared(whole)),
+            };
+            if whole.len() + chunk.len() > limit {
+                return Err(CallError::RequestTooLarge { method: method.to_owned(), limit });
+            }
+            if whole.is_empty() {
+                whole = chunk;
+            } else if !chunk.is_empty() {
+                // After the first time, this takes the buffer back without a copy.
+                let mut longer = BytesMut::from(whole);
+                longer.extend_from_slice(&chunk);
+                whole = longer.freeze();
+            }
+        }
     }
 }
+
+/// Headers that an attempt usually adds: the ID, the hops, the timeout and the user agent.
+const ADDED_HEADERS: usize = 4;
 
 /// What the requests of all attempts have in common.
 pub(crate) struct Template {
@@ -80,11 +98,19 @@ pub(crate) struct Template {
 }
 
 impl Template {
-    /// Makes the request for one attempt, which records its progress.
+    /// Makes the request for one attempt, which records its progress. It has no extensions: they are not sent.
     pub(crate) fn request(&self, progress: Arc<Progress>) -> http::Request<Body> {
         let payload = Some(self.payload.clone());
         let body = Sending { payload, turn: 0, sent: 0, progress };
-        http::Request::from_parts(self.parts.clone(), Body::new(body))
+        let Parts { method, uri, version, headers, .. } = &self.parts;
+        let mut request = http::Request::new(Body::new(body));
+        (*request.method_mut(), *request.uri_mut(), *request.version_mut()) =
+            (method.clone(), uri.clone(), *version);
+        // A clone would have to grow twice.
+        let copy = request.headers_mut();
+        *copy = HeaderMap::try_with_capacity(headers.keys_len() + ADDED_HEADERS).unwrap_or_default();
+        headers.iter().for_each(|(name, value)| _ = copy.append(name, value.clone()));
+        request
     }
 }
 

@@ -14,6 +14,7 @@ use tokio::{
     time::{Instant, sleep},
 };
 use tonic::body::Body;
+use wardkeep_proto::headers::find_header;
 
 use crate::connection::{
     BoxError, ConnectError, Connection, Dialer, Driver, ReplyFuture, SentRequest, endpoint::Pings,
@@ -312,7 +313,7 @@ impl Stream {
         target.scheme = self.pool.uri.scheme().cloned();
         target.authority = self.pool.uri.authority().cloned();
         *request.uri_mut() = Uri::from_parts(target)?;
-        let agent = match request.headers().get(USER_AGENT) {
+        let agent = match find_header(request.headers(), &USER_AGENT) {
             Some(own) => HeaderValue::from_bytes(&[own.as_bytes(), b" ", AGENT.as_bytes()].concat())?,
             None => HeaderValue::from_static(AGENT),
         };
