@@ -231,6 +231,17 @@ async fn a_call_that_never_ends_ends_at_its_deadline_and_its_handler_is_dropped(
 }
 
 #[tokio::test]
+async fn a_handler_that_always_has_more_to_do_ends_at_its_deadline() {
+    with(hosting(trouble(&Insides::default())), async |node| {
+        let mut request = Request::new(make("busy"));
+        request.metadata_mut().insert("grpc-timeout", "100m".parse().unwrap());
+        let failed = node.raw_client().await.start_ward(request).await.unwrap_err();
+        assert_eq!(failed.code(), Code::DeadlineExceeded);
+    })
+    .await;
+}
+
+#[tokio::test]
 async fn a_caller_that_goes_away_takes_its_handler_and_its_blocking_work_with_it() {
     let insides = Insides::default();
     with(hosting(trouble(&insides)), async |node| {

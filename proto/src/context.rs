@@ -11,7 +11,7 @@ use base64::{Engine as _, engine::general_purpose::STANDARD_NO_PAD};
 use chrono::Utc;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use prost::Message as _;
-use tokio::time::Instant;
+use tokio::{task::coop::unconstrained, time::Instant};
 use uuid::Uuid;
 
 use crate::{
@@ -216,7 +216,9 @@ impl RequestContext {
     /// Waits until the deadline has passed. Without a deadline it waits forever.
     pub async fn expired(&self) {
         match self.limit(Instant::now()) {
-            Some(_) => tokio::time::sleep_until(self.deadline).await,
+            // Work that never waits uses up tokio's budget for each poll of its task. A timer beside it would never
+            // fire.
+            Some(_) => unconstrained(tokio::time::sleep_until(self.deadline)).await,
             None => std::future::pending().await,
         }
     }
@@ -407,6 +409,22 @@ mod tests {
         #[test]
         fn no_text_makes_the_timeout_parser_panic(text in "\\PC{0,12}") {
             let _ = parse_timeout(&text);
+        }
+    }
+
+    #[tokio::test]
+    async fn the_deadline_is_noticed_beside_work_that_never_waits() {
+        let begun = Instant::now();
+        let context = RequestContext::of_call(None, new_id(), "/a.B/C", begun + Duration::from_millis(5));
+        let work = async {
+            while begun.elapsed() < Duration::from_secs(10) {
+                tokio::task::coop::consume_budget().await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = work => panic!("the deadline has passed long ago"),
+            () = context.expired() => {}
         }
     }
 

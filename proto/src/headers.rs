@@ -95,7 +95,7 @@ pub const TRACEPARENT: HeaderName = HeaderName::from_static("traceparent");
 
 /// Looks up a header. Calls have few headers, so comparing their names is quicker than hashing one.
 //
-// Each call looks up a dozen. One copy of this loop stays in the processor's cache, and a dozen do not.
+// Not inlined: a call looks up many headers, and one copy of the loop stays in the processor's cache.
 #[inline(never)]
 pub fn find_header<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Option<&'a HeaderValue> {
     headers.iter().find_map(|(key, value)| (key == name).then_some(value))

@@ -21,6 +21,7 @@ use http_body::Body as _;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     select,
+    task::coop::unconstrained,
     time::{Instant, sleep, timeout},
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
@@ -157,7 +158,8 @@ impl Streams {
                 // not only a closed connection.
                 biased;
                 ended = poll_fn(|cx| self.accept(&mut connection, &mut service, cx)) => return ended,
-                event = events.next() => match event {
+                // A client that never stops sending uses up tokio's budget for each poll.
+                event = unconstrained(events.next()) => match event {
                     Some(ControlFlow::Continue(())) => connection.graceful_shutdown(),
                     _ => return Ok(()),
                 }
@@ -232,7 +234,7 @@ impl Streams {
         }
         // The service is always ready, because it limits calls itself.
         let answer = service.call(request);
-        // tokio copies this future many times, so it keeps no response or frame across an `await`.
+        // tokio copies this future many times, so it keeps no `Response` or `Frame` across an `await`.
         async move {
             if is_reset(&mut respond) {
                 return streams.resets.abandoned(Instant::now());
@@ -306,7 +308,7 @@ fn poll_data(
     let Poll::Ready(frame) = Pin::new(body).poll_frame(cx) else {
         return stream.poll_reset(cx).map(|_| None);
     };
-    // Sending fails only if the stream has ended already.
+    // If sending fails, dropping the stream resets it.
     match frame.map(|frame| frame.map(http_body::Frame::into_data)) {
         Some(Ok(Ok(data))) => return Poll::Ready(Some(data)),
         Some(Ok(Err(frame))) => _ = stream.send_trailers(frame.into_trailers().unwrap_or_default()),

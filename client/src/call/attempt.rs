@@ -64,8 +64,7 @@ impl RunningAttempt {
             }
         };
         // Pinned here because every wrapper that owned the future would add its whole size again.
-        let running = pin!(self.exchange(&context, &span));
-        let running = running.instrument(span.clone());
+        let running = pin!(self.exchange(&context, &span).instrument(span.clone()));
         let limited = pin!(async {
             match limit {
                 None => running.await,

@@ -98,7 +98,8 @@ pub(crate) struct Template {
 }
 
 impl Template {
-    /// Makes the request for one attempt, which records its progress. It has no extensions: they are not sent.
+    /// Makes the request for one attempt, which records its progress. It has no extensions, because
+    /// only a channel of the user can read them.
     pub(crate) fn request(&self, progress: Arc<Progress>) -> http::Request<Body> {
         let payload = Some(self.payload.clone());
         let body = Sending { payload, turn: 0, sent: 0, progress };
@@ -106,7 +107,7 @@ impl Template {
         let mut request = http::Request::new(Body::new(body));
         (*request.method_mut(), *request.uri_mut(), *request.version_mut()) =
             (method.clone(), uri.clone(), *version);
-        // A clone would have to grow twice.
+        // A clone would have no room for the added headers.
         let copy = request.headers_mut();
         *copy = HeaderMap::try_with_capacity(headers.keys_len() + ADDED_HEADERS).unwrap_or_default();
         headers.iter().for_each(|(name, value)| _ = copy.append(name, value.clone()));

@@ -237,7 +237,7 @@ pub(crate) struct Tenant {
     inside: AtomicUsize,
     buckets: Mutex<Vec<Bucket>>,
     /// Whether the cost of its calls matters.
-    is_metered: bool,
+    pub(crate) is_metered: bool,
     /// The reply to calls over a limit.
     pub(crate) refusal: Refusal,
 }

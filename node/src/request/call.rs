@@ -18,7 +18,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use http::{HeaderMap, HeaderValue, Response};
 use http_body::Frame;
-use tokio::time::Instant;
+use tokio::{task::coop::unconstrained, time::Instant};
 use tokio_util::{sync::CancellationToken, task::task_tracker::TaskTrackerToken};
 use tonic::{Status, body::Body};
 use tracing::Instrument as _;
@@ -65,10 +65,12 @@ pub(crate) struct Registration {
 pub(crate) struct Interruption(Option<BoxFuture<'static, ()>>);
 
 impl Interruption {
+    /// Must not be called again once it is ready.
     pub(crate) fn poll(&mut self, call: &Arc<Call>, cx: &mut Context<'_>) -> Poll<()> {
         let waits = self.0.get_or_insert_with(|| {
             let call = call.clone();
-            Box::pin(async move { call.cancelled_or_expired().await })
+            // The ward's code is polled first, and may leave nothing of tokio's budget for this poll.
+            Box::pin(unconstrained(async move { call.cancelled_or_expired().await }))
         });
         waits.as_mut().poll(cx)
     }
@@ -109,7 +111,9 @@ impl Call {
     /// Whether somebody wants to know how long the call has [worked](Self::worked).
     pub(crate) fn is_metered(&self) -> bool {
         let queue = self.live.call_queue.as_ref();
-        self.attempt().is_some() || self.tenant().is_some() || queue.is_some_and(|queue| queue.is_metered())
+        self.attempt().is_some()
+            || self.tenant().is_some_and(|tenant| tenant.is_metered)
+            || queue.is_some_and(|queue| queue.is_metered())
     }
 
     /// The ward's code has computed for this time, on a thread of the runtime.

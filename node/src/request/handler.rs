@@ -66,8 +66,8 @@ impl Call {
             request.extensions_mut().insert(guard.progress.clone());
         }
         let serving = Some(Contained::new(self.live.service.serve(request)));
-        let (turn, interruption, has_begun) = Default::default();
-        Handler { call: self, serving, guard: Some(guard), turn, has_begun, interruption }
+        let (turn, interruption) = Default::default();
+        Handler { call: self, serving, guard: Some(guard), turn, interruption }
     }
 
     /// Makes the response from what the handler has returned.
@@ -126,7 +126,7 @@ impl Call {
 
 /// The handler of a call, until it has answered.
 //
-// Not an `async` block: that would be four times as large, and each call would copy it several times.
+// Not an `async` block: that would be much larger, and each call would copy it several times.
 pub(crate) struct Handler {
     call: Arc<Call>,
     /// The ward's code. `None` once it has ended.
@@ -134,15 +134,13 @@ pub(crate) struct Handler {
     /// `None` once the response has it.
     guard: Option<CallGuard>,
     turn: Turn,
-    has_begun: bool,
     interruption: Interruption,
 }
 
 impl Handler {
     /// Polls the ward's code when it is its turn. `None` if the call has to end without its answer.
     fn poll_answer(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Response<Body>, Error>>> {
-        let Self { call, serving: Some(serving), guard: Some(guard), turn, has_begun, interruption } = self
-        else {
+        let Self { call, serving: Some(serving), guard: Some(guard), turn, interruption } = self else {
             return Poll::Pending;
         };
         // Checked first: a handler that notices the cancellation may return an error of its own, but the caller must get
@@ -153,7 +151,7 @@ impl Handler {
         let (turns, permit) = (&call.incarnation().home.turns, guard.permit.as_ref());
         if turn.poll_begin(turns, cx).is_ready() {
             let begun = Instant::now();
-            if !std::mem::replace(has_begun, true) {
+            if !turn.has_begun {
                 permit.inspect(|permit| permit.begin(begun));
             }
             let polled = Tracked::poll(guard.progress.tracked.as_deref(), cx, |cx| serving.poll_unpin(cx));

@@ -102,7 +102,8 @@ impl Turns {
 /// The turns of one handler.
 #[derive(Default)]
 pub(crate) struct Turn {
-    has_begun: bool,
+    /// Its first turn has ended.
+    pub(crate) has_begun: bool,
     waits: Option<Pin<Box<dyn Future<Output = Option<OwnedSemaphorePermit>> + Send>>>,
     /// Held during a turn for which it has lined up.
     permit: Option<OwnedSemaphorePermit>,

@@ -125,6 +125,10 @@ impl Trouble {
             "internal" => Err(Status::internal("secret")),
             "well-formed" => Err(Error::from(wardkeep_node::NodeError::Cancelled).into()),
             "forever" => std::future::pending().await,
+            // Like a loop over a channel that is never empty.
+            "busy" => loop {
+                tokio::task::coop::consume_budget().await;
+            },
             "moment" => {
                 tokio::time::sleep(Duration::from_millis(5)).await;
                 inside.returned.add();
