@@ -12,7 +12,7 @@
 //!
 //! # Features
 //!
-//! All are on by default. With `default-features = false`, a node has a third fewer dependencies.
+//! These are on by default. With `default-features = false`, a node has a third fewer dependencies.
 //!
 //! * `logs`: `telemetry::init` writes the log. Without it, set up a `tracing` subscriber of your own;
 //! * `otlp`: exports logs and traces over OTLP. Without it, calls only pass on the trace context that they
@@ -21,6 +21,9 @@
 //! * `symbols`: the stack traces of errors have function names;
 //! * `gzip`: the node's own services accept compressed requests. Those of your wards depend on the feature of
 //!   `tonic`.
+//!
+//! `mimalloc` is off by default. It makes mimalloc the allocator of your whole program. Turn it on only in a program
+//! that has no `#[global_allocator]`, and never in a library.
 #![deny(unsafe_code)]
 
 mod allow;
@@ -65,3 +68,7 @@ pub use crate::{
     request::Audience,
     ward::{OnPanic, ProcessWard, ServiceWard, TaskWard, Ward, WardContext, WorkUnit},
 };
+
+#[cfg(feature = "mimalloc")]
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

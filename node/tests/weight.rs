@@ -1,4 +1,6 @@
 //! How much heartbeats allocate. `bench/` measures how long they take.
+// Counting needs an allocator of its own.
+#![cfg(not(feature = "mimalloc"))]
 #![allow(clippy::unwrap_used, clippy::expect_used, missing_docs, clippy::disallowed_methods)]
 
 use wardkeep_node::testing::TestContext;
