@@ -11,8 +11,12 @@ use std::{
 
 use http::{Request, Response};
 use prost::Message as _;
-use tokio::{runtime::Builder, sync::oneshot};
-use tonic::{Status, body::Body};
+use tokio::{
+    runtime::{Builder, Runtime},
+    sync::oneshot,
+    task::JoinSet,
+};
+use tonic::{Status, body::Body, server::NamedService};
 use tower::Service;
 use wardkeep_client::{Member, Replicated, ReplicationPolicy};
 use wardkeep_node::{Node, Ward};
@@ -37,8 +41,10 @@ const WARDS: u32 = 1_000;
 
 pub(crate) const PIECES: &[Piece] = &[
     Piece { name: "pulse", within: MEASURED, run: pulse },
-    Piece { name: "pick", within: "*members::Members*::order", run: calls },
-    Piece { name: "call of three", within: MEASURED, run: calls },
+    Piece { name: "pick", within: "*members::Members*::order", run: || calls(ReplicationPolicy::All(3)) },
+    Piece { name: "call of one", within: MEASURED, run: || calls(ReplicationPolicy::Single) },
+    Piece { name: "call of three", within: MEASURED, run: || calls(ReplicationPolicy::All(3)) },
+    Piece { name: "call to a ward", within: MEASURED, run: calls_to_ward },
     Piece { name: "encode an error", within: MEASURED, run: encode_error },
     Piece { name: "encode a report", within: MEASURED, run: encode_report },
     Piece { name: "decode a report", within: MEASURED, run: decode_report },
@@ -85,6 +91,10 @@ fn pulse() -> Done {
 #[derive(Clone)]
 struct AtOnce;
 
+impl NamedService for AtOnce {
+    const NAME: &'static str = "wardkeep.counts.v1.Counts";
+}
+
 impl Service<Request<Body>> for AtOnce {
     type Response = Response<Body>;
     type Error = Infallible;
@@ -107,22 +117,43 @@ impl Service<Request<Body>> for AtOnce {
     }
 }
 
-/// Calls to three members at the same time.
-fn calls() -> Done {
+/// Calls of a client that has three members.
+fn calls(policy: ReplicationPolicy) -> Done {
     let runtime = Builder::new_current_thread().enable_all().build()?;
     let _entered = runtime.enter();
-    let mut builder = Replicated::builder().assume_idempotent().policy(ReplicationPolicy::All(3));
+    let mut builder = Replicated::builder().assume_idempotent().policy(policy);
     for n in 0..3 {
         builder = builder.member_over(Member::new(format!("n{n}"), format!("http://127.0.0.1:{n}")), AtOnce);
     }
-    let mut channel = builder.build()?;
+    repeat_call(&runtime, builder.build()?)
+}
+
+/// Calls of a client to a node, one after another. Both run on this thread, so the instructions of both count.
+fn calls_to_ward() -> Done {
+    let runtime = Builder::new_current_thread().enable_all().build()?;
+    let _entered = runtime.enter();
+    let node = Node::builder("counts").ward(Ward::service("answers", |_| AtOnce));
+    let node = runtime.block_on(node.bind("127.0.0.1:0"))?;
+    let (member, handle) = (Member::new("counts", format!("http://{}", node.local_addr())), node.handle());
+    let (stop, stopped) = oneshot::channel::<()>();
+    let mut hosting = JoinSet::new();
+    hosting.spawn(node.run_until(async { drop(stopped.await) }));
+    runtime.block_on(handle.ready());
+    repeat_call(&runtime, Replicated::builder().assume_idempotent().members([member]).build()?)?;
+    drop(stop);
+    Ok(runtime.block_on(hosting.join_all()).into_iter().collect::<Result<(), _>>()?)
+}
+
+fn repeat_call(runtime: &Runtime, mut channel: Replicated) -> Done {
     repeat(|| {
         let body = Body::new(http_body_util::Full::new(bytes::Bytes::from_static(b"\0\0\0\0\x02\x08\x07")));
         let mut request = Request::new(body);
         *request.method_mut() = http::Method::POST;
         *request.uri_mut() = http::Uri::from_static("http://counts/wardkeep.counts.v1.Counts/Count");
         let answered = runtime.block_on(channel.call(request));
-        assert!(black_box(answered).is_ok(), "the call succeeds");
+        // A refusal has its status in the head.
+        let has_body = |reply: Response<Body>| !reply.headers().contains_key("grpc-status");
+        assert!(black_box(answered).is_ok_and(has_body), "the call succeeds");
     })
 }
 
