@@ -110,15 +110,15 @@ fn goals(tables: &[Table]) -> Vec<Goal> {
 
 /// The note about what limits a ward.
 fn bound(busy: &Table) -> String {
-    let more = |column| busy.median(WARD, column) - busy.median(BARE, column);
+    let cpu = |name| busy.median(name, 1);
     format!(
-        "What limits a ward: with 64 calls in flight, each call takes {:.1} µs more CPU than with tonic alone, \
-        and {:.0} more allocations. The ward reads the request's context, counts the call as work, applies \
-        deadline and cancellation to the handler and the reply, and checks the reply. Its own HTTP/2 server \
-        does less for each call than tonic's, which makes up for a part of that. Spans of calls are made only if \
+        "What limits a ward: with 64 calls in flight, a call takes {:.1} µs of its CPU, {:.1} with its HTTP/2 \
+        server alone, and {:.1} with tonic. The ward reads the request's context, counts the call as work, applies \
+        deadline and cancellation to the handler and the reply, and checks the reply. Spans of calls are made only if \
         traces are exported.",
-        more(1),
-        more(3),
+        cpu(WARD),
+        cpu(HTTP2),
+        cpu(BARE),
     )
 }
 
@@ -127,7 +127,9 @@ const DEFAULTS: &str = "What limits the default set-ups: client and server share
     spends part of that lead on IDs, admission, heartbeats and the checks of each reply. With 64 calls in flight, tonic \
     writes almost each call by itself, and wardkeep writes many together. With 512, tonic's writes are larger, too. With \
     one call in flight, each thread has slept and its caches are cold, so the time follows the amount of code that a \
-    call runs through.";
+    call runs through. A node adds about 800 cache lines of code to the 2,200 of its HTTP/2 server (callgrind). It does \
+    not help if the caller's thread writes the request itself: that halves the client's thread switches, but then the \
+    threads change cores at each call.";
 
 /// A server and its only client.
 pub struct Pair<W> {
