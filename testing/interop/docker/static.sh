@@ -13,6 +13,9 @@ cd "$(dirname "${BASH_SOURCE[0]}")/../../.."
 exec </dev/null
 
 readonly TARGET=${CARGO_TARGET_DIR:-target}
+# `cargo run` sets these for the fault suite. ring watches them, so it and all that depends on it would be compiled
+# again for the next caller.
+unset OUT_DIR "${!CARGO_MANIFEST_@}" "${!CARGO_PKG_@}"
 out=$1
 shift
 host=$(rustc -vV | sed -n 's/^host: //p')
