@@ -63,6 +63,8 @@ impl Payload {
     }
 
     /// Buffers a body of at most `limit` bytes. The body of a unary request is one chunk, which is not copied.
+    //
+    // Not `BodyExt::collect`, which allocates a list even for one chunk.
     pub(crate) async fn read(mut body: Body, limit: usize, method: &str) -> Result<Self, CallError> {
         let mut whole = Bytes::new();
         loop {

@@ -18,7 +18,7 @@ use http_body::{Body as _, Frame, SizeHint};
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 use tonic::{Status, body::Body};
-use wardkeep_proto::{Error, context};
+use wardkeep_proto::Error;
 use wardkeep_server::panics;
 
 use crate::{
@@ -205,28 +205,23 @@ impl CallBody {
     ///
     /// Use it for a body that is not polled before the caller has read what comes first, which may be never.
     pub(crate) fn prefetch(mut self) -> Self {
-        if !self.finished {
-            self.within(|this| {
-                // No wake-up is needed: whoever wants more frames polls the body again.
-                let cx = &mut Context::from_waker(Waker::noop());
-                if let Poll::Ready(frame) = this.poll_ward(cx) {
-                    this.next = frame;
-                    if !this.finished
-                        && let Poll::Ready(frame) = this.poll_ward(cx)
-                    {
-                        this.after_next = frame;
-                    }
-                }
-                this.pause_for_caller();
-            });
+        if self.finished {
+            return self;
         }
+        // No wake-up is needed. The body is polled again when the caller reads on.
+        let cx = &mut Context::from_waker(Waker::noop());
+        self.call.scope().run(|| {
+            if let Poll::Ready(frame) = self.poll_ward(cx) {
+                self.next = frame;
+                if !self.finished
+                    && let Poll::Ready(frame) = self.poll_ward(cx)
+                {
+                    self.after_next = frame;
+                }
+            }
+            self.pause_for_caller();
+        });
         self
-    }
-
-    /// Runs a closure within the span and the context of the call.
-    fn within<T>(&mut self, work: impl FnOnce(&mut Self) -> T) -> T {
-        let _entered = self.call.span.clone().entered();
-        context::sync_scope(self.call.context().clone(), || work(self))
     }
 
     /// The next step is up to the caller. Until then the unit of work does not age, and the watchdog drops
@@ -238,7 +233,8 @@ impl CallBody {
         }
     }
 
-    /// Polls the ward's body. Call it [`within`](Self::within) the call. Panics and errors become well-formed trailers.
+    /// Polls the ward's body. Call it within the call's [scope](Call::scope). Panics and errors become well-formed
+    /// trailers.
     fn poll_ward(&mut self, cx: &mut Context<'_>) -> Poll<Option<Frame<Bytes>>> {
         let begun = self.call.is_metered().then(Instant::now);
         let polled: Option<Result<Polled, Error>> = self.body.with(|body| {
@@ -375,7 +371,7 @@ impl http_body::Body for CallBody {
         if self.finished {
             return Poll::Ready(self.take_next().map(Ok));
         }
-        self.within(|this| this.poll_next(cx)).map(|frame| frame.map(Ok))
+        self.call.scope().run(|| self.poll_next(cx)).map(|frame| frame.map(Ok))
     }
 
     fn is_end_stream(&self) -> bool {

@@ -59,6 +59,17 @@ pub(crate) struct Registration {
     pub(crate) _ticket: Option<Ticket>,
 }
 
+/// The span and the context of a call. It does not borrow the call, so code that it runs can change the call's owner.
+pub(crate) struct Scope(tracing::Span, Arc<RequestContext>);
+
+impl Scope {
+    /// Runs a closure within both, so that its errors and log lines record the request.
+    pub(crate) fn run<T>(self, work: impl FnOnce() -> T) -> T {
+        let Self(span, context) = self;
+        span.in_scope(|| context::sync_scope(context, work))
+    }
+}
+
 /// Waits until a call is cancelled or its deadline passes. It costs nothing before it is polled, and most calls end
 /// without a wait.
 #[derive(Default)]
@@ -206,6 +217,10 @@ impl Call {
             let percent = load.unwrap_or_else(|| home.utilisation.percent(&home.runtime));
             headers.insert(headers::LOAD, utilisation::header(percent));
         }
+    }
+
+    pub(crate) fn scope(&self) -> Scope {
+        Scope(self.span.clone(), self.context().clone())
     }
 
     /// Runs a closure within the context of this call, so that errors made in it record the request.

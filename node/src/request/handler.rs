@@ -11,7 +11,7 @@ use futures_util::{FutureExt as _, future::BoxFuture};
 use http::{HeaderMap, Request, Response};
 use tokio::time::Instant;
 use tonic::body::Body;
-use wardkeep_proto::{Error, context, headers};
+use wardkeep_proto::{Error, headers};
 use wardkeep_server::{
     panics::{self, Contained},
     well_formed::refuse,
@@ -97,8 +97,7 @@ impl Call {
                 // Most replies have a `content-type` and nothing to check.
                 if head.headers.len() > 1 {
                     if head.headers.contains_key(headers::GRPC_STATUS) {
-                        let adopt = || incarnation.place().check(&mut head.headers);
-                        self.span.in_scope(|| self.within(adopt));
+                        self.scope().run(|| incarnation.place().check(&mut head.headers));
                         self.add_fate_and_load(&mut head.headers);
                     }
                     // A handler may forward headers that it got from another node. This one was about that
@@ -170,22 +169,16 @@ impl Handler {
         }
         interruption.poll(call, cx).map(|()| None)
     }
-
-    /// Runs a closure within the span and the context of the call, so that every error records the request's hops.
-    fn within<T>(&mut self, work: impl FnOnce(&mut Self) -> T) -> T {
-        let _entered = self.call.span.clone().entered();
-        context::sync_scope(self.call.context().clone(), || work(self))
-    }
 }
 
 impl Future for Handler {
     type Output = Response<Body>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Response<Body>> {
-        let answered = ready!(self.within(|this| {
-            let answered = ready!(this.poll_answer(cx));
-            this.serving = None;
-            Poll::Ready(answered.unwrap_or_else(|| Err(this.call.error_after_start())))
+        let answered = ready!(self.call.scope().run(|| {
+            let answered = ready!(self.poll_answer(cx));
+            self.serving = None;
+            Poll::Ready(answered.unwrap_or_else(|| Err(self.call.error_after_start())))
         }));
         self.guard.take().map_or(Poll::Pending, |guard| Poll::Ready(self.call.respond(answered, guard)))
     }
@@ -195,7 +188,7 @@ impl Drop for Handler {
     /// The ward's code may make errors or panic while it is dropped.
     fn drop(&mut self) {
         if self.serving.is_some() {
-            self.within(|this| this.serving = None);
+            self.call.scope().run(|| self.serving = None);
         }
     }
 }
