@@ -257,7 +257,7 @@ mod tests {
         supervisor.connect().await.expect("a supervisor of our own user is accepted");
         accepted.join().unwrap();
         if !own.is_root() {
-            return;
+            return wardkeep_kit::skip("only root can act as another user");
         }
         let accepted = accept(4_711);
         let refused = supervisor.connect().await.unwrap_err();

@@ -1,6 +1,5 @@
 //! Runs the binary `wardkeep`: its commands, and a supervisor with a node.
-#![allow(dead_code, unreachable_pub, reason = "each test file uses its own part")]
-#![allow(clippy::unwrap_used, missing_docs, reason = "a helper that fails is a test that fails")]
+#![allow(dead_code, reason = "each test program uses its own part")]
 
 use std::{fs, process::Stdio, time::Duration};
 
@@ -131,7 +130,7 @@ impl<'a> Tmpfs<'a> {
         let args = ["-t", "tmpfs", "-o", &format!("size={size}"), "tmpfs"];
         let mounted = std::process::Command::new("mount").args(args).arg(dir).output();
         if !mounted.is_ok_and(|output| output.status.success()) {
-            eprintln!("skipped: nothing can be mounted here");
+            wardkeep_kit::skip("only root can mount a small disk");
             return None;
         }
         Some(Self(dir))

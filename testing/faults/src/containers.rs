@@ -319,8 +319,7 @@ mod tests {
     #[tokio::test]
     async fn what_was_made_is_gone_when_it_is_dropped() {
         if !available() {
-            assert!(std::env::var_os("WARDKEEP_CI").is_none(), "Docker does not answer");
-            return eprintln!("skipped: Docker does not answer");
+            return wardkeep_kit::skip("Docker does not answer");
         }
         let run = format!("test-{:016x}", fastrand::u64(..));
         let containers = Containers::prepare("none", &run).await.unwrap();

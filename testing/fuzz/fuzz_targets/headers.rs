@@ -1,11 +1,11 @@
-//! Fuzzes the headers that peers send. Inputs and checks are those of `proto/tests/hostile`, without a limit
+//! Fuzzes the headers that peers send. Inputs and checks are those of `proto/tests/proto/hostile`, without a limit
 //! on time.
 #![no_main]
 
-#[path = "../../../proto/tests/hostile/check.rs"]
+#[path = "../../../proto/tests/proto/hostile/check.rs"]
 #[allow(dead_code)]
 mod check;
-#[path = "../../../proto/tests/hostile/generate.rs"]
+#[path = "../../../proto/tests/proto/hostile/generate.rs"]
 #[allow(dead_code)]
 mod generate;
 

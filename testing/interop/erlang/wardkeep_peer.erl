@@ -1,4 +1,4 @@
-%% Runs stories on a real OTP supervisor, to compare it with the steward (steward/tests/parity).
+%% Runs stories on a real OTP supervisor, to compare it with the steward (steward/tests/steward/parity).
 %%
 %% Reads one story per line from standard input, as an Erlang term: {Number, Tree, Ops}. Answers each with one
 %% line: its number, then a word "LOG/ALIVE" for the start and for each op. LOG lists starts (+x, also failed

@@ -118,7 +118,7 @@ def search(page, text):
 
 def causes_are_on_the_first_screen(page):
     with timed("three faulty wards, from their start until all causes are shown"):
-        node(HERE.parents[2] / "supervisor/tests/three_wards/node.toml")
+        node(HERE.parents[2] / "supervisor/tests/cli/three_wards/node.toml")
         shows(page, "app-1/api gave up", "KeyError: 'DATABASE_URL'", "waiting for lock /var/lock/report", "app-1/cache grows steadily")
     if args.pictures:
         page.wait_for_timeout(120_000)

@@ -6,15 +6,18 @@
 //! * [`Process`] is a process of its own. The test reads what it prints.
 //! * [`Postgres`] is a database server.
 //! * [`FleetView`] is what a supervisor shows to operators.
+//! * [`skip`] is the one way to skip a test. [`own_process`] and [`alone`] keep a test apart from the others.
 //!
-//! The operating system chooses all ports. What a test does not stop ends when it is dropped. Every function
+//! No two tests get the same port. What a test does not stop ends when it is dropped. Every function
 //! panics if something goes wrong, because a helper that fails is a test that fails.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod fleet;
 pub mod frames;
+mod isolation;
 mod local;
 mod peers;
+mod ports;
 mod postgres;
 mod process;
 
@@ -24,8 +27,10 @@ use tokio::time::sleep;
 use tracing_subscriber::EnvFilter;
 
 pub use fleet::{Events, FleetView, node, ward};
+pub use isolation::{alone, assert_passed, only_test, only_this_test, own_process};
 pub use local::{LocalNode, Running, find};
 pub use peers::{python, skip};
+pub use ports::{free_address, until_free};
 pub use postgres::Postgres;
 pub use process::{Printed, Process, lives, signal};
 
@@ -39,6 +44,7 @@ pub fn within<T>(test: impl Future<Output = T>) -> impl Future<Output = T> {
 
 /// Runs a test that may take this long.
 pub fn within_time<T>(limit: Duration, test: impl Future<Output = T>) -> impl Future<Output = T> {
+    isolation::share_cores();
     // Tests are large, and their threads have small stacks.
     let test = Box::pin(test);
     async move {
@@ -56,11 +62,6 @@ pub async fn until(mut so: impl FnMut() -> bool) {
     while !so() {
         sleep(Duration::from_millis(5)).await;
     }
-}
-
-/// An address on this machine where nothing listens.
-pub fn free_address() -> String {
-    std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string()
 }
 
 /// Makes the log part of the test's output, which cargo shows if the test fails. `RUST_LOG` selects the lines.

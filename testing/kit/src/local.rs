@@ -15,7 +15,7 @@ use wardkeep_proto::{
     v1::{Ward, WardState},
 };
 
-use crate::PATIENCE;
+use crate::{PATIENCE, free_address, isolation::share_cores, until_free};
 
 /// A node, a supervisor or another server that runs in a task. If it is dropped, it ends at once.
 pub struct Running {
@@ -29,6 +29,7 @@ impl Running {
     where
         F: Future<Output = Result<(), Error>> + Send + 'static,
     {
+        share_cores();
         let stop = CancellationToken::new();
         Self { run: JoinSet::from_iter([run(stop.clone())]), stop }
     }
@@ -68,11 +69,13 @@ pub struct LocalNode {
 impl LocalNode {
     /// Starts a node on a free port.
     pub async fn start(builder: NodeBuilder) -> Self {
-        Self::start_at(builder, "127.0.0.1:0").await
+        Self::start_at(builder, &free_address()).await
     }
 
     /// Starts a node at this address.
     pub async fn start_at(builder: NodeBuilder, address: &str) -> Self {
+        share_cores();
+        until_free(address).await;
         let node = builder.bind(address).await.unwrap();
         let handle = node.handle();
         let run = Running::new(|stop| node.run_until(stop.cancelled_owned()));

@@ -30,9 +30,11 @@ pub async fn python() -> Option<OsString> {
     find_python().await.inspect_err(|why| skip(&format!("no Python peer: {why}"))).ok()
 }
 
-/// Prints that the test is skipped, and why. With `WARDKEEP_CI=1` it panics instead.
+/// Prints that the test is skipped, and why. With `WARDKEEP_CI=1` it panics instead. Every test that cannot run calls
+/// this before it returns.
 pub fn skip(why: &str) {
     assert!(env::var_os("WARDKEEP_CI").is_none_or(|value| value != "1"), "this test cannot run: {why}");
     // Not `eprintln`, whose output cargo hides if a test passes. A skipped test must not look like one that has run.
-    std::io::stderr().write_all(format!("skipped: {why}\n").as_bytes()).unwrap();
+    let line = format!("skipped: {}: {why}\n", std::thread::current().name().unwrap_or("a test"));
+    std::io::stderr().write_all(line.as_bytes()).unwrap();
 }

@@ -11,6 +11,8 @@ use tokio::{
     process::{Child, Command},
 };
 
+use crate::isolation::share_cores;
+
 /// A process. It is killed when this is dropped.
 pub struct Process {
     /// The process itself.
@@ -24,6 +26,7 @@ pub struct Process {
 impl Process {
     /// Starts a command.
     pub fn start(command: &mut Command) -> Self {
+        share_cores();
         let mut child = command.kill_on_drop(true).spawn().unwrap();
         let (out, err) = (Printed::on(child.stdout.take()), Printed::on(child.stderr.take()));
         Self { child, out, err }

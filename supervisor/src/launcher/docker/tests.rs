@@ -316,15 +316,9 @@ impl Real {
         Ok(real)
     }
 
-    /// Like [`Real::new`], but prints the reason and returns `None`, so that the test is skipped. In CI it
-    /// panics instead.
+    /// Like [`Real::new`], but skips the test if that fails.
     fn here(purpose: &str) -> Option<Self> {
-        let real = Self::new(purpose);
-        if let Err(why) = real {
-            assert!(std::env::var_os("WARDKEEP_CI").is_none(), "a container engine is needed, but {why}");
-            eprintln!("skipped: {why}");
-        }
-        real.ok()
+        Self::new(purpose).inspect_err(|why| wardkeep_kit::skip(why)).ok()
     }
 
     fn state(&self) -> String {

@@ -1,0 +1,44 @@
+//! Checks the compiler's message for a failure that has no `Kind`.
+
+use std::{env, fs, path::PathBuf, process::Command};
+
+/// Compiles a program that uses this crate. Returns the compiler's messages.
+fn compile(program: &str) -> String {
+    let deps = env::current_exe().unwrap().parent().unwrap().to_owned();
+    let is_ours = |path: &PathBuf| {
+        let name = path.file_name().unwrap().to_string_lossy().into_owned();
+        name.starts_with("libwardkeep_proto-") && name.ends_with(".rlib")
+    };
+    let mut builds: Vec<_> =
+        fs::read_dir(&deps).unwrap().map(|file| file.unwrap().path()).filter(is_ours).collect();
+    builds.sort_by_key(|path| fs::metadata(path).unwrap().modified().unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let source = dir.path().join("program.rs");
+    fs::write(&source, program).unwrap();
+    let output = Command::new(env::var_os("RUSTC").unwrap_or_else(|| "rustc".into()))
+        .args(["--edition=2024", "--crate-type=lib", "--emit=metadata", "--extern"])
+        .arg(format!("wardkeep_proto={}", builds.last().expect("this crate has been built").display()))
+        .arg("-L")
+        .arg(format!("dependency={}", deps.display()))
+        .arg("--out-dir")
+        .args([dir.path(), &source])
+        .output()
+        .unwrap();
+    String::from_utf8(output.stderr).unwrap()
+}
+
+#[test]
+fn the_compiler_suggests_unexpected_for_an_error_of_another_crate() {
+    let program = |way_out: &str| {
+        format!(
+            "use wardkeep_proto::{{Error, ResultExt as _}};
+             pub fn port(text: &str) -> Result<u16, Error> {{ Ok(text.parse::<u16>(){way_out}?) }}"
+        )
+    };
+    let refusal = compile(&program(""));
+    assert!(
+        refusal.contains("E0277") && refusal.contains("`.unexpected()?` passes it on as a bug"),
+        "{refusal}"
+    );
+    assert_eq!(compile(&program(".unexpected()")), "");
+}

@@ -1,0 +1,6 @@
+//! The wire contract and the well-formed error.
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::disallowed_methods, missing_docs, unreachable_pub)]
+
+mod hints;
+mod hostile;
+mod vectors;
