@@ -18,8 +18,18 @@ use crate::error::SupervisorError;
 #[derive(Debug)]
 pub(crate) struct Epoch {
     pub(crate) number: u64,
-    /// Lock on the data directory. The operating system releases it when the process ends.
-    _lock: Option<fs::File>,
+    _lock: Option<Lock>,
+}
+
+/// Lock on the data directory. The operating system releases it when the process ends.
+#[derive(Debug)]
+struct Lock(fs::File);
+
+impl Drop for Lock {
+    fn drop(&mut self) {
+        // Closing the file is not enough: a program that another thread is starting has a copy of it for a moment.
+        let _ = self.0.unlock();
+    }
 }
 
 /// Chooses the epoch of this run. With a data directory, locks the directory and saves the epoch there.
@@ -46,12 +56,12 @@ pub(crate) fn next(data_dir: Option<&Path>) -> Result<Epoch, Error> {
 }
 
 /// Locks the data directory, because two supervisors on the same data would take each other's nodes away.
-fn lock(dir: &Path) -> Result<fs::File, Error> {
+fn lock(dir: &Path) -> Result<Lock, Error> {
     let path = dir.join("lock");
     let cannot = |source| SupervisorError::DataDir { path: path.clone(), source };
     let file = fs::File::create(&path).map_err(cannot)?;
     match file.try_lock() {
-        Ok(()) => Ok(file),
+        Ok(()) => Ok(Lock(file)),
         Err(fs::TryLockError::WouldBlock) => {
             Err(SupervisorError::DataDirInUse { path: dir.to_path_buf() }.into())
         }
@@ -92,6 +102,15 @@ mod tests {
         assert_eq!(refused.reason(), "DATA_DIR_IN_USE");
         drop(first);
         next(Some(dir.path())).unwrap();
+    }
+
+    #[test]
+    fn a_copy_of_the_lock_file_in_a_starting_program_does_not_keep_the_lock() {
+        let dir = tempfile::tempdir().unwrap();
+        let first = lock(dir.path()).unwrap();
+        let _copy = first.0.try_clone().unwrap();
+        drop(first);
+        lock(dir.path()).unwrap();
     }
 
     #[test]
