@@ -30,13 +30,10 @@ unset WARDKEEP_SUPERVISOR WARDKEEP_LOG_FORMAT RUST_LOG
 # linking.
 build() {
   cargo build --locked --bin trouble --bin wardkeep
-  # The examples depend on these crates, but `trouble` runs none of their code. Optimising them takes long.
-  local crate unused=()
-  for crate in wardkeep wardkeep-tls bollard bollard-stubs libsqlite3-sys prost-reflect rustls toml x509-cert \
-    crossterm ratatui-core ratatui-widgets; do
-    unused+=(--config "profile.release.package.$crate.opt-level=0")
-  done
-  cargo build --locked --release --bin trouble "${unused[@]}"
+  # The examples depend on the supervisor, but `trouble` runs none of its code. Optimising it takes long. With both
+  # packages selected, the dependencies are those that were built for the instruction counts.
+  cargo build --locked --release -p wardkeep-examples -p wardkeep-measure --bin trouble \
+    --config profile.release.package.wardkeep.opt-level=0
   mkdir "$work/static"
   testing/interop/docker/static.sh "$work/static" trouble wardkeep
 }

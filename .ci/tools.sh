@@ -1,0 +1,91 @@
+# shellcheck shell=bash
+# Installs what the steps of .ci/run need. That script reads this file.
+
+# Debian's packages, each after a program or folder that shows that it is installed.
+readonly PACKAGES=(
+  python3:python3 shellcheck:shellcheck
+  erl:erlang-base
+  minisat:minisat picosat:picosat cadical:cadical cryptominisat5:cryptominisat clasp:clasp
+  ip:iproute2 nft:nftables curl:curl openssl:openssl
+  promtool:prometheus
+  chromium:chromium tmux:tmux
+  /usr/lib/postgresql:postgresql /usr/sbin/pgbouncer:pgbouncer
+  go:golang-go /usr/share/gocode/src/google.golang.org/grpc:golang-google-grpc-dev
+)
+readonly PACKAGES_OF_FULL=(valgrind:valgrind /usr/share/doc/libc6-dbg:libc6-dbg strip:binutils dpkg-shlibdeps:dpkg-dev)
+readonly CACHE=${XDG_CACHE_HOME:-$HOME/.cache}/wardkeep-ci
+OLDEST_RUST=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)
+readonly OLDEST_RUST
+
+# Installs everything: install_tools FULL, where FULL is true or false
+install_tools() {
+  local packages=("${PACKAGES[@]}")
+  [[ $1 == false ]] || packages+=("${PACKAGES_OF_FULL[@]}")
+  install_packages "${packages[@]}"
+  install_python "$WORK/python"
+  # A build only fetches crates for this platform, but some checks look at all platforms.
+  cargo fetch --locked --quiet
+  cargo_deny
+  if [[ $1 == true ]]; then
+    cargo_deb
+    oldest_rust
+  fi
+}
+
+# Installs those of the packages that are missing. Without root and apt it only names them.
+install_packages() {
+  local package missing=()
+  for package in "$@"; do
+    [[ -e ${package%:*} ]] || command -v "${package%:*}" >/dev/null || missing+=("${package#*:}")
+  done
+  python3 -c 'import ensurepip' 2>/dev/null || missing+=(python3-venv)
+  [[ ${#missing[@]} -gt 0 ]] || return 0
+  if [[ $(id -u) == 0 ]] && command -v apt-get >/dev/null; then
+    apt-get update -q
+    DEBIAN_FRONTEND=noninteractive apt-get install -q -y --no-install-recommends "${missing[@]}"
+  else
+    skip "what needs these Debian packages: ${missing[*]}"
+  fi
+}
+
+# Installs the Python peers of the tests and the linters in a virtual environment: install_python FOLDER
+install_python() {
+  python3 -m venv "$1"
+  "$1/bin/python" -m pip install --disable-pip-version-check --quiet --only-binary :all: \
+    -r testing/interop/python/requirements.txt -r .ci/requirements.txt
+}
+
+# Installs a package from conda-forge into the cache, if micromamba is there: from_conda NAME VERSION
+from_conda() {
+  micromamba create --quiet --yes --prefix "$CACHE/$1-$2" -c conda-forge "$1=$2" &>/dev/null
+}
+
+# Prints the path of a program that is published as a crate, and installs it first if needed: tool NAME VERSION
+tool() {
+  local program=$CACHE/$1-$2/bin/$1
+  if [[ ! -x $program ]] && ! from_conda "$1" "$2"; then
+    echo "building $1 $2, once" >&2
+    CARGO_PROFILE_DEV_DEBUG=false cargo install "$1" --version "$2" --debug --locked --quiet \
+      --root "$CACHE/$1-$2" --target-dir "$WORK/$1" >&2 || return
+    rm -rf "${WORK:?}/$1"
+  fi
+  echo "$program"
+}
+
+cargo_deny() {
+  tool cargo-deny 0.19.0
+}
+
+cargo_deb() {
+  tool cargo-deb 3.8.0
+}
+
+# Prints the folder with cargo and rustc of the oldest Rust that we support, and installs it first if needed.
+oldest_rust() {
+  if [[ -x $CACHE/rust-$OLDEST_RUST/bin/rustc ]] || from_conda rust "$OLDEST_RUST"; then
+    echo "$CACHE/rust-$OLDEST_RUST/bin"
+  else
+    rustup toolchain install --profile minimal --no-self-update "$OLDEST_RUST" >&2 || return
+    dirname "$(rustup which --toolchain "$OLDEST_RUST" rustc)"
+  fi
+}
