@@ -13,7 +13,7 @@ COPY . .
 RUN set -eu; \
     host=$(rustc -vV | sed -n 's/^host: //p'); \
     CARGO_INCREMENTAL=0 RUSTFLAGS="-C target-feature=+crt-static" \
-        cargo build --release --locked --target "$host" --bin wardkeep --bin code-search; \
+        cargo build --release --locked --target "$host" -p wardkeep -p wardkeep-examples --bin wardkeep --bin code-search; \
     mkdir -p /out/data /out/corpus; \
     mv "target/$host/release/wardkeep" "target/$host/release/code-search" /out/; \
     cp -R "${CARGO_HOME:-$HOME/.cargo}"/registry/src/*/. /out/corpus/; \

@@ -68,7 +68,7 @@ fn build() -> Result<PathBuf> {
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let target = report::path("target");
     let mut command = Command::new(cargo);
-    command.args(["build", "--quiet", "--release", "--locked", "--bin", "wardkeep", "--manifest-path"]);
+    command.args(["build", "--quiet", "--release", "--locked", "-p", "wardkeep", "--manifest-path"]);
     let built = command.arg(manifest).arg("--target-dir").arg(&target).status()?;
     if !built.success() {
         return Err("cannot build the program wardkeep".into());

@@ -21,15 +21,14 @@
 pub mod copies;
 mod failure;
 mod listening;
-mod random;
 pub mod sat;
 pub mod sat_node;
-pub mod search;
 pub mod search_node;
 pub mod trouble;
 
 pub use failure::Failure;
 pub use listening::listening;
+pub use wardkeep_search as search;
 
 /// Messages, clients and servers of the package `wardkeep.examples.v1`.
 #[allow(missing_docs, clippy::derive_partial_eq_without_eq)]

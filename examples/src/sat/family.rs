@@ -4,7 +4,7 @@
 use std::fmt;
 
 use super::Formula;
-use crate::random::SplitMix64;
+use wardkeep_search::random::SplitMix64;
 
 /// Clauses per variable at which random 3-SAT is hardest. About half of these formulas are satisfiable.
 const THRESHOLD: f64 = 4.26;
@@ -53,7 +53,7 @@ impl Family {
     pub fn make(self, size: u32, seed: u64) -> Instance {
         // Mix seed and size, so that similar ones do not give similar sequences.
         let mut random = SplitMix64(seed);
-        random = SplitMix64(random.next() ^ u64::from(size));
+        random = SplitMix64(random.number() ^ u64::from(size));
         let (formula, satisfiable) = match self {
             Self::Random => (three_sat(size, &mut random, |_| true), None),
             Self::Planted => (planted(size, &mut random), Some(true)),
@@ -82,7 +82,7 @@ impl fmt::Display for Instance {
 }
 
 fn coin(random: &mut SplitMix64) -> bool {
-    random.next() >> 63 == 0
+    random.number() >> 63 == 0
 }
 
 /// The positive literals of this many variables.

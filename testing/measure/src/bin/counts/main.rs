@@ -1,5 +1,5 @@
 //! Counts the instructions of the hot paths under callgrind and compares them with `bench/counts.json`:
-//! `cargo run --release --bin counts`. Other work on the machine does not change such counts. `--update`
+//! `cargo run --release -p wardkeep-measure`. Other work on the machine does not change such counts. `--update`
 //! replaces the counts in the file.
 #![forbid(unsafe_code)]
 

@@ -8,10 +8,12 @@
 //! * [`Sqlite`] has an FTS5 index on disk, which also knows positions. It does not keep the files in memory.
 //!
 //! A search can be stopped: it calls [`KeepGoing`] at least once per 64 KiB of text.
+#![forbid(unsafe_code)]
 
 mod corpus;
 mod matcher;
 mod queries;
+pub mod random;
 mod scan;
 mod sqlite;
 mod trigram;
