@@ -1,8 +1,8 @@
 //! Members that hang or are unreachable, and connections that survive many cancelled calls.
 //!
 //! There are 10,000 calls, or as many as `WARDKEEP_CALLS` says. A million takes minutes in a release build:
-//! `WARDKEEP_CALLS=1000000 cargo test --release -p wardkeep-client --test connections -- --test-threads 1
-//! --nocapture losers`.
+//! `WARDKEEP_CALLS=1000000 cargo test --release --test client connections::losers -- --test-threads 1
+//! --nocapture`.
 
 use std::{
     collections::HashMap,

@@ -3,7 +3,6 @@
 use std::time::Duration;
 use wardkeep_node::ProcessWard;
 
-use tokio::net::TcpListener;
 use tonic_health::{ServingStatus, server::HealthReporter};
 use wardkeep_node::{Node, NodeSnapshot, Program, Services, Ward};
 use wardkeep_proto::{error::Code, v1::WardState};

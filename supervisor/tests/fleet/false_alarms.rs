@@ -1,7 +1,7 @@
 //! An overloaded machine or a network that loses packets must not cause restarts.
 //!
 //! Nodes with one pulsing ward each are connected to a supervisor until they have given `WARDKEEP_PULSES`
-//! pulses (default 5,000). docs/testing.md has the figures of a long run.
+//! pulses (default 2,000, and 5,000 with `WARDKEEP_LONG=1`).
 #![allow(clippy::print_stdout)]
 
 use std::{
@@ -20,7 +20,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 use wardkeep::supervisor::Supervisor;
-use wardkeep_kit::{alone, assert_passed, only_test, only_this_test, skip};
+use wardkeep_kit::{alone, assert_passed, long, only_test, only_this_test, skip};
 use wardkeep_node::{Node, Ward};
 use wardkeep_proto::v1::{self, EventKind, WardState};
 
@@ -36,7 +36,11 @@ const INSIDE: &str = "WARDKEEP_INSIDE_LOSSY_NETWORK";
 const LOSS: &str = "5";
 
 fn pulses() -> u64 {
-    std::env::var("WARDKEEP_PULSES").ok().and_then(|text| text.parse().ok()).unwrap_or(5_000)
+    std::env::var("WARDKEEP_PULSES").ok().and_then(|text| text.parse().ok()).unwrap_or(if long() {
+        5_000
+    } else {
+        2_000
+    })
 }
 
 /// What a run has shown.

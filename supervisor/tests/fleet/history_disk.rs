@@ -5,10 +5,9 @@ use std::fs;
 use nix::sys::signal::Signal;
 use wardkeep_kit::Process;
 
-use crate::history_support::{
-    BYSTANDER, Site, VICTIM,
+use crate::{
     binary::{Tmpfs, serve},
-    within,
+    history_support::{BYSTANDER, Site, VICTIM, within},
 };
 
 /// The disk fills up, wards crash, and there is room again.

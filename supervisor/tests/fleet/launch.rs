@@ -13,7 +13,7 @@ use crate::binary::{Site, WARDKEEP, within};
 use crate::fleet_support::{FakeNode, Process, hello, lives, of_node, quick, signal, supervisor, until};
 
 /// Starts a supervisor with a node `n`, which a script starts. `keys` has further settings of the node.
-async fn launching(script: &str, keys: &str) -> (Site, Process) {
+async fn launching(script: &str, keys: &str) -> (Launching, Process) {
     let site = Site::empty();
     let program = site.path("start-node");
     let script = format!(
@@ -28,10 +28,21 @@ async fn launching(script: &str, keys: &str) -> (Site, Process) {
         site.uri()
     ));
     let supervisor = site.supervisor(&[]).await;
-    (site, supervisor)
+    (Launching(site), supervisor)
 }
 
-impl Site {
+/// A site whose supervisor starts a node with a script.
+struct Launching(Site);
+
+impl std::ops::Deref for Launching {
+    type Target = Site;
+
+    fn deref(&self) -> &Site {
+        &self.0
+    }
+}
+
+impl Launching {
     /// Waits until the node is connected and `seen` is true for it.
     async fn connected(&self, seen: impl Fn(&v1::NodeInfo) -> bool) -> v1::NodeInfo {
         let connected = |fleet: &v1::Fleet| {
@@ -55,7 +66,7 @@ impl Site {
 }
 
 /// Kills the processes that the scripts have started.
-impl Drop for Site {
+impl Drop for Launching {
     fn drop(&mut self) {
         for pid in self.lines("pids") {
             let _ = kill(Pid::from_raw(pid.parse().unwrap()), Signal::SIGKILL);

@@ -35,7 +35,7 @@ fn whatever_happens_to_a_cluster_it_keeps_its_promises_and_heals() {
     println!("{all} worlds in {:.0} s", begun.elapsed().as_secs_f64());
     for Outcome { seed, broken, .. } in &broken {
         eprintln!("seed {seed}: {}", broken.as_deref().unwrap_or("?"));
-        eprintln!("    WARDKEEP_SEED={seed} cargo test -p wardkeep --test simulation -- --nocapture");
+        eprintln!("    WARDKEEP_SEED={seed} cargo test --workspace --test simulation -- --nocapture");
     }
     assert!(broken.is_empty(), "promises were broken in {} of {all} worlds", broken.len());
 }

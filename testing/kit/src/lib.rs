@@ -57,6 +57,11 @@ pub fn within_time<T>(limit: Duration, test: impl Future<Output = T>) -> impl Fu
     }
 }
 
+/// Whether tests that repeat something do so for much longer. `WARDKEEP_LONG=1` asks for that.
+pub fn long() -> bool {
+    std::env::var_os("WARDKEEP_LONG").is_some_and(|value| value == "1")
+}
+
 /// Waits until the condition is true.
 pub async fn until(mut so: impl FnMut() -> bool) {
     while !so() {

@@ -13,7 +13,7 @@ mod pb {
     tonic::include_proto!("grpc.testing");
 }
 
-use std::{env, ffi::OsString, process::Stdio, time::Duration};
+use std::{ffi::OsString, process::Stdio, time::Duration};
 
 use cases::{all_pass, channel, concurrent_large_unary, lasts};
 use http::{Request, Response};
@@ -161,10 +161,10 @@ async fn a_stream_without_a_deadline_lasts_as_long_as_it_takes() {
     .await;
 }
 
-/// The same in real time, with real peers. It takes a minute with `WARDKEEP_CI=1`, and 3 s otherwise.
+/// The same in real time, with real peers. It takes a minute with `WARDKEEP_LONG=1`, and 3 s otherwise.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stream_without_a_deadline_lasts_a_minute_between_all_peers() {
-    let seconds = if env::var_os("WARDKEEP_CI").is_some_and(|value| value == "1") { 60 } else { 3 };
+    let seconds = if wardkeep_kit::long() { 60 } else { 3 };
     let (node, (plain, _server)) = (ward().await, plain(Server::builder()).await);
     let stream = |channel| lasts(channel, seconds, Duration::from_secs(1));
     let peers = async {

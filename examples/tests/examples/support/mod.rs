@@ -5,7 +5,7 @@ use std::{
     env,
     fs::File,
     future::Future,
-    io::{Read as _, Seek as _, Write as _},
+    io::{Read as _, Seek as _},
     path::PathBuf,
     process::Stdio,
     time::Duration,
@@ -13,7 +13,7 @@ use std::{
 
 use tokio::process::Command;
 use wardkeep::supervisor::{Launch, LaunchKind, Supervisor, SupervisorBuilder};
-pub use wardkeep_kit::{FleetView, LocalNode, Process, Running, python, signal, within, within_time};
+pub use wardkeep_kit::{FleetView, LocalNode, Process, Running, python, signal, within_time};
 use wardkeep_node::NodeBuilder;
 use wardkeep_proto::v1::{Fleet, WardState};
 

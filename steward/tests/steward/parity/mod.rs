@@ -3,7 +3,7 @@
 //! after each step, and give up at the same point.
 //!
 //! ```text
-//! cargo test --test steward parity
+//! cargo test --workspace --test steward parity
 //! WARDKEEP_PARITY_SEED=4711 WARDKEEP_PARITY_STORIES=1      one story, told in full if it differs
 //! ```
 //!

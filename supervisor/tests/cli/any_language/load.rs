@@ -8,17 +8,13 @@ use tokio::{
     time::{Instant, MissedTickBehavior, interval},
 };
 use wardkeep_client::{Job, Jobs};
-use wardkeep_kit::within_time;
+use wardkeep_kit::{long, within_time};
 
 use super::*;
 
 const KEYS: &str = "serve = true\ncopies = 4";
 
 const LIMIT: Duration = Duration::from_secs(900);
-
-fn is_long() -> bool {
-    std::env::var_os("WARDKEEP_LONG").is_some_and(|value| value == "1")
-}
 
 /// Kills a copy after a random pause, and once all four are ready. Returns when.
 async fn kill_one(lab: &Lab, node: &Client) -> (u32, Instant) {
@@ -33,12 +29,12 @@ async fn kill_one(lab: &Lab, node: &Client) -> (u32, Instant) {
 async fn only_calls_whose_outcome_is_unknown_fail_while_copies_are_killed_and_replaced() {
     let Some(mut lab) = Lab::start().await else { return };
     // A machine that runs other tests, too, may be overloaded. That is not what this one is about.
-    let keys = if is_long() { KEYS } else { "serve = { concurrency = 10000 }\ncopies = 4" };
+    let keys = if long() { KEYS } else { "serve = { concurrency = 10000 }\ncopies = 4" };
     let node = within(lab.node("n", WORKER, keys)).await;
     let (mut calls, mut kills, mut version) = (JoinSet::new(), HashMap::new(), 1);
     let load = async {
         let mut ticks = interval(Duration::from_millis(5));
-        ticks.set_missed_tick_behavior(if is_long() {
+        ticks.set_missed_tick_behavior(if long() {
             MissedTickBehavior::Burst
         } else {
             MissedTickBehavior::Skip
@@ -51,7 +47,7 @@ async fn only_calls_whose_outcome_is_unknown_fail_while_copies_are_killed_and_re
         }
     };
     let faults = async {
-        let end = Instant::now() + Duration::from_secs(if is_long() { 300 } else { 1 });
+        let end = Instant::now() + Duration::from_secs(if long() { 300 } else { 1 });
         while Instant::now() < end {
             for _ in 0..4 {
                 kills.extend([kill_one(&lab, &node).await]);
@@ -97,7 +93,7 @@ async fn only_calls_whose_outcome_is_unknown_fail_while_copies_are_killed_and_re
 async fn all_jobs_are_done_while_copies_are_killed() {
     let Some(mut lab) = Lab::start().await else { return };
     let node = within(lab.node("n", WORKER, KEYS)).await;
-    let (count, mut kills) = (if is_long() { 10_000 } else { 1_000 }, 0);
+    let (count, mut kills) = (if long() { 10_000 } else { 1_000 }, 0);
     let job = |number| {
         Job::call("test.Work/Do", &format!("note {} {number} 0.2", lab.site.path("done"))).repeatable()
     };

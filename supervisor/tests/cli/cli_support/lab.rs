@@ -144,5 +144,5 @@ pub async fn start(syntax: &str) -> Reflecting {
         .unwrap();
     let server = Server::builder().add_service(Lab).add_service(reflection);
     let (address, tasks) = serve(server).await;
-    Reflecting { address, tasks }
+    Reflecting { address, _tasks: tasks }
 }

@@ -361,7 +361,7 @@ impl Directory for Fake {
 pub struct Cluster {
     pub address: String,
     pub script: Arc<Script>,
-    tasks: JoinSet<Result<(), tonic::transport::Error>>,
+    _tasks: JoinSet<Result<(), tonic::transport::Error>>,
 }
 
 impl Cluster {
@@ -375,7 +375,7 @@ impl Cluster {
             .add_service(DirectoryServer::new(fake))
             .add_service(health);
         let (address, tasks) = serve(server).await;
-        Self { address, script, tasks }
+        Self { address, script, _tasks: tasks }
     }
 
     /// Starts a supervisor with a healthy fleet.
@@ -395,7 +395,7 @@ impl Cluster {
 /// A server for `call` and `health`, with health checks and reflection (v1, or only v1alpha).
 pub struct Reflecting {
     pub address: String,
-    tasks: JoinSet<Result<(), tonic::transport::Error>>,
+    _tasks: JoinSet<Result<(), tonic::transport::Error>>,
 }
 
 impl Reflecting {
@@ -414,7 +414,7 @@ impl Reflecting {
             server.add_service(builder().build_v1alpha().unwrap())
         };
         let (address, tasks) = serve(server).await;
-        Self { address, tasks }
+        Self { address, _tasks: tasks }
     }
 }
 

@@ -6,14 +6,11 @@ mod top;
 use std::time::Duration;
 
 use serde_json::Value as Json;
-use tokio::{process::Command, sync::Mutex};
+use tokio::process::Command;
 use wardkeep_kit::{LocalNode, Process, free_address, python, skip, until, within_time};
 use wardkeep_node::{Node, Ward, WardContext};
 
 use crate::binary::{Site, WARDKEEP, within};
-
-/// A stalled ward is inspected for a limited time, in which a browser or 2,000 wards must not take all processors.
-static ALONE: Mutex<()> = Mutex::const_new(());
 
 fn configure(site: &Site, settings: &str) {
     site.write(
@@ -76,13 +73,12 @@ async fn in_browser(args: &[&str]) {
 
 #[tokio::test]
 async fn the_page_shows_causes_and_lets_only_its_user_act() {
-    let _alone = ALONE.lock().await;
     in_browser(&[]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_page_shows_two_thousand_wards() {
-    let (_alone, http) = (ALONE.lock().await, free_address());
+    let http = free_address();
     let (site, _supervisor) = supervisor("", &[("WARDKEEP_HTTP_LISTEN", &http)]).await;
     let _nodes = large_fleet(&site).await;
     in_browser(&["--large", &format!("http://{http}/")]).await;
@@ -90,7 +86,6 @@ async fn the_page_shows_two_thousand_wards() {
 
 #[tokio::test]
 async fn a_program_is_told_when_a_problem_begins_and_when_it_ends() {
-    let _alone = ALONE.lock().await;
     within(async {
         let notify =
             |command: &str| format!("[[notify]]\ncommand = {command}\nafter = '4s'\npause = '100ms'");

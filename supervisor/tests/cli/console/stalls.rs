@@ -14,7 +14,7 @@ use wardkeep_proto::v1::{
     directory_server::{Directory, DirectoryServer},
 };
 
-use super::{ALONE, supervisor};
+use super::supervisor;
 use crate::binary::{Site, within};
 
 const LIMIT: Duration = Duration::from_millis(500);
@@ -68,7 +68,8 @@ async fn was_doing(site: &Site, ward: &str, expected: &[&str]) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 #[expect(clippy::await_holding_lock, reason = "the wards have to block")]
 async fn of_rust_code_the_functions_are_named_whether_it_blocks_or_waits() {
-    let _alone = ALONE.lock().await;
+    // A stalled ward is inspected for a limited time, in which other tests must not take all cores.
+    wardkeep_kit::alone();
     let Some(()) = wardkeep_kit::own_process() else { return };
     tracing::subscriber::set_global_default(tracing_subscriber::registry()).unwrap();
     within(async {
@@ -119,7 +120,6 @@ read_the_answer()
 
 #[tokio::test]
 async fn of_programs_files_sockets_and_python_stacks_are_shown() {
-    let _alone = ALONE.lock().await;
     let Some(python) = wardkeep_kit::python().await else { return };
     within(async {
         let (site, _supervisor) = supervisor("", &[]).await;

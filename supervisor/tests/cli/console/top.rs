@@ -5,7 +5,7 @@ use std::{process::Command, time::Duration};
 use tokio::time::{Instant, sleep};
 use wardkeep_kit::{PATIENCE, skip};
 
-use super::{ALONE, large_fleet, supervisor, works};
+use super::{large_fleet, supervisor, works};
 use crate::binary::WARDKEEP;
 
 /// A tmux server with this socket.
@@ -44,7 +44,6 @@ async fn top_shows_and_operates_two_thousand_wards_in_small_and_large_terminals(
     if !works(tokio::process::Command::new("tmux").arg("-V")).await {
         return skip("tmux is not installed");
     }
-    let _alone = ALONE.lock().await;
     let (site, mut supervisor) = supervisor("", &[]).await;
     site.write(
         "node.toml",
