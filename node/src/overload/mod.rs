@@ -5,6 +5,7 @@
 //! * [`tenants`]: who is calling, and how much each caller may use.
 //! * [`configured`]: limits that people have set. They can change at any time.
 //! * [`refusal`]: refusing a call must cost next to nothing.
+//! * [`turns`]: handlers that compute for long take turns.
 //! * [`limit`] finds out how many calls a ward should work on at a time. `simulation` tries it with services of
 //!   many kinds, in virtual time.
 
@@ -16,6 +17,7 @@ pub(crate) mod refusal;
 #[cfg(test)]
 mod simulation;
 pub(crate) mod tenants;
+pub(crate) mod turns;
 pub(crate) mod waiting;
 
 pub(crate) use self::{

@@ -19,8 +19,8 @@ use wardkeep_server::{
 
 use crate::{
     error::NodeError,
-    overload::CallPermit,
-    request::{Call, CallBody, CallGuard, Inbound, Interruption, Registration, isolated, turns::Turn},
+    overload::{CallPermit, turns::Turn},
+    request::{Call, CallBody, CallGuard, Inbound, Interruption, Registration, isolated},
     stall::{Code, Tracked},
     ward::{CallProgress, EndOnDrop, WardContext},
 };

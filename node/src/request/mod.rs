@@ -14,7 +14,6 @@ pub(crate) mod handler;
 pub(crate) mod isolated;
 pub(crate) mod layers;
 pub(crate) mod routes;
-pub(crate) mod turns;
 
 pub use self::audience::*;
 pub(crate) use self::{body::*, call::*, layers::*, routes::*};

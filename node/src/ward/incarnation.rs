@@ -29,9 +29,8 @@ use wardkeep_server::{error_buffer::ErrorBuffer, well_formed::Place};
 use crate::{
     error::NodeError,
     fatal_requests::{FatalRequests, call_file::Run},
-    overload::ConfiguredLimits,
+    overload::{ConfiguredLimits, turns::Turns},
     process::{Guard, inspect::INSPECTION_TIME},
-    request::turns::Turns,
     serving::Offer,
     stall::{Code, Tracked, Tracker},
     utilisation::Utilisation,
