@@ -99,4 +99,4 @@ pub use crate::{
     stats::{LoserStats, MemberStats, StatsSnapshot},
     well_formed::{WellFormedChannel, WellFormedLayer},
 };
-pub(crate) use crate::{codes::*, directory::*, error::*, progress::*, response::*, stats::*};
+pub(crate) use crate::{codes::*, directory::*, error::*, response::*, stats::*};

@@ -19,9 +19,9 @@ use wardkeep_proto::{
 };
 
 use crate::{
-    Attempt, AttemptError, AttemptPhase, CallError, Ending, Progress,
+    Attempt, AttemptError, AttemptPhase, CallError, Ending,
     balance::{Sample, Subchannel},
-    call::{AttemptOutcome, Call, Outcome, Record, Verdict, lost},
+    call::{AttemptOutcome, Call, Outcome, Record, Verdict, lost, progress::Progress},
     connection::{AnyChannel, BoxError},
     find,
 };

@@ -11,6 +11,7 @@ pub(crate) mod classify;
 pub(crate) mod identify;
 pub(crate) mod latency;
 pub(crate) mod outcome;
+pub(crate) mod progress;
 pub(crate) mod race;
 pub(crate) mod reply;
 pub(crate) mod request;

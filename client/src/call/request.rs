@@ -13,7 +13,10 @@ use http_body::{Body as HttpBody, Frame};
 use http_body_util::BodyExt as _;
 use tonic::{Status, body::Body};
 
-use crate::{AttemptPhase, CallError, Progress, call::PolledFrame};
+use crate::{
+    AttemptPhase, CallError,
+    call::{PolledFrame, progress::Progress},
+};
 
 /// The body of a request.
 #[derive(Clone)]
