@@ -19,8 +19,8 @@ use tokio::{
     sync::watch,
     time::{Instant, sleep},
 };
-use wardkeep_node::ErrorBuffer;
 use wardkeep_proto::{machine_name, v1};
+use wardkeep_server::error_buffer::ErrorBuffer;
 
 use crate::{
     cli::{

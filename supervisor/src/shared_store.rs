@@ -7,7 +7,6 @@ use futures_util::future::BoxFuture;
 use tokio::{sync::watch, task::spawn_blocking, time::sleep};
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, transport::Channel};
-use wardkeep_node::ErrorBuffer;
 use wardkeep_proto::{
     Error,
     checked::Checked,
@@ -16,7 +15,7 @@ use wardkeep_proto::{
     tls::{Server, connector},
     v1::{self, directory_client::DirectoryClient, operator_client::OperatorClient},
 };
-use wardkeep_server::peer::supervisor_connector;
+use wardkeep_server::{error_buffer::ErrorBuffer, peer::supervisor_connector};
 use wardkeep_tls::authority::{AuthorityFile, Secret};
 
 use crate::{

@@ -25,13 +25,17 @@ use tokio_util::sync::CancellationToken;
 use tonic::codec::CompressionEncoding::Gzip;
 use tonic_health::{ServingStatus, server::HealthReporter};
 use tower::service_fn;
-use wardkeep_node::{ErrorBuffer, Peer, Services};
 use wardkeep_proto::{
     Error, machine_name,
     supervisors::LEADERSHIP,
     v1::{certificates_server::CertificatesServer, directory_server::DirectoryServer},
 };
-use wardkeep_server::http2::{self, Limits, Listener};
+use wardkeep_server::{
+    error_buffer::ErrorBuffer,
+    http2::{self, Limits, Listener},
+    peer::Peer,
+    services::Services,
+};
 use wardkeep_steward::{Config, GroupSpec};
 use wardkeep_tls::authority::AuthorityFile;
 
@@ -266,7 +270,7 @@ impl SupervisorBuilder {
 }
 
 async fn open(address: &str, insecure: bool) -> Result<(TcpListener, SocketAddr), Error> {
-    let listener = wardkeep_node::open(address, insecure).await?;
+    let listener = http2::open(address, insecure).await?;
     let cannot = |source| SupervisorError::CannotListen { address: address.to_owned(), source };
     listener.set_nonblocking(true).map_err(cannot)?;
     let address = listener.local_addr().map_err(cannot)?;

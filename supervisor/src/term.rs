@@ -15,7 +15,6 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 use tonic::codec::CompressionEncoding::Gzip;
-use wardkeep_node::{ErrorBuffer, Services};
 use wardkeep_proto::{
     Error,
     error::Bug,
@@ -24,6 +23,7 @@ use wardkeep_proto::{
         self, jobs_server::JobsServer, operator_server::OperatorServer, stewardship_server::StewardshipServer,
     },
 };
+use wardkeep_server::{error_buffer::ErrorBuffer, services::Services};
 
 use crate::{
     api::{self, attend, operator, relay::Role},

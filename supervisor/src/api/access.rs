@@ -11,9 +11,14 @@ use futures_util::future::{BoxFuture, FutureExt as _, TryFutureExt as _, ready};
 use http::{Request, Response};
 use tonic::{Status, body::Body};
 use tower::{Service, service_fn, util::ServiceFn};
-use wardkeep_node::{ErrorBuffer, Peer, own_users, user_name, users_are_known};
 use wardkeep_proto::{Error, FILE_DESCRIPTOR_SET, descriptors::Methods, identity::Identity, tls::Caller};
-use wardkeep_server::{access::Allowed, error::ServerError, redact::hide_details};
+use wardkeep_server::{
+    access::Allowed,
+    error::ServerError,
+    error_buffer::ErrorBuffer,
+    peer::{Peer, own_users, user_name, users_are_known},
+    redact::hide_details,
+};
 
 use crate::{
     api::relay::accept_forwarded,

@@ -9,12 +9,11 @@ use tokio::{
     time::{Duration, timeout},
 };
 use tonic::{Code, Request, Response, Status, Streaming};
-use wardkeep_node::ErrorBuffer;
 use wardkeep_proto::{
     Error,
     v1::{self, node_message::Kind as Up, stewardship_server::Stewardship},
 };
-use wardkeep_server::access::Denied;
+use wardkeep_server::{access::Denied, error_buffer::ErrorBuffer};
 
 use crate::{
     api::{Answer, access, truncate},

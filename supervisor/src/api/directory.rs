@@ -6,8 +6,8 @@ use futures_util::{Stream, StreamExt as _};
 use tokio::sync::watch;
 use tokio_stream::wrappers::WatchStream;
 use tonic::{Request, Response, Status};
-use wardkeep_node::Peer;
 use wardkeep_proto::v1::{self, directory_server::Directory};
+use wardkeep_server::peer::Peer;
 
 use crate::api::{Answer, access};
 

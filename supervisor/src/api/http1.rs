@@ -23,13 +23,14 @@ use tokio::{
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use tonic::{body::Body, transport::server::TcpConnectInfo};
-use wardkeep_node::{ErrorBuffer, Peer};
 use wardkeep_proto::tls::{Caller, Tls};
 use wardkeep_server::{
     access::{Allowed, HTTP_PORT},
     boxed_service::BoxedService,
+    error_buffer::ErrorBuffer,
     handshake::{Handshakes, Opened},
     http2::{Acceptor, Limits, Place},
+    peer::Peer,
 };
 
 use crate::error::NAME;

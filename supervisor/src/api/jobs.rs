@@ -7,14 +7,13 @@ use tokio::{sync::mpsc, time::timeout};
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response};
 use uuid::Uuid;
-use wardkeep_node::ErrorBuffer;
 use wardkeep_proto::{
     Error, date,
     identity::Role,
     new_id,
     v1::{self, JobPriority},
 };
-use wardkeep_server::wire::to_duration;
+use wardkeep_server::{error_buffer::ErrorBuffer, wire::to_duration};
 
 use crate::{
     api::{Answer, access},

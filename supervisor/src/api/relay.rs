@@ -19,14 +19,15 @@ use tonic::{
     transport::{Channel, server::TcpConnectInfo},
 };
 use tower::ServiceExt as _;
-use wardkeep_node::{ErrorBuffer, Peer};
 use wardkeep_proto::{
     headers::{FORWARDED_FOR, ON_BEHALF_OF},
     identity::{Identity, Role as CertifiedRole},
     tls::Caller,
     v1,
 };
-use wardkeep_server::{GoAway, boxed_service::BoxedService, well_formed::service_of};
+use wardkeep_server::{
+    GoAway, boxed_service::BoxedService, error_buffer::ErrorBuffer, peer::Peer, well_formed::service_of,
+};
 
 use crate::{error::SupervisorError, fleet::errors::report};
 

@@ -6,8 +6,8 @@ use std::{
     sync::Arc,
 };
 
-use wardkeep_node::ErrorBuffer;
 use wardkeep_proto::{Error, v1};
+use wardkeep_server::error_buffer::ErrorBuffer;
 
 use crate::{error::NAME, fleet::clock::Clock};
 

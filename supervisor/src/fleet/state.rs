@@ -9,8 +9,7 @@ use tokio::{
     sync::{mpsc, watch},
     time::Instant,
 };
-use wardkeep_node::ErrorBuffer;
-use wardkeep_server::throttle::Throttle;
+use wardkeep_server::{error_buffer::ErrorBuffer, throttle::Throttle};
 use wardkeep_steward::Steward;
 
 use crate::{

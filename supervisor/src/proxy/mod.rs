@@ -15,9 +15,13 @@ use tokio::{net::TcpListener, sync::watch, task::JoinSet};
 use tokio_util::sync::CancellationToken;
 use tonic_health::ServingStatus;
 use wardkeep_client::ReplicatedBuilder;
-use wardkeep_node::{ErrorBuffer, NodeError, ServerError};
+use wardkeep_node::NodeError;
 use wardkeep_proto::{Error, context::NEVER, identity::Role, supervisors::Supervisors, tls::Tls};
-use wardkeep_server::http2::{self, Limits};
+use wardkeep_server::{
+    error::ServerError,
+    error_buffer::ErrorBuffer,
+    http2::{self, Limits},
+};
 use wardkeep_tls::Credentials;
 
 use self::{learn::Learner, metrics::Metrics, route::Router};

@@ -8,11 +8,11 @@ use tokio::{sync::watch, time::timeout};
 use tonic::{body::Body, codec::CompressionEncoding::Gzip};
 use tonic_health::pb::health_server::{Health, HealthServer, SERVICE_NAME as HEALTH};
 use wardkeep_client::{Replicated, Winner};
-use wardkeep_node::ErrorBuffer;
 use wardkeep_proto::{Kind, context::ServedBy, error::Code, headers, identity::Role, tls::Caller, v1};
 use wardkeep_server::{
     access::{Allowed, Denied},
     boxed_service::{BoxedService, Serve},
+    error_buffer::ErrorBuffer,
     http2::SMALL_REQUEST_BYTES,
     well_formed::{self, Place, refuse, service_of, unbegun},
 };

@@ -24,8 +24,8 @@ use http::{Request, Response, StatusCode, header, uri::Authority};
 use tokio::{net::TcpListener, process::Command};
 use tokio_util::sync::CancellationToken;
 use tonic::body::Body;
-use wardkeep_node::{ErrorBuffer, Peer, shutdown_signal};
-use wardkeep_server::{boxed_service::BoxedService, http2::Limits};
+use wardkeep_node::shutdown_signal;
+use wardkeep_server::{boxed_service::BoxedService, error_buffer::ErrorBuffer, http2::Limits, peer::Peer};
 
 use self::{login::Login, site::Site};
 use crate::{
