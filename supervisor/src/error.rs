@@ -1,4 +1,4 @@
-//! Errors of the supervisor, as kinds of the well-formed error.
+//! Errors of the supervisor, as kinds of the well-formed error, and those of its stores.
 
 use std::{path::PathBuf, time::Duration};
 
@@ -288,3 +288,14 @@ impl Kind for SupervisorError {
 
 /// Name of the supervisor in the places of errors.
 pub(crate) const NAME: &str = "supervisor";
+
+/// Why an operation of a store failed: a message of one line for people.
+#[derive(Clone, Debug, thiserror::Error)]
+#[error("{0}")]
+pub(crate) struct StoreError(pub(crate) String);
+
+impl StoreError {
+    pub(crate) fn of(why: impl ToString) -> Self {
+        Self(why.to_string())
+    }
+}

@@ -20,20 +20,16 @@ use wardkeep_tls::authority::{AuthorityFile, Secret};
 
 use crate::{
     api::relay::{Role, why_no_leader},
-    cli::connect::MAX_REPLY_BYTES,
     config::file::{LEASE, LEASES},
-    database::{
-        StoreError,
-        postgres::{
-            authority::PostgresAuthority,
-            driver::Address,
-            lease::PostgresLease,
-            schema,
-            transactions::{Postgres, User},
-        },
+    database::postgres::{
+        authority::PostgresAuthority,
+        driver::Address,
+        lease::PostgresLease,
+        schema,
+        transactions::{Postgres, User},
     },
     election::{Election, lease::Lease},
-    error::SupervisorError,
+    error::{StoreError, SupervisorError},
     history::{self, sql::SqlStore},
     jobs::{Jobs, sql::SqlJobs},
     notify,
@@ -42,6 +38,9 @@ use crate::{
 
 /// Pause before the next attempt to connect to the leader, and between two looks for errors that it should have.
 const FOLLOW_PAUSE: Duration = Duration::from_millis(100);
+
+/// Largest directory that a standby accepts from the leader. That of a large fleet exceeds tonic's default of 4 MiB.
+const MAX_DIRECTORY_BYTES: usize = 64 << 20;
 
 /// A PostgreSQL database that several supervisors share. One of them leads, and the others stand by. See
 /// [docs/high-availability.md](https://github.com/wardkeep/wardkeep/blob/main/docs/high-availability.md).
@@ -242,7 +241,7 @@ async fn stand_by(lasting: &Lasting, leader: &str) -> Result<Infallible, Error> 
     let metadata = tonic::metadata::MetadataMap::from_headers(headers);
     let request = Request::from_parts(metadata, Default::default(), v1::WatchDirectoryRequest::default());
     let mut directory =
-        DirectoryClient::new(Checked(channel.clone())).max_decoding_message_size(MAX_REPLY_BYTES);
+        DirectoryClient::new(Checked(channel.clone())).max_decoding_message_size(MAX_DIRECTORY_BYTES);
     let mut views = directory.watch(request).await.map_err(failed)?.into_inner();
     tracing::info!(leader, "this supervisor stands by");
     lasting.set_role(Role::Follows([connect()?, channel.clone(), connect()?].into()));

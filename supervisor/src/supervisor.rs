@@ -40,6 +40,7 @@ use wardkeep_steward::{Config, GroupSpec};
 use wardkeep_tls::authority::AuthorityFile;
 
 use crate::{
+    self,
     api::{
         self, access, directory, metrics,
         relay::{Relay, Role},
@@ -49,7 +50,7 @@ use crate::{
     console, epoch,
     error::NAME,
     fleet::fatal_requests,
-    history,
+    history, http1,
     jobs::{self, Jobs},
     launcher::spec::check_shared,
     term::{Lasting, Term, task_failed},
@@ -416,8 +417,11 @@ impl<L: Listener> Supervisor<L> {
         let (mut serving, limits) = (JoinSet::new(), builder.limits);
         serving.spawn(http2::serve(listener, service, limits, stop.clone(), tls.clone()).map(drop));
         if let Some(http) = http {
-            let access =
-                api::http1::Access { tls: tls.clone(), public_metrics: builder.public_metrics, error_buffer };
+            let access = crate::http1::Access {
+                tls: tls.clone(),
+                public_metrics: builder.public_metrics,
+                error_buffer,
+            };
             let fleet = lasting.fleet.subscribe();
             let measure = move || metrics::http::of_fleet(fleet.borrow().clone());
             serving.spawn(metrics::http::serve(

@@ -15,7 +15,7 @@ use sha2::{Digest as _, Sha256};
 
 use crate::{
     database::{
-        Database, StoreError, placeholders,
+        Database, placeholders,
         postgres::{
             driver::Address,
             transactions::{Postgres, User},
@@ -23,6 +23,7 @@ use crate::{
         sqlite::Sqlite,
     },
     epoch::{self, Epoch},
+    error::StoreError,
     history::{
         self,
         sql::{EVENT, INTENT},

@@ -253,9 +253,7 @@ impl Api {
     async fn change(
         &self,
         v1::JobRequest { id, actor }: v1::JobRequest,
-        change: impl FnOnce(&mut JobBook, v1::Job) -> Result<v1::Job, crate::database::StoreError>
-        + Send
-        + 'static,
+        change: impl FnOnce(&mut JobBook, v1::Job) -> Result<v1::Job, crate::error::StoreError> + Send + 'static,
     ) -> Result<v1::Job, Error> {
         let jobs = self.jobs()?;
         let (wanted, only) = (id.clone(), only_owner());

@@ -4,7 +4,6 @@ pub(crate) mod access;
 pub(crate) mod attend;
 pub(crate) mod certificates;
 pub(crate) mod directory;
-pub(crate) mod http1;
 pub(crate) mod jobs;
 pub(crate) mod metrics;
 pub(crate) mod operator;

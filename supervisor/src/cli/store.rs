@@ -18,7 +18,7 @@ use crate::{
         exit::{Exit, Failure},
         human::count,
     },
-    database::StoreError,
+    error::StoreError,
     shared_store::SharedStore,
     transfer::{Progress, Stores},
 };

@@ -11,6 +11,8 @@ use rusqlite::{
     types::{FromSql, Type, Value},
 };
 
+use crate::error::StoreError;
+
 /// The parameters of a statement. `rusqlite::params!` makes them.
 pub(crate) type Params<'a> = &'a [&'a dyn ToSql];
 
@@ -166,15 +168,4 @@ pub(crate) fn number(n: impl TryInto<i64>) -> i64 {
 
 fn damaged(what: &str) -> StoreError {
     StoreError(format!("it is damaged ({what}); restore it from a backup"))
-}
-
-/// Why an operation failed: a message of one line for people.
-#[derive(Clone, Debug, thiserror::Error)]
-#[error("{0}")]
-pub(crate) struct StoreError(pub(crate) String);
-
-impl StoreError {
-    pub(crate) fn of(why: impl ToString) -> Self {
-        Self(why.to_string())
-    }
 }

@@ -12,7 +12,10 @@ use std::{
 
 use rusqlite::{Connection, ErrorCode, TransactionBehavior, config::DbConfig};
 
-use crate::database::{Database, Params, Row, StoreError};
+use crate::{
+    database::{Database, Params, Row},
+    error::StoreError,
+};
 
 /// How long to wait for a lock, such as that of a person who reads the file with `sqlite3`.
 const BUSY_TIMEOUT: Duration = Duration::from_secs(1);

@@ -16,7 +16,7 @@ use tokio::{
 };
 use wardkeep_proto::v1;
 
-use crate::{database::StoreError, election::lease::Lease};
+use crate::{election::lease::Lease, error::StoreError};
 
 /// The lease in a store, as one supervisor uses it. A call that is cancelled may still take effect.
 pub(crate) trait LeaseStore: Send {

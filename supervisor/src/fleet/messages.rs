@@ -20,10 +20,8 @@ use wardkeep_steward::{Cause, Event, WardId};
 
 use crate::{
     config::file::SupervisorConfig,
-    fleet::{
-        errors::Totals,
-        tally::{Histogram, Tally},
-    },
+    fleet::{errors::Totals, tally::Tally},
+    histogram::Histogram,
     history::pending::CommandKind,
     jobs::JobStats,
     launcher::LauncherEvent,

@@ -65,8 +65,9 @@ use crate::{
         snapshots::Snapshots,
         stalls::Stalls,
         state::{Fleet, Settings},
-        tally::{Histogram, LATENESS_BUCKETS, Tally},
+        tally::{LATENESS_BUCKETS, Tally},
     },
+    histogram::Histogram,
     history::{
         recall::{REMEMBERED, recall},
         store::{KnownNode, State},

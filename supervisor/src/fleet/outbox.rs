@@ -24,8 +24,9 @@ use crate::{
     failpoint,
     fleet::{
         messages::{Accepted, SessionId},
-        tally::{Histogram, WRITE_BUCKETS},
+        tally::WRITE_BUCKETS,
     },
+    histogram::Histogram,
     history::{
         pending::{CommandKind, Lane, PendingCommand},
         queue::Failing,

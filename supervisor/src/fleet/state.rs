@@ -15,19 +15,11 @@ use wardkeep_steward::Steward;
 use crate::{
     config::file::{ConfigFile, NotifyEntry, SupervisorConfig},
     fleet::{
-        errors::ErrorStore,
-        fatal_requests::FatalRequests,
-        launchers::Launchers,
-        messages::SessionId,
-        names::Names,
-        node_record::Nodes,
-        outbox::Outbox,
-        restarts::PendingRestarts,
-        rollout::Rollouts,
-        snapshots::Snapshots,
-        stalls::Stalls,
-        tally::{Histogram, Tally},
+        errors::ErrorStore, fatal_requests::FatalRequests, launchers::Launchers, messages::SessionId,
+        names::Names, node_record::Nodes, outbox::Outbox, restarts::PendingRestarts, rollout::Rollouts,
+        snapshots::Snapshots, stalls::Stalls, tally::Tally,
     },
+    histogram::Histogram,
     jobs::JobStats,
     launcher::LauncherCommand,
 };

@@ -9,6 +9,8 @@ use std::{
 use wardkeep_proto::v1;
 use wardkeep_steward::{Asked, ExitKind, NodeName, Note, Verdict, What};
 
+use crate::histogram::Histogram;
+
 /// Bucket bounds for the time to detect and to heal a failure, in seconds. Longer times are in a last, open
 /// bucket.
 const FAILURE_BUCKETS: &[f64] =
@@ -24,41 +26,6 @@ pub(crate) const WRITE_BUCKETS: &[f64] = LATENESS_BUCKETS;
 /// How many failures can be timed at once. Further ones are counted, but it is not measured how long they
 /// take to heal.
 const MAX_OPEN_FAILURES: usize = 65_536;
-
-/// A histogram of durations.
-#[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Histogram {
-    bounds: &'static [f64],
-    /// One count per bucket. There is one bucket more than there are bounds.
-    counts: Vec<u64>,
-    sum: f64,
-}
-
-impl Histogram {
-    pub(crate) fn new(bounds: &'static [f64]) -> Self {
-        Self { bounds, counts: vec![0; bounds.len() + 1], sum: 0.0 }
-    }
-
-    pub(crate) fn observe(&mut self, value: Duration) {
-        let value = value.as_secs_f64();
-        let bucket = self.bounds.iter().position(|bound| value <= *bound).unwrap_or(self.bounds.len());
-        self.counts[bucket] += 1;
-        self.sum += value;
-    }
-
-    pub(crate) fn sum(&self) -> f64 {
-        self.sum
-    }
-
-    pub(crate) fn count(&self) -> u64 {
-        self.counts.iter().sum()
-    }
-
-    /// The upper bound of each bucket, and how many values are in it.
-    pub(crate) fn buckets(&self) -> Vec<(f64, u64)> {
-        self.bounds.iter().copied().chain([f64::INFINITY]).zip(self.counts.iter().copied()).collect()
-    }
-}
 
 /// Counters by label. All labels are there from the beginning, so that what has not happened yet is 0 and not
 /// absent.

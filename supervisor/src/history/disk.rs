@@ -8,13 +8,13 @@ use std::{
 use wardkeep_proto::{Error, v1};
 
 use crate::{
-    error::SupervisorError,
+    error::{StoreError, SupervisorError},
     history::{
         Opened,
         pending::Millis,
         recall,
         sql::SqlStore,
-        store::{Filter, Retention, State, Store, StoreError, Write},
+        store::{Filter, Retention, State, Store, Write},
         writer::History,
     },
 };

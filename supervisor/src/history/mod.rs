@@ -21,7 +21,7 @@ use std::path::{Path, PathBuf};
 use wardkeep_proto::Error;
 
 use crate::{
-    error::SupervisorError,
+    error::{StoreError, SupervisorError},
     history::{
         sql::SqlStore,
         store::{Retention, State},
@@ -59,12 +59,12 @@ pub(crate) async fn open(data_dir: Option<&Path>) -> Result<Opened, Error> {
 /// Like [`open`].
 pub(crate) async fn open_with(
     path: Option<PathBuf>,
-    open: impl FnOnce() -> Result<SqlStore, store::StoreError> + Send + 'static,
+    open: impl FnOnce() -> Result<SqlStore, StoreError> + Send + 'static,
 ) -> Result<Opened, Error> {
     let opened = tokio::task::spawn_blocking(move || {
         let mut store = open()?;
         let state = recall::load(&mut store)?;
-        Ok::<_, store::StoreError>((store, state))
+        Ok::<_, StoreError>((store, state))
     });
     let opened =
         opened.await.map_err(|e| SupervisorError::Failed(format!("cannot open the history: {e}")))?;

@@ -8,9 +8,12 @@ use uuid::Uuid;
 use wardkeep_proto::v1;
 use wardkeep_steward::{Cause, GroupEnd, Memory, Rest, Resume, Time, WardId};
 
-use crate::history::{
-    pending::{CommandKind, Millis, PendingCommand},
-    store::{Filter, State, Store, StoreError, millis},
+use crate::{
+    error::StoreError,
+    history::{
+        pending::{CommandKind, Millis, PendingCommand},
+        store::{Filter, State, Store, millis},
+    },
 };
 
 /// Restarts older than this are ignored, whatever the group's period is.

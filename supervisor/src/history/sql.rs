@@ -11,9 +11,10 @@ use wardkeep_proto::v1;
 
 use crate::{
     database::{
-        Database, Params, Row, StoreError, body, number,
+        Database, Params, Row, body, number,
         sqlite::{Schema, Sqlite},
     },
+    error::StoreError,
     failpoint,
     history::{
         pending::{CommandKind, Millis, PendingCommand},

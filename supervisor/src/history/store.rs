@@ -4,9 +4,10 @@ use std::sync::Arc;
 
 use wardkeep_proto::v1;
 
-use crate::history::pending::{Millis, PendingCommand};
-
-pub(crate) use crate::database::StoreError;
+use crate::{
+    error::StoreError,
+    history::pending::{Millis, PendingCommand},
+};
 
 /// A ward that is held down: node name and ward name.
 pub(crate) type HoldKey = (String, String);

@@ -22,9 +22,9 @@ use wardkeep_proto::{
 
 use self::summary::Summary;
 use crate::{
-    database::StoreError,
+    error::StoreError,
     failpoint,
-    fleet::tally::Histogram,
+    histogram::Histogram,
     jobs::{
         retry::{After, after},
         store::{Key, Store, millis, owned_key},

@@ -33,10 +33,9 @@ use tokio_util::sync::CancellationToken;
 use wardkeep_proto::{Error, v1};
 
 use crate::{
-    database::StoreError,
-    error::SupervisorError,
+    error::{StoreError, SupervisorError},
     failpoint,
-    fleet::tally::Histogram,
+    histogram::Histogram,
     jobs::{
         book::{JobBook, Offers},
         store::Delivery,

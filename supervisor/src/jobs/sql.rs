@@ -11,9 +11,10 @@ use wardkeep_proto::v1::{self, JobState};
 use self::writes::Writes;
 use crate::{
     database::{
-        Bulk, Database, Row, StoreError, Values, body, number,
+        Bulk, Database, Row, Values, body, number,
         sqlite::{Schema, Sqlite},
     },
+    error::StoreError,
     jobs::store::{Delivery, Key, Line, Millis, Store},
 };
 

@@ -7,7 +7,7 @@ use wardkeep_proto::{
     v1::{self, JobState},
 };
 
-use crate::database::StoreError;
+use crate::error::StoreError;
 
 /// Milliseconds since 1970, UTC.
 pub(crate) type Millis = i64;

@@ -10,7 +10,7 @@ use wardkeep_proto::error::Code;
 
 use crate::{
     api::metrics::families::{Family, Value, metric},
-    fleet::tally::Histogram,
+    histogram::Histogram,
 };
 
 /// Bounds of the histogram, in seconds.

@@ -26,14 +26,12 @@ use wardkeep_tls::Credentials;
 
 use self::{learn::Learner, metrics::Metrics, route::Router};
 use crate::{
-    api::{
-        self,
-        http1::{self, Access},
-    },
+    api,
     config::{
         convert::with,
         proxy::{PROXY_ADDRESS, ProxyFile},
     },
+    http1::{self, Access},
 };
 
 /// How long calls may take to finish at a shutdown, by default.

@@ -14,8 +14,9 @@ use crate::{
     api::metrics::process::Process,
     fleet::{
         messages::Measured,
-        tally::{Counts, Histogram, Histograms},
+        tally::{Counts, Histograms},
     },
+    histogram::Histogram,
     jobs::{JobStats, job_state},
 };
 

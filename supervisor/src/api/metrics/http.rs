@@ -1,4 +1,4 @@
-//! Serves metrics over [HTTP](crate::api::http1). The body of a request is not read.
+//! Serves metrics over [HTTP](crate::http1). The body of a request is not read.
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
@@ -14,15 +14,13 @@ use tonic::body::Body;
 use wardkeep_server::{boxed_service::BoxedService, http2::Limits};
 
 use crate::{
-    api::{
-        http1::{self, Access, plain, reply},
-        metrics::{
-            families::{Family, families, of_standby},
-            process,
-            text::{Format, text},
-        },
+    api::metrics::{
+        families::{Family, families, of_standby},
+        process,
+        text::{Format, text},
     },
     fleet::messages::FleetMessage,
+    http1::{self, Access, plain, reply},
 };
 
 /// Maximum number of connections. If there are more, those that have not sent a request yet are closed first.

@@ -14,8 +14,8 @@ use subtle::ConstantTimeEq as _;
 use tonic::body::Body;
 
 use crate::{
-    api::http1::{Origin, plain},
     cli::{Failure, out::Out},
+    http1::{Origin, plain},
 };
 
 pub(super) fn secret() -> String {

@@ -29,9 +29,9 @@ use wardkeep_server::{boxed_service::BoxedService, error_buffer::ErrorBuffer, ht
 
 use self::{login::Login, site::Site};
 use crate::{
-    api::http1::{self, Access, Origin, plain},
     cli::{Exit, Failure, connect::Session},
     console::source::{Source, Supervisor},
+    http1::{self, Access, Origin, plain},
 };
 
 /// The page at the supervisor's own HTTP port. `services` are its gRPC services. `may_look` says who needs no

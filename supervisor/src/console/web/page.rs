@@ -12,13 +12,13 @@ use tonic::body::Body;
 use wardkeep_proto::date;
 
 use crate::{
-    api::http1::reply,
     cli::{
         exit::one_line,
         table::{Table, Tone},
         view::word,
     },
     console::{action::Action, summary::shape},
+    http1::reply,
 };
 
 pub(super) struct Page {

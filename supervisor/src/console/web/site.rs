@@ -23,7 +23,6 @@ use super::{
     records, subject,
 };
 use crate::{
-    api::http1::{plain, reply},
     cli::{Exit, Failure, connect::Session},
     console::{
         action::Action,
@@ -31,6 +30,7 @@ use crate::{
         source::Source,
         summary::reason,
     },
+    http1::{plain, reply},
 };
 
 /// Most pages that are kept up to date. That leaves connections for metrics.

@@ -12,7 +12,10 @@ use super::{
     driver::Address,
     transactions::{Postgres, User},
 };
-use crate::database::{Database, Row, StoreError, number};
+use crate::{
+    database::{Database, Row, number},
+    error::StoreError,
+};
 
 pub(crate) struct PostgresAuthority {
     database: Mutex<Box<dyn Database>>,

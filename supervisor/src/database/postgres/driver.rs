@@ -31,7 +31,7 @@ use tokio_postgres::{
 use tokio_postgres_rustls::MakeRustlsConnect;
 
 use super::{statement::Statement, tls};
-use crate::database::{Row, StoreError};
+use crate::{database::Row, error::StoreError};
 
 /// Where a database is, and how to log in. It is shown without the password.
 #[derive(Clone)]

@@ -12,8 +12,9 @@ use super::{
     statement::{READING, Statement, WRITING},
 };
 use crate::{
-    database::{Row, StoreError, number},
+    database::{Row, number},
     election::{LeaseStore, Seen},
+    error::StoreError,
 };
 
 /// The channel on which a leader says that it has given the lease back.

@@ -3,7 +3,7 @@
 use std::{fmt, path::Path, time::Duration};
 
 use super::statement::Statement;
-use crate::database::{Row, StoreError};
+use crate::{database::Row, error::StoreError};
 
 #[derive(Clone, Debug)]
 pub(crate) enum Address {}

@@ -7,7 +7,7 @@ use super::{
     statement::{READING, Statement, WRITING},
     transactions::PATIENCE,
 };
-use crate::database::{StoreError, number};
+use crate::{database::number, error::StoreError};
 
 /// Each migration upgrades the tables from the version before.
 const MIGRATIONS: [&str; 2] = [include_str!("schema_1.sql"), include_str!("schema_2.sql")];

@@ -4,7 +4,10 @@ use std::time::Duration;
 
 use rusqlite::types::{ToSqlOutput, Type, Value};
 
-use crate::database::{Bulk, Params, StoreError, Values};
+use crate::{
+    database::{Bulk, Params, Values},
+    error::StoreError,
+};
 
 /// SQL with its parameters.
 #[derive(Debug)]

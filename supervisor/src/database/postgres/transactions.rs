@@ -12,8 +12,9 @@ use super::{
     statement::{READING, Statement, WRITING},
 };
 use crate::{
-    database::{Bulk, Database, Params, Row, StoreError, Values},
+    database::{Bulk, Database, Params, Row, Values},
     election::lease::Lease,
+    error::StoreError,
 };
 
 /// How long a statement may take if it holds up no leader.

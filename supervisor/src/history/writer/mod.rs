@@ -23,9 +23,12 @@ use tokio::{
 };
 use wardkeep_proto::v1;
 
-use crate::history::{
-    queue::{Failing, Progress, Queue, ReadRequest, Shared},
-    store::{Filter, Retention, Store, StoreError, Write},
+use crate::{
+    error::StoreError,
+    history::{
+        queue::{Failing, Progress, Queue, ReadRequest, Shared},
+        store::{Filter, Retention, Store, Write},
+    },
 };
 
 /// Pause before a failed write is tried again.

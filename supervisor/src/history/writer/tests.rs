@@ -9,12 +9,15 @@ use std::{
 use tokio::time::timeout;
 use wardkeep_proto::v1;
 
-use crate::history::{
-    disk::Disk,
-    pending::{CommandKind, PendingCommand, tests::intent},
-    queue::{BATCH, COMPACT_ABOVE, MAX_QUEUED, Progress, Queue, compact},
-    store::{Away, Change, Filter, KnownNode, Retention, Store, StoreError, Write},
-    writer::History,
+use crate::{
+    error::StoreError,
+    history::{
+        disk::Disk,
+        pending::{CommandKind, PendingCommand, tests::intent},
+        queue::{BATCH, COMPACT_ABOVE, MAX_QUEUED, Progress, Queue, compact},
+        store::{Away, Change, Filter, KnownNode, Retention, Store, Write},
+        writer::History,
+    },
 };
 
 const KEPT: Retention = Retention { max_age: Duration::from_secs(1 << 40), max_bytes: u64::MAX };

@@ -6,7 +6,7 @@ use chrono::{DateTime, Utc};
 use wardkeep_proto::{timestamp, v1};
 
 use super::{JobBook, summary::default_queue};
-use crate::{database::StoreError, jobs::rate::Used};
+use crate::{error::StoreError, jobs::rate::Used};
 
 /// Most queues. Their names are values of a label in metrics.
 const MOST_QUEUES: usize = 200;

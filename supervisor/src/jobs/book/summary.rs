@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use wardkeep_proto::v1::{self, JobPriority, JobState};
 
 use crate::{
-    database::StoreError,
+    error::StoreError,
     jobs::store::{Line, Millis, Store, millis, service_of},
 };
 

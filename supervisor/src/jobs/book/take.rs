@@ -10,7 +10,7 @@ use wardkeep_proto::{
 
 use super::{BATCH, JobBook, Offers, Place, end, key_of, place_of};
 use crate::{
-    database::StoreError,
+    error::StoreError,
     jobs::{
         retry::{MOST_FAILURES, UNSURE},
         store::{Delivery, Line, owned_key, service_of},

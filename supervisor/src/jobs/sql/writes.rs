@@ -10,7 +10,8 @@ use rusqlite::types::Type::{Blob, Integer, Text};
 use wardkeep_proto::v1;
 
 use crate::{
-    database::{Bulk, Database, StoreError, Values},
+    database::{Bulk, Database, Values},
+    error::StoreError,
     jobs::store::{Millis, millis, owned_key, service_of},
 };
 
