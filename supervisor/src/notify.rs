@@ -23,14 +23,14 @@ use wardkeep_proto::{machine_name, v1};
 use wardkeep_server::error_buffer::ErrorBuffer;
 
 use crate::{
-    cli::{
-        human::now,
-        problems::{About, Finding, findings},
-    },
     config::file::NotifyEntry,
     error::SupervisorError,
     fleet::errors::report,
     launcher::command::run_to_end,
+    report::{
+        format::now,
+        problems::{About, Finding, findings},
+    },
 };
 
 /// Time between two looks at the fleet.

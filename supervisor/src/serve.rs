@@ -19,16 +19,17 @@ use wardkeep_tls::{
 };
 
 use crate::{
-    cli::{
-        args::{self, DEFAULT_SUPERVISOR, Global, LogArgs, ProxyArgs, ServeNode, ServeSupervisor},
-        connect::addresses,
-        exit::{Exit, Failure},
-    },
+    cli::args::{self, LogArgs, ProxyArgs, ServeNode, ServeSupervisor},
     config::{
         self,
         convert::with,
         file::{HTTP_ADDRESS, NODE_ADDRESS, SUPERVISOR_ADDRESS},
         proxy::ProxyFile,
+    },
+    operator::{
+        address::addresses,
+        exit::{Exit, Failure},
+        options::{DEFAULT_SUPERVISOR, Global},
     },
     proxy,
     supervisor::{SharedStore, Supervisor, SupervisorBuilder},

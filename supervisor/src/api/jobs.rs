@@ -22,9 +22,9 @@ use crate::{
     jobs::{
         Jobs,
         book::{Found, JobBook},
-        job_state,
         store::service_of,
     },
+    report::words::job_state,
 };
 
 /// Largest request that is stored, in bytes.

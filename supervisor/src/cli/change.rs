@@ -10,11 +10,14 @@ use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use serde_json::{Value as Json, json};
 use tokio::time::Instant;
 
-use crate::cli::{
-    args::{Change, Format},
-    connect::Session,
-    exit::{Exit, Failure},
-    out::Out,
+use crate::{
+    cli::args::Change,
+    operator::{
+        exit::{Exit, Failure},
+        options::Format,
+        out::Out,
+        session::Session,
+    },
 };
 
 /// A successful change.

@@ -5,14 +5,22 @@ use serde_json::{Value as Json, json};
 use wardkeep_proto::v1::{ConfigEffect, ConfigOutcome, ConfigRequest, Fleet, Node};
 use wardkeep_server::config_diff::{refusal, sentence};
 
-use crate::cli::{
-    args::{ConfigCommand, Format},
-    change::{self, Made, Operation, confirm},
-    connect::{Session, actor, name_of},
-    exit::{Exit, Failure, one_line},
-    human::count,
-    resolve,
-    view::{some, word},
+use crate::{
+    cli::{
+        args::ConfigCommand,
+        change::{self, Made, Operation, confirm},
+    },
+    operator::{
+        exit::{Exit, Failure},
+        options::Format,
+        resolve,
+        session::{Session, actor},
+    },
+    report::{
+        format::{count, one_line, some},
+        names::name_of,
+        words::word,
+    },
 };
 
 /// Name of the supervisor among the targets of `config apply`.

@@ -10,15 +10,24 @@ use wardkeep_proto::{
     v1::{Event, EventKind, Fleet, WatchEventsRequest},
 };
 
-use crate::cli::{
-    args::{EventsArgs, Format, Since},
-    connect::Session,
-    exit::{Exit, Failure},
-    human::{now, short_id},
-    out::Out,
-    resolve,
-    table::Table,
-    view::{self, rfc3339, word},
+use crate::{
+    cli::{
+        args::{EventsArgs, Since},
+        documents,
+    },
+    operator::{
+        exit::{Exit, Failure},
+        options::Format,
+        out::Out,
+        resolve,
+        session::Session,
+        table::Table,
+    },
+    report::{
+        format::{now, rfc3339, short_id},
+        names,
+        words::word,
+    },
 };
 
 /// Minimum widths of the columns before the text, so that followed events line up.
@@ -58,7 +67,7 @@ impl Wanted {
         if let Some(name) = &args.ward {
             let ward = resolve::ward(fleet, name)?;
             let nodes = Some(BTreeSet::from([ward.node.clone()]));
-            return Ok(Self { nodes, ward: resolve::short_name(ward).to_owned(), kinds });
+            return Ok(Self { nodes, ward: names::short_name(ward).to_owned(), kinds });
         }
         let nodes = args.of.names(fleet)?.map(|names| names.into_iter().map(str::to_owned).collect());
         Ok(Self { nodes, ward: String::new(), kinds })
@@ -106,7 +115,7 @@ pub(crate) async fn run(session: &Session, args: &EventsArgs) -> Result<Exit, Fa
     events.drain(..events.len().saturating_sub(args.limit.unwrap_or(MAX_EVENTS) as usize));
     if !args.follow {
         return out.list(
-            events.iter().map(|event| (event.sequence.to_string(), view::event(event))),
+            events.iter().map(|event| (event.sequence.to_string(), documents::event(event))),
             EVENT,
             |events| json!({ "schema": "wardkeep.events/v1", "events": events }),
             || table(&events, out).render(out),
@@ -167,7 +176,7 @@ impl Place {
 /// Prints one followed event.
 fn show(event: &Event, out: &Out) -> Result<(), Failure> {
     match out.format {
-        Format::Json | Format::Jsonl => out.json_entry(EVENT, view::event(event)),
+        Format::Json | Format::Jsonl => out.json_entry(EVENT, documents::event(event)),
         Format::Name => out.line(&event.sequence.to_string()),
         Format::Table | Format::Wide => {
             let mut table = Table::bare();

@@ -5,15 +5,23 @@ use std::cmp::Reverse;
 use serde_json::json;
 use wardkeep_proto::v1::{AutoShutdown, Escalate, Fleet, Group, GroupRequest, GroupSpec};
 
-use crate::cli::{
-    args::{GroupCommand, GroupListArgs, GroupSort},
-    change::{self, Made, Operation, confirm},
-    connect::{Session, actor},
-    exit::{Exit, Failure},
-    human::{count, short_duration, state_cell},
-    resolve::{self, group_name},
-    table::{Table, Tone},
-    view::{self, millis, word},
+use crate::{
+    cli::{
+        args::{GroupCommand, GroupListArgs, GroupSort},
+        change::{self, Made, Operation, confirm},
+        documents,
+    },
+    operator::{
+        exit::{Exit, Failure},
+        resolve,
+        session::{Session, actor},
+        table::{Table, state_cell},
+    },
+    report::{
+        format::{count, millis, short_duration},
+        names::group_name,
+        words::{Tone, word},
+    },
 };
 
 /// Runs a subcommand of `group`.
@@ -27,7 +35,7 @@ pub(crate) async fn run(session: &Session, command: &GroupCommand) -> Result<Exi
         GroupCommand::Ls(list) => {
             let groups = chosen(&fleet, list)?;
             out.list(
-                groups.iter().map(|group| (group_name(group).to_owned(), view::group(group))),
+                groups.iter().map(|group| (group_name(group).to_owned(), documents::group(group))),
                 "wardkeep.group/v1",
                 |groups| json!({ "schema": "wardkeep.groups/v1", "groups": groups }),
                 || table(&groups).render(out),
@@ -50,14 +58,14 @@ pub(crate) async fn run(session: &Session, command: &GroupCommand) -> Result<Exi
                     session.answer(&session.supervisor, operator.clone().start_group(request)).await?;
                 let started = count(outcome.started.len(), "ward");
                 let done = if change.detach { "start requested for" } else { "started" };
-                let after = (!change.detach).then(|| outcome.started.iter().map(view::ward).collect());
+                let after = (!change.detach).then(|| outcome.started.iter().map(documents::ward).collect());
                 Ok(Made { line: format!("group {name}: {done} {started}"), before: None, after })
             })
             .await
         }
         GroupCommand::Show { group } => {
             let group = resolve::group(&fleet, group)?;
-            let document = json!({ "schema": "wardkeep.group/v1", "group": view::group(group) });
+            let document = json!({ "schema": "wardkeep.group/v1", "group": documents::group(group) });
             out.result(&document, [group_name(group)], &details(group).render(out))
         }
     }

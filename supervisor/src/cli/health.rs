@@ -6,10 +6,12 @@ use tonic_health::pb::{
     HealthCheckRequest, health_check_response::ServingStatus, health_client::HealthClient,
 };
 
-use crate::cli::{
-    args::HealthArgs,
-    connect::Session,
-    exit::{Exit, Failure},
+use crate::{
+    cli::args::HealthArgs,
+    operator::{
+        exit::{Exit, Failure},
+        session::Session,
+    },
 };
 
 /// Runs `health`. Exit codes: 0 serving, 1 not serving, 4 unknown service, 5 unreachable, 124 no answer in

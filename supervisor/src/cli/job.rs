@@ -14,18 +14,22 @@ use wardkeep_proto::{
 
 use crate::{
     cli::{
-        args::{Format, JobAddArgs, JobCommand, JobLimitArgs, JobListArgs, JobPriorityArg, JobStateArg},
-        call::{find, in_directory, is_idempotent, request, split},
-        connect::{CheckedChannel, MAX_REPLY_BYTES, Session, actor},
-        each::{Progress, lines},
-        exit::{Exit, Failure},
-        human::{age, count, job_rate, state_cell},
-        json,
-        table::{Table, Tone},
-        types::Types,
-        view::{self, code_name, rfc3339, some},
+        args::{JobAddArgs, JobCommand, JobLimitArgs, JobListArgs, JobPriorityArg, JobStateArg},
+        documents,
+        each::{Progress, lines, request},
+        method::{find, in_directory, is_idempotent, split},
+        protobuf::{json, types::Types},
     },
-    jobs::{in_each_state, job_state},
+    operator::{
+        exit::{Exit, Failure},
+        options::Format,
+        session::{CheckedChannel, MAX_REPLY_BYTES, Session, actor},
+        table::{Table, state_cell},
+    },
+    report::{
+        format::{age, count, job_rate, rfc3339, some},
+        words::{Tone, code_name, in_each_state, job_state},
+    },
 };
 
 /// Most jobs, and most bytes of their requests, in one message to the supervisor.
@@ -318,7 +322,7 @@ fn document(job: &v1::Job) -> Json {
         "owner": some(&job.owner),
         "served_by": some(&job.served_by),
         "why": some(&job.why),
-        "error": job.error.as_ref().map(view::error),
+        "error": job.error.as_ref().map(documents::error),
     })
 }
 

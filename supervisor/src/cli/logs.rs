@@ -2,19 +2,19 @@
 
 use serde_json::json;
 use tonic::Request;
-use wardkeep_proto::{
-    date,
-    text::clean,
-    v1::{OutputLine, OutputStream, WardKind, WardOutput, WatchOutputRequest},
-};
+use wardkeep_proto::v1::{WardKind, WardOutput, WatchOutputRequest};
 
-use crate::cli::{
-    args::{Format, LogsArgs},
-    connect::Session,
-    exit::{Exit, Failure},
-    out::Out,
-    resolve,
-    view::{self, rfc3339},
+use crate::{
+    cli::{args::LogsArgs, documents},
+    operator::{
+        exit::{Exit, Failure},
+        options::Format,
+        out::Out,
+        output_text::{harmless, line_text},
+        resolve,
+        session::Session,
+    },
+    report::names,
 };
 
 /// Runs `ward logs`.
@@ -24,7 +24,7 @@ use crate::cli::{
 pub(crate) async fn run(session: &Session, args: &LogsArgs) -> Result<Exit, Failure> {
     let (mut operator, fleet) = session.fleet().await?;
     let ward = resolve::ward(&fleet, &args.ward)?;
-    let path = resolve::path(ward);
+    let path = names::path(ward);
     if ward.spec.as_ref().is_some_and(|spec| spec.kind() != WardKind::Process) {
         let node = &ward.node;
         return Err(Failure::usage(format!(
@@ -33,7 +33,7 @@ pub(crate) async fn run(session: &Session, args: &LogsArgs) -> Result<Exit, Fail
     }
     let mut request = WatchOutputRequest {
         node: ward.node.clone(),
-        ward: resolve::short_name(ward).to_owned(),
+        ward: names::short_name(ward).to_owned(),
         follow: args.follow,
         newest: args.limit.unwrap_or(0),
         ..Default::default()
@@ -47,7 +47,7 @@ pub(crate) async fn run(session: &Session, args: &LogsArgs) -> Result<Exit, Fail
         }
         // Lines may have been discarded before they could be read.
         let dropped: u64 = pages.iter().map(|page| page.dropped).sum();
-        let lines: Vec<_> = pages.iter().flat_map(|page| &page.lines).map(view::output_line).collect();
+        let lines: Vec<_> = pages.iter().flat_map(|page| &page.lines).map(documents::output_line).collect();
         let document =
             json!({ "schema": "wardkeep.output/v1", "ward": path, "dropped": dropped, "lines": lines });
         return out.json(&document).map(|()| Exit::Ok);
@@ -78,37 +78,11 @@ fn show(page: &WardOutput, out: &Out) -> Result<(), Failure> {
     for line in &page.lines {
         match out.format {
             Format::Json | Format::Jsonl => {
-                out.json_entry("wardkeep.output_line/v1", view::output_line(line))?;
+                out.json_entry("wardkeep.output_line/v1", documents::output_line(line))?;
             }
             Format::Name => text.push_str(&format!("{}\n", harmless(line, out))),
             Format::Table | Format::Wide => text.push_str(&line_text(line, out)),
         }
     }
     out.text(&text)
-}
-
-pub(crate) fn line_text(line: &OutputLine, out: &Out) -> String {
-    let at = if out.format == Format::Wide {
-        rfc3339(line.at).unwrap_or_default()
-    } else {
-        date(line.at).map(|at| at.format("%H:%M:%S%.3fZ").to_string()).unwrap_or_default()
-    };
-    let stream = match line.stream() {
-        OutputStream::Stdout => "out",
-        OutputStream::Stderr => "err",
-        OutputStream::Unspecified => "?",
-    };
-    let cut = if line.cut { "…" } else { "" };
-    let copy = if line.copy > 0 { format!(" copy {}", line.copy) } else { String::new() };
-    format!("{at} #{}{copy} {stream} {}{cut}\n", line.incarnation, harmless(line, out))
-}
-
-/// Removes control characters, which could drive the operator's terminal. With `-o name` into a pipe or file,
-/// the line stays as it is.
-fn harmless(line: &OutputLine, out: &Out) -> String {
-    if out.terminal || out.format != Format::Name {
-        clean(&line.text).into_owned()
-    } else {
-        line.text.clone()
-    }
 }

@@ -3,54 +3,51 @@
 //! Results go to stdout, and nothing else does. An error is one line on stderr and an [`Exit`] code. Every
 //! wait ends when the effect is seen, after `--timeout`, or at Ctrl-C. Only `events -f` and `ward logs -f`
 //! have no timeout.
+//!
+//! This folder has the arguments, and one file for each command. What the page and `top` need as well is in `operator`
+//! and `report`.
 
 pub mod args;
 pub(crate) mod call;
 pub(crate) mod change;
 pub(crate) mod config;
-pub(crate) mod connect;
-pub(crate) mod dynamic;
+pub(crate) mod documents;
 pub(crate) mod each;
-pub(crate) mod editions;
 pub(crate) mod error;
 pub(crate) mod events;
-pub(crate) mod exit;
 pub(crate) mod explain;
 pub(crate) mod group;
 pub(crate) mod health;
-pub(crate) mod human;
 pub(crate) mod job;
-pub(crate) mod json;
 pub(crate) mod logs;
+pub(crate) mod method;
 pub(crate) mod named;
 pub(crate) mod node;
-pub(crate) mod out;
 pub(crate) mod overview;
-pub(crate) mod problems;
-pub(crate) mod reflect;
-pub(crate) mod resolve;
+pub(crate) mod protobuf;
 pub(crate) mod select;
 pub(crate) mod status;
 pub(crate) mod store;
-pub(crate) mod table;
-pub(crate) mod tell;
 pub(crate) mod tls;
-pub(crate) mod types;
-pub(crate) mod view;
 pub(crate) mod ward;
 
 use clap::{CommandFactory as _, Parser as _, error::ErrorKind};
 use futures_util::future::LocalBoxFuture;
 
-use crate::cli::{
-    args::{Command, words},
-    connect::Session,
-    out::Out,
+use crate::{
+    cli::args::{Command, words},
+    operator::{
+        out::{self, Out},
+        session::Session,
+    },
 };
 
-pub use crate::cli::{
-    args::Cli,
-    exit::{Exit, Failure},
+pub use crate::{
+    cli::args::Cli,
+    operator::{
+        exit::{Exit, Failure},
+        out::fail,
+    },
 };
 
 /// Parses the command line. Prints help and usage errors itself, errors as JSON if `-o json` was given.
@@ -107,12 +104,6 @@ pub fn run(cli: Cli) -> LocalBoxFuture<'static, Exit> {
         };
         ended.unwrap_or_else(|failure| fail(failure, json))
     })
-}
-
-/// Reports a failure on stderr and returns its exit code.
-pub fn fail(failure: Failure, json: bool) -> Exit {
-    out::report(&failure, json);
-    failure.exit
 }
 
 async fn dispatch(cli: Cli) -> Result<Exit, Failure> {

@@ -3,14 +3,17 @@
 
 use wardkeep_proto::v1::Fleet;
 
-use crate::cli::{
-    args::{DrainLimit, ErrorCommand, GroupCommand, NodeCommand, Target, Verb, WardCommand, WardTarget},
-    connect::{Session, name_of},
-    error,
-    exit::{Exit, Failure},
-    group, node,
-    resolve::{self, Subject, path, short_name},
-    ward,
+use crate::{
+    cli::{
+        args::{DrainLimit, ErrorCommand, GroupCommand, NodeCommand, Target, Verb, WardCommand, WardTarget},
+        error, group, node, ward,
+    },
+    operator::{
+        exit::{Exit, Failure},
+        resolve::{self, Subject},
+        session::Session,
+    },
+    report::names::{name_of, path, short_name},
 };
 
 /// Finds out what the name belongs to, and runs the matching command.

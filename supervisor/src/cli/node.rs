@@ -1,25 +1,30 @@
 //! `node`: list, show, restart, drain, undrain and forget nodes.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use chrono::{DateTime, Utc};
 use serde_json::{Value as Json, json};
 use wardkeep_proto::{
-    date, duration,
+    duration,
     v1::{Fleet, Node, NodeInfo, NodeOutcome, NodeRequest},
 };
 
-use crate::cli::{
-    args::{Change, DrainLimit, NodeCommand, list::ListArgs},
-    change::{self, Made, Operation, Pace, confirm},
-    connect::{Session, actor, name_of, wards_of},
-    exit::{Exit, Failure},
-    human::{bytes, count, node_age, node_state, now, percent, short_id, state_cell},
-    resolve,
-    select::Figures,
-    table::Table,
-    view::{self, rfc3339, some},
-    ward,
+use crate::{
+    cli::{
+        args::{Change, DrainLimit, NodeCommand, list::ListArgs},
+        change::{self, Made, Operation, Pace, confirm},
+        documents,
+    },
+    operator::{
+        exit::{Exit, Failure},
+        node_table::{details, table},
+        resolve,
+        session::{Session, actor},
+        ward_table,
+    },
+    report::{
+        format::{count, now, short_id},
+        names::{self, name_of, wards_of},
+    },
 };
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,51 +60,11 @@ async fn ls(session: &Session, list: &ListArgs) -> Result<Exit, Failure> {
     let (_, fleet) = session.fleet().await?;
     let nodes = list.nodes(&fleet)?;
     session.out.list(
-        nodes.iter().map(|node| (name_of(node).to_owned(), view::node(node))),
+        nodes.iter().map(|node| (name_of(node).to_owned(), documents::node(node))),
         "wardkeep.node/v1",
         |nodes| json!({ "schema": "wardkeep.nodes/v1", "nodes": nodes }),
         || table(&nodes, &fleet).render(&session.out),
     )
-}
-
-fn table(nodes: &[&Node], fleet: &Fleet) -> Table {
-    let heading = [
-        "NAME", "STATE", "AGE", "WARDS", "RESTARTS", "MEMORY", "CPU", "PID", "MACHINE", "ADDRESS",
-        "LAUNCHER", "ZONE", "VERSION", "BOOT", "LABELS",
-    ];
-    let mut table = Table::new(heading)
-        .wide_only(&["LAUNCHER", "ZONE", "VERSION", "BOOT", "LABELS"])
-        .optional(&["PID", "CPU", "MEMORY", "MACHINE", "RESTARTS", "ADDRESS", "WARDS"]);
-    for node in nodes {
-        let info = node.info.clone().unwrap_or_default();
-        let figures = Figures::of_node(fleet, node);
-        table.row([
-            info.name.as_str().into(),
-            state_cell(node_state(node)),
-            node_age(node, now(fleet)).into(),
-            wards_of(fleet, &info.name).len().to_string().into(),
-            figures.restarts.to_string().into(),
-            figures.memory.map(bytes).unwrap_or_default().into(),
-            figures.cpu.map(percent).unwrap_or_default().into(),
-            info.pid.to_string().into(),
-            (&info.machine).into(),
-            // Without the usual scheme, the table fits 80 columns.
-            info.uri.strip_prefix("http://").unwrap_or(&info.uri).into(),
-            (&node.launcher).into(),
-            (&info.zone).into(),
-            (&info.version).into(),
-            (&info.boot_id).into(),
-            labels(&info).into(),
-        ]);
-    }
-    table
-}
-
-/// The labels of a node, sorted: `a=1 b=2`.
-pub(crate) fn labels(info: &NodeInfo) -> String {
-    let sorted: BTreeMap<_, _> = info.labels.iter().collect();
-    let pairs: Vec<_> = sorted.into_iter().map(|(key, value)| format!("{key}={value}")).collect();
-    pairs.join(" ")
 }
 
 async fn show(session: &Session, wanted: &str) -> Result<Exit, Failure> {
@@ -109,40 +74,18 @@ async fn show(session: &Session, wanted: &str) -> Result<Exit, Failure> {
     let wards = wards_of(&fleet, name_of(node));
     let mut text = details(node, now).render(out);
     if !wards.is_empty() {
-        let mut table = ward::table();
-        wards.iter().for_each(|raw| table.row(ward::cells(resolve::short_name(raw).to_owned(), raw, now)));
+        let mut table = ward_table::table();
+        wards
+            .iter()
+            .for_each(|raw| table.row(ward_table::cells(names::short_name(raw).to_owned(), raw, now)));
         text.push_str(&format!("\n{}", table.render(out)));
     }
     let document = json!({
         "schema": "wardkeep.node/v1",
-        "node": view::node(node),
-        "wards": wards.iter().map(view::ward).collect::<Json>(),
+        "node": documents::node(node),
+        "wards": wards.iter().map(documents::ward).collect::<Json>(),
     });
     out.result(&document, [name_of(node)], &text)
-}
-
-pub(crate) fn details(node: &Node, now: DateTime<Utc>) -> Table {
-    let info = node.info.clone().unwrap_or_default();
-    let heard = date(node.last_report_at);
-    let heard = heard.map(|at| format!("{:.1} s ago", (now - at).as_seconds_f64().max(0.0)));
-    let mut table = Table::bare();
-    table.fact("name", &info.name);
-    table.fact("state", state_cell(node_state(node)));
-    table.fact("address", &info.uri);
-    table.fact("machine", format!("{} (pid {})", info.machine, info.pid));
-    table.fact("zone", &info.zone);
-    table.fact("labels", labels(&info));
-    table.fact("version", &info.version);
-    table.fact("boot ID", &info.boot_id);
-    match rfc3339(node.away_since) {
-        None => table.fact("up", node_age(node, now)),
-        Some(since) => table.fact("away since", since),
-    }
-    table.fact("last report", heard.as_deref().unwrap_or("never"));
-    let no_launcher = "none (the supervisor cannot restart its process)";
-    table.fact("launcher", some(&node.launcher).unwrap_or(no_launcher));
-    table.fact("leaked threads", node.leaked_threads.to_string());
-    table
 }
 
 async fn change_nodes(
@@ -202,7 +145,7 @@ async fn change_nodes(
         } else {
             format!("{node}: {}", effect(action, &outcome)?)
         };
-        let [before, after] = [outcome.before, outcome.after].map(|node| node.as_ref().map(view::node));
+        let [before, after] = [outcome.before, outcome.after].map(|node| node.as_ref().map(documents::node));
         Ok(Made { line, before, after })
     })
     .await

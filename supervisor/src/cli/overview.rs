@@ -6,17 +6,19 @@ use std::{cmp::Reverse, collections::BTreeMap};
 use chrono::{DateTime, Utc};
 use wardkeep_proto::v1::{Fleet, Node, Ward, WardSpec};
 
-use crate::cli::{
-    args::Format,
-    connect::{name_of, wards_of},
-    human::{bytes, count, node_age, node_state, now, percent, state_cell, ward_state},
-    node::labels,
-    out::Out,
-    resolve::short_name,
-    select::Figures,
-    table::{Cell, Table, Tone},
-    view::word,
-    ward,
+use crate::{
+    operator::{
+        options::Format,
+        out::Out,
+        table::{Cell, Table, state_cell},
+        ward_table,
+    },
+    report::{
+        figures::Figures,
+        format::{bytes, count, node_age, now, percent},
+        names::{labels, name_of, short_name, wards_of},
+        words::{Tone, node_state, ward_state, word},
+    },
 };
 
 /// A fleet with more nodes and wards than this is summarised.
@@ -62,17 +64,17 @@ pub(crate) fn overview(fleet: &Fleet, all: bool, out: &Out) -> String {
 }
 
 fn rows<'a>(nodes: impl IntoIterator<Item = Entry<'a>>, now: DateTime<Utc>) -> Table {
-    let mut table = ward::table();
+    let mut table = ward_table::table();
     for (node, wards) in nodes {
-        let mut cells = <[Cell; ward::COLUMNS]>::default();
+        let mut cells = <[Cell; ward_table::COLUMNS]>::default();
         cells[0] = name_of(node).into();
         cells[1] = "node".into();
         cells[2] = state_cell(node_state(node));
         cells[4] = node_age(node, now).into();
-        cells[ward::COLUMNS - 1] = node.info.as_ref().map(labels).unwrap_or_default().into();
+        cells[ward_table::COLUMNS - 1] = node.info.as_ref().map(labels).unwrap_or_default().into();
         table.row(cells);
         for ward in wards {
-            table.row(ward::cells(format!("└ {}", short_name(ward)), ward, now));
+            table.row(ward_table::cells(format!("└ {}", short_name(ward)), ward, now));
         }
     }
     table

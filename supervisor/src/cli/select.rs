@@ -4,53 +4,20 @@ use std::{cmp::Ordering, collections::BTreeSet};
 
 use wardkeep_proto::v1::{Fleet, Node, Ward};
 
-use crate::cli::{
-    args::list::{ListArgs, OfNodes, Sort},
-    connect::{name_of, wards_of},
-    exit::{Exit, Failure},
-    human::{node_state, ward_state},
-    resolve,
+use crate::{
+    cli::args::list::{ListArgs, OfNodes, Sort},
+    operator::{
+        exit::{Exit, Failure},
+        resolve,
+    },
+    report::{
+        figures::Figures,
+        names::name_of,
+        words::{node_state, ward_state},
+    },
 };
 
-/// The values by which nodes and wards are sorted. A node has the sums of its wards.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Figures {
-    started: Option<(i64, i32)>,
-    pub(crate) restarts: u64,
-    pub(crate) work: u64,
-    /// Bytes used by process wards. `None`: there are none, or they have not been measured.
-    pub(crate) memory: Option<u64>,
-    /// CPU cores used by process wards. `None`: as above.
-    pub(crate) cpu: Option<f64>,
-}
-
 impl Figures {
-    pub(crate) fn of_ward(ward: &Ward) -> Self {
-        Self {
-            started: ward.started_at.map(|at| (at.seconds, at.nanos)),
-            restarts: ward.restarts,
-            work: ward.work_in_progress,
-            memory: ward.usage.as_ref().map(|usage| usage.resident_bytes),
-            cpu: ward.usage.as_ref().and_then(|usage| usage.cpu_cores),
-        }
-    }
-
-    pub(crate) fn sum<'a>(wards: impl IntoIterator<Item = &'a Ward>) -> Self {
-        wards.into_iter().map(Self::of_ward).fold(Self::default(), |sum, ward| Self {
-            started: None,
-            restarts: sum.restarts + ward.restarts,
-            work: sum.work + ward.work,
-            memory: ward.memory.map(|memory| memory + sum.memory.unwrap_or_default()).or(sum.memory),
-            cpu: ward.cpu.map(|cpu| cpu + sum.cpu.unwrap_or_default()).or(sum.cpu),
-        })
-    }
-
-    pub(crate) fn of_node(fleet: &Fleet, node: &Node) -> Self {
-        let started = node.info.as_ref().and_then(|info| info.started_at);
-        let wards = Self::sum(wards_of(fleet, name_of(node)));
-        Self { started: started.map(|at| (at.seconds, at.nanos)), ..wards }
-    }
-
     /// Newest or largest first. Unknown values come last.
     fn compare(&self, other: &Self, sort: Sort) -> Ordering {
         match sort {
@@ -165,6 +132,7 @@ mod tests {
     use wardkeep_proto::v1::{NodeInfo, ProcessUsage, Verdict, WardSpec, WardState};
 
     use super::*;
+    use crate::report::names::path;
 
     fn node(name: &str, zone: &str) -> Node {
         let info = NodeInfo { name: name.into(), zone: zone.into(), ..Default::default() };
@@ -198,7 +166,7 @@ mod tests {
     }
 
     fn wards(args: &ListArgs) -> Vec<String> {
-        args.wards(&fleet()).unwrap().into_iter().map(resolve::path).collect()
+        args.wards(&fleet()).unwrap().into_iter().map(path).collect()
     }
 
     fn of(node: &[&str], label: &[&str]) -> ListArgs {

@@ -5,19 +5,20 @@ use serde_json::{Value as Json, json};
 use wardkeep_proto::v1::{Event, Fleet, WatchEventsRequest};
 
 use crate::{
-    cli::{
-        args::Format,
-        connect::{Session, name_of},
-        events,
+    cli::{documents, events, overview::overview},
+    operator::{
         exit::{Exit, Failure},
-        human::{age, leadership, now},
+        options::Format,
         out::Out,
-        overview::overview,
-        problems::{Findings, findings, size, texts},
-        resolve, tell,
-        view::{self, rfc3339},
+        session::Session,
     },
-    jobs::in_each_state,
+    report::{
+        format::{age, leadership, now, rfc3339},
+        names::{self, name_of},
+        narrative,
+        problems::{Findings, findings, size, texts},
+        words::in_each_state,
+    },
 };
 
 /// Number of latest events shown.
@@ -43,11 +44,11 @@ pub(crate) async fn run(session: &Session, all: bool) -> Result<Exit, Failure> {
         "healthy": is_healthy,
         "problems": texts(&findings.problems),
         "notices": texts(&findings.notices),
-        "supervisor": view::supervisor(&session.supervisor, &fleet.supervisor.clone().unwrap_or_default()),
-        "nodes": fleet.nodes.iter().map(view::node).collect::<Json>(),
-        "wards": fleet.wards.iter().map(view::ward).collect::<Json>(),
-        "groups": fleet.groups.iter().map(view::group).collect::<Json>(),
-        "events": events.iter().map(view::event).collect::<Json>(),
+        "supervisor": documents::supervisor(&session.supervisor, &fleet.supervisor.clone().unwrap_or_default()),
+        "nodes": fleet.nodes.iter().map(documents::node).collect::<Json>(),
+        "wards": fleet.wards.iter().map(documents::ward).collect::<Json>(),
+        "groups": fleet.groups.iter().map(documents::group).collect::<Json>(),
+        "events": events.iter().map(documents::event).collect::<Json>(),
     });
     let mut text = headline(session, &fleet, &findings, all);
     if !fleet.nodes.is_empty() {
@@ -57,14 +58,14 @@ pub(crate) async fn run(session: &Session, all: bool) -> Result<Exit, Failure> {
         text.push_str(&format!("\n{}", events::table(&events, out).render(out)));
     }
     let names = fleet.nodes.iter().map(|node| name_of(node).to_owned());
-    out.result(&document, names.chain(fleet.wards.iter().map(resolve::path)), &text)?;
+    out.result(&document, names.chain(fleet.wards.iter().map(names::path)), &text)?;
     Ok(if is_healthy { Exit::Ok } else { Exit::Failed })
 }
 
 /// The latest events. A crash causes two events, the end of the incarnation and the verdict on it. Only the
 /// end is shown.
 fn latest(mut events: Vec<Event>) -> Vec<Event> {
-    events.dedup_by(|next, event| tell::is_end_and_verdict(event, next));
+    events.dedup_by(|next, event| narrative::is_end_and_verdict(event, next));
     events.split_off(events.len().saturating_sub(LAST_EVENTS as usize))
 }
 

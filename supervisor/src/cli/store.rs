@@ -12,13 +12,13 @@ use wardkeep_proto::Error;
 use wardkeep_tls::authority::{AuthorityFile, Secret};
 
 use crate::{
-    cli::{
-        args::{StoreArgs, StoreCommand, TransferArgs},
-        connect::Session,
-        exit::{Exit, Failure},
-        human::count,
-    },
+    cli::args::{StoreArgs, StoreCommand, TransferArgs},
     error::StoreError,
+    operator::{
+        exit::{Exit, Failure},
+        session::Session,
+    },
+    report::format::count,
     shared_store::SharedStore,
     transfer::{Progress, Stores},
 };

@@ -12,12 +12,17 @@ use wardkeep_tls::{
     has_certificate, joined_supervisor, utc,
 };
 
-use crate::cli::{
-    args::{JoinArgs, StoreArgs, TlsCommand, TokenArgs},
-    connect::{Session, actor},
-    exit::{Exit, Failure},
-    resolve, store,
-    table::Table,
+use crate::{
+    cli::{
+        args::{JoinArgs, StoreArgs, TlsCommand, TokenArgs},
+        store,
+    },
+    operator::{
+        exit::{Exit, Failure},
+        resolve,
+        session::{Session, actor},
+        table::Table,
+    },
 };
 
 const DAY: Duration = Duration::from_secs(86_400);

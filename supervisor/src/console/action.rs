@@ -3,9 +3,9 @@
 use serde::{Deserialize, Serialize};
 use wardkeep_proto::v1::{self, jobs_client::JobsClient};
 
-use crate::cli::{
-    Failure,
-    connect::{Session, actor},
+use crate::operator::{
+    exit::Failure,
+    session::{Session, actor},
 };
 
 #[derive(Clone, Copy, Debug, Deserialize, Serialize, PartialEq, Eq)]

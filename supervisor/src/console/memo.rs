@@ -9,7 +9,7 @@ use std::{
 
 use tokio::{sync::OnceCell, time::Instant};
 
-use crate::cli::Failure;
+use crate::operator::exit::Failure;
 
 /// Results for further keys are not shared.
 const MAX_KEYS: usize = 256;

@@ -1,7 +1,8 @@
 //! Live views of a fleet: the page, and `wardkeep top`.
 //!
-//! Both are clients of the API for operators, and use the words of the command line. `source` asks the supervisor, and shares
-//! each answer among all who look at about the same time. So the number of open pages does not matter to the fleet.
+//! Both are clients of the API for operators, and use the same words as the command line. `source` asks the
+//! supervisor, and shares each answer among all who look at about the same time. So the number of open pages does not
+//! matter to the fleet.
 
 mod action;
 mod memo;
@@ -12,8 +13,14 @@ mod web;
 
 use futures_util::future::LocalBoxFuture;
 
+use crate::operator::{
+    exit::{Exit, Failure},
+    options::Global,
+    out::fail,
+    session::Session,
+};
+
 pub(crate) use self::web::read_only;
-use crate::cli::{self, Exit, Failure, args::Global, connect::Session};
 
 /// Runs `wardkeep top`, and reports its error on stderr.
 pub fn top(global: Global) -> LocalBoxFuture<'static, Exit> {
@@ -31,6 +38,6 @@ where
 {
     Box::pin(async move {
         let ended = async { command(Session::new(&global)?).await }.await;
-        ended.map_or_else(|failure| cli::fail(failure, global.output.is_json()), |()| Exit::Ok)
+        ended.map_or_else(|failure| fail(failure, global.output.is_json()), |()| Exit::Ok)
     })
 }

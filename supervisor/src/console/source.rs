@@ -13,12 +13,13 @@ use wardkeep_proto::v1::{self, jobs_client::JobsClient, operator_client::Operato
 use wardkeep_server::boxed_service::BoxedService;
 
 use crate::{
-    cli::{
-        Exit, Failure,
-        connect::{MAX_REPLY_BYTES, Session, sort},
-        resolve,
-    },
     console::memo::{Memo, Shared},
+    operator::{
+        exit::{Exit, Failure},
+        resolve,
+        session::{MAX_REPLY_BYTES, Session},
+    },
+    report::names::{self, sort},
 };
 
 /// A supervisor that takes longer to answer counts as lost.
@@ -149,7 +150,7 @@ impl Source {
                 "The output is on the node, which cannot be reached.",
             ));
         }
-        let (node, name) = (ward.node.clone(), resolve::short_name(ward).to_owned());
+        let (node, name) = (ward.node.clone(), names::short_name(ward).to_owned());
         let request = v1::WatchOutputRequest { node, ward: name, newest: MOST, ..Default::default() };
         let read = async {
             let mut operator = self.operator().await?;
@@ -159,7 +160,7 @@ impl Source {
             let pages: Vec<v1::WardOutput> = ask(pages).await?;
             Ok(pages.into_iter().flat_map(|page| page.lines).collect())
         };
-        self.known.output.get(resolve::path(ward), read).await
+        self.known.output.get(names::path(ward), read).await
     }
 
     pub(super) async fn errors(&self) -> Shared<v1::ErrorList> {

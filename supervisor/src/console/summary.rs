@@ -7,16 +7,13 @@ use prost_types::Timestamp;
 use wardkeep_proto::v1::{self, WardState};
 
 use crate::{
-    cli::{
-        Failure,
-        exit::one_line,
-        human::{bytes, rough, short_duration},
-        problems::{About, Finding, Findings, findings, size},
-        resolve,
-        table::Tone,
-        view::{millis, some},
-    },
     console::{action::Action, source::Source},
+    operator::{exit::Failure, resolve},
+    report::{
+        format::{bytes, millis, one_line, rough, short_duration, some},
+        problems::{About, Finding, Findings, findings, size},
+        words::Tone,
+    },
 };
 
 /// Most findings that are explained.

@@ -16,7 +16,7 @@ pub(crate) mod sql;
 pub(crate) mod store;
 
 use std::{
-    collections::{BTreeMap, HashMap},
+    collections::HashMap,
     path::Path,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     thread,
@@ -219,30 +219,6 @@ impl Jobs {
 
 fn lock(cancels: &Cancels) -> MutexGuard<'_, HashMap<String, CancellationToken>> {
     cancels.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-/// The name of a state, for people and for metrics.
-pub(crate) fn job_state(state: v1::JobState) -> &'static str {
-    match state {
-        v1::JobState::Unspecified => "unknown",
-        v1::JobState::Waiting => "waiting",
-        v1::JobState::Running => "running",
-        v1::JobState::Failed => "failed",
-        v1::JobState::Done => "done",
-        v1::JobState::Dead => "dead",
-        v1::JobState::Cancelled => "cancelled",
-    }
-}
-
-/// How many jobs these queues have in each state, with its name.
-pub(crate) fn in_each_state<'a>(
-    queues: impl IntoIterator<Item = &'a v1::JobQueue>,
-) -> impl Iterator<Item = (&'static str, u64)> {
-    let mut sums = BTreeMap::new();
-    for count in queues.into_iter().flat_map(|queue| &queue.counts) {
-        *sums.entry(count.state).or_default() += count.jobs;
-    }
-    sums.into_iter().map(|(state, jobs)| (job_state(v1::JobState::try_from(state).unwrap_or_default()), jobs))
 }
 
 /// Carries out requests, as many as are waiting in one transaction.

@@ -17,7 +17,8 @@ use crate::{
         tally::{Counts, Histograms},
     },
     histogram::Histogram,
-    jobs::{JobStats, job_state},
+    jobs::JobStats,
+    report::words::job_state,
 };
 
 /// If there are more wards than this, none has series of its own. The same goes for groups.

@@ -7,11 +7,13 @@ pub(crate) mod store;
 pub(crate) mod tls;
 pub(crate) mod words;
 
-use std::{path::PathBuf, time::Duration};
+use std::time::Duration;
 
 use chrono::{DateTime, Utc};
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use wardkeep_proto::v1::{EventKind, JobRate};
+
+use crate::operator::options::duration;
 
 pub use crate::cli::args::{
     list::{ErrorListArgs, ErrorSort, GroupListArgs, GroupSort, ListArgs, OfNodes, Sort},
@@ -20,10 +22,10 @@ pub use crate::cli::args::{
     tls::{JoinArgs, TlsCommand, TokenArgs},
     words::understood,
 };
-pub use crate::config::proxy::PolicyArg;
-
-/// Address of the supervisor if neither `--supervisor` nor `WARDKEEP_SUPERVISOR` gives one.
-pub const DEFAULT_SUPERVISOR: &str = "http://127.0.0.1:7400";
+pub use crate::{
+    config::proxy::PolicyArg,
+    operator::options::{DEFAULT_SUPERVISOR, Format, Global},
+};
 
 const AFTER_HELP: &str = "\
 You can shorten commands and names while they are unique: `wardkeep n ls`.
@@ -49,57 +51,6 @@ pub struct Cli {
     /// The command to run.
     #[command(subcommand)]
     pub command: Command,
-}
-
-/// Options of every command.
-#[derive(Args, Clone, Debug)]
-#[command(next_help_heading = "Global options")]
-pub struct Global {
-    /// Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]
-    #[arg(long, global = true, value_name = "URL", env = "WARDKEEP_SUPERVISOR", hide_env_values = true)]
-    pub supervisor: Option<String>,
-    /// Output format
-    #[arg(short = 'o', long = "output", global = true, value_enum, default_value_t, value_name = "FORMAT")]
-    pub output: Format,
-    /// Directory with your certificate [default: ~/.config/wardkeep/tls; for root /etc/wardkeep/tls]
-    #[arg(long, global = true, value_name = "DIR", env = "WARDKEEP_TLS_DIR", hide_env_values = true)]
-    pub tls_dir: Option<PathBuf>,
-    /// How long to wait for an answer, or for a change to take effect (500ms, 30s, 2m)
-    #[arg(long, global = true, value_name = "DURATION", default_value = "30s", value_parser = duration)]
-    pub timeout: Duration,
-}
-
-fn duration(text: &str) -> Result<Duration, String> {
-    match humantime::parse_duration(text) {
-        Ok(d) if d.is_zero() => Err("must be longer than 0".into()),
-        // Adding a much longer time to a clock would overflow.
-        Ok(d) if d > Duration::from_secs(366 * 86_400) => Err("must be at most a year".into()),
-        Ok(d) => Ok(d),
-        Err(e) => Err(e.to_string()),
-    }
-}
-
-/// Formats of results.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
-pub enum Format {
-    /// A table. Columns that do not fit the terminal are left out.
-    #[default]
-    Table,
-    /// A table with all columns.
-    Wide,
-    /// One JSON document.
-    Json,
-    /// One JSON document per line.
-    Jsonl,
-    /// Only names, one per line.
-    Name,
-}
-
-impl Format {
-    /// Whether results and errors are written as JSON.
-    pub fn is_json(self) -> bool {
-        matches!(self, Self::Json | Self::Jsonl)
-    }
 }
 
 /// The commands.

@@ -1,6 +1,5 @@
 //! `error`: lists errors by cause, and shows one in full.
 
-pub(crate) mod show;
 pub(crate) mod symbolize;
 
 use std::cmp::Reverse;
@@ -9,14 +8,23 @@ use chrono::{DateTime, Utc};
 use serde_json::json;
 use wardkeep_proto::v1::{Error, ErrorGroup, ErrorList, GetErrorRequest, ListErrorsRequest};
 
-use crate::cli::{
-    args::{ErrorCommand, ErrorListArgs, ErrorSort, Format},
-    connect::Session,
-    exit::{Exit, Failure},
-    human::{age, now, short_id},
-    out::Out,
-    table::{Cell, Table, Tone},
-    view::{self, rfc3339},
+use crate::{
+    cli::{
+        args::{ErrorCommand, ErrorListArgs, ErrorSort},
+        documents,
+    },
+    operator::{
+        error_text,
+        exit::{Exit, Failure},
+        options::Format,
+        out::Out,
+        session::Session,
+        table::{Cell, Table},
+    },
+    report::{
+        format::{age, now, rfc3339, short_id},
+        words::Tone,
+    },
 };
 
 /// Runs a subcommand of `error`.
@@ -30,8 +38,8 @@ pub(crate) async fn run(session: &Session, command: &ErrorCommand) -> Result<Exi
         ErrorCommand::Show { id } => {
             let mut error = find(session, id).await?;
             symbolize::name_own(&mut error);
-            let document = json!({ "schema": "wardkeep.error-record/v1", "error": view::error(&error) });
-            out.result(&document, [&error.id], &show::text(&error, out))
+            let document = json!({ "schema": "wardkeep.error-record/v1", "error": documents::error(&error) });
+            out.result(&document, [&error.id], &error_text::text(&error, out))
         }
         ErrorCommand::Symbolize { id, exe } => symbolize::run(&find(session, id).await?, exe, out),
     }
@@ -54,7 +62,7 @@ async fn ls(session: &Session, args: &ErrorListArgs) -> Result<Exit, Failure> {
         out.progress(&format!("({dropped} more errors were dropped by nodes)"));
     }
     out.list(
-        groups.iter().map(|group| (group.last_id.clone(), view::error_group(group))),
+        groups.iter().map(|group| (group.last_id.clone(), documents::error_group(group))),
         "wardkeep.error-group/v1",
         |groups| json!({ "schema": "wardkeep.errors/v1", "groups": groups, "dropped": dropped }),
         || table(&groups, out, now(&fleet)).render(out),

@@ -10,7 +10,7 @@ use wardkeep_proto::{
     v1::{Error, Hop},
 };
 
-use crate::cli::{
+use crate::operator::{
     exit::{Exit, Failure},
     out::Out,
     table::Table,

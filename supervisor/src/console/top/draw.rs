@@ -12,17 +12,15 @@ use ratatui::{
 };
 
 use crate::{
-    cli::{
-        exit::one_line,
-        human::{age, leadership, now},
-        out::wrapped,
-        table::Tone,
-    },
     console::{
         summary::{FIGURES, shape},
         top::screen::{Input, ORDERS, Screen, View},
     },
-    jobs::in_each_state,
+    operator::out::wrapped,
+    report::{
+        format::{age, leadership, now, one_line},
+        words::{Tone, in_each_state},
+    },
 };
 
 /// From this width on, figures have a chart of the last hour, of [`CHART`] characters.

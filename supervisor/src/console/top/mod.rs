@@ -17,22 +17,21 @@ use wardkeep_node::shutdown_signal;
 
 use self::screen::{Effect, Screen, View};
 use crate::{
-    cli::{
-        Exit, Failure,
-        args::Format,
-        connect::Session,
-        error::show,
-        explain,
-        human::now,
-        logs,
-        out::Out,
-        resolve::{self, Subject},
-        tell,
-    },
     console::{
         source::{Source, Supervisor},
         summary::{Summary, reason},
     },
+    operator::{
+        error_text,
+        exit::{Exit, Failure},
+        explanation,
+        options::Format,
+        out::Out,
+        output_text,
+        resolve::{self, Subject},
+        session::Session,
+    },
+    report::{format::now, narrative},
 };
 
 const INTERVAL: Duration = Duration::from_millis(500);
@@ -109,22 +108,26 @@ async fn text(source: &Source, summary: &Summary, view: &View, out: &Out) -> Res
         View::List => Ok(String::new()),
         View::Logs(name) => {
             let lines = source.output(fleet, resolve::ward(fleet, name)?).await?;
-            let text: String =
-                lines.iter().map(|line| out.paragraph(logs::line_text(line, out).trim_end(), 0)).collect();
+            let text: String = lines
+                .iter()
+                .map(|line| out.paragraph(output_text::line_text(line, out).trim_end(), 0))
+                .collect();
             Ok(if text.is_empty() { "It has printed nothing.".into() } else { text })
         }
         View::Story(name) => {
             let (subject, events) = (resolve::subject(fleet, name)?, source.events(fleet, name).await?);
             let ward = if let Subject::Ward(ward) = subject { Some(ward) } else { None };
             let mut text =
-                explain::table(&tell::story(&events, ward.is_some()), &events, now(fleet), out).render(out);
-            if let Some(id) = ward.and(explain::last_stall(&events))
+                explanation::table(&narrative::story(&events, ward.is_some()), &events, now(fleet), out)
+                    .render(out);
+            if let Some(id) = ward.and(explanation::last_stall(&events))
                 && let Ok(error) = source.error(&id).await
                 && !error.activities.is_empty()
             {
-                text += &format!("\nWHAT IT WAS DOING\n{}", show::doing(&error, out));
+                text += &format!("\nWHAT IT WAS DOING\n{}", error_text::doing(&error, out));
             }
-            let present = explain::headline(fleet, name, Some(subject), &explain::budgets(fleet, name, ward));
+            let present =
+                explanation::headline(fleet, name, Some(subject), &explanation::budgets(fleet, name, ward));
             Ok(format!("{text}\n{}", out.paragraph(present.trim_end(), 0)))
         }
     }

@@ -5,14 +5,12 @@ use std::cmp::Reverse;
 use crossterm::event::{KeyCode, KeyEvent, KeyModifiers};
 
 use crate::{
-    cli::{
-        connect::{name_of, wards_of},
-        exit::one_line,
-        human::{node_state, ward_state},
-        resolve::path,
-        table::Tone,
-    },
     console::{action::Action, summary::Summary},
+    report::{
+        format::one_line,
+        names::{name_of, path, wards_of},
+        words::{Tone, node_state, ward_state},
+    },
 };
 
 /// What the list can be sorted by. The figures follow the first two.

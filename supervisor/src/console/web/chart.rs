@@ -12,13 +12,11 @@ use wardkeep_proto::{
 
 use super::page::{link, state, time};
 use crate::{
-    cli::{
-        exit::one_line,
-        human::{now, rough, short_duration},
-        table::Tone,
-        view::{fraction_ms, millis, word},
-    },
     console::summary::{FIGURES, Summary, shape},
+    report::{
+        format::{fraction_ms, millis, now, one_line, rough, short_duration},
+        words::{Tone, word},
+    },
 };
 
 /// Values in a chart. The last one is at its right edge.

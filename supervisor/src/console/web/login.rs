@@ -14,8 +14,8 @@ use subtle::ConstantTimeEq as _;
 use tonic::body::Body;
 
 use crate::{
-    cli::{Failure, out::Out},
     http1::{Origin, plain},
+    operator::{exit::Failure, out::Out},
 };
 
 pub(super) fn secret() -> String {

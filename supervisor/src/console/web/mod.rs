@@ -29,9 +29,12 @@ use wardkeep_server::{boxed_service::BoxedService, error_buffer::ErrorBuffer, ht
 
 use self::{login::Login, site::Site};
 use crate::{
-    cli::{Exit, Failure, connect::Session},
     console::source::{Source, Supervisor},
     http1::{self, Access, Origin, plain},
+    operator::{
+        exit::{Exit, Failure},
+        session::Session,
+    },
 };
 
 /// The page at the supervisor's own HTTP port. `services` are its gRPC services. `may_look` says who needs no

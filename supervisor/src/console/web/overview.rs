@@ -10,19 +10,16 @@ use super::{
     records,
 };
 use crate::{
-    cli::{
-        Failure,
-        connect::{name_of, wards_of},
-        human::{age, bytes, leadership, node_state, now, short_duration, ward_state},
-        node::labels,
-        problems::{About, Finding},
-        resolve::{group_name, path, short_name},
-        table::Tone,
-        view::{millis, word},
-    },
     console::{
         source::Source,
         summary::{FIGURES, Summary},
+    },
+    operator::exit::Failure,
+    report::{
+        format::{age, bytes, leadership, millis, now, short_duration},
+        names::{group_name, labels, name_of, path, short_name, wards_of},
+        problems::{About, Finding},
+        words::{Tone, node_state, ward_state, word},
     },
 };
 

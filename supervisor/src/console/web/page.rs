@@ -12,13 +12,13 @@ use tonic::body::Body;
 use wardkeep_proto::date;
 
 use crate::{
-    cli::{
-        exit::one_line,
-        table::{Table, Tone},
-        view::word,
-    },
     console::{action::Action, summary::shape},
     http1::reply,
+    operator::table::Table,
+    report::{
+        format::one_line,
+        words::{Tone, word},
+    },
 };
 
 pub(super) struct Page {

@@ -11,18 +11,18 @@ use super::{
     page::{Page, button, facts, link, state, table, text, time},
 };
 use crate::{
-    cli::{
-        Exit, Failure,
-        connect::name_of,
-        error::show,
-        human::{age, count, now},
-        resolve::path,
-        table::Tone,
-        view::word,
-    },
     console::{
         action::Action,
         source::{MOST, Source},
+    },
+    operator::{
+        error_text,
+        exit::{Exit, Failure},
+    },
+    report::{
+        format::{age, count, now},
+        names::{name_of, path},
+        words::{Tone, word},
     },
 };
 
@@ -88,20 +88,20 @@ pub(super) fn error_groups<'a>(
 
 pub(super) async fn error(source: &Source, id: &str) -> Result<Page, Failure> {
     let error = source.error(id).await?;
-    let (hops, ward) = (show::stack(&error.hops).rows, format!("{}/{}", error.node, error.ward));
+    let (hops, ward) = (error_text::stack(&error.hops).rows, format!("{}/{}", error.node, error.ward));
     let origin = error.hops.last().cloned().unwrap_or_default();
     let origin = v1::Activity { what: String::new(), frames: origin.frames, lines: origin.functions };
-    let hop = |cells: &Vec<crate::cli::table::Cell>| [1, 2, 3, 4].map(|n| text(&cells[n].text));
+    let hop = |cells: &Vec<crate::operator::table::Cell>| [1, 2, 3, 4].map(|n| text(&cells[n].text));
     Ok(Page::new(
         "Error",
         [html! {
             h1 { "Error " (text(&error.kind)) @if !error.ward.is_empty() { " in " a href=(link("show", &ward)) { (text(&ward)) } } }
-            (facts(&show::facts(&error)))
+            (facts(&error_text::facts(&error)))
             (doing(&error))
             @if error.activities.is_empty() {
                 h2 { "Stack " small { "caller first" } }
                 (table(["Machine", "Ward", "Entered", "Method and sites"], hops.iter().map(hop)))
-                @if !origin.frames.is_empty() { h2 { "Functions " small { "innermost first" } } pre.box { (show::lines(&origin).join("\n")) } }
+                @if !origin.frames.is_empty() { h2 { "Functions " small { "innermost first" } } pre.box { (error_text::lines(&origin).join("\n")) } }
             }
         }],
     ))
@@ -112,7 +112,7 @@ pub(super) fn doing(error: &v1::Error) -> Markup {
     html! {
         @if !error.activities.is_empty() {
             h2 { "What it was doing " small { "when it stalled at " (time(error.occurred_at, Utc::now())) " UTC" } }
-            pre.box { @for it in &error.activities { b { (text(&it.what)) } "\n" @for line in show::lines(it) { "  " (line) "\n" } } }
+            pre.box { @for it in &error.activities { b { (text(&it.what)) } "\n" @for line in error_text::lines(it) { "  " (line) "\n" } } }
         }
     }
 }

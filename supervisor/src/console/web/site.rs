@@ -23,7 +23,6 @@ use super::{
     records, subject,
 };
 use crate::{
-    cli::{Exit, Failure, connect::Session},
     console::{
         action::Action,
         memo::{Memo, Shared},
@@ -31,6 +30,10 @@ use crate::{
         summary::reason,
     },
     http1::{plain, reply},
+    operator::{
+        exit::{Exit, Failure},
+        session::Session,
+    },
 };
 
 /// Most pages that are kept up to date. That leaves connections for metrics.

@@ -13,18 +13,18 @@ use super::{
     records,
 };
 use crate::{
-    cli::{
-        self, Failure,
-        connect::name_of,
-        explain,
-        human::{node_state, now, ward_state},
-        resolve, tell,
-    },
     console::{
         action::Action,
         memo::Shared,
         source::Source,
         summary::{Summary, is_in, reason},
+    },
+    operator::{exit::Failure, explanation, node_table, ward_table},
+    report::{
+        format::now,
+        names::{self, name_of},
+        narrative,
+        words::{node_state, ward_state},
     },
 };
 
@@ -32,7 +32,7 @@ pub(super) async fn page(source: &Source, name: &str) -> Result<Page, Failure> {
     let summary = Summary::of(source, Some(name)).await?;
     let (fleet, today) = (&summary.fleet, now(&summary.fleet));
     let ward =
-        fleet.wards.iter().find(|ward| name.split_once('/') == Some((&ward.node, resolve::short_name(ward))));
+        fleet.wards.iter().find(|ward| name.split_once('/') == Some((&ward.node, names::short_name(ward))));
     let node = fleet.nodes.iter().find(|node| name_of(node) == ward.map_or(name, |ward| &ward.node));
     let node = node.ok_or_else(|| Failure::usage(format!("The fleet has no node or ward named {name}.")))?;
     // The present is shown even if the history cannot be read.
@@ -43,10 +43,10 @@ pub(super) async fn page(source: &Source, name: &str) -> Result<Page, Failure> {
     let own_errors: Vec<_> =
         errors.iter().copied().filter(|group| group.places.iter().all(is_here)).collect();
     let (present, details) = match ward {
-        Some(ward) => (ward_state(ward), cli::ward::details(ward, today)),
-        None => (node_state(node), cli::node::details(node, today)),
+        Some(ward) => (ward_state(ward), ward_table::details(ward, today)),
+        None => (node_state(node), node_table::details(node, today)),
     };
-    let stall = match ward.and(explain::last_stall(&events)) {
+    let stall = match ward.and(explanation::last_stall(&events)) {
         Some(id) => source.error(&id).await.ok(),
         None => None,
     };
@@ -58,7 +58,7 @@ pub(super) async fn page(source: &Source, name: &str) -> Result<Page, Failure> {
     let mut blocks = vec![
         html! {
             h1 {
-                @if let Some(ward) = ward { a href=(link("show", &ward.node)) { (ward.node) } "/" (resolve::short_name(ward)) } @else { "Node " (name) }
+                @if let Some(ward) = ward { a href=(link("show", &ward.node)) { (ward.node) } "/" (names::short_name(ward)) } @else { "Node " (name) }
                 " " span aria-live="polite" { (state(summary.state(name, present))) }
             }
             p.buttons { @for action in actions(node, ward) { (button(*action, name)) } }
@@ -92,7 +92,7 @@ fn sentences(events: &[v1::Event], of_ward: bool, today: DateTime<Utc>) -> Marku
     html! {
         div.scrolls tabindex="0" role="region" aria-label="Story" {
             dl {
-                @for it in tell::story(events, of_ward).iter().rev() {
+                @for it in narrative::story(events, of_ward).iter().rev() {
                     dt { (time(it.at, today)) }
                     dd { (it.text) @if let Some(id) = &it.error_id { " " a href=(link("error", id)) { "Error" } } }
                 }

@@ -6,10 +6,12 @@
 
 use textwrap::core::display_width;
 
-use crate::cli::{
-    args::Format,
-    exit::one_line,
-    out::{Out, wrapped},
+use crate::{
+    operator::{
+        options::Format,
+        out::{Out, wrapped},
+    },
+    report::{format::one_line, words::Tone},
 };
 
 /// Spaces between columns, and before text below its row.
@@ -20,20 +22,6 @@ const MIN_TEXT: usize = 20;
 
 /// A word longer than this (a path, an ID) may be broken, so that no column has to be left out for it.
 const MAX_WORD: usize = 24;
-
-/// What a cell says about a state. It decides the colour. Later variants are worse.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Tone {
-    /// Not a state, or a neutral one.
-    #[default]
-    Plain,
-    /// All is well.
-    Good,
-    /// Not well, but not wrong: starting, draining.
-    Warn,
-    /// Something is wrong.
-    Bad,
-}
 
 impl Tone {
     fn escape(self) -> Option<&'static str> {
@@ -251,6 +239,11 @@ fn write(text: &mut String, row: &[Cell], columns: &[(usize, usize)], colour: bo
         }
         text.push('\n');
     }
+}
+
+/// A state as a table cell.
+pub(crate) fn state_cell((word, tone): (impl AsRef<str>, Tone)) -> Cell {
+    Cell::toned(&word.as_ref().replace('_', "-"), tone)
 }
 
 #[cfg(test)]

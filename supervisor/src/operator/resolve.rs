@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 
 use wardkeep_proto::v1::{Fleet, Group, Node, Ward};
 
-use crate::cli::{
-    connect::name_of,
-    exit::{Exit, Failure},
+use crate::{
+    operator::exit::{Exit, Failure},
+    report::names::{group_name, name_of, path, short_name},
 };
 
 /// Minimum Jaro-Winkler similarity of a suggestion.
@@ -82,21 +82,6 @@ pub(crate) fn subject<'a>(fleet: &'a Fleet, name: &str) -> Result<Subject<'a>, F
             Err(not_found("node or ward", name, nodes.chain(fleet.wards.iter().map(short_name))))
         }
     }
-}
-
-/// A ward's name on its node.
-pub(crate) fn short_name(ward: &Ward) -> &str {
-    ward.spec.as_ref().map(|s| s.name.as_str()).unwrap_or_default()
-}
-
-/// A group's name.
-pub(crate) fn group_name(group: &Group) -> &str {
-    group.spec.as_ref().map(|spec| spec.name.as_str()).unwrap_or_default()
-}
-
-/// `node/ward`.
-pub(crate) fn path(ward: &Ward) -> String {
-    format!("{}/{}", ward.node, short_name(ward))
 }
 
 /// The entry with this name. If there is none, the only one whose name begins with it. If several match, the

@@ -9,11 +9,7 @@ use wardkeep_proto::{
     v1::{Event, EventKind, Verdict},
 };
 
-use crate::cli::{
-    exit::one_line,
-    human::{count, short_duration},
-    view::{millis, some},
-};
+use crate::report::format::{count, millis, one_line, short_duration, some};
 
 /// A reason is not repeated if one of this many previous events of the ward has it.
 const REASON_WINDOW: usize = 5;

@@ -8,9 +8,9 @@ use std::{
 
 use serde_json::{Map, Value as Json};
 
-use crate::cli::{
-    args::Format,
+use crate::operator::{
     exit::{Exit, Failure},
+    options::Format,
 };
 
 /// Format and width of a command's output.
@@ -155,4 +155,10 @@ pub(crate) fn wrapped(text: &str, width: usize) -> Vec<String> {
         .word_separator(textwrap::WordSeparator::AsciiSpace)
         .word_splitter(textwrap::WordSplitter::NoHyphenation);
     textwrap::wrap(text, options).into_iter().map(std::borrow::Cow::into_owned).collect()
+}
+
+/// Reports a failure on stderr and returns its exit code.
+pub fn fail(failure: Failure, json: bool) -> Exit {
+    report(&failure, json);
+    failure.exit
 }

@@ -1,12 +1,15 @@
 //! The documents of `-o json`. Names are snake_case, times RFC 3339 in UTC, durations milliseconds, enums
 //! lower-case. A field that does not apply is null, never absent.
 
-use std::{collections::BTreeMap, fmt::Debug};
+use std::collections::BTreeMap;
 
-use crate::jobs::in_each_state;
-use chrono::SecondsFormat;
 use serde_json::{Value as Json, json};
-use wardkeep_proto::{date, error::Code, v1};
+use wardkeep_proto::v1;
+
+use crate::report::{
+    format::{fraction_ms, millis, rfc3339, site, some},
+    words::{code_name, in_each_state, word},
+};
 
 /// A node: the fields of `wardkeep.v1.Node` and `NodeInfo`.
 pub(crate) fn node(node: &v1::Node) -> Json {
@@ -301,51 +304,6 @@ fn hop(hop: &v1::Hop) -> Json {
         "frames": hop.frames.iter().map(|frame| format!("{frame:#x}")).collect::<Json>(),
         // The function at each address, if the node could name it.
         "functions": hop.functions,
-    })
-}
-
-/// Line 0 means that there is no source line. Then `file` is the called method, or the program that failed.
-pub(crate) fn site(site: &v1::Site) -> String {
-    if site.line == 0 { site.file.clone() } else { format!("{}:{}", site.file, site.line) }
-}
-
-/// The name that the gRPC specification gives a code, for example `NOT_FOUND`.
-pub(crate) fn code_name(code: i32) -> String {
-    Code::from_i32(code).name()
-}
-
-/// An enum value in snake_case: `OneForOne` becomes `one_for_one`, an unset value `unknown`.
-pub(crate) fn word(value: impl Debug) -> String {
-    let mut word = String::new();
-    for c in format!("{value:?}").chars() {
-        if c.is_uppercase() && !word.is_empty() {
-            word.push('_');
-        }
-        word.push(c.to_ascii_lowercase());
-    }
-    if word == "unspecified" { "unknown".to_owned() } else { word }
-}
-
-/// `None` if the text is empty.
-pub(crate) fn some(text: &str) -> Option<&str> {
-    Some(text).filter(|text| !text.is_empty())
-}
-
-/// Formats a timestamp as RFC 3339 in UTC with milliseconds.
-pub(crate) fn rfc3339(at: Option<prost_types::Timestamp>) -> Option<String> {
-    date(at).map(|at| at.to_rfc3339_opts(SecondsFormat::Millis, true))
-}
-
-/// Converts a duration to milliseconds with decimals.
-pub(crate) fn fraction_ms(duration: Option<prost_types::Duration>) -> f64 {
-    duration.map_or(0.0, |d| d.seconds as f64 * 1e3 + f64::from(d.nanos) / 1e6)
-}
-
-/// Converts a duration to milliseconds. A negative one becomes 0.
-pub(crate) fn millis(duration: Option<prost_types::Duration>) -> Option<u64> {
-    duration.map(|d| {
-        u64::try_from(i128::from(d.seconds) * 1_000 + i128::from(d.nanos) / 1_000_000)
-            .unwrap_or(if d.seconds < 0 { 0 } else { u64::MAX })
     })
 }
 

@@ -3,28 +3,32 @@
 
 use std::{
     collections::HashMap,
-    path::{Path, PathBuf},
+    path::PathBuf,
     sync::{Arc, OnceLock},
     time::Duration,
 };
-use wardkeep_proto::error::Code;
 
 use futures_util::TryStreamExt as _;
 use tonic::{Request, Response, Status, Streaming, transport::Channel};
 use wardkeep_proto::{
     checked::Checked,
     endpoint::{tcp_connector, tls_endpoint},
+    error::Code,
     machine_name,
     supervisors::Supervisors,
-    tls::{Server, boxed, connector, encrypts},
-    v1::{Fleet, GetFleetRequest, Node, Ward, operator_client::OperatorClient},
+    tls::{Server, boxed, connector},
+    v1::{Fleet, GetFleetRequest, operator_client::OperatorClient},
 };
-use wardkeep_tls::{Credentials, TlsError, authority::AuthorityFile, has_certificate, joined_supervisor};
+use wardkeep_tls::{Credentials, TlsError, has_certificate};
 
-use crate::cli::{
-    args::{DEFAULT_SUPERVISOR, Global},
-    exit::{Exit, Failure},
-    out::Out,
+use crate::{
+    operator::{
+        address::{address, addresses, default_supervisor},
+        exit::{Exit, Failure},
+        options::Global,
+        out::Out,
+    },
+    report::names::sort,
 };
 
 /// If a connection is not open after this time, the server counts as unreachable.
@@ -37,6 +41,9 @@ const GRACE: Duration = Duration::from_millis(250);
 const FIRST_PAUSE: Duration = Duration::from_millis(200);
 
 const LONGEST_PAUSE: Duration = Duration::from_secs(3);
+
+/// Largest reply that is accepted.
+pub(crate) const MAX_REPLY_BYTES: usize = 64 << 20;
 
 /// A channel that survives malformed status details from a peer. Plain tonic panics on them.
 pub(crate) type CheckedChannel = Checked<Channel>;
@@ -244,33 +251,6 @@ impl Session {
     }
 }
 
-/// The supervisor that this machine has joined, or else the one on this machine.
-fn default_supervisor(tls_dir: &Path) -> String {
-    let local = || {
-        let authority = AuthorityFile::of(tls_dir).read().ok()?;
-        Some(format!("http://127.0.0.1:{}", authority.address().rsplit_once(':')?.1))
-    };
-    joined_supervisor(tls_dir).or_else(local).unwrap_or_else(|| DEFAULT_SUPERVISOR.to_owned())
-}
-
-/// Sorts nodes by name, and wards by their node. The wards of a node stay in start order.
-pub(crate) fn sort(fleet: &mut Fleet) {
-    fleet.nodes.sort_by(|a, b| name_of(a).cmp(name_of(b)));
-    fleet.wards.sort_by(|a, b| a.node.cmp(&b.node));
-}
-
-/// The wards of a node, in start order. The fleet must be sorted as [`Session::fleet`] returns it.
-pub(crate) fn wards_of<'a>(fleet: &'a Fleet, node: &str) -> &'a [Ward] {
-    let from = fleet.wards.partition_point(|ward| ward.node.as_str() < node);
-    let rest = fleet.wards.get(from..).unwrap_or_default();
-    rest.get(..rest.partition_point(|ward| ward.node == node)).unwrap_or_default()
-}
-
-/// A node's name.
-pub(crate) fn name_of(node: &Node) -> &str {
-    node.info.as_ref().map(|i| i.name.as_str()).unwrap_or_default()
-}
-
 /// Who runs this command, for the history: `user@machine`.
 pub(crate) fn actor() -> String {
     let set = |key: &&str| std::env::var(key).ok().filter(|name| !name.is_empty());
@@ -278,70 +258,4 @@ pub(crate) fn actor() -> String {
     let user = ["USER", "LOGNAME", "USERNAME"].iter().find_map(set);
     let user = user.unwrap_or_else(|| format!("uid {}", nix::unistd::getuid()));
     format!("{user}@{}", machine_name())
-}
-
-/// Completes and checks the addresses of supervisors, which are separated by commas.
-///
-/// # Errors
-/// Fails if one is not an [`address`], or has another scheme than the first.
-pub(crate) fn addresses(text: &str, has_certificate: bool) -> Result<String, Failure> {
-    let first = address(text.split(',').next().unwrap_or_default().trim(), has_certificate)?;
-    let all = text.split_once(',').map_or(first.clone(), |(_, others)| format!("{first},{others}"));
-    let parsed = Supervisors::parse(&all).map_err(|bad| Failure::usage(bad.to_string()))?;
-    let checked = parsed.all().iter().map(|uri| address(&uri.to_string(), has_certificate));
-    Ok(checked.collect::<Result<Vec<_>, _>>()?.join(","))
-}
-
-/// Completes and checks an address: `host:port` means `http://host:port`, or `https://` if it is another machine and
-/// the user has a certificate.
-///
-/// # Errors
-/// Fails if it is not an address, or has a path.
-fn address(text: &str, has_certificate: bool) -> Result<String, Failure> {
-    let bad = |why: &str| Failure::usage(format!("{text:?} is not an address ({why}): use http://HOST:PORT"));
-    let is_remote = || format!("http://{text}").parse().is_ok_and(|uri| encrypts(&uri).is_err());
-    let scheme = if text.contains("://") {
-        ""
-    } else if has_certificate && is_remote() {
-        "https://"
-    } else {
-        "http://"
-    };
-    let full = format!("{scheme}{text}");
-    let uri: http::Uri = full.parse().map_err(|e: http::uri::InvalidUri| bad(&e.to_string()))?;
-    match uri.scheme_str() {
-        Some("http" | "https") => {}
-        _ => return Err(bad("unknown scheme")),
-    }
-    if uri.host().is_none_or(str::is_empty) {
-        return Err(bad("no host"));
-    }
-    let host_and_port = uri.authority().map(|a| a.as_str());
-    if uri.port_u16().is_none() && host_and_port != uri.host() {
-        return Err(bad("the port is not a number up to 65535"));
-    }
-    if !matches!(uri.path(), "" | "/") || uri.query().is_some() {
-        return Err(bad("no path can follow the port"));
-    }
-    Ok(full.trim_end_matches('/').to_owned())
-}
-
-/// Largest reply that is accepted.
-pub(crate) const MAX_REPLY_BYTES: usize = 64 << 20;
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn addresses_are_completed_and_checked() {
-        assert_eq!(address("127.0.0.1:7400", true).unwrap(), "http://127.0.0.1:7400");
-        assert_eq!([false, true].map(|has| address("h:1", has).unwrap()), ["http://h:1", "https://h:1"]);
-        assert_eq!(address("http://h:1/", true).unwrap(), "http://h:1");
-        assert_eq!(addresses("a:1, b:2", true).unwrap(), "https://a:1,https://b:2");
-        assert!(addresses("a:1,b:99999999", false).is_err());
-        for bad in ["", "ftp://h", "http://", "http://h:1/path", "a b", "http://h:99999999"] {
-            assert_eq!(address(bad, false).unwrap_err().exit, Exit::Usage, "{bad}");
-        }
-    }
 }

@@ -1,4 +1,4 @@
-//! `error show`: one error as text.
+//! One error as text, with its stack.
 
 use wardkeep_proto::{
     date,
@@ -7,12 +7,12 @@ use wardkeep_proto::{
     v1::{Activity, Error, Hop},
 };
 
-use crate::cli::{
-    exit::one_line,
-    human::{short_duration, short_id},
-    out::Out,
-    table::Table,
-    view::{code_name, millis, site, some},
+use crate::{
+    operator::{out::Out, table::Table},
+    report::{
+        format::{millis, one_line, short_duration, short_id, site, some},
+        words::code_name,
+    },
 };
 
 /// Everything that is known of the error, with its stack.

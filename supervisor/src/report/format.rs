@@ -1,17 +1,13 @@
-//! Formats times, sizes and states for people.
+//! Formats times, sizes and loads for people and for JSON.
 
-use chrono::{DateTime, Utc};
+use chrono::{DateTime, SecondsFormat, Utc};
 use prost_types::Timestamp;
 use wardkeep_proto::{
     date,
-    v1::{BlockedRequest, CallLoad, Fleet, JobRate, Node, TenantWait, Verdict, Ward, WardState},
+    text::clean,
+    v1::{self, BlockedRequest, CallLoad, Fleet, JobRate, Node, TenantWait},
 };
 use wardkeep_server::wire::to_duration;
-
-use crate::cli::{
-    table::{Cell, Tone},
-    view::{fraction_ms, word},
-};
 
 /// Who leads and who stands by, and what their store promises: one line each.
 pub(crate) fn leadership(it: &wardkeep_proto::v1::Leadership, now: DateTime<Utc>) -> [String; 2] {
@@ -145,44 +141,6 @@ pub(crate) fn node_age(node: &Node, now: DateTime<Utc>) -> String {
     age(node.away_since.or(node.info.as_ref().and_then(|info| info.started_at)), now)
 }
 
-/// The state of a node as one word.
-pub(crate) fn node_state(node: &Node) -> (String, Tone) {
-    let (state, tone) = match node.verdict() {
-        _ if node.left => ("left", Tone::Plain),
-        _ if !node.attending => ("missing", Tone::Bad),
-        Verdict::Healthy if node.draining => ("draining", Tone::Warn),
-        Verdict::Healthy => ("healthy", Tone::Good),
-        other => return (word(other), Tone::Bad),
-    };
-    (state.to_owned(), tone)
-}
-
-/// The state of a ward as one word. A running ward that is not healthy shows its verdict.
-pub(crate) fn ward_state(ward: &Ward) -> (String, Tone) {
-    let is_unhealthy = !matches!(ward.verdict(), Verdict::Healthy | Verdict::Unspecified);
-    let tone = match ward.state() {
-        WardState::Running if is_unhealthy => return (word(ward.verdict()), Tone::Bad),
-        WardState::Running => Tone::Good,
-        WardState::Stopped => Tone::Plain,
-        WardState::Starting | WardState::Stopping => Tone::Warn,
-        _ => Tone::Bad,
-    };
-    (word(ward.state()), tone)
-}
-
-/// A state as it reads in a sentence: "it is ...".
-pub(crate) fn state_phrase(word: &str) -> String {
-    match word {
-        "backoff" => "waiting for its restart".to_owned(),
-        word => word.replace('_', "-"),
-    }
-}
-
-/// A state as a table cell.
-pub(crate) fn state_cell((word, tone): (impl AsRef<str>, Tone)) -> Cell {
-    Cell::toned(&word.as_ref().replace('_', "-"), tone)
-}
-
 /// CPU use, where 100% is one core: `35%`, `140%`.
 pub(crate) fn percent(cores: f64) -> String {
     format!("{:.0}%", cores * 100.0)
@@ -191,6 +149,40 @@ pub(crate) fn percent(cores: f64) -> String {
 /// The time by the supervisor's clock. Ages are computed with it, because our clock may differ.
 pub(crate) fn now(fleet: &Fleet) -> DateTime<Utc> {
     date(fleet.at).unwrap_or_else(Utc::now)
+}
+
+/// Line 0 means that there is no source line. Then `file` is the called method, or the program that failed.
+pub(crate) fn site(site: &v1::Site) -> String {
+    if site.line == 0 { site.file.clone() } else { format!("{}:{}", site.file, site.line) }
+}
+
+/// `None` if the text is empty.
+pub(crate) fn some(text: &str) -> Option<&str> {
+    Some(text).filter(|text| !text.is_empty())
+}
+
+/// Formats a timestamp as RFC 3339 in UTC with milliseconds.
+pub(crate) fn rfc3339(at: Option<prost_types::Timestamp>) -> Option<String> {
+    date(at).map(|at| at.to_rfc3339_opts(SecondsFormat::Millis, true))
+}
+
+/// Converts a duration to milliseconds with decimals.
+pub(crate) fn fraction_ms(duration: Option<prost_types::Duration>) -> f64 {
+    duration.map_or(0.0, |d| d.seconds as f64 * 1e3 + f64::from(d.nanos) / 1e6)
+}
+
+/// Converts a duration to milliseconds. A negative one becomes 0.
+pub(crate) fn millis(duration: Option<prost_types::Duration>) -> Option<u64> {
+    duration.map(|d| {
+        u64::try_from(i128::from(d.seconds) * 1_000 + i128::from(d.nanos) / 1_000_000)
+            .unwrap_or(if d.seconds < 0 { 0 } else { u64::MAX })
+    })
+}
+
+/// Removes line breaks and control characters, so that text from elsewhere cannot forge lines or drive the
+/// terminal.
+pub(crate) fn one_line(text: &str) -> String {
+    clean(text).trim().to_owned()
 }
 
 #[cfg(test)]

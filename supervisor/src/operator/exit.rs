@@ -1,18 +1,16 @@
 //! How a command ends: an exit code that scripts can rely on, and one line that says why.
 
 use std::{error::Error as StdError, process::ExitCode};
-use wardkeep_proto::error::Code;
 
 use serde_json::{Value as Json, json};
 use tonic::Status;
 use wardkeep_proto::{
     Error,
-    error::{UNEXPECTED_LINE, UNEXPECTED_LINE_WITHOUT_ID},
-    text::clean,
+    error::{Code, UNEXPECTED_LINE, UNEXPECTED_LINE_WITHOUT_ID},
 };
 use wardkeep_tls::TlsError;
 
-use crate::cli::view::word;
+use crate::report::{format::one_line, words::word};
 
 /// The exit codes of every command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -231,12 +229,6 @@ fn root_cause(error: &(dyn StdError + 'static)) -> String {
     const MOST: usize = 32;
     let chain = std::iter::successors(Some(error), |&e| e.source()).take(MOST);
     chain.last().map(|e| one_line(&e.to_string())).unwrap_or_default()
-}
-
-/// Removes line breaks and control characters, so that text from elsewhere cannot forge lines or drive the
-/// terminal.
-pub(crate) fn one_line(text: &str) -> String {
-    clean(text).trim().to_owned()
 }
 
 #[cfg(test)]

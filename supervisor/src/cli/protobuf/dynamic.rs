@@ -7,7 +7,7 @@ use tonic::{
     codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder},
 };
 
-use crate::cli::exit::one_line;
+use crate::report::format::one_line;
 
 /// Parses protobuf JSON as a message of the `wanted` type.
 ///

@@ -9,12 +9,13 @@ use prost_types::FileDescriptorSet;
 use serde_json::Value as Json;
 use tonic::Status;
 
-use crate::cli::{
-    connect::Session,
-    dynamic,
-    exit::Failure,
-    json::Writer,
-    reflect::{Reflection, grown},
+use crate::{
+    cli::protobuf::{
+        dynamic,
+        json::Writer,
+        reflect::{Reflection, grown},
+    },
+    operator::{exit::Failure, session::Session},
 };
 
 /// Maximum number of types that are looked up for one command. Other `Any`s are shown as base64.

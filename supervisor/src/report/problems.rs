@@ -10,16 +10,13 @@ use wardkeep_proto::{
 };
 use wardkeep_steward::{INTENSITY, PERIOD};
 
-use crate::cli::{
-    connect::name_of,
-    exit::one_line,
-    human::{
-        age, blocked_request, bytes, count, job_rate, node_state, now, refusal, short_duration, state_phrase,
-        ward_state,
+use crate::report::{
+    format::{
+        age, blocked_request, bytes, count, job_rate, millis, now, one_line, refusal, rfc3339,
+        short_duration, some,
     },
-    resolve::{group_name, path},
-    table::Tone,
-    view::{millis, rfc3339, some, word},
+    names::{group_name, name_of, path},
+    words::{Tone, node_state, state_phrase, ward_state, word},
 };
 
 /// A start that takes longer than this is a problem, if the ward has no `start_timeout`.

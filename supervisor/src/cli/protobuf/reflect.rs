@@ -8,11 +8,13 @@ use tokio::time::{error::Elapsed, timeout};
 use tonic::{Code, Status, client::Grpc, codec::CompressionEncoding};
 use wardkeep_proto::reflection;
 
-use crate::cli::{
-    connect::{CheckedChannel, Session},
-    editions,
-    exit::Failure,
-    resolve,
+use crate::{
+    cli::protobuf::editions,
+    operator::{
+        exit::Failure,
+        resolve,
+        session::{CheckedChannel, Session},
+    },
 };
 
 /// A connection to the reflection service of a server.

@@ -1,0 +1,100 @@
+//! What `call` and `job add` share: finds a method by its name, and the nodes that offer it.
+
+use prost_reflect::{MethodDescriptor, ServiceDescriptor};
+use tonic::{Response, Status};
+use wardkeep_client::Member;
+use wardkeep_proto::v1::{self, WatchDirectoryRequest, directory_client::DirectoryClient};
+
+use crate::{
+    cli::protobuf::reflect::Reflection,
+    operator::{
+        exit::{Exit, Failure},
+        resolve,
+        session::Session,
+    },
+};
+
+/// The service to call, and the nodes that offer it.
+pub(crate) struct Target {
+    pub(crate) members: Vec<Member>,
+    pub(crate) service: ServiceDescriptor,
+    /// Address of the server that sent the descriptors.
+    pub(crate) described_by: String,
+}
+
+pub(crate) fn split(name: &str) -> Result<(&str, &str), Failure> {
+    let name = name.trim_start_matches('/');
+    match name.rsplit_once('/') {
+        Some((service, method)) if !service.is_empty() && !method.is_empty() => Ok((service, method)),
+        _ => Err(Failure::usage(format!("{name:?} is not a method: use SERVICE/METHOD"))),
+    }
+}
+
+pub(crate) fn is_idempotent(method: &MethodDescriptor) -> bool {
+    use prost_types::method_options::IdempotencyLevel;
+    let options = method.method_descriptor_proto().options.as_ref();
+    options.is_some_and(|o| o.idempotency_level() != IdempotencyLevel::IdempotencyUnknown)
+}
+
+pub(crate) fn find(service: &ServiceDescriptor, wanted: &str) -> Result<MethodDescriptor, Failure> {
+    let methods = || service.methods();
+    methods().find(|m| m.name() == wanted).ok_or_else(|| {
+        let names = methods().map(|m| m.name().to_owned());
+        resolve::not_found(&format!("method of {}", service.full_name()), wanted, names)
+    })
+}
+
+pub(crate) async fn at_address(session: &Session, address: &str, wanted: &str) -> Result<Target, Failure> {
+    let mut server = Reflection::open(session, address).await?;
+    let service = server.service(wanted).await?;
+    Ok(Target { members: vec![Member::new(address, address)], service, described_by: address.to_owned() })
+}
+
+pub(crate) async fn in_directory(session: &Session, wanted: &str) -> Result<Target, Failure> {
+    let view = directory(session).await?;
+    let offering: Vec<&v1::Member> =
+        view.members.iter().filter(|m| m.offers.iter().any(|o| o.service == wanted)).collect();
+    if offering.is_empty() {
+        let offers = view.members.iter().flat_map(|m| &m.offers);
+        return Err(resolve::not_found("service", wanted, offers.map(|o| &o.service)));
+    }
+    let is_ready = |m: &&&v1::Member| m.ready && m.offers.iter().any(|o| o.service == wanted && o.ready);
+    let info = |m: &&v1::Member| m.node.clone().unwrap_or_default();
+    let ready: Vec<v1::NodeInfo> = offering.iter().filter(is_ready).map(info).collect();
+    if ready.is_empty() {
+        let names = offering.iter().map(|m| info(m).name);
+        let message = format!("none of the nodes that offer {wanted} is ready: {}", resolve::list(names));
+        return Err(Failure::new(Exit::Unreachable, message));
+    }
+    session
+        .node_names
+        .get_or_init(|| ready.iter().map(|node| (node.uri.clone(), node.name.clone())).collect());
+    // All nodes describe the service in the same way, so the first one that answers is enough.
+    let mut last = Failure::new(Exit::Unreachable, format!("no node could describe {wanted}"));
+    for node in &ready {
+        match at_address(session, &node.uri, wanted).await {
+            Ok(target) => {
+                return Ok(Target { members: ready.iter().cloned().map(Member::from).collect(), ..target });
+            }
+            Err(failure) => last = failure,
+        }
+    }
+    if last.exit == Exit::Unreachable {
+        last.message.push_str(
+            "; this is the address that the node advertises: run the command where it can be reached",
+        );
+    }
+    Err(last)
+}
+
+async fn directory(session: &Session) -> Result<v1::DirectoryView, Failure> {
+    let address = &session.supervisor;
+    let mut client = DirectoryClient::new(session.channel(address).await?);
+    let request = session.request(WatchDirectoryRequest { service: String::new() });
+    let first = async {
+        let view = client.watch(request).await?.into_inner().message().await?;
+        view.map(Response::new)
+            .ok_or_else(|| Status::unavailable("the directory closed the stream without an answer"))
+    };
+    session.answer(address, first).await
+}

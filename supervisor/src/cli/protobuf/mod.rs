@@ -1,0 +1,7 @@
+//! Messages whose types are known only at run time: gets the types from a server, and converts from and to JSON.
+
+pub(crate) mod dynamic;
+pub(crate) mod editions;
+pub(crate) mod json;
+pub(crate) mod reflect;
+pub(crate) mod types;

@@ -1,0 +1,10 @@
+//! What there is to say about a fleet, for the command, the page, `top` and notifications alike.
+//!
+//! It does no I/O, and imports nothing else of this crate.
+
+pub(crate) mod figures;
+pub(crate) mod format;
+pub(crate) mod names;
+pub(crate) mod narrative;
+pub(crate) mod problems;
+pub(crate) mod words;

@@ -1,0 +1,96 @@
+//! The words for states and other enum values, and whether a state is good or bad.
+
+use std::{collections::BTreeMap, fmt::Debug};
+
+use wardkeep_proto::{
+    error::Code,
+    v1::{self, Node, Verdict, Ward, WardState},
+};
+
+/// How good a state is. It decides the colour. Later variants are worse.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Tone {
+    /// Not a state, or a neutral one.
+    #[default]
+    Plain,
+    /// All is well.
+    Good,
+    /// Not well, but not wrong: starting, draining.
+    Warn,
+    /// Something is wrong.
+    Bad,
+}
+
+/// An enum value in snake_case: `OneForOne` becomes `one_for_one`, an unset value `unknown`.
+pub(crate) fn word(value: impl Debug) -> String {
+    let mut word = String::new();
+    for c in format!("{value:?}").chars() {
+        if c.is_uppercase() && !word.is_empty() {
+            word.push('_');
+        }
+        word.push(c.to_ascii_lowercase());
+    }
+    if word == "unspecified" { "unknown".to_owned() } else { word }
+}
+
+/// The name that the gRPC specification gives a code, for example `NOT_FOUND`.
+pub(crate) fn code_name(code: i32) -> String {
+    Code::from_i32(code).name()
+}
+
+/// The state of a node as one word.
+pub(crate) fn node_state(node: &Node) -> (String, Tone) {
+    let (state, tone) = match node.verdict() {
+        _ if node.left => ("left", Tone::Plain),
+        _ if !node.attending => ("missing", Tone::Bad),
+        Verdict::Healthy if node.draining => ("draining", Tone::Warn),
+        Verdict::Healthy => ("healthy", Tone::Good),
+        other => return (word(other), Tone::Bad),
+    };
+    (state.to_owned(), tone)
+}
+
+/// The state of a ward as one word. A running ward that is not healthy shows its verdict.
+pub(crate) fn ward_state(ward: &Ward) -> (String, Tone) {
+    let is_unhealthy = !matches!(ward.verdict(), Verdict::Healthy | Verdict::Unspecified);
+    let tone = match ward.state() {
+        WardState::Running if is_unhealthy => return (word(ward.verdict()), Tone::Bad),
+        WardState::Running => Tone::Good,
+        WardState::Stopped => Tone::Plain,
+        WardState::Starting | WardState::Stopping => Tone::Warn,
+        _ => Tone::Bad,
+    };
+    (word(ward.state()), tone)
+}
+
+/// A state as it reads in a sentence: "it is ...".
+pub(crate) fn state_phrase(word: &str) -> String {
+    match word {
+        "backoff" => "waiting for its restart".to_owned(),
+        word => word.replace('_', "-"),
+    }
+}
+
+/// The name of a state, for people and for metrics.
+pub(crate) fn job_state(state: v1::JobState) -> &'static str {
+    match state {
+        v1::JobState::Unspecified => "unknown",
+        v1::JobState::Waiting => "waiting",
+        v1::JobState::Running => "running",
+        v1::JobState::Failed => "failed",
+        v1::JobState::Done => "done",
+        v1::JobState::Dead => "dead",
+        v1::JobState::Cancelled => "cancelled",
+    }
+}
+
+/// How many jobs these queues have in each state, with its name.
+pub(crate) fn in_each_state<'a>(
+    queues: impl IntoIterator<Item = &'a v1::JobQueue>,
+) -> impl Iterator<Item = (&'static str, u64)> {
+    let mut sums = BTreeMap::new();
+    for count in queues.into_iter().flat_map(|queue| &queue.counts) {
+        *sums.entry(count.state).or_default() += count.jobs;
+    }
+    sums.into_iter().map(|(state, jobs)| (job_state(v1::JobState::try_from(state).unwrap_or_default()), jobs))
+}
