@@ -1,0 +1,26 @@
+//! Arguments of `config`.
+
+use clap::Subcommand;
+
+use crate::cli::args::change::Change;
+
+/// Subcommands of `config`.
+#[derive(Debug, Subcommand)]
+pub enum ConfigCommand {
+    /// Read configuration files again, show what has changed, and apply it
+    #[command(after_help = "Only wards that have changed are restarted, one by one.\nA file with an error \
+        changes nothing.\n\nExamples:\n  \
+        wardkeep config apply --dry-run\n  wardkeep config apply trigram -y --reason 'more threads'\n  \
+        wardkeep config apply supervisor")]
+    Apply {
+        /// `supervisor`, or names of nodes [default: all that have a configuration file]
+        #[arg(value_name = "supervisor|NODE")]
+        targets: Vec<String>,
+        /// Show what would change, and change nothing
+        #[arg(long)]
+        dry_run: bool,
+        /// Options of every change.
+        #[command(flatten)]
+        change: Change,
+    },
+}

@@ -1,0 +1,60 @@
+//! Arguments of `ward`.
+
+use clap::{Args, Subcommand};
+
+use crate::cli::args::{change::Change, list::ListArgs};
+
+/// Subcommands of `ward`.
+#[derive(Debug, Subcommand)]
+pub enum WardCommand {
+    /// List wards
+    #[command(after_help = "MEMORY and CPU are measured for process wards only.\n\nExamples:\n  \
+        wardkeep ward ls --node scan --state backoff,quarantined\n  wardkeep ward ls --sort restarts")]
+    Ls(ListArgs),
+    /// Show one ward
+    Show {
+        /// NODE/WARD, or WARD if only one node has it
+        ward: String,
+    },
+    /// Start wards that are stopped or quarantined
+    Start(WardTarget),
+    /// Stop wards; they stay stopped until you start them
+    Stop(WardTarget),
+    /// Print the latest output of a process ward (an external program)
+    #[command(after_help = "-o name prints the lines without time and incarnation.\n\nExamples:\n  \
+        wardkeep ward logs vacuum -n 20\n  wardkeep ward logs trigram/vacuum -f -o jsonl")]
+    Logs(LogsArgs),
+    /// Restart wards
+    #[command(after_help = "Example:\n  wardkeep ward restart trigram/search --reason 'clear its cache'")]
+    Restart(WardTarget),
+    /// Accept requests again that all nodes refuse because processes died of them
+    #[command(
+        after_help = "`wardkeep status` lists such requests. After 10 minutes they are accepted again anyway.\n\n\
+        Example:\n  wardkeep ward unblock trigram/search --reason 'fixed in 1.4'"
+    )]
+    Unblock(WardTarget),
+}
+
+/// Arguments of `ward logs`.
+#[derive(Args, Debug)]
+pub struct LogsArgs {
+    /// NODE/WARD, or WARD if only one node has it
+    pub ward: String,
+    /// Keep printing new lines until Ctrl-C, also after restarts
+    #[arg(short = 'f', long)]
+    pub follow: bool,
+    /// Begin with the newest N lines
+    #[arg(short = 'n', long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    pub limit: Option<u32>,
+}
+
+/// The wards to change.
+#[derive(Args, Debug)]
+pub struct WardTarget {
+    /// NODE/WARD, or WARD if only one node has it
+    #[arg(required = true, value_name = "WARD")]
+    pub wards: Vec<String>,
+    /// Options of every change.
+    #[command(flatten)]
+    pub change: Change,
+}
