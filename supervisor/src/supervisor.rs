@@ -4,12 +4,13 @@
 //! This module opens its listeners and its store. Everything else happens while it leads: all the time if it is the only
 //! one, and while it holds the lease if it has a [`SharedStore`].
 
+mod builder;
+
 use std::{
     convert::Infallible,
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
-    path::{Path, PathBuf},
+    path::Path,
     sync::Arc,
-    time::Duration,
 };
 
 use futures_util::{
@@ -32,27 +33,25 @@ use wardkeep_proto::{
 };
 use wardkeep_server::{
     error_buffer::ErrorBuffer,
-    http2::{self, Limits, Listener},
+    http2::{self, Listener},
     peer::Peer,
     services::Services,
 };
-use wardkeep_steward::{Config, GroupSpec};
 use wardkeep_tls::authority::AuthorityFile;
 
 use crate::{
-    self,
     api::{
         self, access, directory, metrics,
         relay::{Relay, Role},
     },
     certificates::Certificates,
-    config::file::{self, HISTORY_AGE, HISTORY_BYTES, MANDATE_GRACE, MEMORY_WINDOW},
     console, epoch,
     error::NAME,
     fleet::fatal_requests,
     history, http1,
     jobs::{self, Jobs},
     launcher::spec::check_shared,
+    supervisor::builder::Http,
     term::{Lasting, Term, task_failed},
 };
 
@@ -65,148 +64,11 @@ pub use crate::{
         spec::{Launch, LaunchKind},
     },
     shared_store::SharedStore,
+    supervisor::builder::SupervisorBuilder,
 };
 
-/// Default limit of nodes that are connected at the same time.
-const MAX_SESSIONS: usize = 4_096;
-
-/// Configures a supervisor. Made by [`Supervisor::builder`].
-#[derive(Debug)]
-#[must_use = "a supervisor does nothing until it is bound and run"]
-pub struct SupervisorBuilder {
-    settings: SupervisorConfig,
-    data_dir: Option<PathBuf>,
-    store: Option<SharedStore>,
-    limits: Limits,
-    sessions: usize,
-    insecure: bool,
-    public_metrics: bool,
-    certificates: Option<Arc<Certificates>>,
-    config: Option<file::ConfigFile>,
-    http: Option<Http>,
-}
-
-/// The listener for metrics.
-#[derive(Debug)]
-struct Http {
-    address: String,
-    /// If the address is in use, run without metrics instead of failing.
-    if_free: bool,
-}
-
+// The steps that can fail are not in builder.rs, because the group of an error depends on the file that raises it.
 impl SupervisorBuilder {
-    /// Applies a configuration. It replaces the steward settings, groups, launchers and retention that were
-    /// set before.
-    pub fn as_configured(mut self, now: SupervisorConfig) -> Self {
-        let seed = self.settings.steward.seed;
-        self.settings = now;
-        self.seed(seed)
-    }
-
-    /// Applies the configuration from a file, and lets operators apply later changes of the file.
-    ///
-    /// `file` is the path that operators are shown, and `now` is the parsed content. `read` reads the file
-    /// again when an operator runs `wardkeep config apply`. It may block. Its error is one line that says
-    /// what is wrong with the file.
-    pub fn configured(
-        mut self,
-        file: impl Into<String>,
-        now: SupervisorConfig,
-        read: impl Fn() -> Result<SupervisorConfig, String> + Send + Sync + 'static,
-    ) -> Self {
-        self.config = Some(file::ConfigFile { path: file.into(), read: Arc::new(read) });
-        self.as_configured(now)
-    }
-
-    /// Sets the seed for the jitter of restart pauses.
-    pub fn seed(mut self, seed: u64) -> Self {
-        self.settings.steward.seed = seed;
-        self
-    }
-
-    /// Sets timeouts and limits of the steward. Replaces the seed, too.
-    pub fn steward(mut self, config: Config) -> Self {
-        self.settings.steward = config;
-        self
-    }
-
-    /// Sets how long a node waits without a session before it supervises its own wards (default: 2 s).
-    pub fn mandate_grace(mut self, grace: Duration) -> Self {
-        self.settings.mandate_grace = grace;
-        self
-    }
-
-    /// Sets how long a program's memory must grow steadily before `wardkeep status` reports it (default: 2
-    /// min).
-    pub fn memory_window(mut self, window: Duration) -> Self {
-        self.settings.memory_window = window;
-        self
-    }
-
-    /// Declares a group. It overrides groups that nodes declare under the same name.
-    pub fn group(mut self, group: GroupSpec) -> Self {
-        self.settings.groups.push(group);
-        self
-    }
-
-    /// Adds a node that this supervisor launches. [`LaunchKind`] lists the ways to do that.
-    pub fn launch(mut self, launch: Launch) -> Self {
-        self.settings.launches.push(launch);
-        self
-    }
-
-    /// Sets the directory for the history, the epoch and files of launched nodes. Without one, the history is
-    /// in memory and ends with the supervisor.
-    pub fn data_dir(mut self, dir: impl Into<PathBuf>) -> Self {
-        self.data_dir = Some(dir.into());
-        self
-    }
-
-    /// Keeps history and jobs in a store that other supervisors share, and not in the data directory.
-    pub fn store(mut self, store: SharedStore) -> Self {
-        self.store = Some(store);
-        self
-    }
-
-    /// Limits age and size of the history (default: 30 days, 256 MiB).
-    pub fn history(mut self, max_age: Duration, max_bytes: u64) -> Self {
-        self.settings.history = (max_age, max_bytes);
-        self
-    }
-
-    /// Sets limits for connections and requests of peers.
-    pub fn limits(mut self, limits: Limits) -> Self {
-        self.limits = limits;
-        self
-    }
-
-    /// Limits how many nodes can be connected at the same time (default: 4,096). Others are refused.
-    pub fn sessions(mut self, most: usize) -> Self {
-        // Keeps the capacity of the fleet's queue well below the maximum of tokio's channels, which panic
-        // above it.
-        self.sessions = most.min(1 << 20);
-        self
-    }
-
-    /// Serves the page over HTTP at this address, and Prometheus metrics under `/metrics`.
-    pub fn http(mut self, address: impl Into<String>) -> Self {
-        self.http = Some(Http { address: address.into(), if_free: false });
-        self
-    }
-
-    /// Like [`http`](Self::http). If the address is not available, logs a warning and runs without metrics.
-    pub fn http_if_free(mut self, address: impl Into<String>) -> Self {
-        self.http = Some(Http { address: address.into(), if_free: true });
-        self
-    }
-
-    /// Allows listening on addresses that other machines can reach. Nothing is encrypted, and everyone who
-    /// connects can make changes.
-    pub fn insecure(mut self) -> Self {
-        self.insecure = true;
-        self
-    }
-
     /// Uses mutual TLS with the certificate in this directory. If it has an authority (`wardkeep tls init`), machines can
     /// join, and their certificates are renewed.
     ///
@@ -223,12 +85,6 @@ impl SupervisorBuilder {
     pub fn tls_of(mut self, authority: AuthorityFile) -> Result<Self, Error> {
         self.certificates = Some(Certificates::open(authority)?);
         Ok(self)
-    }
-
-    /// Lets everyone who reaches the HTTP port read the metrics, also without TLS.
-    pub fn public_metrics(mut self) -> Self {
-        self.public_metrics = true;
-        self
     }
 
     /// Opens the listeners and the history, and chooses the epoch.
@@ -315,28 +171,6 @@ impl Engine {
 }
 
 impl Supervisor {
-    /// Creates a builder with default settings.
-    pub fn builder() -> SupervisorBuilder {
-        SupervisorBuilder {
-            settings: SupervisorConfig {
-                mandate_grace: MANDATE_GRACE,
-                memory_window: MEMORY_WINDOW,
-                block_after_deaths: file::BLOCK_AFTER_DEATHS,
-                history: (HISTORY_AGE, HISTORY_BYTES),
-                ..SupervisorConfig::default()
-            },
-            data_dir: None,
-            store: None,
-            limits: Limits::default(),
-            sessions: MAX_SESSIONS,
-            insecure: false,
-            public_metrics: false,
-            certificates: None,
-            config: None,
-            http: None,
-        }
-    }
-
     /// Adds a node to launch, like [`SupervisorBuilder::launch`]. Use this one if the launched program needs
     /// the address of this supervisor, which may be known only after [`bind`](SupervisorBuilder::bind).
     pub fn launch(mut self, launch: Launch) -> Self {
@@ -417,11 +251,8 @@ impl<L: Listener> Supervisor<L> {
         let (mut serving, limits) = (JoinSet::new(), builder.limits);
         serving.spawn(http2::serve(listener, service, limits, stop.clone(), tls.clone()).map(drop));
         if let Some(http) = http {
-            let access = crate::http1::Access {
-                tls: tls.clone(),
-                public_metrics: builder.public_metrics,
-                error_buffer,
-            };
+            let access =
+                http1::Access { tls: tls.clone(), public_metrics: builder.public_metrics, error_buffer };
             let fleet = lasting.fleet.subscribe();
             let measure = move || metrics::http::of_fleet(fleet.borrow().clone());
             serving.spawn(metrics::http::serve(
