@@ -252,6 +252,7 @@ fn remove(
     Ok(db.query(&format!("DELETE FROM {table} WHERE {key} IN ({rows}) RETURNING 1"), params)?.len())
 }
 
+/// The kind as it is stored. It must not change with the words that people are shown.
 fn word(kind: v1::EventKind) -> String {
     let name = kind.as_str_name();
     name.strip_prefix("EVENT_KIND_").unwrap_or(name).to_ascii_lowercase()

@@ -18,7 +18,7 @@ use crate::{
     },
     histogram::Histogram,
     jobs::JobStats,
-    report::words::job_state,
+    report::words::{job_state, word},
 };
 
 /// If there are more wards than this, none has series of its own. The same goes for groups.
@@ -208,7 +208,7 @@ fn nodes(fleet: &v1::Fleet) -> Vec<Family> {
 
 fn wards(fleet: &v1::Fleet) -> Vec<Family> {
     let every_state = || (1..).map_while(|number| WardState::try_from(number).ok());
-    let labels = |kind: WardKind, state: WardState| [kind.as_str_name(), state.as_str_name()].map(word);
+    let labels = |kind: WardKind, state: WardState| [word(kind), word(state)];
     let none = KINDS.iter().flat_map(|kind| every_state().map(|state| (labels(*kind, state), 0)));
     let mut states: BTreeMap<_, u64> = none.collect();
     for ward in &fleet.wards {
@@ -425,11 +425,6 @@ fn state_of_node(node: &v1::Node) -> &'static str {
 }
 
 const KINDS: [WardKind; 3] = [WardKind::Service, WardKind::Task, WardKind::Process];
-
-/// The last word of an enum value's name: `running` for `WARD_STATE_RUNNING`.
-fn word(name: &str) -> String {
-    name.rsplit('_').next().unwrap_or_default().to_lowercase()
-}
 
 #[cfg(test)]
 mod tests {

@@ -6,7 +6,7 @@ use chrono::{DateTime, Utc};
 use clap::Args;
 use wardkeep_proto::v1::EventKind;
 
-use crate::{cli::args::list::OfNodes, operator::options::duration};
+use crate::{cli::args::list::OfNodes, operator::options::duration, report::words::word};
 
 /// Arguments of `events`.
 #[derive(Args, Debug)]
@@ -32,13 +32,12 @@ pub struct EventsArgs {
 }
 
 fn kind(text: &str) -> Result<EventKind, String> {
-    let word = text.to_uppercase().replace('-', "_");
-    EventKind::from_str_name(&format!("EVENT_KIND_{word}"))
+    let name = text.to_uppercase().replace('-', "_");
+    EventKind::from_str_name(&format!("EVENT_KIND_{name}"))
         .filter(|kind| *kind != EventKind::Unspecified)
         .ok_or_else(|| {
             let all = (1..).map_while(|number| EventKind::try_from(number).ok());
-            let names = all.map(|kind| kind.as_str_name().trim_start_matches("EVENT_KIND_").to_lowercase());
-            format!("use one of: {}", names.collect::<Vec<_>>().join(", "))
+            format!("use one of: {}", all.map(word).collect::<Vec<_>>().join(", "))
         })
 }
 
