@@ -56,6 +56,7 @@ use crate::{
     ward::{Home, Incarnation, WardContext},
 };
 
+#[doc(hidden)]
 pub use crate::control::hooks::Flaw;
 
 /// Longest time that [`TestNode`] waits for something, by the test's clock.
@@ -127,12 +128,14 @@ fn taken(error_buffer: &ErrorBuffer) -> Vec<Error> {
 impl NodeBuilder {
     /// Calls `obeyed` with the epoch of each supervisor that the node accepts, and of each command that it
     /// carries out.
+    #[doc(hidden)]
     pub fn on_obeyed(mut self, obeyed: impl Fn(u64) + Send + Sync + 'static) -> Self {
         self.hooks.obeyed = Some(Arc::new(obeyed));
         self
     }
 
     /// Builds a fault into the node, to check that a test finds it.
+    #[doc(hidden)]
     pub fn flawed(mut self, flaw: Flaw) -> Self {
         self.hooks.flaw = Some(flaw);
         self

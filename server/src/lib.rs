@@ -1,40 +1,53 @@
 //! The common base of all wardkeep servers: nodes and supervisors.
 //!
 //! * [`http2`]: accepts connections, with limits for each peer, and serves a tower service on them;
-//! * [`handshake`], [`access`]: who is calling, and what it may call;
+//! * `handshake`, `access`: who is calling, and what it may call;
 //! * [`services`], [`well_formed`]: tonic services whose errors always have an ID, a place and a reason;
 //! * [`error_buffer`]: errors that wait to be sent to the supervisor;
 //! * [`telemetry`]: log lines, and spans for OpenTelemetry;
-//! * [`wire`], [`event_text`]: convert the messages of `wardkeep.v1` to the steward's types and to text;
-//! * [`config_diff`]: finds what has changed in a configuration.
+//! * `wire`, `event_text`: convert the messages of `wardkeep.v1` to the steward's types and to text;
+//! * `config_diff`: finds what has changed in a configuration.
 //!
 //! This crate is an internal part of `wardkeep-node` and `wardkeep` and changes with them. Do not depend on
-//! it directly.
+//! it directly. Modules of which `wardkeep-node` exposes nothing are hidden from these pages.
 #![deny(unsafe_code)]
 
+#[doc(hidden)]
 pub mod access;
 pub mod boxed_service;
+#[doc(hidden)]
 pub mod config_diff;
+#[doc(hidden)]
 pub mod connections;
 pub mod error;
 pub mod error_buffer;
+#[doc(hidden)]
 pub mod event_text;
+#[doc(hidden)]
 pub mod handshake;
 pub mod http2;
 mod limits;
+#[doc(hidden)]
 pub mod memory_trim;
+#[doc(hidden)]
 pub mod message_size;
+#[doc(hidden)]
 pub mod panics;
 pub mod peer;
+#[doc(hidden)]
 pub mod preface;
+#[doc(hidden)]
 pub mod rapid_reset;
+#[doc(hidden)]
 pub mod redact;
 pub mod services;
 mod streams;
 #[cfg(feature = "logs")]
 pub mod telemetry;
+#[doc(hidden)]
 pub mod throttle;
 pub mod well_formed;
+#[doc(hidden)]
 pub mod wire;
 
 pub use streams::GoAway;

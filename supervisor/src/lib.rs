@@ -1,16 +1,21 @@
 //! The supervisor of wardkeep, and the command `wardkeep`.
 //!
 //! [`supervisor::Supervisor`] is the daemon. Nodes connect to it, and its steward restarts their wards.
-//! Clients find wards through its directory, and operators use its API. [`cli`] is the command line, [`console`] the page and `top`,
-//! [`serve`] runs the daemons, and [`config`] reads their configuration files.
+//! Clients find wards through its directory, and operators use its API.
+//!
+//! The modules `cli`, `config`, `console` and `serve` are the inside of the command `wardkeep`. They are hidden from
+//! these pages, and can change in any release.
 #![forbid(unsafe_code)]
 // Without the driver, an address of PostgreSQL has no values. So the compiler sees that its users never run.
 #![cfg_attr(not(feature = "postgres"), allow(unreachable_code, unused_mut, unused_variables))]
 
 mod api;
 mod certificates;
+#[doc(hidden)]
 pub mod cli;
+#[doc(hidden)]
 pub mod config;
+#[doc(hidden)]
 pub mod console;
 mod database;
 mod election;
@@ -27,6 +32,7 @@ mod notify;
 mod operator;
 mod proxy;
 mod report;
+#[doc(hidden)]
 pub mod serve;
 mod shared_store;
 pub mod supervisor;
