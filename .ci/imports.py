@@ -22,6 +22,8 @@ CRATES = ("proto", "steward", "server", "client", "tls", "node", "supervisor")
 ALLOWED: dict[tuple[str, str, str], str] = {
     ("node", "ward", "serving"): "a program that serves gRPC is a kind of ward",
 }
+# Has the names of earlier releases. A module re-exports those that it once had, so imports of it close no circle.
+OLD_NAMES = "deprecated"
 # Modules that only these other modules may import. main.rs is a crate of its own, and may import all that is public.
 ONLY_FOR = {("supervisor", "cli"): ("serve",)}
 # Modules that import nothing else of their crate.
@@ -201,7 +203,7 @@ def findings(crate: str) -> Iterator[str]:
             yield f"{place}: {importer} imports {imported}; only main and {', '.join(users)} may"
         elif (crate, importer) in PURE:
             yield f"{place}: {importer} imports {imported}; it may import nothing of its crate"
-        else:
+        elif imported != OLD_NAMES:
             graph.setdefault(importer, {}).setdefault(imported, place)
     for importer, imported in (key[1:] for key in ALLOWED if key[0] == crate):
         closes_circle = shortest_way(graph, imported, importer)
