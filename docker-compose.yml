@@ -19,7 +19,7 @@
 # The host reaches the supervisor at 127.0.0.1:7400, once it has joined (see docs/compose.md). The nodes can
 # only be reached from the network below. That is why the calls above run in a container.
 #
-# To let the supervisor restart the containers of nodes that do not answer (read in the README what access
+# To let the supervisor restart the containers of nodes that do not answer (docs/compose.md says what access
 # this gives away):
 #
 #     export DOCKER_GID=$(stat -c %g /var/run/docker.sock)

@@ -18,11 +18,8 @@ fn the_guide_shows_the_files_of_the_example() {
     let guide = fs::read_to_string(root.join("docs/first-service.md")).unwrap();
     for file in FILES {
         let text = fs::read_to_string(root.join("examples/first-service").join(file)).unwrap();
-        // The example uses the crates beside it. Readers of the guide do not have them.
-        let crates = ["client", "node", "proto"].map(|name| format!("path = \"../../{name}\""));
-        let text = crates
-            .iter()
-            .fold(text, |text, path| text.replace(path, "git = \"https://github.com/wardkeep/wardkeep\""));
+        // The example is inside the repository. The reader's project is beside a clone of it.
+        let text = text.replace("path = \"../../", "path = \"../wardkeep/");
         assert!(guide.contains(&format!("\n{text}```\n")), "the guide has another {file}");
     }
 }
