@@ -54,3 +54,23 @@ pub struct Patterns;
 #[cfg(doctest)]
 #[doc = include_str!("../../docs/jobs.md")]
 pub struct JobsPage;
+
+/// Makes `cargo test --doc` compile the examples in `docs/errors.md`.
+#[cfg(doctest)]
+#[doc = include_str!("../../docs/errors.md")]
+pub struct ErrorsPage;
+
+/// Makes `cargo test --doc` compile the examples in `docs/overload.md`.
+#[cfg(doctest)]
+#[doc = include_str!("../../docs/overload.md")]
+pub struct OverloadPage;
+
+/// Makes `cargo test --doc` compile the examples in `docs/replication.md`.
+#[cfg(doctest)]
+#[doc = include_str!("../../docs/replication.md")]
+pub struct ReplicationPage;
+
+/// Makes `cargo test --doc` compile the examples in `docs/security.md`.
+#[cfg(doctest)]
+#[doc = include_str!("../../docs/security.md")]
+pub struct SecurityPage;
