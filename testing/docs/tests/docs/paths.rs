@@ -17,8 +17,9 @@ const EXCEPTIONS: [&str; 2] = [
 const ROLES: [&str; 3] = ["client", "node", "supervisor"];
 
 fn is_path(word: &str, entries: &[String]) -> bool {
-    // Absolute paths are not ours, and other characters mark patterns and placeholders.
-    if word.starts_with('/') || !word.chars().all(|it| it.is_ascii_alphanumeric() || "/._-@".contains(it)) {
+    let is_pattern = !word.chars().all(|it| it.is_ascii_alphanumeric() || "/._-@".contains(it));
+    let has_placeholder = word.split('/').any(|part| part.len() > 1 && part.chars().all(char::is_uppercase));
+    if word.starts_with('/') || is_pattern || has_placeholder {
         return false;
     }
     let is_rust = word.len() > ".rs".len() && word.ends_with(".rs");
