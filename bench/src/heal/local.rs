@@ -17,21 +17,19 @@ use crate::{
     report::Table,
 };
 
-pub const WARDKEEP: &str = "wardkeep: a task ward panics";
+const WARDKEEP: &str = "wardkeep: a task ward panics";
 const JOIN_SET: &str = "tokio: a JoinSet whose owner spawns again";
 const TIMES: usize = 200;
 /// Crashes per node. A node may restart about this many wards at once before its restart budget is used up.
 const OF_ONE_NODE: usize = 40;
 
-pub const NOTE: &str = "Between a crash and the next start, wardkeep does more than the others. It turns the \
-    panic into a well-formed error with its stack and hashes. A steward then decides what to do, and counts \
-    the restart against the limits. The steward has a thread of its own, so a node can heal even if the \
-    runtime of its wards is stuck. This costs two thread switches. Logging and recording happen after the \
-    start. After a panic, capturing the stack takes a tenth of the time, unwinding and the error a fifth, \
-    waking the steward's thread a fifth, the decision and its record three tenths, and starting the ward on \
-    its own thread a fifth. \
-    The row of a ward that returns an error shows what unwinding adds. A steward on the ward's own thread \
-    would save the two wake-ups, a quarter of the time, but it could be stuck with its ward.";
+pub const NOTE: &str = "What bounds a local restart: wardkeep takes the stack of the panic for its error, \
+    and wakes the steward's thread. A bare JoinSet and ractor do neither. The steward has a thread of its \
+    own, so that a node can heal even if the runtime of its wards is stuck. It counts the restart against \
+    the limits. Logging and recording happen after the start. After a panic, capturing the stack takes a \
+    tenth of the time, unwinding and the error a fifth, waking the steward's thread a fifth, the decision \
+    and its record three tenths, and starting the ward on its own thread a fifth. The row of a ward that \
+    returns an error shows what unwinding adds.";
 
 /// A group without pauses between restarts, and without a limit. The benchmark measures single restarts, not
 /// a series.

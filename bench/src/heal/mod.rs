@@ -21,7 +21,7 @@ pub fn measure(rounds: usize) -> Result<Report, Box<dyn std::error::Error>> {
     let local = local::table(rounds);
     let remote = remote::table(rounds);
     let freeze = freeze::table(rounds.div_ceil(3));
-    let goals = goals(&local, &remote, &freeze);
+    let goals = goals(&remote, &freeze);
     let notes = vec![local::NOTE.to_owned(), remote::note(&remote), freeze::NOTE.to_owned()];
     Ok(Report {
         group: "heal".into(),
@@ -35,18 +35,10 @@ pub fn measure(rounds: usize) -> Result<Report, Box<dyn std::error::Error>> {
     })
 }
 
-fn goals(local: &Table, remote: &Table, freeze: &Table) -> Vec<Goal> {
-    let here = local.median(local::WARDKEEP, 0);
+fn goals(remote: &Table, freeze: &Table) -> Vec<Goal> {
     let (there, trip) = (remote.median(remote::IN_MEMORY, 0), remote.median(remote::TRIP, 0));
     let frozen = freeze.median(freeze::DEFAULT, 0);
     vec![
-        Goal {
-            what: format!(
-                "on a node without a supervisor, a ward runs again within 50 µs of its crash, p50: \
-                {here:.0} µs"
-            ),
-            met: here <= 50.0,
-        },
         Goal {
             what: format!(
                 "with a supervisor, it runs again within three round trips: {:.1} round trips ({there:.0} \

@@ -6,3 +6,4 @@
 pub mod counts;
 pub mod page;
 pub mod report;
+mod summary;

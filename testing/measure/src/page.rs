@@ -2,21 +2,29 @@
 
 use std::{fmt::Write as _, fs};
 
-use crate::report::{self, Report, Spread, Table};
+use crate::{
+    report::{self, Report, Spread, Table},
+    summary,
+};
 
 const PAGE: &str = "docs/benchmarks.md";
 
 const HEAD: &str = "\
 # Benchmarks
 
-`cargo measure` generates this page from `bench/results/*.json`, so edits here are lost. The figures are from one machine on
-one day, and your own will differ. Look at how the rows of a table compare.
+`cargo measure` compares wardkeep with its peers. The figures are medians from one machine, and yours will differ. Look at how
+they compare. Each link leads to the method, the machine, the date and the spread.
+";
+
+const HOW_TO_READ: &str = "
+## How to read the tables
 
 * The rows of a table are measured in turns, in several rounds. A figure is the median of the rounds, with the lowest and the
   highest in brackets.
 * The last column compares each row with the baseline, by the first column of the table. If other columns are compared, too,
   their headings say so.
 * The clock has steps of about 0.01 µs and takes 0.02 µs itself. Below 0.1 µs, a figure only says that something is very fast.
+* `cargo measure` generates this page from `bench/results/*.json`, so edits here are lost.
 ";
 
 /// Writes the page again from these results.
@@ -29,8 +37,10 @@ pub fn write(reports: &[Report]) -> std::io::Result<()> {
 
 fn render(reports: &[Report]) -> String {
     let mut page = HEAD.to_owned();
+    // Writing to a string cannot fail.
+    let _ = summary::write(&mut page, reports);
+    page.push_str(HOW_TO_READ);
     for report in reports {
-        // Writing to a string cannot fail.
         let _ = group(&mut page, report);
     }
     page
@@ -106,7 +116,11 @@ mod tests {
 
     #[test]
     fn the_page_agrees_with_the_results() {
+        let reports = report::load().unwrap();
+        if std::env::var_os("WARDKEEP_WRITE_DOCS").is_some() {
+            write(&reports).unwrap();
+        }
         let page = fs::read_to_string(report::path(PAGE)).unwrap();
-        assert_eq!(page, render(&report::load().unwrap()), "run: cargo measure --render");
+        assert!(page == render(&reports), "{PAGE} is out of date; run this test with WARDKEEP_WRITE_DOCS=1");
     }
 }

@@ -178,7 +178,7 @@ pub fn load() -> Result<Vec<Report>> {
 }
 
 /// Formats a number with three significant digits.
-fn number(n: f64) -> String {
+pub(crate) fn number(n: f64) -> String {
     let whole = n.abs().log10().floor().max(-3.0) as i32 + 1;
     if n == 0.0 || n.fract() == 0.0 && n.abs() < 1e15 {
         return grouped(n);
