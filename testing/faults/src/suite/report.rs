@@ -151,4 +151,42 @@ mod tests {
         assert_eq!(counted(node_states("b", 1), Finding::default()), (1, 1));
         assert_eq!(counted(node_states("b", 1), node), (1, 0));
     }
+
+    const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/faults.md");
+    const REPORT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/report.json");
+
+    /// Replaces the line of a fault on the page.
+    fn with_row(page: &str, row: &Row) -> String {
+        let ms = |value: Option<u64>| value.map_or(String::new(), |ms| format!("{ms} ms"));
+        let counts = [row.calls, row.failed, row.wrong, row.restarts, row.false_restarts, row.lost];
+        let start = format!("| {} |", row.fault);
+        let new = format!(
+            "{start} {} | {} | {} | {} | {} |\n",
+            row.promised,
+            ms(row.detected_ms),
+            ms(row.healed_ms),
+            counts.map(|count| count.to_string()).join(" | "),
+            if row.ok { "ok" } else { "BROKEN" },
+        );
+        page.split_inclusive('\n').map(|line| if line.starts_with(&start) { &new } else { line }).collect()
+    }
+
+    #[test]
+    fn the_page_has_every_fault_with_its_promise_and_no_other() {
+        let mut page = std::fs::read_to_string(PAGE).unwrap();
+        if std::env::var_os("WARDKEEP_WRITE_DOCS").is_some()
+            && let Ok(report) = std::fs::read(REPORT)
+        {
+            let rows: Vec<Row> = serde_json::from_slice(&report).unwrap();
+            page = rows.iter().fold(page, |page, row| with_row(&page, row));
+            std::fs::write(PAGE, &page).unwrap();
+        }
+        let faults = super::super::all();
+        for fault in &faults {
+            let start = format!("| {} | {} |", fault.name, fault.promised);
+            assert!(page.contains(&start), "docs/faults.md has no line that begins with: {start}");
+        }
+        let held = page.lines().filter(|line| line.ends_with("| ok |")).count();
+        assert_eq!(held, faults.len(), "docs/faults.md has a fault that is gone, or one that did not hold");
+    }
 }
