@@ -88,11 +88,20 @@ def blocks(page: str) -> Iterator[Block]:
 
 
 def comparable(output: str) -> list[str]:
-    """The lines without what varies. They are sorted, because either node can win a race."""
+    """The lines without what varies."""
     lines = [" ".join(line.split()) for line in output.splitlines() if line.strip()]
     for pattern, replacement in VARYING:
         lines = [re.sub(pattern, replacement, line) for line in lines]
-    return sorted(lines)
+    return lines
+
+
+def matches(output: str, shown: str) -> bool:
+    """A last line `...` on the page stands for the rest. The order does not count, because either node can win."""
+    printed, wanted = comparable(output), comparable(shown)
+    if wanted[-1] == "...":
+        wanted.pop()
+        del printed[len(wanted) :]
+    return sorted(printed) == sorted(wanted)
 
 
 def listening(ports: set[int]) -> set[int]:
@@ -129,7 +138,7 @@ class Reader:
                 self.type(command)
         elif block.language == "text" and block.code.startswith("$ "):
             command, shown = block.code.removeprefix("$ ").split("\n", 1)
-            self.expect(command, shown, lambda output: comparable(output) == comparable(shown))
+            self.expect(command, shown, lambda output: matches(output, shown))
             if STOP_A_NODE in block.after:
                 self.stop_first_node()
                 answer = shown.splitlines()[-1]
