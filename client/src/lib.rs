@@ -69,6 +69,7 @@ mod builder;
 mod call;
 mod codes;
 mod connection;
+mod deprecated;
 mod directory;
 mod error;
 mod jobs;
@@ -86,6 +87,8 @@ mod well_formed;
 
 pub use wardkeep_proto::endpoint::{endpoint, node_endpoint};
 
+#[doc(hidden)]
+pub use crate::deprecated::*;
 pub use crate::{
     balance::pick::Diversity,
     builder::{ReplicatedBuilder, ReplicatedLayer},

@@ -31,6 +31,7 @@ mod attempts;
 mod builder;
 mod config;
 mod control;
+mod deprecated;
 mod error;
 mod fatal_requests;
 mod node;
@@ -57,6 +58,8 @@ pub use wardkeep_server::{
 };
 pub use wardkeep_steward::{Backoff, Escalate, GroupSpec, Restart, Strategy};
 
+#[doc(hidden)]
+pub use crate::deprecated::*;
 pub use crate::{
     builder::NodeBuilder,
     config::NodeConfig,

@@ -16,9 +16,12 @@ use uuid::Uuid;
 
 use crate::{
     convert::{machine_name, new_id, timestamp},
-    headers::{ATTEMPT, CALL_ID, GRPC_TIMEOUT, HOPS, REQUEST_ID, TRACEPARENT, find_header},
+    headers::{self, find_header},
     v1,
 };
+
+#[doc(hidden)]
+pub use crate::deprecated::context::*;
 
 /// Stands for "no deadline": ten years. Later deadlines are clamped to it, because a longer timeout could
 /// overflow the clock. See [`RequestContext::limit`].
@@ -114,16 +117,16 @@ impl RequestContext {
     /// attempt 1, no deadline.
     pub fn from_headers(method: &str, headers: &HeaderMap, now: Instant) -> Self {
         let text = |name: &HeaderName| find_header(headers, name).and_then(|v| v.to_str().ok());
-        let request_id = id(headers, &REQUEST_ID);
+        let request_id = id(headers, &headers::REQUEST_ID);
         let identified = request_id.is_some();
-        let attempt = if identified { text(&ATTEMPT).and_then(|t| t.parse().ok()) } else { None };
-        let received = if identified { find_header(headers, &HOPS).cloned() } else { None };
+        let attempt = if identified { text(&headers::ATTEMPT).and_then(|t| t.parse().ok()) } else { None };
+        let received = if identified { find_header(headers, &headers::HOPS).cloned() } else { None };
         Self {
             request_id: request_id.unwrap_or_else(new_id),
             attempt: attempt.unwrap_or(1),
             method: method.into(),
-            deadline: now + text(&GRPC_TIMEOUT).and_then(parse_timeout).unwrap_or(NEVER).min(NEVER),
-            traceparent: text(&TRACEPARENT).filter(|t| is_traceparent(t)).map(Into::into),
+            deadline: now + text(&headers::GRPC_TIMEOUT).and_then(parse_timeout).unwrap_or(NEVER).min(NEVER),
+            traceparent: text(&headers::TRACEPARENT).filter(|t| is_traceparent(t)).map(Into::into),
             identified,
             chain: Some(Arc::new(HopChain { received, ..Default::default() })),
         }
@@ -238,16 +241,16 @@ impl RequestContext {
         let id = HeaderValue::from_str(self.request_id.hyphenated().encode_lower(&mut text));
         if let Ok(mut id) = id {
             id.set_sensitive(true);
-            headers.insert(REQUEST_ID, id);
+            headers.insert(headers::REQUEST_ID, id);
         }
-        set(headers, ATTEMPT, (self.attempt != 1).then(|| self.attempt.into()));
-        set(headers, GRPC_TIMEOUT, self.limit(now).map(format_timeout));
+        set(headers, headers::ATTEMPT, (self.attempt != 1).then(|| self.attempt.into()));
+        set(headers, headers::GRPC_TIMEOUT, self.limit(now).map(format_timeout));
         let hops = match &self.chain {
             Some(chain) => chain.outgoing.get_or_init(|| self.outgoing_hops()).clone(),
             None => first_hop(),
         };
         if let Some(hops) = hops {
-            headers.insert(HOPS, hops);
+            headers.insert(headers::HOPS, hops);
         }
     }
 
@@ -290,7 +293,7 @@ pub fn call_id(headers: &HeaderMap, context: &RequestContext) -> Option<Uuid> {
         return None;
     }
     let is_first = || context.received().is_none_or(is_one_hop) || context.hops().len() <= 1;
-    id(headers, &CALL_ID).or_else(|| is_first().then_some(context.request_id))
+    id(headers, &headers::CALL_ID).or_else(|| is_first().then_some(context.request_id))
 }
 
 /// When an ID was created, if it has the time in it (UUID version 7).

@@ -13,7 +13,7 @@ use crate::headers::BEGAN;
 /// Maximum size of the headers frame, in bytes.
 pub const LIMIT: usize = 16 << 10;
 
-const FLAG: u8 = 0x80;
+pub(crate) const FLAG: u8 = 0x80;
 
 /// Encodes headers as a frame. `None` if they are longer than [`LIMIT`].
 pub fn encode(headers: &HeaderMap) -> Option<Bytes> {

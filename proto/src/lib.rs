@@ -26,6 +26,7 @@ pub mod batched_writes;
 pub mod checked;
 pub mod context;
 mod convert;
+mod deprecated;
 pub mod descriptors;
 pub mod early_headers;
 pub mod endpoint;

@@ -18,6 +18,7 @@ pub mod config;
 #[doc(hidden)]
 pub mod console;
 mod database;
+mod deprecated;
 mod election;
 mod epoch;
 mod error;
@@ -40,3 +41,6 @@ mod term;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 mod transfer;
+
+#[doc(hidden)]
+pub use crate::deprecated::*;

@@ -20,12 +20,7 @@ use wardkeep_tls::{
 
 use crate::{
     cli::args::{self, LogArgs, ProxyArgs, ServeNode, ServeSupervisor},
-    config::{
-        self,
-        convert::with,
-        file::{HTTP_ADDRESS, NODE_ADDRESS, SUPERVISOR_ADDRESS},
-        proxy::ProxyFile,
-    },
+    config::{self, convert::with, proxy::ProxyFile},
     operator::{
         address::addresses,
         exit::{Exit, Failure},
@@ -34,6 +29,9 @@ use crate::{
     proxy,
     supervisor::{SharedStore, Supervisor, SupervisorBuilder},
 };
+
+#[doc(hidden)]
+pub use crate::deprecated::serve::*;
 
 /// Why a daemon did not start, or failed.
 #[derive(Debug)]
@@ -141,7 +139,8 @@ pub fn supervisor(args: ServeSupervisor, log_args: &LogArgs) -> LocalBoxFuture<'
                 builder.configured(name, configuration, move || Ok(config::supervisor(&read, &given)?.1));
         }
         builder = with(builder, args.data_dir.or(file.data_dir), SupervisorBuilder::data_dir);
-        let (mut authority, mut default) = (AuthorityFile::of(&args.tls_dir), SUPERVISOR_ADDRESS.to_owned());
+        let (mut authority, mut default) =
+            (AuthorityFile::of(&args.tls_dir), config::file::SUPERVISOR_ADDRESS.to_owned());
         if let Some(url) = args.store.store.or(file.store) {
             let password_file = args.store.store_password_file.or(file.store_password_file);
             let mut store = SharedStore::open(&url, password_file.as_deref()).await?;
@@ -162,14 +161,16 @@ pub fn supervisor(args: ServeSupervisor, log_args: &LogArgs) -> LocalBoxFuture<'
         if args.insecure || file.insecure {
             builder = builder.insecure();
         } else if authority.exists() || credentials(&args.tls_dir, Role::Supervisor)?.is_some() {
-            default = all_addresses(authority.read().as_ref().map_or(SUPERVISOR_ADDRESS, |it| it.address()));
+            default = all_addresses(
+                authority.read().as_ref().map_or(config::file::SUPERVISOR_ADDRESS, |it| it.address()),
+            );
             builder = builder.tls_of(authority)?;
         }
         if args.public_metrics || file.public_metrics {
             builder = builder.public_metrics();
         }
         builder = match args.http_listen.or(file.http_listen) {
-            None => builder.http_if_free(HTTP_ADDRESS),
+            None => builder.http_if_free(config::file::HTTP_ADDRESS),
             Some(off) if off == "off" => builder,
             Some(address) => builder.http(address),
         };
@@ -244,8 +245,10 @@ pub fn node(args: ServeNode, log_args: &LogArgs) -> LocalBoxFuture<'_, Result<()
         let certified = tls.as_ref().map(|tls| tls.identity().name().to_owned());
         let joined = tls.as_ref().and_then(|_| joined_supervisor(&args.tls_dir));
         let host = tls.as_ref().map(|tls| tls.details().hosts.into_iter().next().unwrap_or_default());
-        let default =
-            host.map_or_else(|| NODE_ADDRESS.to_owned(), |host| all_addresses(&format!("{host}:7500")));
+        let default = host.map_or_else(
+            || config::file::NODE_ADDRESS.to_owned(),
+            |host| all_addresses(&format!("{host}:7500")),
+        );
         let name = name.or(certified).unwrap_or_else(|| machine_name().to_owned());
         let mut builder = Node::builder(name).restartable().check_flag("--check");
         let supervisors =
