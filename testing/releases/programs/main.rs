@@ -1,0 +1,9 @@
+//! Programs that users of earlier releases wrote, with one module for each release. See README.md.
+// The programs cannot be edited. If a new lint finds something in them, allow it here.
+#![allow(deprecated, missing_docs, unreachable_pub, clippy::unwrap_used)]
+
+#[path = "62448541/mod.rs"]
+mod release_62448541;
+
+#[path = "da87370/mod.rs"]
+mod release_da87370;
