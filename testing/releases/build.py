@@ -1,0 +1,38 @@
+"""Gets the sources and the binary of a release from git history."""
+
+import os
+import shutil
+import subprocess
+import tempfile
+from pathlib import Path
+
+from lab import ROOT
+
+
+def check_out(commit: str, into: Path) -> None:
+    archive = subprocess.run(["git", "-C", ROOT, "archive", commit], stdout=subprocess.PIPE, check=True)
+    subprocess.run(["tar", "-x", "-C", into], input=archive.stdout, check=True)
+
+
+def binary_of(commit: str) -> Path:
+    """Builds the `wardkeep` of a commit, unless it is in the cache. Only the binary is kept."""
+    cache = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "wardkeep-ci"
+    binary = cache / f"wardkeep-{commit}"
+    if binary.exists():
+        return binary
+    print(f"building {commit}", flush=True)
+    cache.mkdir(parents=True, exist_ok=True)
+    with tempfile.TemporaryDirectory(dir=cache) as name:
+        source = Path(name)
+        check_out(commit, source)
+        # A later compiler may warn about old code, so flags such as `-D warnings` are left out.
+        env = {key: value for key, value in os.environ.items() if not key.endswith("RUSTFLAGS")}
+        env |= {
+            "CARGO_TARGET_DIR": str(source / "target"),
+            "CARGO_PROFILE_DEV_DEBUG": "false",
+            "CARGO_INCREMENTAL": "0",
+        }
+        cargo = ["cargo", "build", "--quiet", "--locked", "--package", "wardkeep", "--bin", "wardkeep"]
+        subprocess.run(cargo, cwd=source, env=env, check=True)
+        shutil.move(source / "target/debug/wardkeep", binary)
+    return binary

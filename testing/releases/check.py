@@ -1,0 +1,129 @@
+#!/usr/bin/env python3
+"""Checks that a binary and this checkout keep the promises of every recorded release. See README.md."""
+
+import argparse
+import gzip
+import json
+import os
+import signal
+import subprocess
+import sys
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import commands
+import contents
+import keys
+import postgres
+import sources
+import tour
+from lab import HERE, ROOT, Failure, Lab, releases
+
+# The findings of each check, by its name, such as `da87370 keys`.
+Findings = dict[str, list[str]]
+
+
+def recorded(release: str, topic: str) -> set[str]:
+    lines = set((HERE / release / f"{topic}.txt").read_text().splitlines())
+    if not lines:
+        raise Failure(f"{release}/{topic}.txt is empty")
+    return lines
+
+
+def untrue(lines: set[str]) -> list[str]:
+    return [f"gone or changed: {line}" for line in sorted(lines)]
+
+
+def check_sources(release: str) -> Findings:
+    promised = sources.contract((HERE / release / "descriptors.binpb").read_bytes())
+    return {
+        f"{release} protos": untrue(promised - sources.contract(sources.descriptors(ROOT))),
+        f"{release} schemas": [
+            f"{line.split()[0]} has changed or gone; add a migration instead"
+            for line in sorted(recorded(release, "schemas") - sources.schemas(ROOT))
+        ],
+    }
+
+
+def check_input(binary: Path, names: list[str]) -> Findings:
+    with Lab(binary) as lab:
+        lost = {"commands": commands.lost, "keys": keys.lost}
+        return {f"{it} {topic}": untrue(lost[topic](lab, recorded(it, topic))) for it in names for topic in lost}
+
+
+def check_output(binary: Path, names: list[str]) -> Findings:
+    seen = tour.take(binary)
+    return {f"{it} {topic}": untrue(recorded(it, topic) - seen[topic]) for it in names for topic in tour.TOPICS}
+
+
+def differences(was: Any, now: Any, path: str) -> Iterator[str]:
+    """Everything that was shown must still be shown. More fields and entries are fine."""
+    if isinstance(was, dict) and isinstance(now, dict):
+        for key, value in was.items():
+            place = f"{path} {key}".strip()
+            yield from differences(value, now[key], place) if key in now else [f"{place} is missing"]
+    elif isinstance(was, list) and isinstance(now, list) and len(was) == len(now):
+        for index, pair in enumerate(zip(was, now, strict=True)):
+            yield from differences(pair[0], pair[1], f"{path}[{index}]")
+    elif was != now:
+        yield f"{path} was {json.dumps(was):.200}, and is {json.dumps(now):.200}"
+
+
+def check_store(binary: Path, archive: Path, name: str) -> Findings:
+    was = json.loads(gzip.decompress(archive.with_name(archive.name.replace(".tar", ".json")).read_bytes()))
+    if not was["event"]:
+        raise Failure("the record has no events")
+    return {name: list(differences(was, contents.show(binary, archive), ""))}
+
+
+def guarded(name: str, check: Callable[[], Findings]) -> Findings:
+    try:
+        return check()
+    except (Failure, OSError, subprocess.SubprocessError) as failure:
+        return {name: [f"stopped: {failure}"]}
+    except (LookupError, TypeError, ValueError) as error:
+        return {name: [f"stopped at output that it cannot read: {error!r}"]}
+
+
+def run(binary: Path, names: list[str], known: set[str]) -> int:
+    checks: dict[str, Callable[[], Findings]] = {
+        "tour": partial(check_output, binary, names),
+        "commands and keys": partial(check_input, binary, names),
+    }
+    for release in names:
+        checks[f"{release} sources"] = partial(check_sources, release)
+        for kind in sorted({"sqlite"} | {it.name.split(".")[0] for it in (HERE / release).glob("*.gz")}):
+            name = f"{release} {kind} store"
+            if kind == "postgres" and not postgres.programs() and os.environ.get("WARDKEEP_CI") != "1":
+                print(f"skipped {name}: PostgreSQL is not installed")
+            else:
+                checks[name] = partial(check_store, binary, HERE / release / f"{kind}.tar.gz", name)
+    with ThreadPoolExecutor(3) as pool:
+        results = {name: found for it in pool.map(guarded, checks, checks.values()) for name, found in it.items()}
+    failed = 0
+    for name, found in sorted(results.items()):
+        lines = [f"{name}: {finding}" for finding in found]
+        problems = [line for line in lines if line not in known]
+        stale = sorted(it for it in known if it.startswith(f"{name}: ") and it not in lines)
+        problems += [f"{it} (not any more: remove it from known-differences.txt)" for it in stale]
+        print("\n".join(f"FAILED {line}" for line in problems) or f"ok     {name}")
+        failed += bool(problems)
+    print(f"{len(results) - failed} passed, {failed} failed")
+    return 1 if failed else 0
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("binary", type=Path, help="the `wardkeep` to check")
+    binary = parser.parse_args().binary.resolve()
+    # Otherwise SIGTERM would leave daemons behind.
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    lines = (HERE / "known-differences.txt").read_text().splitlines()
+    return run(binary, releases(), {line for line in lines if line and not line.startswith("#")})
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,175 @@
+#!/usr/bin/env python3
+"""Upgrades a running cluster from the last release, under load and in both orders. See README.md."""
+
+import argparse
+import os
+import shutil
+import signal
+import subprocess
+import sys
+from collections.abc import Callable
+from functools import partial
+from pathlib import Path
+
+import build
+import fleet
+from lab import Failure, Lab, releases, wait_for
+from load import Load
+
+NODES = ("n1", "n2", "n3")
+
+PLAIN = """
+[[ward]]
+name = "plain"
+command = ["sh", "-c", "echo $$ >>$0.starts; echo started; exec sleep 3600", "NODE"]
+
+[[ward]]
+name = "held"
+command = ["sleep", "3600"]
+"""
+
+
+def expect(what: str, seen: object, wanted: object) -> None:
+    if seen != wanted:
+        raise Failure(f"{what}: {seen}, and not {wanted}")
+
+
+class Cluster:
+    """Daemons that run the file `wardkeep` of a lab, which an upgrade replaces as a package manager does."""
+
+    def __init__(self, lab: Lab, old: Path, nodes: tuple[str, ...], wards: str) -> None:
+        self.lab, self.nodes, self.wards = lab, nodes, wards
+        self.installed = lab.dir / "wardkeep"
+        self.install(old)
+
+    def install(self, binary: Path) -> None:
+        Path(shutil.copy(binary, self.lab.dir / "wardkeep.new")).replace(self.installed)
+
+    def start_nodes(self) -> None:
+        for node in self.nodes:
+            self.lab.write(f"{node}.toml", self.wards.replace("NODE", node))
+            self.lab.serve(node, f"serve node --name {node} --config {node}.toml", binary=self.installed)
+        self.lab.await_wards({f"{node}/{ward}": "running" for node in self.nodes for ward in ("plain", "held")})
+        self.lab.run("ward stop n1/held -y")
+
+    def starts(self, node: str) -> list[str]:
+        """The process IDs that the plain program of a node has had."""
+        return self.lab.read(f"{node}.starts").split()
+
+    def runs(self) -> dict[str, object]:
+        """What changes if a ward or its node is restarted."""
+        boots = {node["name"]: node["boot_id"] for node in self.lab.json("node ls")["nodes"]}
+        return {
+            name: (boots[ward["node"]], ward["state"], ward["incarnation"], ward["started_at"], ward["restarts"])
+            for name, ward in self.lab.wards().items()
+        }
+
+    def expect_same(self, before: dict[str, object], during: str, except_on: str = "") -> None:
+        for name, run in self.runs().items():
+            if name.partition("/")[0] != except_on:
+                expect(f"{name} after the upgrade of {during}", run, before[name])
+
+    def expect_upgraded(self, daemon: str) -> None:
+        if not os.path.samefile(f"/proc/{self.lab.daemons[daemon].pid}/exe", self.installed):
+            raise Failure(f"{daemon} still runs the old binary")
+
+    def upgrade_node(self, node: str) -> None:
+        before = self.runs()
+        self.lab.run(f"node restart {node} -y")
+        self.expect_upgraded(node)
+        self.lab.await_wards({f"{node}/plain": "running", "n1/held": "stopped"})
+        self.expect_same(before, node, except_on=node)
+
+    def upgrade_supervisor(self, load: Load) -> None:
+        before = self.runs()
+        self.lab.stop("supervisor")
+        load.await_progress(jobs=False)
+        self.lab.supervise("--data-dir data", binary=self.installed)
+        self.expect_upgraded("supervisor")
+        self.lab.await_wards({f"{node}/worker": "running" for node in self.nodes})
+        load.await_progress()
+        self.expect_same(before, "the supervisor")
+
+    def start_proxy(self, name: str) -> str:
+        address = self.lab.serve(name, "proxy", binary=self.installed)
+        health = f"health --address http://{address} --service test.Worker"
+        wait_for(f"{name} to serve", lambda: self.lab.attempt(health).returncode == 0)
+        return address
+
+
+def under_load(release: str, old: Path, new: Path, supervisor_first: bool) -> str:
+    with Lab(old) as lab:
+        cluster = Cluster(lab, old, NODES, PLAIN + fleet.WORKER.replace('grace = "100ms"', ""))
+        lab.binary = cluster.installed
+        lab.supervise("--data-dir data")
+        cluster.start_nodes()
+        lab.await_wards({f"{node}/worker": "running" for node in NODES})
+        with Load(release, lab.supervisor, cluster.start_proxy("old proxy")) as load:
+            load.await_progress()
+            cluster.install(new)
+            if supervisor_first:
+                cluster.upgrade_supervisor(load)
+            for node in NODES:
+                cluster.upgrade_node(node)
+                load.await_progress()
+            if not supervisor_first:
+                cluster.upgrade_supervisor(load)
+            before = cluster.runs()
+            load.move_to(cluster.start_proxy("new proxy"))
+            lab.stop("old proxy")
+            load.await_progress()
+        load.verify(lab.dir / "written")
+        cluster.expect_same(before, "the proxy")
+        for node in NODES:
+            expect(f"starts of {node}/plain, with the one that its node's restart causes", len(cluster.starts(node)), 2)
+        expect("problems in the end", lab.json("status")["problems"], [])
+        return f"{load.calls} calls, {len(load.jobs)} jobs"
+
+
+def old_node(old: Path, new: Path) -> str:
+    with Lab(new) as lab:
+        cluster = Cluster(lab, old, ("n1",), PLAIN)
+        lab.supervise("--data-dir data")
+        cluster.start_nodes()
+        os.kill(int(wait_for("n1/plain to start", lambda: cluster.starts("n1"))[0]), signal.SIGKILL)
+        wait_for("n1/plain to be restarted", lambda: len(cluster.starts("n1")) == 2)
+        error = wait_for("the error of n1/plain", lambda: lab.wards()["n1/plain"]["last_error_id"])
+        wait_for("the record of that error", lambda: lab.attempt(f"error show {error}").returncode == 0)
+        wait_for("the output of n1/plain", lambda: "started" in lab.run("ward logs n1/plain"))
+        lab.write("n1.toml", lab.read("n1.toml") + '[[ward]]\nname = "added"\ncommand = ["sleep", "3600"]\n')
+        for line in ("config apply n1", "ward restart n1/plain", "node drain n1", "node undrain n1"):
+            lab.run(f"{line} -y")
+        lab.await_wards({"n1/plain": "running", "n1/added": "running", "n1/held": "stopped"})
+        wait_for("n1/plain to be restarted on request", lambda: len(cluster.starts("n1")) == 3)
+        cluster.install(new)
+        cluster.upgrade_node("n1")
+        return "healed, operated and upgraded in place"
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("binary", type=Path, help="the `wardkeep` to upgrade to")
+    parser.add_argument("--old", type=Path, help="the `wardkeep` of the last release [default: build it]")
+    args = parser.parse_args()
+    # Otherwise SIGTERM would leave daemons behind.
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    *earlier, last = releases()
+    new, old = args.binary.resolve(), args.old.resolve() if args.old else build.binary_of(last)
+    cases: dict[str, Callable[[], str]] = {
+        f"from {last}, supervisor first": partial(under_load, last, old, new, supervisor_first=True),
+        f"from {last}, nodes first": partial(under_load, last, old, new, supervisor_first=False),
+    }
+    cases |= {f"a node of {release}": partial(old_node, build.binary_of(release), new) for release in earlier}
+    failed = 0
+    for name, case in cases.items():
+        try:
+            print(f"ok     {name}: {case()}", flush=True)
+        except (Failure, subprocess.SubprocessError) as failure:
+            print(f"FAILED {name}: {failure}", flush=True)
+            failed += 1
+    print(f"{len(cases) - failed} passed, {failed} failed")
+    return 1 if failed else 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())
