@@ -7,6 +7,7 @@ import gzip
 import json
 import re
 import shutil
+import socket
 import subprocess
 import sys
 import tempfile
@@ -45,7 +46,7 @@ def record(commit: str, binary: Path, into: Path) -> None:
         (into / f"{name}.json.gz").write_bytes(gzip.compress(shown.encode(), mtime=0))
 
 
-def refuse_local_paths(folder: Path) -> None:
+def refuse_local_names(folder: Path) -> None:
     local = [f"{path}/" for path in (ROOT, Path.home(), tempfile.gettempdir())] + ["/registry/src/"]
     for file in folder.iterdir():
         content = gzip.decompress(file.read_bytes()) if file.suffix == ".gz" else file.read_bytes()
@@ -54,6 +55,9 @@ def refuse_local_paths(folder: Path) -> None:
         content += b"".join(map(base64.b16decode, map(bytes.upper, re.findall(rb"\\\\x((?:[0-9a-f]{2})+)", content))))
         if found := re.search(b"(%s)[ -~]*" % "|".join(map(re.escape, local)).encode(), content):
             raise Failure(f"{file.name} has a path of this machine: {found[0].decode()}")
+        # A binary that asks the kernel directly gets past elsewhen.c.
+        if socket.gethostname() != "test-host" and f"@{socket.gethostname()}".encode() in content:
+            raise Failure(f"{file.name} has this machine's name; call it test-host in `unshare --uts`")
 
 
 def main() -> int:
@@ -67,7 +71,7 @@ def main() -> int:
     binary = args.binary.resolve() if args.binary else build.binary_of(commit)
     with tempfile.TemporaryDirectory() as new:
         record(commit, binary, Path(new))
-        refuse_local_paths(Path(new))
+        refuse_local_names(Path(new))
         shutil.rmtree(HERE / commit, ignore_errors=True)
         (HERE / commit).mkdir()
         for file in Path(new).iterdir():

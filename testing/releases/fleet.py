@@ -69,7 +69,10 @@ def make_history(lab: Lab) -> None:
     lab.run("ward stop n1/held -y --reason 'für später ✓'")
     lab.run("node drain n1 -y")
     lab.run("node undrain n1 -y")
-    wait_for("n1/stalling to stall", lambda: lab.wards()["n1/stalling"]["last_error_id"])
+    wait_for("n1/stalling to stall", lambda: "stalled" in (it["verdict"] for it in lab.json("events")["events"]))
+    # Early releases, which have no page, make no error of a stall.
+    if lab.has("web"):
+        wait_for("the error of the stall", lambda: lab.wards()["n1/stalling"]["last_error_id"])
     lab.await_wards({"n1/crashing": "quarantined", "n1/stalling": "stopped", "n1/held": "stopped"})
 
 

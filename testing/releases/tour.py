@@ -17,12 +17,24 @@ TOPICS = ("exits", "json", "metrics", "routes")
 # Fields whose values are words that scripts compare with.
 WORDS = {"action", "code", "kind", "priority", "restart", "state", "strategy", "stream", "verdict"}
 
+# Values that are no promise, or that only a busy machine causes.
+BY_CHANCE = {"", "node_verdict", "unreachable", "runtime_stalled"}
+
+# For releases that have jobs. Every call has this header, so every call has a tenant.
 SUPERVISOR = """
+tenant_header = "content-type"
+
+[[service]]
+name = "worker"
+concurrency = 2
+
 [[notify]]
 command = ["sh", "-c", "cat >>notified"]
 after = "100ms"
 pause = "100ms"
 """
+
+CALLERS = ("caller-1", "caller-2")
 
 LISTS = ["node ls", "ward ls", "group ls", "error ls", "events", "ward logs n1/steady", "config apply --dry-run"]
 DOCUMENTS = ["status", "node show n1", "ward show n1/steady", "ward show n1/crashing", "group show inner", "health"]
@@ -41,7 +53,7 @@ def fields(value: Any, path: str = "") -> Iterator[str]:
         yield from (line for key, inner in value.items() for line in fields(inner, f"{path}.{key}"))
     elif isinstance(value, list):
         yield from (line for inner in value for line in fields(inner, f"{path}[]"))
-    elif isinstance(value, str) and path.rpartition(".")[2] in WORDS and "events[]" not in path:
+    elif isinstance(value, str) and value not in BY_CHANCE and path.rpartition(".")[2] in WORDS:
         yield f'{path} can be "{value}"'
     if value is not None:
         types = {dict: "an object", list: "an array", str: "a string", bool: "a boolean", int: "an integer"}
@@ -63,6 +75,9 @@ class Tour:
         schemas = set()
         for document in (it for it in documents if isinstance(it, dict) and "schema" in it):
             schemas.add(document["schema"])
+            if document["schema"] == "wardkeep.status/v1":
+                # Which events are the latest depends on timing. `events` shows them all.
+                document["events"].clear()
             self.seen["json"] |= {f"{document['schema']} {it}" for it in fields(document) if it.startswith(".")}
         return schemas
 
@@ -81,7 +96,7 @@ class Tour:
             self.step(line, "without a supervisor")
         lab.write("wrong.toml", "no_such_key = 1")
         self.step("serve node --config wrong.toml --listen {nowhere}")
-        lab.write("supervisor.toml", SUPERVISOR * lab.has("web"))
+        lab.write("supervisor.toml", SUPERVISOR * self.has_jobs)
         lab.supervise("--config supervisor.toml --data-dir data", self.http)
         self.step("status", "when all is well")
         lab.write("n1.toml", fleet.node_file(lab))
@@ -98,6 +113,7 @@ class Tour:
             self.names["proxy"] = lab.serve("proxy", f"proxy --service test.Worker {ports}")
             call = f"""call test.Worker/Read '"x"' --address http://{self.names["proxy"]}"""
             wait_for("a call through the proxy", lambda: lab.attempt(call).returncode == 0)
+            self.seen["routes"] |= web.grpc_web(self.proxy_web)
         if lab.has("web"):
             self.note(wait_for("a notification", lambda: re.search(".*ward_gave_up.*\n", lab.read("notified")))[0])
         # Nodes report figures a while after the event. Early releases have no `cpu_cores`.
@@ -106,11 +122,28 @@ class Tour:
             lambda: (lab.wards()["n1/steady"]["usage"] or {"cpu_cores": None}).get("cpu_cores", 0) is not None,
         )
         if self.has_jobs:
-            wait_for("the job that hangs to be reported", lambda: lab.wards()["n1/worker"]["oldest_work_ms"])
+            # With the job that hangs, one of these fills the worker, and the other one waits.
+            for name in CALLERS:
+                lab.start(name, f"""call test.Worker/Read '"hang"' --address http://{self.names["n1"]} --timeout 1h""")
+            wait_for("a call that waits", lambda: (lab.wards()["n1/worker"]["calls"] or {}).get("tenants"))
+            wait_for("work in progress", lambda: lab.wards()["n1/worker"]["oldest_work_ms"])
         lab.write("n2.toml", lab.read("n2.toml") + '\ngrace = "1s"')
 
+    def verdicts(self) -> int:
+        """Waits until all nodes are healthy, and counts how often one was not. On a busy machine they can be late."""
+        lab = self.lab
+        wait_for("healthy nodes", lambda: all(it["verdict"] == "healthy" for it in lab.json("node ls")["nodes"]))
+        return sum(event["kind"] == "node_verdict" for event in lab.json("events")["events"])
+
+    def look_undisturbed(self) -> bool:
+        before = self.verdicts()
+        self.look()
+        return self.verdicts() == before
+
     def look(self) -> None:
-        lists, documents = LISTS.copy(), [*DOCUMENTS, "error show {error}", "error show {stall}"]
+        lists, documents = LISTS.copy(), [*DOCUMENTS, "error show {error}"]
+        if self.names["stall"]:
+            documents += ["error show {stall}"]
         if self.has_jobs:
             lists += ["job ls", "job queues"]
             documents += ["job show {first}", "job show {invalid}", "ward show n1/worker"]
@@ -122,7 +155,7 @@ class Tour:
         self.seen["routes"] |= web.routes("supervisor", self.http, self.names)
         if self.has_proxy:
             self.seen["metrics"] |= web.metrics("proxy", self.proxy_http)
-            self.seen["routes"] |= web.routes("proxy", self.proxy_http, self.names) | web.grpc_web(self.proxy_web)
+            self.seen["routes"] |= web.routes("proxy", self.proxy_http, self.names)
 
     def finish(self) -> None:
         lab = self.lab
@@ -150,6 +183,8 @@ class Tour:
             self.certificates()
 
     def change_jobs(self) -> None:
+        for name in CALLERS:
+            self.lab.kill(name)
         self.step("""job add test.Worker/Read '"x"'""")
         self.step("""job add test.Worker/Read '"x"' --wait""")
         self.step("""job add test.Worker/Read '"invalid"' --wait""")
@@ -194,6 +229,6 @@ def take(binary: Path) -> dict[str, set[str]]:
     with Lab(binary) as lab:
         tour = Tour(lab)
         tour.begin()
-        tour.look()
+        wait_for("a look at healthy nodes", tour.look_undisturbed)
         tour.finish()
         return tour.seen
