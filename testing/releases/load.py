@@ -95,9 +95,12 @@ class Load:
         return call(request(**fields), timeout=PATIENCE, wait_for_ready=True)
 
     def add_job(self) -> None:
-        """Adds a job that must not be repeated. It is slow, so some are running at each step of an upgrade."""
+        """Adds a slow job, so some run at each step of an upgrade. Those in the queue `once` must not be repeated."""
         job_id, request = str(uuid.uuid4()), f"slow-{next(self.numbers)}"
-        job = {"id": job_id, "method": "test.Worker/Write", "request": StringValue(value=request).SerializeToString()}
+        once = len(self.jobs) % 2 == 0
+        job: dict[str, Any] = {"id": job_id, "request": StringValue(value=request).SerializeToString()}
+        job |= {"method": "test.Worker/Write", "queue": "once"} if once else {"method": "test.Worker/Read"}
+        job["repeatable"] = not once
         while not self.ended.is_set():
             try:
                 self.ask("AddJobs", jobs=[job])
@@ -107,6 +110,7 @@ class Load:
                     raise
             else:
                 self.jobs[job_id] = request
+                self.writes += [request] * once
                 return
 
     def await_progress(self, jobs: bool = True) -> None:
@@ -128,6 +132,6 @@ class Load:
             if StringValue.FromString(record.reply).value != request.upper():
                 raise Failure(f"the job {request} has no correct reply: {record.job.why} {record.job.error.what}")
         runs = Counter(written.read_text().split())
-        for request in [*self.writes, *self.jobs.values()]:
+        for request in self.writes:
             if runs[request] != 1:
                 raise Failure(f"{request} was carried out {runs[request]} times")

@@ -18,6 +18,9 @@ from load import Load
 
 NODES = ("n1", "n2", "n3")
 
+# On a busy machine, a node that is only late would count as unreachable, and its jobs as lost.
+SUPERVISOR = 'pulse_interval = "3s"\nsilence_ceiling = "30s"'
+
 PLAIN = """
 [[ward]]
 name = "plain"
@@ -41,6 +44,7 @@ class Cluster:
         self.lab, self.nodes, self.wards = lab, nodes, wards
         self.installed = lab.dir / "wardkeep"
         self.install(old)
+        lab.write("supervisor.toml", SUPERVISOR)
 
     def install(self, binary: Path) -> None:
         Path(shutil.copy(binary, self.lab.dir / "wardkeep.new")).replace(self.installed)
@@ -84,7 +88,7 @@ class Cluster:
         before = self.runs()
         self.lab.stop("supervisor")
         load.await_progress(jobs=False)
-        self.lab.supervise("--data-dir data", binary=self.installed)
+        self.lab.supervise("--config supervisor.toml --data-dir data", binary=self.installed)
         self.expect_upgraded("supervisor")
         self.lab.await_wards({f"{node}/worker": "running" for node in self.nodes})
         load.await_progress()
@@ -101,7 +105,7 @@ def under_load(release: str, old: Path, new: Path, supervisor_first: bool) -> st
     with Lab(old) as lab:
         cluster = Cluster(lab, old, NODES, PLAIN + fleet.WORKER.replace('grace = "100ms"', ""))
         lab.binary = cluster.installed
-        lab.supervise("--data-dir data")
+        lab.supervise("--config supervisor.toml --data-dir data")
         cluster.start_nodes()
         lab.await_wards({f"{node}/worker": "running" for node in NODES})
         with Load(release, lab.supervisor, cluster.start_proxy("old proxy")) as load:
@@ -109,15 +113,22 @@ def under_load(release: str, old: Path, new: Path, supervisor_first: bool) -> st
             cluster.install(new)
             if supervisor_first:
                 cluster.upgrade_supervisor(load)
+            # A job that meets the restart of its node can end with an unknown outcome. If it must not be repeated, it
+            # is dead then. So the docs tell users to pause such queues.
+            lab.run("job pause once")
+            wait_for("the running jobs to end", lambda: not lab.json("job ls --queue once --state running")["jobs"])
             for node in NODES:
                 cluster.upgrade_node(node)
                 load.await_progress()
+            lab.run("job resume once")
             if not supervisor_first:
                 cluster.upgrade_supervisor(load)
             before = cluster.runs()
             load.move_to(cluster.start_proxy("new proxy"))
             lab.stop("old proxy")
             load.await_progress()
+        events = lab.json("events")["events"]
+        expect("verdicts on nodes", [(it["node"], it["text"]) for it in events if it["kind"] == "node_verdict"], [])
         load.verify(lab.dir / "written")
         cluster.expect_same(before, "the proxy")
         for node in NODES:
@@ -129,7 +140,7 @@ def under_load(release: str, old: Path, new: Path, supervisor_first: bool) -> st
 def old_node(old: Path, new: Path) -> str:
     with Lab(new) as lab:
         cluster = Cluster(lab, old, ("n1",), PLAIN)
-        lab.supervise("--data-dir data")
+        lab.supervise("--config supervisor.toml --data-dir data")
         cluster.start_nodes()
         os.kill(int(wait_for("n1/plain to start", lambda: cluster.starts("n1"))[0]), signal.SIGKILL)
         wait_for("n1/plain to be restarted", lambda: len(cluster.starts("n1")) == 2)
