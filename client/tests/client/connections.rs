@@ -186,6 +186,7 @@ fn resident() -> usize {
 
 /// Each call has one losing attempt, whose handler has started when the winner answers.
 async fn losers_cost_nothing(in_flight: usize, in_band: bool) {
+    wardkeep_kit::alone();
     let Some(()) = wardkeep_kit::own_process() else { return };
     let (ring, calls) = (Ring::default(), calls());
     let (at_slow, at_fast) = (ring.clone(), ring.clone());
@@ -282,6 +283,7 @@ async fn losers_that_are_withdrawn_close_no_connection_512_at_a_time() {
 /// accepted.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn close_races_close_no_connection() {
+    wardkeep_kit::alone();
     let (a, b) = (Puppet::good("a").await, Puppet::good("b").await);
     // Send both copies, however busy the machine is.
     let limits = HedgingLimits::default().step_down(false);

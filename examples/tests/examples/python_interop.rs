@@ -46,7 +46,7 @@ async fn a_python_peer_calls_a_node_and_reads_its_errors() {
 }
 
 #[tokio::test]
-async fn a_python_peer_reads_each_kind_of_error_500_times_out_of_500() {
+async fn a_python_peer_reads_each_kind_of_error_every_time() {
     // With logging, the huge errors would write a gigabyte. On a slow machine, the script overloads the ward.
     run("errors.py", &["--unlimited"], "off").await;
 }

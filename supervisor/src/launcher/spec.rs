@@ -14,7 +14,7 @@ pub(crate) fn check_shared(launches: &[Launch]) -> Result<(), String> {
     let Some(child) = launches.iter().find(|launch| launch.how == LaunchKind::Process) else { return Ok(()) };
     Err(format!(
         "node {}: with a shared store, a node cannot be a child of one supervisor; start it with systemd or in a \
-         container, and replace `launch` by `launcher` or `container`",
+         container, and replace `launch` by `command` or `container`",
         child.node
     ))
 }

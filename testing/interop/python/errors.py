@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Reads all kinds of errors that a `trouble` node returns, 500 times each.
+"""Reads all kinds of errors that a `trouble` node returns, 100 times each, or 500 times with WARDKEEP_LONG=1.
 
     python3 errors.py 127.0.0.1:7500
 
@@ -10,6 +10,7 @@ arguments are wrong.
 """
 
 import concurrent.futures
+import os
 import sys
 import tempfile
 import time
@@ -19,7 +20,7 @@ import grpc
 
 from check import ERROR_ID_KEY, PATIENCE, SERVICE, Failed, Peer, expect, generate, read_well_formed, require
 
-CALLS = 500
+CALLS = 500 if os.environ.get("WARDKEEP_LONG") == "1" else 100
 IN_FLIGHT = 16
 KB = 1024
 SIBLINGS = 200
