@@ -21,7 +21,6 @@ readonly OURS=wardkeep-trouble-test-$$
 # Time limit for anything that is started here to become ready, in tenths of a second.
 readonly PATIENCE=300
 
-export CARGO_INCREMENTAL=0
 unset WARDKEEP_SUPERVISOR WARDKEEP_LOG_FORMAT RUST_LOG
 
 # ------------------------------------------------------------------------------------------- the builds
