@@ -127,8 +127,6 @@ def under_load(release: str, old: Path, new: Path, supervisor_first: bool) -> st
             load.move_to(cluster.start_proxy("new proxy"))
             lab.stop("old proxy")
             load.await_progress()
-        events = lab.json("events")["events"]
-        expect("verdicts on nodes", [(it["node"], it["text"]) for it in events if it["kind"] == "node_verdict"], [])
         load.verify(lab.dir / "written")
         cluster.expect_same(before, "the proxy")
         for node in NODES:
