@@ -73,6 +73,8 @@ async fn in_browser(args: &[&str]) {
 
 #[tokio::test]
 async fn the_page_shows_causes_and_lets_only_its_user_act() {
+    // It waits for a leak to be found. On a busy machine, a node measures its programs too rarely for that.
+    wardkeep_kit::alone();
     in_browser(&[]).await;
 }
 
