@@ -13,7 +13,9 @@ use wardkeep_proto::v1::Fate;
 use crate::{Cost, HedgingLimits, Member, ReplicatedBuilder, WellFormedLayer, connection::withdrawal};
 
 // A type alias cannot stand for a trait or for the constructor of a tuple struct. So these two give no warning.
+// Without `deprecated`, cargo-semver-checks takes a trait with a hidden name for sealed.
 #[doc(hidden)]
+#[deprecated(note = "use `CallObserver` and `wardkeep_proto::checked::Checked`")]
 pub use {crate::CallObserver as Observe, wardkeep_proto::checked::Checked};
 
 #[doc(hidden)]

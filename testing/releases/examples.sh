@@ -5,10 +5,11 @@ set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 
 readonly RELEASE=62448541 TODAY=$PWD
-# The target directory is that of api.sh, so that the two share what they can.
+# The target directory is that of api.sh, so that the two share what they can. Build scripts of dependencies
+# watch RUSTC_BOOTSTRAP, so it has to be the same, too.
 WORK=$(realpath -m "${CARGO_TARGET_DIR:-target}/ci/api")
 readonly WORK OLD=$WORK/examples
-export CARGO_TARGET_DIR=$WORK/target CARGO_PROFILE_DEV_DEBUG=false CARGO_INCREMENTAL=0
+export CARGO_TARGET_DIR=$WORK/target CARGO_PROFILE_DEV_DEBUG=false CARGO_INCREMENTAL=0 RUSTC_BOOTSTRAP=1
 
 rm -rf "$OLD"
 mkdir -p "$OLD"
