@@ -410,12 +410,13 @@ impl NodeRecord {
     pub(crate) fn apply_usages(&mut self, usages: v1::Usages, window: Duration) {
         for measured in usages.wards {
             let Some(known) = self.wards.get_mut(&measured.slot) else { continue };
-            known.ward.calls = measured.calls.map(|calls| v1::CallLoad {
-                refusing_since: self.clock.to_local(calls.refusing_since),
-                ..calls
-            });
-            let before = known.ward.usage.take();
+            // A program that serves has both, but they are measured at different times.
+            if let Some(calls) = measured.calls {
+                let refusing_since = self.clock.to_local(calls.refusing_since);
+                known.ward.calls = Some(v1::CallLoad { refusing_since, ..calls });
+            }
             let Some(mut usage) = measured.usage else { continue };
+            let before = known.ward.usage.take();
             usage.at = self.clock.to_local(usage.at);
             usage.cpu_cores = before.and_then(|before| cores(&before, &usage));
             let (since, trend) =

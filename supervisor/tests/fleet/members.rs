@@ -249,3 +249,24 @@ async fn a_ward_that_was_replaced_while_its_node_was_disconnected_starts_a_new_c
     })
     .await;
 }
+
+#[tokio::test]
+async fn the_memory_and_the_calls_of_a_ward_are_both_kept_although_they_come_apart() {
+    with(quick(), async |sup| {
+        let (node, _) = FakeNode::attend(&sup, hello("n", &["w"])).await.unwrap();
+        let _reporter = node.keep_reporting();
+        let measured = v1::WardUsage { incarnation: 1, ..Default::default() };
+        let memory = |resident_bytes| {
+            let usage = Some(v1::ProcessUsage { resident_bytes, ..Default::default() });
+            Up::Usages(v1::Usages { wards: vec![v1::WardUsage { usage, ..measured.clone() }] })
+        };
+        node.send(memory(1)).await;
+        let calls = Some(v1::CallLoad::default());
+        node.send(Up::Usages(v1::Usages { wards: vec![v1::WardUsage { calls, ..measured.clone() }] })).await;
+        assert!(sup.ward("n", "w", |ward| ward.calls.is_some()).await.usage.is_some());
+        node.send(memory(2)).await;
+        let newer = |ward: &v1::Ward| ward.usage.as_ref().is_some_and(|usage| usage.resident_bytes == 2);
+        assert!(sup.ward("n", "w", newer).await.calls.is_some());
+    })
+    .await;
+}
