@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Installs what the steps of .ci/run need. That script reads this file.
+# Installs what the steps of .ci/run need. That script and testing/releases/api.sh read this file.
 
 # Debian's packages, each after a program or folder that shows that it is installed.
 readonly PACKAGES=(
@@ -28,6 +28,7 @@ install_tools() {
   cargo_deny
   if [[ $1 == true ]]; then
     cargo_deb
+    cargo_semver_checks
     oldest_rust
   fi
 }
@@ -65,8 +66,9 @@ tool() {
   local program=$CACHE/$1-$2/bin/$1
   if [[ ! -x $program ]] && ! from_conda "$1" "$2"; then
     echo "building $1 $2, once" >&2
+    # A manifest may optimise all dependencies even in a debug build, which takes far longer than our use of the tool.
     CARGO_PROFILE_DEV_DEBUG=false cargo install "$1" --version "$2" --debug --locked --quiet \
-      --root "$CACHE/$1-$2" --target-dir "$WORK/$1" >&2 || return
+      --config 'profile.dev.package."*".opt-level=0' --root "$CACHE/$1-$2" --target-dir "$WORK/$1" >&2 || return
     rm -rf "${WORK:?}/$1"
   fi
   echo "$program"
@@ -78,6 +80,11 @@ cargo_deny() {
 
 cargo_deb() {
   tool cargo-deb 3.8.0
+}
+
+# It must read the rustdoc JSON of your toolchain. This version reads that of Rust 1.95.
+cargo_semver_checks() {
+  tool cargo-semver-checks 0.51.0
 }
 
 # Prints the folder with cargo and rustc of the oldest Rust that we support, and installs it first if needed.

@@ -2,31 +2,25 @@
 # Compares the Rust API of the published crates with the newest release in programs/main.rs. Fails on every
 # change that cargo-semver-checks does not allow in a minor release, unless api-RELEASE.allowed lists it.
 #
-# You need the git history and Python 3. The first run builds cargo-semver-checks into your cache.
+# You need the git history and Python 3. The first run installs cargo-semver-checks into your cache.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 
-# It must read the rustdoc JSON of your toolchain. This version reads that of Rust 1.95.
-readonly VERSION=0.51.0
-readonly TOOL=${XDG_CACHE_HOME:-$HOME/.cache}/wardkeep-ci/cargo-semver-checks-$VERSION
 RELEASE=$(sed -n 's/^mod release_\(.*\);$/\1/p' testing/releases/programs/main.rs | tail -n 1)
 WORK=$(realpath -m "${CARGO_TARGET_DIR:-target}/ci/api")
 BASELINE=$WORK/$RELEASE-$(rustc --version | cut -d ' ' -f 2)
 readonly RELEASE WORK BASELINE ALLOWED=testing/releases/api-$RELEASE.allowed
+
+# shellcheck source=.ci/tools.sh
+source .ci/tools.sh
+TOOL=$(cargo_semver_checks)
+readonly TOOL
 
 export CARGO_TARGET_DIR=$WORK/target CARGO_PROFILE_DEV_DEBUG=false CARGO_INCREMENTAL=0
 
 fail() {
   echo "$*" >&2
   exit 1
-}
-
-install_tool() {
-  echo "building cargo-semver-checks $VERSION, once"
-  # Its manifest optimises all dependencies even in a debug build, which takes far longer than the check.
-  cargo install cargo-semver-checks --version "$VERSION" --locked --debug --quiet \
-    --config 'profile.dev.package."*".opt-level=0' --root "$TOOL" --target-dir "$WORK/tool"
-  rm -rf "$WORK/tool"
 }
 
 # Prints each published crate of the workspace in a directory, followed by its features.
@@ -74,7 +68,7 @@ document_release() {
 # Prints a line for each finding in a crate: CRATE LINT ITEM. The item ends with its file.
 findings() {
   local json=${1//-/_}.json log=$WORK/$1.log status=0
-  "$TOOL/bin/cargo-semver-checks" semver-checks --release-type minor --color never \
+  "$TOOL" semver-checks --release-type minor --color never \
     --baseline-rustdoc "$BASELINE/json/$json" --current-rustdoc "$WORK/current/$json" >"$log" 2>&1 || status=$?
   [[ $status != 0 ]] || return 0
   # 100 means that it has found something.
@@ -118,7 +112,6 @@ judge() {
 }
 
 git cat-file -e "$RELEASE^{commit}" || fail "commit $RELEASE is missing; run \`git fetch --unshallow\`"
-[[ -x $TOOL/bin/cargo-semver-checks ]] || install_tool
 [[ -d $BASELINE/json ]] || document_release
 document . "$WORK/current"
 while read -r crate _; do
