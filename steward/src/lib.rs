@@ -22,7 +22,12 @@
 //! * **Groups nest.** If a group gives up, or shuts down because its significant members have ended, its
 //!   parent treats it as a member that ended. If the outermost group gives up, its wards are quarantined.
 //! * **Healthy work is kept.** If a node reconnects with the same boot ID, its wards keep running. Wards that
-//!   an operator stopped or the steward quarantined stay down until an operator starts them.
+//!   an operator stopped stay down until an operator starts them.
+//! * **A quarantine** lasts until an operator lifts it, or, [with retries](Steward::with_retries), until a try
+//!   succeeds.
+//! * **Each start keeps the order** of `rest_for_one` groups and of [`WardRules::after`].
+//! * **Results are judged among [`Siblings`].** The host feeds them, and has the steward
+//!   [replace](Steward::replace) a ward that they convict.
 //! * **The steward suspects itself first.** Time in which the steward was late does not count as silence of a
 //!   node. If most nodes fall silent together, all of them get twice the time.
 //!
@@ -48,6 +53,7 @@
 #![forbid(unsafe_code)]
 
 mod decide;
+mod siblings;
 mod slots;
 mod state;
 mod steward;
@@ -56,6 +62,7 @@ mod types;
 
 pub use crate::{
     decide::{plan::START_PATIENCE, tree::MAX_DEPTH, ward::REPEAT_AFTER},
+    siblings::{Evidence, Siblings, Standing, Symptom},
     slots::Slots,
     state::{
         ESCALATION_PATIENCE, GOODBYE_PATIENCE, GroupEnd, MOST_DECIDED, Memory, Rest, Resume, WardMemory,

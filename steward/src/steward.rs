@@ -14,11 +14,12 @@ use std::{
 };
 
 use crate::{
+    decide::{order::Wait, retry::Tries},
     state::{Group, Memory, Node, Origin, Table, Ward, seconds},
     timing::{Agenda, Alarms, Budget, Detector, Key, NEVER, SUSPICION_PHI, deviations, nanos},
     types::{
-        Action, Asked, Cause, Config, Event, GroupSpec, GroupView, NodeName, NodeView, Note, PERIOD, Reach,
-        Time, Verdict, WardId, WardSpec, WardView, What,
+        Action, Asked, Cause, Config, Event, GroupSpec, GroupView, Member, NodeName, NodeView, Note, PERIOD,
+        Reach, Retry, Time, Verdict, WardId, WardRules, WardSpec, WardView, What,
     },
 };
 
@@ -66,6 +67,17 @@ pub struct Steward {
     pub(crate) memory: Memory,
     /// When any node of the fleet was last restarted by escalation.
     pub(crate) escalated: Option<Time>,
+    /// Only of wards whose rules differ from the default.
+    pub(crate) rules: BTreeMap<WardId, WardRules>,
+    /// Starts that wait for another ward.
+    pub(crate) waits: BTreeMap<WardId, Wait>,
+    /// Whether quarantined wards are tried again.
+    pub(crate) retries: bool,
+    pub(crate) tries: BTreeMap<Member, Tries>,
+    /// Tries whose wake-up time must be recomputed.
+    pub(crate) touched_tries: BTreeSet<Member>,
+    /// Tries that another steward has planned, until their wards appear.
+    pub(crate) expected_retries: BTreeMap<Member, Retry>,
 }
 
 impl Steward {
@@ -95,6 +107,12 @@ impl Steward {
             out: Vec::new(),
             memory: Memory::default(),
             escalated: None,
+            rules: BTreeMap::new(),
+            waits: BTreeMap::new(),
+            retries: false,
+            tries: BTreeMap::new(),
+            touched_tries: BTreeSet::new(),
+            expected_retries: BTreeMap::new(),
         }
     }
 
@@ -129,10 +147,21 @@ impl Steward {
     /// Handles an event and returns the actions to carry out, in this order. If `now` is earlier than in the
     /// last step, the time of the last step is used.
     pub fn step(&mut self, now: Time, event: Event) -> Vec<Action> {
+        self.step_with(now, |steward| steward.handle(event))
+    }
+
+    /// Restarts a running ward because of its results. This uses the restart budget of the fleet, but does not count
+    /// towards the ward's own limit. Like [`step`](Self::step), it returns what to do. There is no [`Action::Stop`]
+    /// among that if the budget is spent, or if the ward does not run or is temporary.
+    pub fn replace(&mut self, now: Time, ward: &WardId, cause: Cause) -> Vec<Action> {
+        self.step_with(now, |steward| steward.replace_ward(ward, cause))
+    }
+
+    fn step_with(&mut self, now: Time, handle: impl FnOnce(&mut Self)) -> Vec<Action> {
         let now = now.max(self.now);
         self.compensate_lateness(now);
         self.now = now;
-        self.handle(event);
+        handle(self);
         self.settle();
         mem::take(&mut self.out)
     }
@@ -226,6 +255,7 @@ impl Steward {
     pub(crate) fn ward_mut(&mut self, id: &WardId) -> Option<&mut Ward> {
         let place = self.wards.place(id)?;
         self.touch(place);
+        self.touch_tries(id);
         let ward = self.wards.at_mut(place)?;
         let mut next = ward.shared_spec.group.as_ref();
         while let Some(name) = next {
@@ -317,6 +347,7 @@ impl Steward {
                         self.wake_node(&name);
                         self.touched_nodes.insert(name);
                     }
+                    Key::Retry(unit) => self.wake_tries(unit),
                 }
             }
             self.wake_wards();
@@ -325,8 +356,9 @@ impl Steward {
                 let wake = self.drive(&group);
                 self.agenda.set(Key::Group(group), wake);
             }
+            self.end_waits();
             self.reindex();
-            if self.first_due().is_none_or(|at| at > self.now) {
+            if self.dirty.is_empty() && self.first_due().is_none_or(|at| at > self.now) {
                 break;
             }
         }
@@ -400,6 +432,7 @@ impl Steward {
                 self.set_alarm(place, wake);
             }
         }
+        self.reindex_tries();
         for name in mem::take(&mut self.touched_nodes) {
             let at = self.node_wake(&name);
             self.agenda.set(Key::Node(name), at);

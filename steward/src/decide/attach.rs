@@ -72,6 +72,7 @@ impl Steward {
     fn adopt(&mut self, reports: Vec<(WardId, WardReport, bool)>) {
         let mut missed = Missed::new();
         let ids: Vec<_> = reports.iter().map(|(id, ..)| id.clone()).collect();
+        reports.iter().for_each(|(id, report, _)| self.recall_retry(id, report.phase));
         for (id, report, known) in reports {
             match report.phase {
                 Phase::Starting | Phase::Running | Phase::Stopping => self.adopt_live(&id, &report),
@@ -227,6 +228,9 @@ impl Steward {
             ward.verdict = Verdict::Healthy;
         }
         let ends = phase == Phase::Stopping && ward.order.is_none();
+        if !report.held && !stopping {
+            self.adopt_try(id);
+        }
         self.wards.mark_alive(id, active_now);
         if !ends {
             self.enforce(id);
@@ -244,6 +248,9 @@ impl Steward {
             (known && ward.live, same && ward.phase == Phase::Starting && !ward.live);
         let order = ward.order.take();
         (ward.incarnation, ward.live) = (report.incarnation, false);
+        if !same || was_live {
+            ward.is_done = report.incarnation > 0 && !report.failed && !report.held && order.is_none();
+        }
         ward.clear_work();
         let wanted = ward.pending.as_ref().is_some_and(|pending| pending.free);
         if report.phase == Phase::Quarantined && ward.intent == Intent::Up && !wanted {
@@ -277,6 +284,9 @@ impl Steward {
             let cause = Cause::because("its node connected");
             match self.will_start(id) {
                 true => self.wait(id, Pending { due: None, cause, free: false, ticket: None }),
+                false if self.first_awaited(id, self.now).is_some() => {
+                    self.wait(id, Pending { due: Some(self.now), cause, free: true, ticket: None });
+                }
                 false => self.start(id, cause, false),
             }
         }

@@ -26,6 +26,9 @@ impl Steward {
             self.end_ward(id);
         } else if self.groups.get(&name).is_some_and(|group| group.gave_up) {
             self.gave_up_before(&name, id, cause);
+        } else if let Some(name) = self.names_of_groups(id).pop().filter(|_| self.is_on_trial(id)) {
+            self.quarantine_group(&name, 0, id, &cause);
+            self.end_group(&name, GroupStop { how: Ending::GaveUp { recent: 0 }, ward: id.clone() }, cause);
         } else if !self.is_end_expected(id, &cause) {
             self.member_failed(&name, &Member::Ward(id.clone()), id, cause);
         }
@@ -34,10 +37,11 @@ impl Steward {
     /// Handles the failure of a ward without a group. Each has its own restart limit and backoff, and if the
     /// steward gives up, only that ward is quarantined.
     fn failed_alone(&mut self, id: &WardId, cause: Cause) {
-        let (now, seed, at) = (self.now, self.config.seed, self.out.len());
+        let (now, seed, at, on_trial) = (self.now, self.config.seed, self.out.len(), self.is_on_trial(id));
         let Some(failures) = self.ward_mut(id).map(|ward| ward.failures_mut()) else { return };
-        let recent = failures.restarts.add(now, PERIOD);
-        if recent > INTENSITY {
+        let recent = if on_trial { 0 } else { failures.restarts.add(now, PERIOD) };
+        if on_trial || recent > INTENSITY {
+            self.plan_retry(Member::Ward(id.clone()));
             let reach = Reach { ends: vec![id.clone()], ..Reach::default() };
             self.note_reach(at, id, What::WardGaveUp { recent }, cause, reach);
             return self.quarantine(id);
@@ -286,7 +290,7 @@ impl Steward {
         }
     }
 
-    /// Handles too many restarts in a group. The outermost group gives up for good. For a nested one, the
+    /// Handles too many restarts in a group. The outermost group gives up. For a nested one, the
     /// parent decides.
     fn give_up(&mut self, name: &Arc<str>, recent: u32, ward: &WardId, cause: Cause) {
         let inner = self.groups.get(name).is_some_and(|group| group.parent.is_some());
@@ -301,17 +305,22 @@ impl Steward {
     }
 
     /// Quarantines all wards of a group except those that an operator stopped. If the group has a parent, a
-    /// restart of the parent as a whole starts them again. Otherwise an operator has to start them.
+    /// restart of the parent as a whole starts them again. Otherwise a try or an operator does.
     pub(crate) fn quarantine_group(&mut self, name: &Arc<str>, recent: u32, ward: &WardId, cause: &Cause) {
         let inner = self.groups.get(name).is_some_and(|group| group.parent.is_some());
         let what = What::GroupGaveUp { group: name.clone(), recent };
-        let ends =
-            |ward: &Ward| if inner { ward.intent == Intent::Ended } else { ward.intent != Intent::Down };
+        let is_retried = !inner && self.plan_retry(Member::Group(name.clone()));
+        // A try must not start a ward that only an operator may start.
+        let is_spared = |ward: &Ward| {
+            ward.intent == Intent::Down
+                || is_retried && ward.intent == Intent::Resting && ward.spec().manual_start
+        };
+        let ends = |ward: &Ward| if inner { ward.intent == Intent::Ended } else { !is_spared(ward) };
         let reach = self.reach_of_rest(name, ends);
         self.note_reach(self.out.len(), ward, what, cause.clone(), reach);
         self.change_groups(&self.subtree(name), |group| group.gave_up = true);
         for id in self.wards_in(name) {
-            let Some(ward) = self.wards.get(&id).filter(|ward| ward.intent != Intent::Down) else { continue };
+            let Some(ward) = self.wards.get(&id).filter(|ward| !is_spared(ward)) else { continue };
             let (ended, down) = (ward.intent == Intent::Ended, ward.is_down());
             match inner {
                 false => self.quarantine(&id),

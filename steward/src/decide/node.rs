@@ -302,6 +302,7 @@ impl Steward {
         self.cancel_pending(id);
         self.drop_from_plans(id);
         self.ward_mut(id);
+        self.rules.remove(id);
         // The place may be used for another ward, so no list may keep it.
         let Some(place) = self.wards.place(id) else { return };
         if let Some(node) = self.nodes.get_mut(&id.node) {

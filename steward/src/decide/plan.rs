@@ -14,7 +14,8 @@ use crate::{
 };
 
 /// How long a plan waits for a ward to be ready. After that it starts the next one anyway, so that a ward
-/// without a start timeout cannot keep its group down.
+/// without a start timeout cannot keep its group down. A ward that starts after one of another node waits no longer
+/// than this, either. The order of a `rest_for_one` group on one node has no such limit.
 pub const START_PATIENCE: Duration = Duration::from_secs(30);
 
 impl Steward {
@@ -125,6 +126,8 @@ impl Steward {
         let Some(ward) = self.wards.get(id) else { return Step::Next };
         let until = ward.since().saturating_add(START_PATIENCE);
         match ward.phase {
+            // It may wait for a ward that comes later in the plan.
+            Phase::Backoff if self.waits.contains_key(id) => Step::Next,
             Phase::Stopped | Phase::Backoff if ward.intent == Intent::Up => {
                 if ward.pending.as_ref().is_none_or(|pending| pending.due.is_none()) {
                     let before = ward.pending.as_ref().map(|pending| (pending.cause.clone(), pending.free));

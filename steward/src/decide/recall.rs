@@ -128,6 +128,7 @@ impl Steward {
         let Some(known) = self.memory.wards.remove(id) else { return };
         let boot = self.nodes.get(&id.node).map(|node| node.boot);
         let gave_up: Vec<_> = self.groups_of(id).map(|group| group.gave_up).collect();
+        let on_trial = self.is_on_trial(id);
         let Some(ward) = self.wards.get_mut(id) else { return };
         let group = ward.group().cloned().and_then(|name| self.groups.get_mut(&name));
         if boot == Some(known.boot) {
@@ -144,7 +145,7 @@ impl Steward {
             Some(Rest::Down) => ward.intent = Intent::Down,
             Some(Rest::Quarantined) => {
                 // A nested group that gave up may still be restarted by its parent.
-                let inner = gave_up.contains(&true) && gave_up.last() == Some(&false);
+                let inner = gave_up.contains(&true) && gave_up.last() == Some(&false) && !on_trial;
                 ward.intent = if inner { Intent::Ended } else { Intent::Quarantined };
                 if let Some(group) = group {
                     group.gave_up = true;

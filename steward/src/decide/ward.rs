@@ -154,6 +154,7 @@ impl Steward {
         ward.live = false;
         ward.clear_work();
         let order = ward.order.take();
+        ward.is_done = order.is_none() && kind == ExitKind::Done;
         self.note(None, Some(id), What::WardExited(kind), cause.clone());
         match order {
             Some(order) => {
@@ -205,6 +206,7 @@ impl Steward {
 
     /// Handles a ward that ended on its own, or was stopped because it had stalled.
     fn ended(&mut self, id: &WardId, failure: bool, cause: Cause) {
+        let active_now = self.active_now();
         let Some(ward) = self.ward_mut(id) else { return };
         let again = match ward.spec().restart {
             Restart::Permanent => true,
@@ -213,6 +215,10 @@ impl Steward {
         };
         if ward.intent != Intent::Up {
             return self.settle_down(id);
+        }
+        if again {
+            let ready_since = if ward.phase == Phase::Running { ward.since() } else { active_now };
+            ward.failures_mut().ran_for = active_now.saturating_sub(ready_since);
         }
         ward.phase = Phase::Stopped;
         match self.is_end_expected(id, &cause) {
@@ -266,6 +272,7 @@ impl Steward {
     }
 
     pub(crate) fn cancel_pending(&mut self, id: &WardId) {
+        self.waits.remove(id);
         let pending = self.wards.get_mut(id).and_then(|ward| ward.pending.take());
         if let Some(ticket) = pending.and_then(|pending| pending.ticket) {
             self.queue.remove(&ticket);
@@ -302,6 +309,9 @@ impl Steward {
             return;
         }
         self.note(None, Some(id), What::Asked(asked), cause.clone());
+        if asked != Asked::Stop {
+            self.end_trial(id);
+        }
         match asked {
             Asked::Stop => self.bring_down(id, cause),
             Asked::Restart if self.is_up(id) => {
@@ -337,7 +347,7 @@ impl Steward {
         }
     }
 
-    fn lift(&mut self, id: &WardId) {
+    pub(crate) fn lift(&mut self, id: &WardId) {
         self.cancel_escalation(id);
         let lost = |ward: &Ward| ward.intent == Intent::Quarantined || ward.phase == Phase::Quarantined;
         let lost = self.wards.get(id).is_some_and(lost);
@@ -413,7 +423,10 @@ impl Steward {
             return None;
         }
         match ward.phase {
-            Phase::Backoff => ward.pending.as_ref().filter(|p| p.ticket.is_none()).and_then(|p| p.due),
+            Phase::Backoff => {
+                let due = || ward.pending.as_ref().filter(|p| p.ticket.is_none()).and_then(|p| p.due);
+                self.wait_wake(&ward.id).unwrap_or_else(due)
+            }
             Phase::Starting | Phase::Stopping if !ward.live => {
                 Some(self.to_real(ward.since().saturating_add(REPEAT_AFTER)))
             }
@@ -442,8 +455,11 @@ impl Steward {
     }
 
     /// Restarts a ward that is due, or queues it if the restart budget of the fleet is spent.
-    fn claim(&mut self, id: &WardId) {
+    pub(crate) fn claim(&mut self, id: &WardId) {
         let now = self.now;
+        if self.must_wait(id) {
+            return;
+        }
         let Some(pending) = self.wards.get(id).and_then(|ward| ward.pending.as_ref()) else { return };
         let (free, cause) = (pending.free, pending.cause.clone());
         if free || (self.queue.is_empty() && self.budget.take(now)) {
@@ -457,6 +473,17 @@ impl Steward {
         }
         if !std::mem::replace(&mut self.budget_spent_noted, true) {
             self.note(None, Some(id), What::BudgetSpent, cause);
+        }
+    }
+
+    pub(crate) fn replace_ward(&mut self, id: &WardId, cause: Cause) {
+        let runs = |ward: &Ward| ward.phase == Phase::Running && ward.spec().restart != Restart::Temporary;
+        let is_free = self.ready(&id.node) && !self.is_planned(id) && self.queue.is_empty();
+        if self.wards.get(id).is_some_and(runs) && is_free && self.budget.take(self.now) {
+            self.order_stop(id, AfterStop::Restart, None, cause);
+            if let Some(ward) = self.ward_mut(id) {
+                ward.restarts += 1;
+            }
         }
     }
 

@@ -119,10 +119,3 @@ pub(crate) enum Ending {
     GaveUp { recent: u32 },
     ShutDown,
 }
-
-/// A member of a group.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Member {
-    Ward(WardId),
-    Group(Arc<str>),
-}

@@ -8,3 +8,4 @@ mod ward;
 
 pub(crate) use self::{group::*, table::*, ward::*};
 pub use self::{memory::*, node::*};
+pub(crate) use crate::types::Member;

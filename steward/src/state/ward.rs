@@ -78,6 +78,8 @@ pub(crate) struct Failures {
     /// them.
     pub(crate) restarts: Restarts,
     pub(crate) last_error_id: Option<Arc<str>>,
+    /// How long it had been ready when it last failed.
+    pub(crate) ran_for: Duration,
 }
 
 /// There may be a million of these. Data that few wards have is therefore boxed, and data that many have in
@@ -99,6 +101,8 @@ pub(crate) struct Ward {
     pub(crate) incarnation: u64,
     /// Whether this incarnation has not ended yet.
     pub(crate) live: bool,
+    /// This incarnation has ended on its own, without an error.
+    pub(crate) is_done: bool,
     /// When the current phase began (active).
     since: Nanos,
     /// When the incarnation was first reported (active). [`NEVER`] if it was already running when the node
@@ -143,6 +147,7 @@ impl Ward {
             verdict: Verdict::Healthy,
             incarnation: 0,
             live: false,
+            is_done: false,
             since: 0,
             began: NEVER,
             restarts: 0,
@@ -176,6 +181,7 @@ impl Ward {
     /// Records that a new incarnation is running.
     pub(crate) fn begin(&mut self, incarnation: u64, began: Option<Time>) {
         (self.incarnation, self.live, self.began) = (incarnation, true, began.map_or(NEVER, nanos));
+        self.is_done = false;
     }
 
     pub(crate) fn spec(&self) -> &WardSpec {

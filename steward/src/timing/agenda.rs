@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::types::{NodeName, Time};
+use crate::types::{Member, NodeName, Time};
 
 /// What a timer is for.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -11,6 +11,7 @@ pub(crate) enum Key {
     Budget,
     Group(NodeName),
     Node(NodeName),
+    Retry(Member),
 }
 
 #[derive(Debug, Default)]

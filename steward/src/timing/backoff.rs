@@ -56,6 +56,13 @@ impl Streak {
     }
 }
 
+/// The pause before the next try of something that is quarantined: 10 s, doubled with each of the `tries` so far.
+/// Jitter adds up to a quarter, which makes the longest pause 5 minutes.
+pub(crate) fn retry_pause(tries: u32, seed: u64, salt: &str) -> Duration {
+    let least = Duration::from_secs((10 << tries.min(5)).min(240));
+    least + least / 2 - jitter(least / 2, mix(seed ^ hash(salt) ^ u64::from(tries)))
+}
+
 /// A delay between half of `full` and `full`.
 fn jitter(full: Duration, random: u64) -> Duration {
     let half = full / 2;

@@ -132,7 +132,7 @@ pub enum What {
     },
     /// A node that was asked to restart has not done so in time.
     NodeNotRestarted,
-    /// The steward has sent a start command.
+    /// The steward has sent a start command, or the start [waits](crate::Steward::waits_for) for another ward.
     WardStarting,
     /// A ward is ready.
     WardRunning,
@@ -152,7 +152,7 @@ pub enum What {
     },
     /// A ward without a group was restarted too often. Only this ward is quarantined.
     WardGaveUp {
-        /// Restarts within `PERIOD`, including the one that was refused.
+        /// Restarts within `PERIOD`, including the one that was refused. 0: a try after a quarantine has failed.
         recent: u32,
     },
     /// A group had too many restarts. Its wards are stopped and quarantined.

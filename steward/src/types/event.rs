@@ -50,7 +50,8 @@ pub enum Phase {
     Stopping,
     /// Waiting to be restarted.
     Backoff,
-    /// The steward has given up. The ward stays down until an operator starts it.
+    /// The steward has given up. The ward stays down until it is [tried again](crate::Steward::retry), or an
+    /// operator starts it.
     Quarantined,
 }
 

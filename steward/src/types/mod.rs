@@ -2,10 +2,11 @@
 
 mod action;
 mod event;
+mod rules;
 mod spec;
 mod view;
 
-pub use self::{action::*, event::*, spec::*, view::*};
+pub use self::{action::*, event::*, rules::*, spec::*, view::*};
 
 use std::{fmt, sync::Arc, time::Duration};
 

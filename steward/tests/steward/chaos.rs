@@ -180,6 +180,10 @@ impl Shape {
     }
 
     fn world(&self, seed: u64) -> World {
+        self.world_with(seed, |steward| steward)
+    }
+
+    fn world_with(&self, seed: u64, set_up: impl FnOnce(Steward) -> Steward) -> World {
         let config = Config {
             seed,
             restart_burst: 4,
@@ -188,7 +192,7 @@ impl Shape {
             leaked_threads: 2,
             ..Config::default()
         };
-        let mut world = World::new(Steward::new(config).with_groups(self.groups()));
+        let mut world = World::new(set_up(Steward::new(config).with_groups(self.groups())));
         for (n, name) in NODES.into_iter().enumerate() {
             let wards = WARDS.map(|ward| self.spec(&WardId::new(name, ward)));
             world = world.with_node(name, wards.into());
@@ -426,6 +430,22 @@ proptest! {
         }
         let live = world.nodes.values().flat_map(|node| &node.wards).all(|ward| ward.live && ward.ready);
         prop_assert!(live);
+    }
+
+    #[test]
+    fn with_retries_no_ward_stays_quarantined_when_the_causes_of_failure_are_gone(
+        shape in shape(), seed: u64, mishaps in prop::collection::vec(anything(), 0..80),
+    ) {
+        // Nested groups that are not permanent stay down on purpose.
+        let shape = Shape { restarts: [Restart::Permanent; 3], ..shape };
+        let mut world = shape.world_with(seed, Steward::with_retries);
+        for mishap in mishaps {
+            befall(&mut world, &shape, mishap);
+        }
+        calm(&mut world, &shape);
+        for view in world.steward.wards(world.now) {
+            prop_assert_ne!(view.phase, Phase::Quarantined, "{}\n{}", view.id, world.log_text());
+        }
     }
 
     #[test]
