@@ -3,7 +3,7 @@
 import json
 import sys
 
-FAULTS = ["freeze_node", "kill_node", "panic_ward", "stall_ward"]
+FAULTS = ["break_ward", "freeze_node", "kill_node", "panic_ward", "stall_ward"]
 
 
 def findings(report):

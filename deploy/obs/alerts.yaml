@@ -27,9 +27,14 @@ groups:
         annotations:
           summary: "The clock of node {{ $labels.node }} differs from the supervisor's by more than 5 s. See wardkeep status"
       - alert: WardQuarantined
-        expr: sum(wardkeep_wards{state="quarantined"}) > 0
+        # The second part keeps the alert firing while the ward is tried again.
+        expr: sum(wardkeep_wards{state="quarantined"}) > 0 or sum(wardkeep_ward_gave_up) > 0
         annotations:
-          summary: "A ward is quarantined and stays down until an operator starts it. See wardkeep ward ls"
+          summary: "A ward is quarantined. See wardkeep status"
+      - alert: ServiceFailing
+        expr: sum by (ward) (wardkeep_ward_failing) > 0
+        annotations:
+          summary: "{{ $labels.ward }} fails its calls on {{ $value }} of its nodes. See wardkeep status"
       - alert: RestartsInARow
         expr: sum by (of, reason) (increase(wardkeep_restarts_total{reason!="operator"}[10m])) > 5
         annotations:

@@ -3,12 +3,15 @@
 //! * The ward `search` is the gRPC service. See [`builder`] for how a node is set up, and `Searcher::answer`
 //!   for how a handler runs blocking work that stops when the caller goes away.
 //! * The ward `upkeep` is a background task. It checks whether files have changed since they were indexed.
-//! * The ward `chaos` exists only in the quickstart. It makes the search hang or panic.
+//! * The ward `chaos` exists only in the quickstart. It makes the search hang, panic or fail.
 
 use std::{
     hash::{DefaultHasher, Hasher as _},
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, PoisonError},
+    sync::{
+        Arc, Mutex, PoisonError,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
     time::Duration,
 };
 
@@ -51,6 +54,8 @@ enum ServiceError {
     BadQuery(#[from] QueryError),
     #[error("the index cannot be read")]
     Index(#[source] SearchError),
+    #[error("the handle of the index is broken")]
+    Broken,
     #[error("the search was called outside a node")]
     NoContext,
 }
@@ -67,6 +72,7 @@ impl Kind for ServiceError {
         match self {
             Self::BadQuery(_) => "BAD_QUERY",
             Self::Index(_) => "INDEX",
+            Self::Broken => "BROKEN",
             Self::NoContext => "NO_CONTEXT",
         }
     }
@@ -75,6 +81,7 @@ impl Kind for ServiceError {
         match self {
             Self::BadQuery(_) => Code::InvalidArgument,
             Self::Index(_) => Code::Unavailable,
+            Self::Broken => Code::Internal,
             Self::NoContext => Code::FailedPrecondition,
         }
     }
@@ -157,6 +164,7 @@ fn checksum(bytes: &[u8]) -> u64 {
 struct Searcher {
     shared: Arc<Shared>,
     index: Arc<RwLock<()>>,
+    is_broken: AtomicBool,
 }
 
 impl Searcher {
@@ -164,7 +172,7 @@ impl Searcher {
         // The previous incarnation may have left its lock locked for ever, so make a new one.
         let index = Arc::<RwLock<()>>::default();
         *shared.index.lock().unwrap_or_else(PoisonError::into_inner) = index.clone();
-        Self { shared, index }
+        Self { shared, index, is_broken: AtomicBool::new(false) }
     }
 
     async fn answer(&self, context: &WardContext, request: SearchRequest) -> Result<Answer, Error> {
@@ -173,7 +181,11 @@ impl Searcher {
         match self.fault(&query) {
             Fault::Hang => return self.hang(context).await,
             Fault::Panic => panic!("the chaos service has asked for a panic"),
+            Fault::Break => self.is_broken.store(true, Relaxed),
             Fault::None => {}
+        }
+        if self.is_broken.load(Relaxed) {
+            return Err(ServiceError::Broken.into());
         }
         let engine = self.shared.engine.clone();
         let guard = self.index.clone().read_owned().await;

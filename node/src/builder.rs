@@ -45,7 +45,7 @@ use crate::{
     overload::{ConfiguredLimits, Tenants},
     reexec,
     request::{Audience, NodeLayer, RouteTable, Routing, layers},
-    ward::{Ward, WardTable},
+    ward::{Ward, WardTable, rules},
 };
 
 /// Builds a [`Node`]. Created by [`Node::builder`].
@@ -140,7 +140,8 @@ impl NodeBuilder {
         self
     }
 
-    /// Adds a ward. Wards start in the order in which you add them, and stop in reverse order.
+    /// Adds a ward. Wards start in the order in which you add them, and stop in reverse order. A ward waits for an
+    /// earlier one to be ready only in a `rest_for_one` group, or with [`after`](crate::TaskWard::after).
     pub fn ward(mut self, ward: impl Into<Ward>) -> Self {
         self.wards.push(ward.into());
         self
@@ -311,6 +312,7 @@ impl NodeBuilder {
         plan: reexec::Plan,
     ) -> Result<Node<L>, Error> {
         self.check_settings().map_err(NodeError::Misconfigured)?;
+        self.sort_wards().map_err(|error| NodeError::Misconfigured(error.what))?;
         let name: Arc<str> = self.info.name.as_str().into();
         if self.supervisor.is_some() && self.wards.len() > wire::MOST_WARDS {
             return Err(NodeError::TooManyWards { node: self.info.name, most: wire::MOST_WARDS }.into());
@@ -394,6 +396,17 @@ impl NodeBuilder {
             hooks: self.hooks,
         });
         Ok(Node { setup, listener, router, limits: self.limits, tls: self.tls, handle })
+    }
+
+    /// Moves each ward behind those that it starts after.
+    fn sort_wards(&mut self) -> Result<(), rules::OrderError> {
+        let wards: Vec<_> = self.wards.iter().collect();
+        rules::check_names(&wards)?;
+        let order = rules::start_order(&wards, &self.groups)?;
+        if !order.is_sorted() {
+            self.wards = order.into_iter().map(|position| wards[position].clone()).collect();
+        }
+        Ok(())
     }
 
     /// Applies the rules of the supervisor here. Otherwise the node would start, and the supervisor would

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use wardkeep_server::config_diff::Entry;
 use wardkeep_steward::GroupSpec;
 
-use crate::ward::Ward;
+use crate::ward::{OrderError, Ward, rules};
 
 /// The parsed content of a node's configuration file. Pass it to
 /// [`NodeBuilder::configured`](crate::NodeBuilder::configured).
@@ -17,6 +17,18 @@ pub struct NodeConfig {
     pub groups: Vec<GroupSpec>,
     /// The wards, in start order. Each has an entry in `entries`.
     pub wards: Vec<Ward>,
+}
+
+impl NodeConfig {
+    /// Checks what the wards start [after](crate::TaskWard::after), for a node that has no other wards.
+    ///
+    /// # Errors
+    /// Fails if a ward names one that is not there, or if wards would wait for each other.
+    pub fn check_order(&self) -> Result<(), OrderError> {
+        let wards: Vec<_> = self.wards.iter().collect();
+        rules::check_names(&wards)?;
+        rules::start_order(&wards, &self.groups).map(drop)
+    }
 }
 
 type Read = Arc<dyn Fn() -> Result<NodeConfig, String> + Send + Sync>;

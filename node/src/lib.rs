@@ -69,7 +69,7 @@ pub use crate::{
     overload::{Priority, Rate, TenantLimits, Tenants},
     process::{Listen, Program, ProgramOutput, Recycle, Serve, StartError},
     request::Audience,
-    ward::{OnPanic, ProcessWard, ServiceWard, TaskWard, Ward, WardContext, WorkUnit},
+    ward::{OnPanic, OrderError, ProcessWard, ServiceWard, TaskWard, Ward, WardContext, WorkUnit},
 };
 
 #[cfg(feature = "mimalloc")]

@@ -39,32 +39,46 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(4);
 /// Environment variable that passes the wards on hold from one image of this process to the next.
 pub(crate) const HELD_VARIABLE: &str = "WARDKEEP_HELD";
 
+/// Why a ward stays down.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Held {
+    Stopped,
+    Quarantined,
+    /// It is quarantined, and will be tried again.
+    UntilTried,
+}
+
 /// Writes the value of [`HELD_VARIABLE`]: the PID, then `/=name` for each ward that an operator stopped and
-/// `/!name` for each that is quarantined. Names of wards contain no slash.
-fn write_held(pid: u32, held: &[(String, bool)]) -> String {
-    let ward =
-        |(name, quarantined): &(String, bool)| format!("/{}{name}", if *quarantined { '!' } else { '=' });
+/// `/!name` for each that is quarantined. `/~name` follows if it will be tried again; releases without tries skip
+/// that. Names of wards contain no slash.
+fn write_held(pid: u32, held: &[(String, Held)]) -> String {
+    let ward = |(name, why): &(String, Held)| match why {
+        Held::Stopped => format!("/={name}"),
+        Held::Quarantined => format!("/!{name}"),
+        Held::UntilTried => format!("/!{name}/~{name}"),
+    };
     std::iter::once(pid.to_string()).chain(held.iter().map(ward)).collect()
 }
 
 /// Reads the value of [`HELD_VARIABLE`]. If it has another PID, it was inherited by a child process and is
 /// ignored.
-fn read_held(text: &str, pid: u32) -> Vec<(String, bool)> {
+fn read_held(text: &str, pid: u32) -> Vec<(String, Held)> {
     let mut parts = text.split('/');
     if parts.next() != Some(pid.to_string().as_str()) {
         return Vec::new();
     }
     parts
         .filter_map(|part| match part.split_at_checked(1)? {
-            ("!", name) => Some((name.to_owned(), true)),
-            ("=", name) => Some((name.to_owned(), false)),
+            ("!", name) => Some((name.to_owned(), Held::Quarantined)),
+            ("~", name) => Some((name.to_owned(), Held::UntilTried)),
+            ("=", name) => Some((name.to_owned(), Held::Stopped)),
             _ => None,
         })
         .collect()
 }
 
-/// The wards that were on hold in the previous image of this process, and whether each is quarantined.
-pub(crate) fn held() -> Vec<(String, bool)> {
+/// The wards that were on hold in the previous image of this process.
+pub(crate) fn held() -> Vec<(String, Held)> {
     std::env::var(HELD_VARIABLE).map(|text| read_held(&text, std::process::id())).unwrap_or_default()
 }
 
@@ -113,8 +127,8 @@ impl Plan {
     }
 
     /// Replaces this process with a new image of its program. Returns only if that fails. `held` are the
-    /// wards that stay down in the new image, too, and whether each is quarantined.
-    pub(crate) fn execute(&self, held: &[(String, bool)]) -> Error {
+    /// wards that stay down in the new image, too.
+    pub(crate) fn execute(&self, held: &[(String, Held)]) -> Error {
         let failed = |source| NodeError::CannotReexecute { program: self.program.clone(), source }.into();
         let Some(listener) = &self.listener else {
             return failed(std::io::ErrorKind::Unsupported.into());
@@ -154,9 +168,12 @@ mod tests {
 
     #[test]
     fn held_wards_are_passed_to_the_next_image_and_ignored_by_other_processes() {
-        let held = vec![("a".to_owned(), false), ("the b".to_owned(), true)];
+        let held = vec![("a".to_owned(), Held::Stopped), ("the b".to_owned(), Held::Quarantined)];
         let text = write_held(7, &held);
         assert_eq!(read_held(&text, 7), held);
+        let tried = write_held(7, &[("c".to_owned(), Held::UntilTried)]);
+        assert_eq!(tried, "7/!c/~c", "earlier releases must find the quarantine");
+        assert_eq!(read_held(&tried, 7).pop(), Some(("c".to_owned(), Held::UntilTried)));
         assert!(read_held(&text, 8).is_empty());
         assert!(read_held("7", 7).is_empty());
         assert!(read_held("7//x/=", 7).iter().all(|(name, _)| name.is_empty()));

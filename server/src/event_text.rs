@@ -10,7 +10,12 @@ use crate::wire;
 
 /// Converts a note into an event. The caller fills in sequence and epoch.
 pub fn event(note: &Note) -> v1::Event {
-    let (kind, text) = tell(note);
+    event_with_retry(note, None)
+}
+
+/// The same. If the note is about a quarantine, `retry_after` is the time until the next try.
+pub fn event_with_retry(note: &Note, retry_after: Option<Duration>) -> v1::Event {
+    let (kind, text) = tell(note, retry_after);
     let verdict = match note.what {
         What::NodeVerdict(verdict) | What::WardVerdict(verdict) => wire::verdict(verdict),
         What::WardRunning => v1::Verdict::Healthy,
@@ -65,13 +70,14 @@ fn group(what: &What) -> Option<&str> {
 }
 
 /// The kind of the event, and what happened in words.
-fn tell(note: &Note) -> (v1::EventKind, String) {
+fn tell(note: &Note, retry_after: Option<Duration>) -> (v1::EventKind, String) {
     use v1::EventKind as K;
     let n = note.incarnation;
     let why = match note.cause.reason.as_str() {
         "" => String::new(),
         reason => format!(": {reason}"),
     };
+    let next_try = retry_after.map(|pause| format!("; next try in {}", human(pause))).unwrap_or_default();
     match &note.what {
         What::NodeAttended { again: false } => (K::NodeAttended, "connected".to_owned()),
         What::NodeAttended { again: true } => {
@@ -115,18 +121,20 @@ fn tell(note: &Note) -> (v1::EventKind, String) {
         What::WardRestart { recent, intensity, delay } => {
             (K::WardRestart, format!("restart {recent} of {intensity} allowed{}{why}", after(*delay)))
         }
+        What::WardGaveUp { recent: 0 } => (K::WardGaveUp, format!("the try has failed{next_try}{why}")),
         What::WardGaveUp { recent } => {
             // The last restart was counted but not made.
             let restarts = recent.saturating_sub(1);
-            (K::WardGaveUp, format!("gave up after {restarts} restarts in {}{why}", human(PERIOD)))
+            (K::WardGaveUp, format!("gave up after {restarts} restarts in {}{next_try}{why}", human(PERIOD)))
         }
         What::GroupGaveUp { group, recent } => {
             let after = match recent {
+                0 if retry_after.is_some() => "has failed again".to_owned(),
                 0 => "has given up before".to_owned(),
                 _ => format!("gave up after {recent} restarts"),
             };
-            let then = "its wards are quarantined until an operator starts them";
-            (K::GroupGaveUp, format!("group {group} {after}; {then}{why}"))
+            let until = if retry_after.is_some() { &next_try } else { " until an operator starts them" };
+            (K::GroupGaveUp, format!("group {group} {after}; its wards are quarantined{until}{why}"))
         }
         What::GroupFailed { group, recent } => {
             let then = match note.reach.as_ref().and_then(|reach| reach.escalates_to.as_ref()) {

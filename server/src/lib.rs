@@ -26,6 +26,8 @@ pub mod event_text;
 #[doc(hidden)]
 pub mod handshake;
 pub mod http2;
+#[doc(hidden)]
+pub mod latency;
 mod limits;
 #[doc(hidden)]
 pub mod memory_trim;

@@ -138,15 +138,22 @@ impl Place {
     /// here, its place is filled in, and it is logged in full and stored. An error that already has a place came
     /// from another node. It is passed on unchanged and logged in one line.
     pub fn check(&self, headers: &mut HeaderMap) {
-        let Some((error, came)) = read_headers(headers) else { return };
+        self.checked(headers);
+    }
+
+    /// Like [`check`](Self::check), and returns the error if there is one.
+    pub fn checked(&self, headers: &mut HeaderMap) -> Option<Error> {
+        let (error, came) = read_headers(headers)?;
         if came == Came::Whole && !error.as_proto().node.is_empty() {
-            return error.log_passing();
+            error.log_passing();
+            return Some(error);
         }
         let ServedBy { node, ward, incarnation, .. } = &*self.served_by;
         let error = error.at(node, ward, *incarnation);
         self.write(&error);
         // Metadata that the handler added to the status is kept.
-        write_headers(headers, error);
+        write_headers(headers, error.clone());
+        Some(error)
     }
 
     /// Refuses a call before it reaches a service. The refusal is logged, so that its ID can be looked up.

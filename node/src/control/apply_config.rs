@@ -99,6 +99,7 @@ impl ControlLoop {
             let node = node.to_owned();
             return Err(NodeError::TooManyWards { node, most: wire::MOST_WARDS }.into());
         }
+        self.check_order(&after.wards, &named(changes, "ward", ConfigAction::Removed), &after.groups)?;
         let mut new = Vec::new();
         for ward in &after.wards {
             if added.contains(&ward.name()) {
@@ -146,8 +147,11 @@ impl ControlLoop {
                 self.announce_ward(slot);
             }
         }
+        let (host, removed) = (&self.setup.host, named(&changes, "ward", ConfigAction::Removed));
+        let in_order =
+            host.stop_order(&self.setup.leadership.groups).into_iter().filter_map(|slot| host.name(slot));
         let removing =
-            named(&changes, "ward", ConfigAction::Removed).into_iter().map(str::to_owned).collect();
+            in_order.filter(|name| removed.contains(&&**name)).map(|name| name.to_string()).collect();
         if let Some(file) = &mut self.setup.config {
             file.now = after;
         }

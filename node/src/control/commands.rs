@@ -8,7 +8,7 @@ use wardkeep_proto::{
 };
 use wardkeep_server::wire;
 
-use crate::{control::ControlLoop, error::NodeError};
+use crate::{control::ControlLoop, error::NodeError, ward::NextTry};
 
 impl ControlLoop {
     /// Carries out a command. Refuses it if it comes from an old epoch, or from a supervisor that has not
@@ -65,7 +65,11 @@ impl ControlLoop {
             Some(Kind::Hold(hold)) => {
                 let held = match hold.released {
                     true => host.release(hold.slot, hold.incarnation),
-                    false => host.hold(hold.slot, hold.incarnation, hold.quarantined),
+                    false => {
+                        let retry =
+                            wire::to_duration(hold.retry_after).map(|after| NextTry::new(hold.tries, after));
+                        host.hold(hold.slot, hold.incarnation, hold.quarantined, retry)
+                    }
                 };
                 self.publish();
                 held

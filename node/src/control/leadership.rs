@@ -8,9 +8,12 @@
 use std::time::Duration;
 
 use wardkeep_proto::cut;
+use wardkeep_server::wire;
 use wardkeep_steward::{
-    Action, Config, Event, GroupSpec, Memory, NodeName, Phase, Steward, WardId, WardReport,
+    Action, Config, Event, GroupSpec, Member, Memory, NodeName, Phase, Steward, WardId, WardReport,
 };
+
+use crate::ward::{HostedWard, Ward};
 
 /// Most events that are kept for the next supervisor.
 const HISTORY: usize = 256;
@@ -77,14 +80,54 @@ impl Leadership {
     }
 
     /// Puts the node's own steward in charge of the wards, in the state in which they are.
-    pub(crate) fn take_over(&mut self, now: Duration, wards: Vec<WardReport>) -> Vec<Action> {
+    pub(crate) fn take_over(
+        &mut self,
+        now: Duration,
+        wards: Vec<WardReport>,
+        hosted: &[HostedWard],
+    ) -> Vec<Action> {
         // The lower half of a boot ID is random.
         let config = Config { seed: self.boot as u64, ..Config::default() };
         let (groups, memory) = self.legacy.clone();
-        let steward = Steward::new(config).with_groups(groups).with_memory(memory);
+        let mut steward = Steward::new(config).with_retries().with_groups(groups).with_memory(memory);
+        for (hosted, next) in hosted.iter().filter_map(|hosted| Some((hosted, hosted.next_try()?))) {
+            steward.expect_retry(
+                Member::Ward(WardId::new(self.node.clone(), hosted.ward.name())),
+                next.retry(now),
+            );
+        }
         self.holder = Holder::Own(Box::new(steward));
+        hosted
+            .iter()
+            .filter(|hosted| hosted.ward.has_rules())
+            .for_each(|hosted| self.set_rules(&hosted.ward));
         let (node, groups) = (self.node.clone(), self.groups.clone());
         self.step(now, Event::NodeAttached { node, boot: self.boot, wards, groups })
+    }
+
+    /// Leaves the first starts to a supervisor that is about to welcome the node. If it does not, the node's own
+    /// steward takes over as it does from one that is lost.
+    pub(crate) fn await_supervisor(&mut self, now: Duration) {
+        self.holder = Holder::Supervisor { lost_at: Some(now) };
+    }
+
+    /// Tells the node's own steward the rules of a ward, before it learns of the ward.
+    pub(crate) fn set_rules(&mut self, ward: &Ward) {
+        if let Holder::Own(steward) = &mut self.holder {
+            let rules = wire::ward_rules(&self.node, &ward.spec_message());
+            steward.set_rules(&WardId::new(self.node.clone(), ward.name()), rules);
+        }
+    }
+
+    /// If the node's own steward will try a quarantined ward again: the tries so far, and the time until the next.
+    pub(crate) fn next_try(&self, ward: &WardId, now: Duration) -> Option<(u32, Duration)> {
+        let retry = self.own()?.retry(ward)?;
+        Some((retry.tries, retry.due?.saturating_sub(now)))
+    }
+
+    /// Whether the node's own steward lets the start of this ward wait for another.
+    pub(crate) fn waits(&self, ward: &WardId) -> bool {
+        self.own().is_some_and(|steward| steward.waits_for(ward).is_some())
     }
 
     /// Whether the node's own steward has decided to restart this ward and is waiting for the pause before
@@ -168,7 +211,7 @@ mod tests {
 
     fn leadership() -> Leadership {
         let mut leadership = Leadership::new("n".into(), 1, Vec::new());
-        leadership.take_over(Duration::ZERO, Vec::new());
+        leadership.take_over(Duration::ZERO, Vec::new(), &[]);
         leadership
     }
 
@@ -182,7 +225,7 @@ mod tests {
         leadership.session_lost(11 * SECOND);
         assert!(!leadership.grace_is_over(11 * SECOND));
         assert!(leadership.grace_is_over(12 * SECOND));
-        leadership.take_over(12 * SECOND, Vec::new());
+        leadership.take_over(12 * SECOND, Vec::new(), &[]);
         assert!(leadership.is_own());
     }
 
@@ -203,7 +246,7 @@ mod tests {
         leadership.remember(event("after the Hello, also sent as a change of the ward"));
         assert!(leadership.hand_over(7, SECOND));
         assert!(leadership.history.is_empty());
-        leadership.take_over(SECOND, Vec::new());
+        leadership.take_over(SECOND, Vec::new(), &[]);
         leadership.remember(event("without the supervisor"));
         assert_eq!(leadership.history[0].sequence, 3);
     }

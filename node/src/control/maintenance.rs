@@ -19,7 +19,7 @@ use wardkeep_proto::v1;
 
 use crate::{
     process::{Orphans, ProcessStats},
-    ward::WardTable,
+    ward::{WardTable, results::Results},
 };
 
 /// Shortest time between two scans of the processes of this machine.
@@ -37,6 +37,9 @@ const MAX_PAUSE: Duration = Duration::from_secs(10);
 pub(crate) struct Maintenance {
     next: Duration,
     next_calls: Duration,
+    next_results: Duration,
+    /// A supervisor has yet to get the results of all wards.
+    pub(crate) owes_results: bool,
     scans: JoinSet<(ProcResult<ProcessStats>, Duration)>,
     orphans: Orphans,
     /// The memory of this process in bytes, until a report takes it.
@@ -52,6 +55,10 @@ impl Maintenance {
             usages = host.measure_calls();
             let pages = Process::myself().and_then(|us| us.statm());
             self.resident = pages.ok().map(|pages| pages.resident * procfs::page_size());
+        }
+        if now >= self.next_results {
+            self.next_results = now + Results::INTERVAL;
+            usages.wards.extend(host.measure_results(now, std::mem::take(&mut self.owes_results)));
         }
         if let Some(Ok((stats, took))) = self.scans.try_join_next() {
             self.next = now + CHECK_INTERVAL.max((took * PAUSE_FACTOR).min(MAX_PAUSE));

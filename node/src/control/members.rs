@@ -11,13 +11,13 @@ use wardkeep_proto::{
     v1::{self, node_message::Kind as Up},
 };
 use wardkeep_server::wire;
-use wardkeep_steward::{Event, WardId};
+use wardkeep_steward::{Event, GroupSpec, WardId};
 
 use crate::{
     control::{Answer, ControlLoop, HEALTH_TIMEOUT},
     error::NodeError,
     serving::Offer,
-    ward::Ward,
+    ward::{Ward, rules},
 };
 
 /// Checks the settings of the ward itself, without regard to other wards.
@@ -59,10 +59,27 @@ impl ControlLoop {
         Ok(())
     }
 
+    /// Checks the start order of the node's wards, if these are added or changed and those are `removed`.
+    pub(crate) fn check_order(
+        &self,
+        new: &[Ward],
+        removed: &[&str],
+        groups: &[GroupSpec],
+    ) -> Result<(), Error> {
+        let described = |old: &'_ Ward| new.iter().position(|ward| ward.name() == old.name());
+        let staying =
+            self.setup.host.routes().map(|(ward, _)| ward).filter(|old| !removed.contains(&old.name()));
+        let mut wards: Vec<_> = staying.map(|old| described(old).map_or(old, |at| &new[at])).collect();
+        wards.extend(new.iter().filter(|ward| self.setup.host.slot(ward.name()).is_none()));
+        let checked = rules::check_names(&wards).and_then(|()| rules::start_order(&wards, groups));
+        checked.map(drop).map_err(|error| NodeError::Misconfigured(error.what).into())
+    }
+
     /// Tells the steward in charge about a ward that was added or has new settings.
     pub(crate) fn announce_ward(&mut self, slot: u32) {
         let Some(hosted) = self.setup.host.at(slot) else { return };
-        let (ward, report) = (hosted.view(self.name()), hosted.report());
+        let (ward, report) = (v1::Ward { results: None, ..hosted.view(self.name()) }, hosted.report());
+        self.setup.leadership.set_rules(&hosted.ward);
         self.tell_own_steward(Event::WardJoined { node: self.name().into(), ward: report });
         self.send(Up::WardJoined(v1::WardJoined { slot, ward: Some(ward) }));
         self.publish();

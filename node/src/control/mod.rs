@@ -51,6 +51,8 @@ use wardkeep_proto::{
 use wardkeep_server::wire;
 use wardkeep_steward::{Event, WardId};
 
+use crate::ward::Ward;
+
 /// Interval at which heartbeats are collected and deadlines are checked.
 const SWEEP_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -112,6 +114,7 @@ fn sweep_timer() -> Interval {
 impl ControlLoop {
     async fn run(&mut self, events: mpsc::Sender<SessionEvent>) -> Result<(), Error> {
         let shutdown = self.setup.shutdown.clone();
+        let mut is_answered = false;
         if let Some(supervisor) = self.setup.supervisor.clone() {
             // Before any ward starts: two nodes with the same name would both run the same wards.
             let requests = self.setup.host.home.fatal_requests.clone();
@@ -123,13 +126,20 @@ impl ControlLoop {
                 Some(rules) => {
                     if let Some(rules) = rules? {
                         self.setup.host.home.obey(rules);
-                        self.died = None;
+                        (self.died, is_answered) = (None, true);
                     }
                 }
             }
             self.session.spawn(session::keep(supervisor, self.setup.error_buffer.clone(), events));
         }
-        self.take_over();
+        // Only a supervisor knows the wards of other nodes, and the strategies in its own file.
+        let may_wait =
+            |ward: &Ward| ward.spec.group.is_some() || ward.rules.after.iter().any(|it| it.contains('/'));
+        if is_answered && self.setup.host.routes().any(|(ward, _)| may_wait(ward)) {
+            self.setup.leadership.await_supervisor(self.now());
+        } else {
+            self.take_over();
+        }
         self.settle().await;
         let mut sweep = sweep_timer();
         // `None` for a shutdown. Before a restart in place, the time that the wards get to stop.
@@ -172,7 +182,19 @@ impl ControlLoop {
                 let _ = answer.send(Ok(()));
             }
             OwnerRequest::Add(ward, answer) => {
-                let _ = answer.send(self.add_ward(*ward).await);
+                let in_order = match ward.rules.after.is_empty() {
+                    true => Ok(()),
+                    false => {
+                        self.check_order(std::slice::from_ref(&ward), &[], &self.setup.leadership.groups)
+                    }
+                };
+                let _ = answer.send(
+                    async {
+                        in_order?;
+                        self.add_ward(*ward).await
+                    }
+                    .await,
+                );
             }
             OwnerRequest::Remove(ward, answer) => self.remove(&ward, answer),
             OwnerRequest::Reload => self.reload(),
@@ -243,7 +265,7 @@ impl ControlLoop {
         }
         self.died = None;
         self.pending_actions.clear();
-        self.welcomed = true;
+        (self.welcomed, self.maintenance.owes_results) = (true, true);
         self.last_disconnect.clear();
         self.report_interval = wire::to_duration(welcome.pulse_interval)
             .unwrap_or(Duration::from_millis(500))
@@ -264,7 +286,7 @@ impl ControlLoop {
     /// Puts the node's own steward in charge.
     fn take_over(&mut self) {
         let reports = self.setup.host.reports();
-        let actions = self.setup.leadership.take_over(self.now(), reports);
+        let actions = self.setup.leadership.take_over(self.now(), reports, &self.setup.host.wards);
         self.pending_actions.extend(actions);
     }
 

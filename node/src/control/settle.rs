@@ -1,10 +1,15 @@
 //! Carries out what the node's own steward decides.
 
+use std::time::Duration;
+
 use wardkeep_proto::{Error, v1::node_message::Kind as Up};
 use wardkeep_server::event_text;
-use wardkeep_steward::{Action, Note, What};
+use wardkeep_steward::{Action, Note, WardId, What};
 
-use crate::{control::ControlLoop, ward::WardTable};
+use crate::{
+    control::ControlLoop,
+    ward::{NextTry, WardTable},
+};
 
 impl ControlLoop {
     /// Reports all changes to the steward in charge and carries out what the node's own steward decides,
@@ -29,7 +34,10 @@ impl ControlLoop {
                     Action::Note(note) => notes.push(note),
                     // It may be late: the ward can have changed since the steward decided.
                     action => {
-                        if let Some(Err(error)) = act(&mut self.setup.host, action) {
+                        let (now, leadership) = (self.now(), &self.setup.leadership);
+                        if let Some(Err(error)) =
+                            act(&mut self.setup.host, action, |id| leadership.next_try(id, now))
+                        {
                             tracing::debug!(%error, "an action of the steward came too late");
                         }
                     }
@@ -62,11 +70,15 @@ impl ControlLoop {
     fn record_note(&mut self, note: &Note) {
         // It is no news that the node attends its own steward. A start is logged only once, when the ward is
         // running.
-        if matches!(note.what, What::NodeAttended { .. } | What::WardStarting) {
-            return;
+        let (leadership, ward) = (&self.setup.leadership, note.ward.as_ref());
+        match note.what {
+            What::NodeAttended { .. } => return,
+            What::WardStarting if !ward.is_some_and(|ward| leadership.waits(ward)) => return,
+            _ => {}
         }
-        let mut event = event_text::event(note);
-        event.decision = event_text::decision(note, |group| self.setup.leadership.period(group));
+        let retry_after = ward.and_then(|ward| leadership.next_try(ward, self.now())).map(|(_, after)| after);
+        let mut event = event_text::event_with_retry(note, retry_after);
+        event.decision = event_text::decision(note, |group| leadership.period(group));
         let error = event.error.as_ref().map(|e| e.id.as_str());
         tracing::info!(target: "steward", error, "{}: {}", event.ward, event.text);
         self.setup.leadership.remember(event);
@@ -74,7 +86,11 @@ impl ControlLoop {
 }
 
 /// Carries out an action of the node's own steward. Returns `None` if the ward is gone.
-fn act(host: &mut WardTable, action: Action) -> Option<Result<(), Error>> {
+fn act(
+    host: &mut WardTable,
+    action: Action,
+    next_try: impl FnOnce(&WardId) -> Option<(u32, Duration)>,
+) -> Option<Result<(), Error>> {
     Some(match action {
         Action::Start { ward, after_incarnation, .. } => {
             host.start(host.slot(&ward.ward)?, after_incarnation)
@@ -83,7 +99,8 @@ fn act(host: &mut WardTable, action: Action) -> Option<Result<(), Error>> {
             host.stop_or_replace(host.slot(&ward.ward)?, incarnation, Some(grace), replaced, stalled)
         }
         Action::Hold { ward, incarnation, quarantined } => {
-            host.hold(host.slot(&ward.ward)?, incarnation, quarantined)
+            let retry = next_try(&ward).map(|(tries, after)| NextTry::new(tries, after));
+            host.hold(host.slot(&ward.ward)?, incarnation, quarantined, retry)
         }
         Action::Release { ward, incarnation } => host.release(host.slot(&ward.ward)?, incarnation),
         // Launches and restarts of the process do not occur here: the node's own steward was never told that

@@ -28,7 +28,7 @@ impl ControlLoop {
             grace.unwrap_or_else(|| self.setup.host.longest_grace().saturating_add(EXTRA_STOP_TIME));
         let by = Instant::now().checked_add(patience);
         let mut sweep = sweep_timer();
-        for slot in self.setup.host.slots().into_iter().rev() {
+        for slot in self.setup.host.stop_order(&self.setup.leadership.groups) {
             let Some(number) = self.setup.host.running(slot) else { continue };
             let left = by.map(|by| by.saturating_duration_since(Instant::now()));
             let own = self.setup.host.grace(slot);

@@ -76,6 +76,15 @@ impl ProcessStats {
         usage.cpu = to_duration(ticks);
         usage
     }
+
+    /// The CPU time of a group. `None` if one of its processes waits for a processor, or is under a debugger.
+    pub(crate) fn cpu_at_rest(&self, group: i32) -> Option<Duration> {
+        let is_traced =
+            |pid| Process::new(pid).and_then(|it| it.status()).is_ok_and(|status| status.tracerpid != 0);
+        let mut processes = self.processes.iter().filter(|process| process.pgrp == group);
+        (!processes.any(|process| process.state == 'R' || is_traced(process.pid)))
+            .then(|| self.usage(group).cpu)
+    }
 }
 
 impl Orphans {

@@ -34,6 +34,7 @@ use crate::{
     attempts::{Attempt, Ticket},
     error::NodeError,
     overload::{Priority, Tenant, TenantCall},
+    request::outcome::Timing,
     utilisation,
     ward::{CallParts, Incarnation, Live, OnPanic, Panicked},
 };
@@ -51,6 +52,7 @@ pub(crate) struct Call {
     /// The caller already got an error because the handler did not return in time. Later errors of the
     /// handler are not logged.
     pub(crate) answered: AtomicBool,
+    pub(crate) timing: Timing,
 }
 
 /// Held from the arrival of a call to its end, also while it waits for admission.
@@ -99,7 +101,8 @@ impl Call {
             CallParts::new(first.context().clone(), first.parts.caller.clone(), Some(cancellation), None);
         let (live, span, answered) = (first.live.clone(), first.span.clone(), AtomicBool::new(false));
         let (priority, tenant) = (first.priority, first.tenant.clone());
-        Self { live, parts, span, is_tied: false, priority, tenant, answered }
+        let timing = Timing::new(Instant::now(), first.timing.caller);
+        Self { live, parts, span, is_tied: false, priority, tenant, answered, timing }
     }
 
     pub(crate) fn context(&self) -> &Arc<RequestContext> {
@@ -187,6 +190,7 @@ impl Call {
             }
             self.crash_if_panicked(&error);
         });
+        self.count_error(&error);
         error
     }
 

@@ -97,7 +97,7 @@ impl Call {
                 // Most replies have a `content-type` and nothing to check.
                 if head.headers.len() > 1 {
                     if head.headers.contains_key(headers::GRPC_STATUS) {
-                        self.scope().run(|| incarnation.place().check(&mut head.headers));
+                        self.scope().run(|| self.check_end(&mut head.headers));
                         self.add_fate_and_load(&mut head.headers);
                     }
                     // A handler may forward headers that it got from another node. This one was about that
@@ -156,6 +156,7 @@ impl Handler {
             let polled = Tracked::poll(guard.progress.tracked.as_deref(), cx, |cx| serving.poll_unpin(cx));
             let took = begun.elapsed();
             call.worked(took);
+            call.timing.polled(begun, took, polled.is_ready());
             turn.end(turns, took);
             if let Poll::Ready(answered) = polled {
                 permit.inspect(|permit| permit.answered());

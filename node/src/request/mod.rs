@@ -13,6 +13,7 @@ pub(crate) mod early_headers;
 pub(crate) mod handler;
 pub(crate) mod isolated;
 pub(crate) mod layers;
+pub(crate) mod outcome;
 pub(crate) mod routes;
 
 pub use self::audience::*;
@@ -262,9 +263,13 @@ fn register(
     let ticket = id.and_then(|id| calls.enter((id, context.attempt), &context.method, now));
     let attempt = ticket.as_ref().map(|ticket| ticket.attempt.clone());
     let registration = Registration { _token: incarnation.work().token(), _ticket: ticket };
+    let timing = outcome::Timing::new(
+        now,
+        if context.identified { None } else { request.extensions().get().copied() },
+    );
     let parts = CallParts::new(Arc::new(context), access::identity(request).cloned(), None, attempt);
     let (tenant, answered) = Default::default();
-    let call = Arc::new(Call { live, parts, span, is_tied, priority, tenant, answered });
+    let call = Arc::new(Call { live, parts, span, is_tied, priority, tenant, answered, timing });
     (call, registration, id)
 }
 

@@ -9,19 +9,25 @@ use std::{
     time::Duration,
 };
 
+use chrono::{DateTime, Utc};
 use tokio::{
     sync::watch,
     time::{Instant, timeout},
 };
 use wardkeep_proto::v1;
+use wardkeep_steward::Siblings;
 
 use super::{
     offer::Offer,
+    results::pause_of,
     upstream::{Address, Fault, Upstream},
 };
 use crate::{
     process::{ProcessStats, Usage},
-    ward::CallProgress,
+    ward::{
+        CallProgress,
+        results::{Outcome, Window},
+    },
 };
 
 /// After a fault, a copy gets calls only if there is no other. One that fails at once would otherwise always be the
@@ -56,6 +62,11 @@ pub(super) struct State {
     pub(super) calls: HashMap<u64, CallInProgress>,
     pub(super) total_calls: u64,
     pub(super) usage: Usage,
+    pub(super) is_frozen: bool,
+    /// Set while it does worse than the others: the least time between two calls.
+    pub(super) pause: Option<Duration>,
+    last_call: Option<Instant>,
+    results: Window,
 }
 
 pub(super) struct CallInProgress {
@@ -69,14 +80,26 @@ impl State {
         self.fault.as_ref().is_some_and(|(_, at)| at.elapsed() < AVOIDED_FOR)
     }
 
-    /// Lower is better: whether it lacks the service, or the method, whether it is unwell, and how busy it is.
-    fn rank(&self, path: &str) -> (u8, bool, usize) {
+    /// Lower is better: whether it lacks the service, or the method, whether it is unwell, and how busy it is. If the
+    /// call `may_test` a copy that is avoided, such a copy comes first after its pause.
+    fn rank(&self, path: &str, may_test: bool) -> (u8, u8, usize) {
         let lacks = match &self.offer {
             Some(offer) if offer.methods.get(path).is_some() => 0,
             Some(offer) if offer.services.iter().any(|name| path.split('/').nth(1) == Some(name)) => 1,
             _ => 2,
         };
-        (lacks, self.unhealthy.is_some() || self.has_just_failed(), self.calls.len())
+        // A call that had to wait for another would say nothing about the copy.
+        let is_due = |pause| {
+            self.last_call.is_none_or(|at| at.elapsed() >= pause)
+                && self.calls.values().all(|call| call.streams)
+        };
+        let condition = match self.pause {
+            _ if self.unhealthy.is_some() || self.has_just_failed() => 3,
+            Some(pause) if may_test && is_due(pause) => 0,
+            Some(_) => 2,
+            None => 1,
+        };
+        (lacks, condition, self.calls.len())
     }
 }
 
@@ -103,25 +126,87 @@ impl Worker {
 pub(super) struct Lease {
     pub(super) worker: Arc<Worker>,
     key: u64,
+    /// `None` once the call has been counted, or if the copy has no others to be compared with.
+    trial: Option<Trial>,
+}
+
+/// What is needed to count a call for its copy.
+struct Trial {
+    copies: Arc<Copies>,
+    method: Arc<str>,
+    begun: Instant,
+    deadline: Option<Instant>,
+    /// Time until the reply began.
+    answered: Option<Duration>,
+    streams: bool,
+}
+
+impl Lease {
+    pub(super) fn answered(&mut self) {
+        self.trial.iter_mut().for_each(|trial| trial.answered = Some(trial.begun.elapsed()));
+    }
+
+    /// Counts the call. `outcome` gets the time that the copy has worked on it.
+    pub(super) fn count(&mut self, outcome: impl FnOnce(Duration) -> Option<Outcome>) {
+        let Some(Trial { copies, method, begun, answered, streams, .. }) = self.trial.take() else { return };
+        let (number, worked) = (self.worker.number, begun.elapsed());
+        let says_something = |it: &Outcome| !streams || matches!(it, Outcome::Answered | Outcome::Failed);
+        let Some(outcome) = outcome(worked).filter(says_something) else { return };
+        let took = answered.unwrap_or(worked);
+        let outcome = self.worker.state().results.add(outcome, took);
+        let (now, mut siblings) = (copies.now(), copies.siblings());
+        if outcome != Outcome::Cancelled {
+            siblings.called(now, &number, &method, 1, (outcome == Outcome::Failed).into());
+        }
+        if outcome != Outcome::Failed && !streams {
+            siblings.timed(now, &number, &method, took, outcome == Outcome::Answered);
+        }
+        // The next call must not go to a suspect, so this does not wait for the pool.
+        self.worker.state().pause = pause_of(siblings.standing(&number));
+    }
 }
 
 impl Drop for Lease {
     fn drop(&mut self) {
+        if let Some(trial) = &self.trial {
+            let left = trial.deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()));
+            // Without descriptors, only this shows that it was a stream.
+            let has_begun = trial.answered.is_some();
+            self.count(|worked| (!has_begun).then(|| Outcome::of_dropped(worked, left)));
+        }
         self.worker.state().calls.remove(&self.key);
     }
 }
 
 /// The copies that take calls.
-#[derive(Default)]
 pub(crate) struct Copies {
     /// `None` while the ward is down.
     ready: watch::Sender<Option<Vec<Arc<Worker>>>>,
     turn: AtomicUsize,
     /// CPU time of all copies so far.
     cpu: Mutex<Duration>,
+    /// By number. Lock it before the state of a copy.
+    siblings: Mutex<Siblings<u64>>,
+    origin: Instant,
+}
+
+impl Default for Copies {
+    fn default() -> Self {
+        let (ready, turn, cpu, siblings) = Default::default();
+        Self { ready, turn, cpu, siblings, origin: Instant::now() }
+    }
 }
 
 impl Copies {
+    pub(super) fn siblings(&self) -> MutexGuard<'_, Siblings<u64>> {
+        self.siblings.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The time for [`Self::siblings`].
+    pub(super) fn now(&self) -> Duration {
+        self.origin.elapsed()
+    }
+
     /// Sets who takes calls. After this, no other copy gets a new one.
     pub(super) fn set(&self, ready: Option<Vec<Arc<Worker>>>) {
         self.ready.send_replace(ready);
@@ -136,18 +221,46 @@ impl Copies {
     }
 
     /// Gives a call to the best copy whose number is not among `tried`.
-    pub(super) fn lease(&self, path: &str, tried: &[u64], call: CallInProgress) -> Option<Lease> {
+    pub(super) fn lease(
+        self: &Arc<Self>,
+        path: &str,
+        tried: &[u64],
+        call: CallInProgress,
+        left: Option<Duration>,
+    ) -> Option<Lease> {
         let ready = self.ready.borrow();
         let ready = ready.as_ref()?;
         // Equally good ones take turns.
-        let (last, first) = ready.split_at(self.turn.fetch_add(1, Relaxed).checked_rem(ready.len())?);
+        let turn = self.turn.fetch_add(1, Relaxed);
+        let (last, first) = ready.split_at(turn.checked_rem(ready.len())?);
         let untried = first.iter().chain(last).filter(|worker| !tried.contains(&worker.number));
-        let worker = untried.min_by_key(|worker| worker.state().rank(path))?;
+        // However few calls there are, most go to the others.
+        let may_test = turn.is_multiple_of(2 * ready.len() + 1);
+        let worker = untried.min_by_key(|worker| worker.state().rank(path, may_test))?;
+        let begun = Instant::now();
+        let trial = (ready.len() > 1).then(|| Trial {
+            copies: self.clone(),
+            method: path.into(),
+            begun,
+            deadline: left.map(|left| begun + left),
+            answered: None,
+            streams: call.streams,
+        });
         let mut state = worker.state();
-        state.total_calls += 1;
+        (state.total_calls, state.last_call) = (state.total_calls + 1, Some(begun));
         let key = state.total_calls;
         state.calls.insert(key, call);
-        Some(Lease { worker: worker.clone(), key })
+        Some(Lease { worker: worker.clone(), key, trial })
+    }
+
+    /// Describes the latest calls of each copy, if there are several.
+    pub(crate) fn results(&self, now: Duration, today: DateTime<Utc>, max_rate: f64) -> Vec<v1::CallResults> {
+        let describe = |worker: &Arc<Worker>| {
+            let mut state = worker.state();
+            let (name, avoided) = (worker.number.to_string(), state.pause.is_some());
+            v1::CallResults { name, avoided, ..state.results.close(now, today, max_rate) }
+        };
+        self.ready.borrow().iter().filter(|ready| ready.len() > 1).flatten().map(describe).collect()
     }
 
     /// The process group of the oldest copy.

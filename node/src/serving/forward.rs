@@ -39,7 +39,7 @@ use super::{
 };
 use crate::{
     error::NodeError,
-    ward::{CallProgress, ServiceRecord, WardContext},
+    ward::{CallProgress, ServiceRecord, WardContext, results::Outcome},
 };
 
 /// A call that has failed in so many copies is not sent again: it may be what kills them.
@@ -145,7 +145,7 @@ impl Call {
         Ok(Payload::Stream(Some(Body::new(StreamBody::new(frames)))))
     }
 
-    async fn run(self: Arc<Self>, copies: &Copies, mut payload: Payload) -> Response<Body> {
+    async fn run(self: Arc<Self>, copies: &Arc<Copies>, mut payload: Payload) -> Response<Body> {
         let (mut tried, mut losses, mut refusals) = (Vec::new(), 0, 0);
         let (mut last, mut request_id) = (None, None);
         loop {
@@ -155,7 +155,8 @@ impl Call {
             self.progress.work.renew();
             let streams = self.method.is_some_and(|method| method.streams());
             let counted = CallInProgress { progress: self.progress.clone(), streams };
-            let Some(lease) = copies.lease(self.head.uri.path(), &tried, counted) else { break };
+            let left = self.context.remaining();
+            let Some(lease) = copies.lease(self.head.uri.path(), &tried, counted, left) else { break };
             let worker = lease.worker.clone();
             let fault = match self.attempt(lease, &mut payload).await {
                 Ok(reply) => return reply,
@@ -194,8 +195,8 @@ impl Call {
         reply
     }
 
-    /// Sends the call to one copy. A reply of one message is read to its end.
-    async fn attempt(self: &Arc<Self>, lease: Lease, payload: &mut Payload) -> Result<Response<Body>, Fault> {
+    /// Sends the call to one copy, and waits for the headers of its reply.
+    async fn send(&self, lease: &Lease, payload: &mut Payload) -> Result<Response<ReplyBody>, Fault> {
         let connection = lease.worker.upstream.connection().await?;
         let body = match payload {
             Payload::Whole(bytes) => Body::new(Full::new(bytes.clone())),
@@ -205,21 +206,45 @@ impl Call {
         if let Some(left) = self.context.remaining() {
             request.headers_mut().insert(headers::GRPC_TIMEOUT, format_timeout(left));
         }
-        let (mut head, body) = connection.send(request).await?.into_parts();
+        let mut reply = connection.send(request).await?;
         // A program may pass on the headers of a call that it has made itself.
-        head.headers.remove(headers::REFUSED);
-        let framing = Framing::of(&head.headers);
+        reply.headers_mut().remove(headers::REFUSED);
+        let (headers, status) = (reply.headers(), reply.status());
+        if find_header(headers, &GRPC_STATUS).is_some() {
+            return check_end(headers, &Framing::of(headers)).map(|()| reply);
+        }
+        let kind = find_header(headers, &CONTENT_TYPE).and_then(|kind| kind.to_str().ok()).unwrap_or("none");
+        if status != StatusCode::OK || !kind.starts_with("application/grpc") {
+            return Err(Fault::BadReply(format!("HTTP status {}, content type {kind:.60}", status.as_u16())));
+        }
+        Ok(reply)
+    }
+
+    /// Counts a fault against its copy, unless the copy is not to blame.
+    fn blame(&self, lease: &mut Lease, fault: &Fault) {
+        lease.count(|worked| match self.other_cause(fault) {
+            Some(status) if status.code() == tonic::Code::DeadlineExceeded => Some(Outcome::Late(worked)),
+            None if *fault != Fault::Refused => Some(Outcome::Failed),
+            _ => None,
+        });
+    }
+
+    /// Makes the call at one copy. A reply of one message is read to its end.
+    async fn attempt(
+        self: &Arc<Self>,
+        mut lease: Lease,
+        payload: &mut Payload,
+    ) -> Result<Response<Body>, Fault> {
+        let sent = self.send(&lease, payload).await;
+        let (head, body) = sent.inspect_err(|fault| self.blame(&mut lease, fault))?.into_parts();
         if find_header(&head.headers, &GRPC_STATUS).is_some() {
-            return check_end(&head.headers, &framing).map(|()| Response::from_parts(head, Body::empty()));
+            count_end(&mut lease, &head.headers);
+            return Ok(Response::from_parts(head, Body::empty()));
         }
-        let kind =
-            find_header(&head.headers, &CONTENT_TYPE).and_then(|kind| kind.to_str().ok()).unwrap_or("none");
-        if head.status != StatusCode::OK || !kind.starts_with("application/grpc") {
-            return Err(Fault::BadReply(format!(
-                "HTTP status {}, content type {kind:.60}",
-                head.status.as_u16()
-            )));
+        if self.method.is_none_or(|method| method.streams()) {
+            lease.answered();
         }
+        let framing = Framing::of(&head.headers);
         let mut reply =
             Reply { held: VecDeque::new(), rest: Some((body, lease)), framing, call: self.clone() };
         while self.method.is_some_and(|method| !method.server_streaming)
@@ -268,6 +293,16 @@ fn check_end(end: &HeaderMap, seen: &Framing) -> Result<(), Fault> {
     wrong.map_or(Ok(()), |what| Err(Fault::BadReply(what)))
 }
 
+/// Counts a call for its copy, by the valid headers or trailers that end it.
+fn count_end(lease: &mut Lease, end: &HeaderMap) {
+    lease.count(|worked| {
+        let code = tonic::Code::from_bytes(find_header(end, &GRPC_STATUS)?.as_bytes());
+        let message =
+            find_header(end, &headers::GRPC_MESSAGE).map(|text| String::from_utf8_lossy(text.as_bytes()));
+        Outcome::of(code.into(), &message.unwrap_or_default().replace("%20", " "), worked)
+    });
+}
+
 /// The body of a reply. It ends with valid trailers, or with an error of ours.
 struct Reply {
     held: VecDeque<Frame<Bytes>>,
@@ -279,7 +314,15 @@ struct Reply {
 
 impl Reply {
     fn poll_rest(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<Frame<Bytes>>, Fault>> {
-        let Some((body, _)) = &mut self.rest else { return Poll::Ready(Ok(None)) };
+        let polled = ready!(self.poll_copy(cx));
+        if let (Err(fault), Some((_, lease))) = (&polled, &mut self.rest) {
+            self.call.blame(lease, fault);
+        }
+        Poll::Ready(polled)
+    }
+
+    fn poll_copy(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<Frame<Bytes>>, Fault>> {
+        let Some((body, lease)) = &mut self.rest else { return Poll::Ready(Ok(None)) };
         let frame = ready!(Pin::new(body).poll_frame(cx))
             .ok_or_else(|| Fault::BadReply("it has no trailers".to_owned()))?;
         // The program has begun the call, whatever it says now.
@@ -290,6 +333,7 @@ impl Reply {
             self.framing.feed(chunk);
         } else if let Some(trailers) = frame.trailers_ref() {
             check_end(trailers, &self.framing)?;
+            count_end(lease, trailers);
             self.rest = None;
         }
         Poll::Ready(Ok(Some(frame)))

@@ -4,16 +4,19 @@
 //!   connection.
 //! * [`pool`] starts and replaces copies, as [`plan`] says. [`process`] runs one of them.
 //! * [`offer`] asks a copy whether it is ready, and what it serves.
+//! * [`results`] finds a copy that does worse than the others, and [`frozen`] one that does nothing at all.
 //!
 //! The steward sees one ward. The pool replaces a copy that fails, as long as another one is ready. If none is, the
 //! incarnation has failed. At a restart, the next incarnation takes over the copies and replaces them one by one.
 
 mod copies;
 mod forward;
+mod frozen;
 mod offer;
 mod plan;
 mod pool;
 mod process;
+mod results;
 mod upstream;
 
 pub(crate) use self::{

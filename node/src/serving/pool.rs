@@ -15,6 +15,7 @@ use super::{
     offer::Offer,
     plan::{self, Stage, Step},
     process::{Leave, Run},
+    results,
     upstream::Fault,
 };
 use crate::{
@@ -99,6 +100,7 @@ pub(crate) fn start(run: Arc<Run>) -> (PoolHandle, impl Future<Output = ()>) {
         failed_start: None,
         last_failure: None,
         incident: None,
+        worse: None,
         reported: v1::Copies::default(),
     };
     (handle, pool.run(received))
@@ -123,6 +125,8 @@ struct Member {
     ready: Option<(Instant, Arc<Offer>)>,
     /// Why it is recycled.
     worn_out: Option<String>,
+    /// It is replaced because of its results.
+    is_convicted: bool,
     orders: watch::Sender<Option<Leave>>,
 }
 
@@ -156,6 +160,8 @@ struct Pool {
     last_failure: Option<Instant>,
     /// See [`SHOWN_FOR`].
     incident: Option<(String, Instant)>,
+    /// What the results of the copies say.
+    worse: Option<String>,
     reported: v1::Copies,
 }
 
@@ -281,6 +287,7 @@ impl Pool {
         let incarnation = self.run.incarnation.clone();
         if self.is_up() {
             self.look_at_copies();
+            self.judge_copies();
             self.follow_plan();
         }
         self.report(None);
@@ -329,11 +336,32 @@ impl Pool {
         }
     }
 
+    /// Has a copy replaced that does worse than the others, unless one is being started or replaced already.
+    fn judge_copies(&mut self) {
+        let is_calm = self.phase == Phase::Running
+            && self
+                .members
+                .iter()
+                .all(|it| it.stage == Stage::Leaving || it.stage == Stage::Ready && !it.is_convicted);
+        let (ready, rules) =
+            (Vec::from_iter(self.ready().map(|it| &*it.worker)), self.run.route.record.rules.load());
+        let verdict = results::judge(&self.copies, &ready, &rules, is_calm.then_some(self.started + 1));
+        self.worse = verdict.problem;
+        let Some((copy, evidence)) = verdict.replace else { return };
+        self.members.iter_mut().for_each(|member| member.is_convicted |= member.worker.number == copy);
+        self.report(Some(v1::CopyExit {
+            copy,
+            text: format!("{evidence}; it is replaced"),
+            ..Default::default()
+        }));
+    }
+
     fn follow_plan(&mut self) {
         while self.is_up() {
             let Run { serve, spec, incarnation, .. } = &*self.run;
-            let stage =
-                |it: &Member| (it.stage, it.worn_out.is_some() || it.incarnation != incarnation.number);
+            let stage = |it: &Member| {
+                (it.stage, it.worn_out.is_some() || it.is_convicted || it.incarnation != incarnation.number)
+            };
             let (stages, exclusive) =
                 (Vec::from_iter(self.members.iter().map(stage)), matches!(serve.listen, Listen::Fixed(_)));
             match plan::next(&stages, serve.copies, exclusive) {
@@ -365,6 +393,7 @@ impl Pool {
                     stage: Stage::Starting,
                     ready: None,
                     worn_out: None,
+                    is_convicted: false,
                     orders,
                 });
                 self.processes.push(process.map(move |ended| (number, ended)).boxed());
@@ -437,6 +466,7 @@ impl Pool {
         let at_start = failed.or_else(|| of(Stage::Starting).find_map(|it| wrong_at_start(&it.worker, slow)));
         let (problem, is_hopeless) = at_start.unzip();
         let problem = problem.or_else(|| of(Stage::Ready).find_map(|it| wrong_in_service(&it.worker)));
+        let problem = problem.or_else(|| self.worse.clone());
         let incident = || Some(self.incident.clone().filter(|(_, at)| at.elapsed() < SHOWN_FOR)?.0);
         let problem = problem.or_else(incident).filter(|_| self.is_up()).unwrap_or_default();
         let cannot_start = is_hopeless == Some(true) && self.is_up();
@@ -481,6 +511,9 @@ fn wrong_at_start(worker: &Worker, slow: Duration) -> Option<(String, bool)> {
 /// What is wrong with a copy that has been ready.
 fn wrong_in_service(worker: &Worker) -> Option<String> {
     let state = worker.state();
+    if state.is_frozen {
+        return Some(format!("copy {} is frozen: it neither answers nor uses the processor", worker.number));
+    }
     // All its threads may be busy with calls.
     let is_excused = |fault: &Fault, since: &Instant| {
         *fault == Fault::Silent && !state.calls.is_empty() && since.elapsed() < BUSY_FOR

@@ -20,6 +20,7 @@ use wardkeep_steward::WardSpec;
 
 use super::{
     copies::Worker,
+    frozen::{self, FROZEN_AFTER},
     offer,
     upstream::{Address, Fault, Upstream},
 };
@@ -232,19 +233,26 @@ impl Process {
         };
         tokio::select! {
             what = limits => what,
+            () = frozen::watch(&self.worker, || self.run.route.record.rules.load().replace_frozen) => {
+                // Even SIGKILL may not reach it.
+                self.worker.upstream.close();
+                format!("was frozen: it has neither answered nor used the processor for {FROZEN_AFTER:?}")
+            }
             never = self.check() => match never {},
         }
     }
 
     async fn check(&self) -> std::convert::Infallible {
-        // A connection of its own, on the control loop's runtime: that of the calls may be stuck.
-        let (upstream, started) = (Upstream::new(self.worker.upstream.address.clone()), Instant::now());
+        let started = Instant::now();
         let unhealthy = |fault| {
             let mut state = self.worker.state();
             let since = state.unhealthy.take().map_or_else(Instant::now, |(_, since)| since);
             state.unhealthy = Some((fault, since));
         };
         loop {
+            // A new connection, as the next call may need one. It runs on the control loop's runtime: that of the
+            // calls may be stuck.
+            let upstream = Upstream::new(self.worker.upstream.address.clone());
             let known = self.worker.state().offer.clone();
             let mut asked = offer::ask(&upstream, &self.run.serve, known.clone()).boxed();
             let mut answer = timeout(CHECK_INTERVAL, &mut asked).await;

@@ -133,6 +133,17 @@ impl Upstream {
         Box::pin(timeout(OPEN_TIMEOUT, open)).await.unwrap_or(Err(Fault::Silent))
     }
 
+    /// Opens a new connection and closes it again. It waits for an answer as long as it takes.
+    pub(super) async fn handshake(&self) -> Result<(), Fault> {
+        Connection::open(&self.address).await.map(drop)
+    }
+
+    /// Ends all calls in progress.
+    pub(super) fn close(&self) {
+        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        open.drain(..).for_each(|(connection, _)| connection.driver.abort());
+    }
+
     fn free(&self) -> Option<Arc<Connection>> {
         let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
         open.retain(|(connection, calls)| *calls < RENEW_AFTER && connection.is_open());
@@ -149,7 +160,7 @@ impl Upstream {
 
 pub(super) struct Connection {
     requests: SendRequest<Bytes>,
-    _driver: AbortOnDropHandle<()>,
+    driver: AbortOnDropHandle<()>,
 }
 
 impl Connection {
@@ -171,7 +182,7 @@ impl Connection {
                 Ok(_) = pings.ping(Ping::opaque()) => {}
             }
         }
-        Ok(Self { requests, _driver: spawn(driver.map(drop)) })
+        Ok(Self { requests, driver: spawn(driver.map(drop)) })
     }
 
     fn is_open(&self) -> bool {

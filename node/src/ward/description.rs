@@ -6,13 +6,17 @@ use bytes::Bytes;
 use tonic::{body::Body, server::NamedService};
 use tower::{BoxError, Service};
 use wardkeep_proto::{Error, descriptors::Methods, v1};
+use wardkeep_server::wire;
 use wardkeep_steward::{Restart, WardSpec};
 
 use crate::{
     overload::Priority,
     process::{Program, Serve},
     serving::Offer,
-    ward::{CacheLimits, Concurrency, OnPanic, Route, ServiceDescription, ServiceFactory, WardContext, task},
+    ward::{
+        CacheLimits, Concurrency, OnPanic, Route, ServiceDescription, ServiceFactory, WardContext,
+        rules::Rules, task,
+    },
 };
 
 /// One supervised unit of a node: a tonic service, a background task or an external program.
@@ -24,6 +28,7 @@ pub struct Ward {
     pub(crate) name: Arc<str>,
     /// Shared by wards that differ only by name. The name in it is not used.
     pub(crate) spec: Arc<WardSpec>,
+    pub(crate) rules: Arc<Rules>,
     pub(crate) work: Work,
 }
 
@@ -105,7 +110,7 @@ impl Ward {
     }
 
     fn new(name: impl Into<Arc<str>>, work: Work) -> Self {
-        Self { name: name.into(), spec: Arc::new(WardSpec::new("")), work }
+        Self { name: name.into(), spec: Arc::new(WardSpec::new("")), rules: Rules::shared(), work }
     }
 
     /// Creates the route that leads calls to the ward; `None` if it answers none.
@@ -120,7 +125,9 @@ impl Ward {
             }
             _ => return Ok(None),
         };
-        route.map(Some).map_err(|what| format!("ward {}: {what}", self.name()))
+        let route = route.map_err(|what| format!("ward {}: {what}", self.name()))?;
+        route.record.rules.store(self.rules.clone());
+        Ok(Some(route))
     }
 
     /// See [`ServiceWard::descriptors`].
@@ -167,6 +174,7 @@ impl Ward {
         if let Some((what, _)) = limits.into_iter().find(|(_, limit)| **limit == Some(Duration::ZERO)) {
             return Err(format!("{what} must be greater than zero; leave it out for no limit"));
         }
+        self.rules.check()?;
         match &self.work {
             Work::Process(program, _) => {
                 program.check(*pulse_timeout)?;
@@ -201,6 +209,34 @@ impl Ward {
         } else {
             spec
         }
+    }
+
+    /// The same for a supervisor.
+    pub(crate) fn spec_message(&self) -> v1::WardSpec {
+        let Rules { after, quarantine_retry, max_failure_rate, replace_failing, .. } = &*self.rules;
+        v1::WardSpec {
+            after: after.clone(),
+            ready_when_done: self.is_ready_when_done(),
+            stays_quarantined: !quarantine_retry,
+            max_failure_rate: self.answers_calls().then_some(*max_failure_rate),
+            kept_when_failing: !replace_failing,
+            ..wire::ward_spec_message(&self.named_spec(), self.kind(), self.services())
+        }
+    }
+
+    /// Whether a steward has to know more of it than its specification.
+    pub(crate) fn has_rules(&self) -> bool {
+        !self.rules.after.is_empty() || !self.rules.quarantine_retry || self.is_ready_when_done()
+    }
+
+    /// Whether it is meant to finish, and counts as running from its first moment.
+    fn is_ready_when_done(&self) -> bool {
+        self.spec.restart != Restart::Permanent
+            && match &self.work {
+                Work::Task(_) => true,
+                Work::Service(..) => false,
+                Work::Process(it, _) => !it.notify && it.probe.is_none() && it.serve.is_none(),
+            }
     }
 
     pub(crate) fn kind(&self) -> v1::WardKind {
@@ -247,6 +283,34 @@ macro_rules! common_settings {
                 self
             }
 
+            fn set_rules(mut self, set: impl FnOnce(&mut Rules)) -> Self {
+                set(Arc::make_mut(&mut self.0.rules));
+                self
+            }
+
+            /// Lets each start of the ward wait until these wards are ready, or have finished with success. The wards
+            /// share no fate: if one of them fails, this one runs on. A node stops its wards in reverse order.
+            ///
+            /// A task, or a program that does not say when it is ready, is ready at once if it is permanent.
+            /// Otherwise it has to finish. Write `NODE/WARD` for a ward of another node. The wait for that ends after
+            /// 30 s.
+            ///
+            /// ```
+            /// # fn example(api: wardkeep_node::ServiceWard) {
+            /// let api = api.after(["db", "migrate"]);
+            /// # }
+            /// ```
+            pub fn after(self, wards: impl IntoIterator<Item: Into<String>>) -> Self {
+                self.set_rules(|rules| rules.after.extend(wards.into_iter().map(Into::into)))
+            }
+
+            /// Sets whether the ward is tried again when it is quarantined: after 10 s, then at doubling pauses of up
+            /// to 5 minutes. With `false`, the ward and its group stay down until an operator starts them, as in OTP.
+            /// Default: `true`.
+            pub fn quarantine_retry(self, retry: bool) -> Self {
+                self.set_rules(|rules| rules.quarantine_retry = retry)
+            }
+
             /// Puts the ward into a group. The group has the default strategy and limits, unless you declare
             /// it with [`NodeBuilder::group`](crate::NodeBuilder::group).
             pub fn group(self, name: impl Into<Arc<str>>) -> Self {
@@ -289,6 +353,27 @@ macro_rules! common_settings {
 }
 
 common_settings!(ServiceWard, TaskWard, ProcessWard);
+
+/// Settings of the kinds that answer calls.
+macro_rules! result_settings {
+    ($($kind:ident),+) => {$(
+        impl $kind {
+            /// Sets the share of its calls, from 0 to 1, that the ward may fail. Above that it is a problem in
+            /// `wardkeep status`, and may be [replaced](Self::replace_failing). With 1 it never is. Default: 0.1.
+            pub fn max_failure_rate(self, share: f64) -> Self {
+                self.set_rules(|rules| rules.max_failure_rate = share)
+            }
+
+            /// Sets whether the ward is restarted when it fails calls that the wards of the same name on other nodes
+            /// answer. The same goes for a copy of a program among the other copies. Default: `true`.
+            pub fn replace_failing(self, replace: bool) -> Self {
+                self.set_rules(|rules| rules.replace_failing = replace)
+            }
+        }
+    )+};
+}
+
+result_settings!(ServiceWard, ProcessWard);
 
 impl ServiceWard {
     /// Restarts the ward if a unit of work is older than this. Default: no limit.
@@ -418,6 +503,12 @@ impl TaskWard {
 }
 
 impl ProcessWard {
+    /// Sets whether a copy of a program that [serves](Program::serves) is replaced when it is frozen: it has neither
+    /// answered a new connection nor used the processor for 10 s, and no debugger is attached. Default: `true`.
+    pub fn replace_frozen(self, replace: bool) -> Self {
+        self.set_rules(|rules| rules.replace_frozen = replace)
+    }
+
     /// Restarts a program that [serves](Program::serves) if a call takes longer than this. The copy that is stuck is
     /// stopped at once, and the others are replaced one by one. Default: no limit.
     pub fn stall_timeout(self, timeout: Duration) -> Self {

@@ -6,10 +6,10 @@ use std::{
 };
 
 use chrono::{DateTime, Utc};
-use tokio::sync::watch;
+use tokio::{sync::watch, time::Instant};
 use wardkeep_proto::{Error, duration, timestamp, v1};
 use wardkeep_server::wire;
-use wardkeep_steward::{Phase, WardReport};
+use wardkeep_steward::{Phase, Retry, WardReport};
 
 use crate::{
     error::NodeError,
@@ -63,6 +63,10 @@ pub(crate) struct More {
     pub(crate) usage: Option<(Usage, DateTime<Utc>)>,
     /// The calls of the last seconds. Service wards have them.
     pub(crate) calls: Option<v1::CallLoad>,
+    /// How they have ended, as it was last reported.
+    pub(crate) results: Option<v1::Results>,
+    /// Set if its quarantine is lifted by a try.
+    pub(crate) retry: Option<NextTry>,
     /// The latest output of the ward's program. Process wards have one.
     pub(crate) tail: Option<Arc<Tail>>,
     /// The processes of a program that serves. They can outlive an incarnation.
@@ -70,6 +74,25 @@ pub(crate) struct More {
     pub(crate) copies: Option<v1::Copies>,
     /// Services of the program that cannot be offered, and why.
     pub(crate) not_offered: Option<(Arc<Offer>, String)>,
+}
+
+/// The next try of a quarantined ward.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct NextTry {
+    /// Number of tries so far.
+    pub(crate) tries: u32,
+    pub(crate) at: Instant,
+}
+
+impl NextTry {
+    pub(crate) fn new(tries: u32, after: Duration) -> Self {
+        Self { tries, at: Instant::now() + after.min(Duration::from_secs(300)) }
+    }
+
+    /// For a steward whose clock shows `now`.
+    pub(crate) fn retry(self, now: Duration) -> Retry {
+        Retry { tries: self.tries, due: Some(now + self.at.saturating_duration_since(Instant::now())) }
+    }
 }
 
 /// How to stop a running incarnation.
@@ -154,16 +177,19 @@ impl HostedWard {
         NodeError::OtherIncarnation { ward: self.ward.name().to_owned(), asked, present: self.number }.into()
     }
 
+    pub(crate) fn next_try(&self) -> Option<NextTry> {
+        self.more.as_ref()?.retry.filter(|_| self.quarantined)
+    }
+
     /// Its phase while it does not run.
     pub(crate) fn phase_when_down(&self) -> Phase {
         if self.quarantined { Phase::Quarantined } else { Phase::Stopped }
     }
 
     pub(crate) fn view(&self, node: &str) -> v1::Ward {
-        let spec = self.ward.named_spec();
         let mut view = v1::Ward {
             node: node.to_owned(),
-            spec: Some(wire::ward_spec_message(&spec, self.ward.kind(), self.ward.services())),
+            spec: Some(self.ward.spec_message()),
             state: wire::state(self.phase).into(),
             verdict: v1::Verdict::Healthy.into(),
             incarnation: self.number,
@@ -185,6 +211,9 @@ impl HostedWard {
             view.oldest_work = more.oldest_work.map(duration);
             view.work_done = more.work_ended;
             view.calls = more.calls.clone();
+            view.results = more.results.clone();
+            view.retry =
+                self.next_try().map(|next| wire::retry_message(next.retry(Duration::ZERO), Duration::ZERO));
         }
         view
     }

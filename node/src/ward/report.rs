@@ -1,6 +1,6 @@
 //! What the control loop reads from the table of wards: heartbeats, changes and resource usage.
 
-use std::time::Duration;
+use std::{sync::PoisonError, time::Duration};
 
 use chrono::Utc;
 use wardkeep_proto::{duration, v1};
@@ -10,6 +10,9 @@ use crate::{
     process::ProcessStats,
     ward::{HostedWard, WardTable},
 };
+
+/// Most methods and copies whose results are in one message. Further wards have only their totals.
+const MAX_ROWS: usize = 2_048;
 
 impl WardTable {
     /// Records the resource usage of all running programs, and returns it.
@@ -26,7 +29,7 @@ impl WardTable {
             usage.cpu = usage.cpu.max(more.usage.map(|(before, _)| before.cpu).unwrap_or_default());
             more.usage = Some((usage, at));
             let usage = hosted.usage();
-            wards.push(v1::WardUsage { slot, incarnation: hosted.number, usage, calls: None });
+            wards.push(v1::WardUsage { slot, incarnation: hosted.number, usage, ..Default::default() });
         }
         v1::Usages { wards }
     }
@@ -40,9 +43,34 @@ impl WardTable {
             let Some(calls) = live.and_then(|live| live.call_queue.as_ref()?.report()) else { continue };
             let (slot, incarnation) = (hosted.slot, hosted.number);
             more.calls = Some(calls.clone());
-            wards.push(v1::WardUsage { slot, incarnation, usage: None, calls: Some(calls) });
+            wards.push(v1::WardUsage { slot, incarnation, calls: Some(calls), ..Default::default() });
         }
         v1::Usages { wards }
+    }
+
+    /// Records how the latest calls of all wards have ended. Returns what is new, or everything.
+    pub(crate) fn measure_results(&mut self, now: Duration, everything: bool) -> Vec<v1::WardUsage> {
+        let (today, mut rows, mut wards) = (Utc::now(), 0, Vec::new());
+        for hosted in self.wards.iter_mut().filter(|hosted| !hosted.leaving) {
+            let Some(more) = &mut hosted.more else { continue };
+            let Some(route) = &more.route else { continue };
+            let rate = hosted.ward.rules.max_failure_rate;
+            let results =
+                route.record.results.lock().unwrap_or_else(PoisonError::into_inner).close(now, today, rate);
+            let copies =
+                || more.pool.as_ref().map(|pool| pool.copies.results(now, today, rate)).unwrap_or_default();
+            let results = results.map(|results| v1::Results { copies: copies(), ..results });
+            let is_new = results.is_some() && results != more.results;
+            more.results = results.or(more.results.take());
+            let Some(mut results) = more.results.clone().filter(|_| is_new || everything) else { continue };
+            rows += results.methods.len() + results.copies.len();
+            if rows > MAX_ROWS {
+                (results.methods, results.copies) = Default::default();
+            }
+            let (slot, incarnation) = (hosted.slot, hosted.number);
+            wards.push(v1::WardUsage { slot, incarnation, results: Some(results), ..Default::default() });
+        }
+        wards
     }
 
     /// Logs the errors with which wards ended, and keeps them for the supervisor. This is a step of its own,

@@ -8,7 +8,7 @@ use std::{
     convert::Infallible,
     future::{pending, ready},
     sync::{
-        Arc, OnceLock,
+        Arc, Mutex, OnceLock,
         atomic::{AtomicU64, Ordering::Relaxed},
     },
     time::Duration,
@@ -30,7 +30,7 @@ use crate::{
     process::Serve,
     ward::{
         ABORT_TIMEOUT, CacheLimits, Ended, Incarnation, Panicked, ReplyCache, StopSignal, WardContext,
-        stop_order,
+        results::Results, rules::Rules, stop_order,
     },
 };
 
@@ -160,6 +160,9 @@ pub(crate) struct ServiceRecord {
     pub(crate) methods: ArcSwap<Methods>,
     /// Number of replies that came from an aborted incarnation. They were dropped.
     pub(crate) fenced: AtomicU64,
+    pub(crate) results: Mutex<Results>,
+    /// Those of the ward. A change applies without a restart.
+    pub(crate) rules: ArcSwap<Rules>,
 }
 
 impl ServiceRecord {
@@ -183,6 +186,8 @@ impl Route {
             detached: OnceLock::new(),
             methods: ArcSwap::from_pointee(methods.clone()),
             fenced: AtomicU64::new(0),
+            results: Mutex::default(),
+            rules: ArcSwap::new(Rules::shared()),
         };
         let allow = AllowList::new(&service.allow).map_err(|why| format!("allow: {why}"))?;
         let methods =

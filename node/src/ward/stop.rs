@@ -6,12 +6,16 @@ use wardkeep_proto::Error;
 use wardkeep_steward::Phase;
 
 use crate::{
+    reexec::Held,
     serving::Order,
-    ward::{Control, StopOrder, WardTable, task},
+    ward::{Control, HostedWard, NextTry, StopOrder, WardTable, task},
 };
 
 /// How far the age of work at the last sweep may be behind the age that the steward has computed.
 const SWEEP_LAG: Duration = Duration::from_millis(150);
+
+/// After a restart in place, the tries of a quarantined ward begin again with this pause.
+const FIRST_TRY_AFTER: Duration = Duration::from_secs(10);
 
 impl WardTable {
     /// Stops the copies that still wait for the next incarnation of their ward.
@@ -85,17 +89,27 @@ impl WardTable {
         Ok(())
     }
 
-    /// Marks the ward as held: once it is down, it stays down until an operator starts it.
+    /// Marks the ward as held: once it is down, it stays down until a steward starts it for an operator, or for
+    /// the `retry` of a quarantine.
     ///
     /// # Errors
     /// Fails with [`NodeError::OtherIncarnation`](crate::NodeError::OtherIncarnation) if `incarnation` is not
     /// the latest one.
-    pub(crate) fn hold(&mut self, slot: u32, incarnation: u64, quarantined: bool) -> Result<(), Error> {
+    pub(crate) fn hold(
+        &mut self,
+        slot: u32,
+        incarnation: u64,
+        quarantined: bool,
+        retry: Option<NextTry>,
+    ) -> Result<(), Error> {
         let hosted = self.get(slot)?;
         if hosted.number != incarnation {
             return Err(hosted.other_incarnation(incarnation));
         }
         (hosted.held, hosted.quarantined) = (true, quarantined);
+        if retry.is_some() || hosted.more.is_some() {
+            hosted.more().retry = retry;
+        }
         if let Some(pool) = hosted.pool() {
             pool.order(Order::NoSuccessor);
         }
@@ -119,18 +133,24 @@ impl WardTable {
         Ok(())
     }
 
-    /// The wards that stay down until an operator starts them: name, and whether it is quarantined.
-    pub(crate) fn held(&self) -> Vec<(String, bool)> {
+    /// The wards that stay down, by name.
+    pub(crate) fn held(&self) -> Vec<(String, Held)> {
+        let why = |hosted: &HostedWard| match hosted.next_try() {
+            Some(_) => Held::UntilTried,
+            None if hosted.quarantined => Held::Quarantined,
+            None => Held::Stopped,
+        };
         let held = self.wards.iter().filter(|hosted| hosted.held && !hosted.leaving);
-        held.map(|hosted| (hosted.ward.name().to_owned(), hosted.quarantined)).collect()
+        held.map(|hosted| (hosted.ward.name().to_owned(), why(hosted))).collect()
     }
 
     /// Restores the held wards after a restart in place.
-    pub(crate) fn hold_as_before(&mut self, held: &[(String, bool)]) {
-        for (name, quarantined) in held {
+    pub(crate) fn hold_as_before(&mut self, held: &[(String, Held)]) {
+        for (name, why) in held {
             if let Some(slot) = self.slot(name) {
+                let retry = (*why == Held::UntilTried).then(|| NextTry::new(0, FIRST_TRY_AFTER));
                 // Cannot fail: no ward has started yet.
-                let _ = self.hold(slot, 0, *quarantined);
+                let _ = self.hold(slot, 0, *why != Held::Stopped, retry);
             }
         }
     }

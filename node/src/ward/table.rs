@@ -11,13 +11,14 @@ use std::{
 use tokio::{runtime::Handle, sync::mpsc::UnboundedReceiver, task::JoinSet};
 use wardkeep_proto::{Error, v1};
 use wardkeep_server::error_buffer::ErrorBuffer;
+use wardkeep_steward::GroupSpec;
 
 use crate::{
     error::NodeError,
     overload::ConfiguredLimits,
     process::Tail,
     serving::Offer,
-    ward::{Ended, Home, HostedWard, Incarnation, Route, Ward, WardEvent, Work},
+    ward::{Ended, Home, HostedWard, Incarnation, Route, Ward, WardEvent, Work, rules},
 };
 
 /// See the [module](self).
@@ -103,7 +104,7 @@ impl WardTable {
         }
         hosted.outdated |= outdated && hosted.control.is_some();
         if let Some(route) = route {
-            hosted.more().route.get_or_insert(route);
+            hosted.more().route.get_or_insert(route).record.rules.store(ward.rules.clone());
             if let (Work::Process(_, known), Work::Process(_, offer)) = (&hosted.ward.work, &mut ward.work) {
                 *offer = known.clone();
             }
@@ -156,7 +157,14 @@ impl WardTable {
             .map(|hosted| (&hosted.ward, hosted.more.as_ref().and_then(|more| more.route.as_ref())))
     }
 
-    /// All slots in start order, including wards that are being removed.
+    /// All slots, each before those of the wards that it starts after.
+    pub(crate) fn stop_order(&self, groups: &[GroupSpec]) -> Vec<u32> {
+        let wards: Vec<_> = self.wards.iter().map(|hosted| &hosted.ward).collect();
+        let order = rules::start_order(&wards, groups).unwrap_or_else(|_| (0..wards.len()).collect());
+        order.into_iter().rev().map(|position| self.wards[position].slot).collect()
+    }
+
+    /// All slots, including wards that are being removed.
     pub(crate) fn slots(&self) -> Vec<u32> {
         self.wards.iter().map(|hosted| hosted.slot).collect()
     }

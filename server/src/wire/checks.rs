@@ -6,6 +6,12 @@ use wardkeep_steward as steward;
 /// Maximum number of wards that a supervisor accepts per node.
 pub const MOST_WARDS: usize = 1_024;
 
+/// Most wards that one starts after.
+pub const MOST_AFTER: usize = 64;
+
+/// Most methods of a ward that have results of their own.
+pub const MOST_METHODS: usize = 32;
+
 /// Maximum length of the name of a node, ward or group, in bytes.
 const MAX_NAME_BYTES: usize = 128;
 

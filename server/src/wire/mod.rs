@@ -6,11 +6,12 @@ mod packing;
 
 use std::time::Duration;
 
-use wardkeep_proto::{duration, v1};
+use chrono::{DateTime, Utc};
+use wardkeep_proto::{date, duration, timestamp, v1};
 use wardkeep_steward as steward;
 
 pub use self::{
-    checks::{MOST_WARDS, check_group, check_name, check_text},
+    checks::{MOST_AFTER, MOST_METHODS, MOST_WARDS, check_group, check_name, check_text},
     packing::{beats, report},
 };
 
@@ -75,7 +76,36 @@ pub fn ward_spec_message(spec: &steward::WardSpec, kind: v1::WardKind, services:
         services: services.to_vec(),
         manual_start: spec.manual_start,
         significant: spec.significant,
+        ..Default::default()
     }
+}
+
+/// The rules in the spec of a ward on this node.
+pub fn ward_rules(node: &str, spec: &v1::WardSpec) -> steward::WardRules {
+    let id = |name: &String| {
+        let (node, ward) = name.split_once('/').unwrap_or((node, name));
+        steward::WardId::new(node, ward)
+    };
+    let mut rules = steward::WardRules::default();
+    rules.after = spec.after.iter().map(id).collect();
+    (rules.ready_when_done, rules.stays_quarantined) = (spec.ready_when_done, spec.stays_quarantined);
+    rules
+}
+
+/// The share of its calls that a ward may fail, unless its spec sets another.
+pub const MAX_FAILURE_RATE: f64 = 0.1;
+
+/// Converts tries into a message. `now` is the current time of the steward's clock.
+pub fn retry_message(retry: steward::Retry, now: Duration) -> v1::Retry {
+    let at = |due: Duration| timestamp(Utc::now() + due.saturating_sub(now));
+    v1::Retry { tries: retry.tries, next_at: retry.due.map(at) }
+}
+
+/// Converts tries for the steward. `sent` is the current time of the sender's wall clock.
+pub fn retry(retry: &v1::Retry, sent: DateTime<Utc>, now: Duration) -> steward::Retry {
+    // No pause is longer, whatever has happened to the clocks.
+    let left = |at: DateTime<Utc>| (at - sent).to_std().unwrap_or_default().min(Duration::from_secs(300));
+    steward::Retry { tries: retry.tries, due: date(retry.next_at).map(|at| now + left(at)) }
 }
 
 /// Converts a group's spec for the steward. Durations that the message leaves out get their defaults.

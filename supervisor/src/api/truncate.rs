@@ -3,6 +3,7 @@
 
 use prost::Message as _;
 use wardkeep_proto::v1;
+use wardkeep_server::{latency::BUCKETS, wire::MOST_METHODS};
 
 use crate::fleet::validate;
 
@@ -35,6 +36,9 @@ const CHANGES: usize = 4_096;
 
 /// Maximum number of requests that something was working on.
 const REQUESTS: usize = 1_024;
+
+/// Maximum number of copies with results of their own.
+const COPIES: usize = 512;
 
 /// Maximum number of tenants whose calls wait.
 const TENANTS: usize = 16;
@@ -155,11 +159,28 @@ pub(crate) fn ward(ward: &mut v1::Ward) {
     sentence(&mut ward.status);
     ward.copies.iter_mut().for_each(|copies| sentence(&mut copies.problem));
     id(&mut ward.last_error_id);
+    ward.results.iter_mut().for_each(results);
+}
+
+fn results(received: &mut v1::Results) {
+    received.methods.truncate(MOST_METHODS + 1);
+    received.copies.truncate(COPIES);
+    for part in received.all.iter_mut().chain(&mut received.methods).chain(&mut received.copies) {
+        id(&mut part.name);
+        part.buckets.truncate(BUCKETS);
+        part.failure = part.failure.take().map(|v1::Error { mut id, mut what, occurred_at, .. }| {
+            self::id(&mut id);
+            sentence(&mut what);
+            v1::Error { id, what, occurred_at, ..Default::default() }
+        });
+    }
 }
 
 /// Limits what a node says about the calls of its wards.
 pub(crate) fn usages(received: &mut v1::Usages) {
-    received.wards.truncate(validate::MAX_WARDS);
+    // A ward can have three entries: its program, its load and its results.
+    received.wards.truncate(3 * validate::MAX_WARDS);
+    received.wards.iter_mut().filter_map(|ward| ward.results.as_mut()).for_each(results);
     for calls in received.wards.iter_mut().filter_map(|ward| ward.calls.as_mut()) {
         sentence(&mut calls.refused_why);
         calls.tenants.truncate(TENANTS);

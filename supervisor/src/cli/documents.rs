@@ -44,7 +44,7 @@ pub(crate) fn node(node: &v1::Node) -> Json {
 /// A ward: the fields of `wardkeep.v1.Ward` and `WardSpec`.
 pub(crate) fn ward(ward: &v1::Ward) -> Json {
     let spec = ward.spec.clone().unwrap_or_default();
-    json!({
+    let mut document = json!({
         "node": ward.node,
         "ward": spec.name,
         "kind": word(spec.kind()),
@@ -94,6 +94,36 @@ pub(crate) fn ward(ward: &v1::Ward) -> Json {
             "bytes": growth.bytes,
             "over_ms": millis(growth.over),
         })),
+    });
+    // `json!` cannot take more fields at once.
+    document["after"] = json!(spec.after);
+    document["waits_for"] = json!(some(&ward.waits_for));
+    document["retry"] = json!(ward.retry.as_ref().map(retry));
+    document["results"] = json!(ward.results.as_ref().map(|results| json!({
+        "all": results.all.as_ref().map(call_results),
+        "methods": results.methods.iter().map(call_results).collect::<Json>(),
+        "copies": results.copies.iter().map(call_results).collect::<Json>(),
+    })));
+    document
+}
+
+fn retry(retry: &v1::Retry) -> Json {
+    json!({ "tries": retry.tries, "next_at": rfc3339(retry.next_at) })
+}
+
+/// The latest calls of a ward, a method or a copy: the fields of `wardkeep.v1.CallResults`.
+pub(crate) fn call_results(results: &v1::CallResults) -> Json {
+    json!({
+        "name": some(&results.name),
+        "calls": results.calls,
+        "failures": results.failures,
+        "cancelled": results.cancelled,
+        "per_second": results.per_second,
+        "p50_ms": results.p50.map(|time| fraction_ms(Some(time))),
+        "p99_ms": results.p99.map(|time| fraction_ms(Some(time))),
+        "failing_since": rfc3339(results.failing_since),
+        "failure": results.failure.as_ref().map(|error| json!({ "id": error.id, "what": error.what })),
+        "avoided": results.avoided,
     })
 }
 
@@ -141,6 +171,7 @@ pub(crate) fn group(group: &v1::Group) -> Json {
         "period_ms": millis(spec.period),
         "recent_restarts": group.recent_restarts,
         "gave_up": group.gave_up,
+        "retry": group.retry.as_ref().map(retry),
         "members": group.members,
         "backoff_first_ms": millis(spec.backoff_first),
         "backoff_max_ms": millis(spec.backoff_max),

@@ -13,7 +13,7 @@ use crate::{
     report::{
         figures::Figures,
         names::name_of,
-        words::{node_state, ward_state},
+        words::{node_state, ward_state, word},
     },
 };
 
@@ -107,10 +107,17 @@ impl ListArgs {
         let names = self.of.names(fleet)?;
         let shown = |ward: &&Ward| {
             names.as_ref().is_none_or(|names| names.contains(ward.node.as_str()))
-                && self.is_in_state(&ward_state(ward).0)
+                && self.is_ward_in_state(ward)
         };
         let found = fleet.wards.iter().filter(shown);
         Ok(self.ordered(found.map(|ward| (Figures::of_ward(ward), ward)).collect()))
+    }
+
+    /// A ward that fails its calls is running all the same, and one that waits is starting.
+    fn is_ward_in_state(&self, ward: &Ward) -> bool {
+        let state = ward_state(ward).0;
+        self.is_in_state(&state)
+            || matches!(&*state, "failing" | "waiting") && self.is_in_state(&word(ward.state()))
     }
 
     fn is_in_state(&self, state: &str) -> bool {

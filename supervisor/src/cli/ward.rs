@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use chrono::{DateTime, Utc};
 use serde_json::json;
 use wardkeep_proto::v1::{Ward, WardOutcome, WardRequest, WardState};
 
@@ -13,13 +14,14 @@ use crate::{
     },
     operator::{
         exit::{Exit, Failure},
-        resolve,
+        resolve, result_tables,
         session::{Session, actor},
         ward_table::{cells, details, table},
     },
     report::{
-        format::{count, now, some},
+        format::{count, now, one_line, some},
         names,
+        services::Service,
         words::{state_phrase, ward_state, word},
     },
 };
@@ -66,10 +68,34 @@ async fn ls(session: &Session, list: &ListArgs) -> Result<Exit, Failure> {
 
 async fn show(session: &Session, wanted: &str) -> Result<Exit, Failure> {
     let (_, fleet) = session.fleet().await?;
+    let namesakes: Vec<_> = fleet.wards.iter().filter(|ward| names::short_name(ward) == wanted).collect();
+    if namesakes.len() > 1 {
+        return show_service(session, &Service { name: wanted, wards: namesakes }, now(&fleet));
+    }
     let ward = resolve::ward(&fleet, wanted)?;
     let document = json!({ "schema": "wardkeep.ward/v1", "ward": documents::ward(ward) });
-    let text = details(ward, now(&fleet)).render(&session.out);
-    session.out.result(&document, [names::path(ward)], &text)
+    let out = &session.out;
+    let text =
+        details(ward, now(&fleet)).render(out) + &result_tables::render(&result_tables::of_ward(ward), out);
+    out.result(&document, [names::path(ward)], &text)
+}
+
+/// Shows the wards of one name on all their nodes.
+fn show_service(session: &Session, service: &Service<'_>, now: DateTime<Utc>) -> Result<Exit, Failure> {
+    let out = &session.out;
+    let document = json!({
+        "schema": "wardkeep.service/v1",
+        "name": service.name,
+        "results": documents::call_results(&service.results()),
+        "methods": service.methods().iter().map(documents::call_results).collect::<Vec<_>>(),
+        "wards": service.wards.iter().map(|ward| documents::ward(ward)).collect::<Vec<_>>(),
+    });
+    let (name, nodes) = (service.name, count(service.wards.len(), "node"));
+    let head = format!("{name} is on {nodes}; for one of them: wardkeep ward show NODE/{name}");
+    let lines = [head].into_iter().chain(service.failure(now)).chain(service.slowness());
+    let text = lines.map(|line| out.paragraph(&one_line(&line), 0)).collect::<String>()
+        + &result_tables::render(&result_tables::of_service(service), out);
+    out.result(&document, service.wards.iter().map(|ward| names::path(ward)), &text)
 }
 
 async fn change_wards(session: &Session, action: Action, target: &WardTarget) -> Result<Exit, Failure> {

@@ -468,6 +468,11 @@ impl WardEntry {
         ward = with(ward, self.stall_timeout, ProcessWard::stall_timeout);
         ward = with(ward, self.start_timeout, ProcessWard::start_timeout);
         ward = with(ward, self.grace, ProcessWard::grace);
+        ward = ward.after(&self.after);
+        ward = with(ward, self.quarantine_retry, ProcessWard::quarantine_retry);
+        ward = with(ward, self.max_failure_rate, ProcessWard::max_failure_rate);
+        ward = with(ward, self.replace_failing, ProcessWard::replace_failing);
+        ward = with(ward, self.replace_frozen, ProcessWard::replace_frozen);
         let ward = Ward::from(if self.manual_start { ward.manual_start() } else { ward });
         ward.check().map(|()| ward)
     }
@@ -510,6 +515,9 @@ impl WardEntry {
                 ("dedupe", self.dedupe.is_some()),
                 ("allow", self.allow.is_some()),
                 ("allow_method", !self.allow_method.is_empty()),
+                ("max_failure_rate", self.max_failure_rate.is_some()),
+                ("replace_failing", self.replace_failing.is_some()),
+                ("replace_frozen", self.replace_frozen.is_some()),
             ];
             let set = keys.into_iter().find(|(_, is_set)| *is_set);
             return set.map_or(Ok(None), |(key, _)| Err(format!("{key} needs `serve = true`")));
@@ -584,10 +592,14 @@ impl NodeFile {
     /// Fails with what is wrong, and where.
     pub fn configuration(&self, given: Given<'_>) -> Result<NodeConfig, Invalid> {
         self.check_own(given)?;
-        Ok(NodeConfig {
+        let config = NodeConfig {
             groups: groups(&self.group)?,
             wards: convert(("ward", "wards"), &self.ward, |entry| &entry.name, WardEntry::ward)?,
             entries: self.entries(given)?,
-        })
+        };
+        config
+            .check_order()
+            .map_err(|error| Invalid { entry: Some(("ward", error.ward)), what: error.what })?;
+        Ok(config)
     }
 }

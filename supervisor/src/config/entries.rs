@@ -9,7 +9,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 use wardkeep_node::Rate;
 use wardkeep_proto::v1::ConfigEffect::{self, Live, Refused, Restarts};
-use wardkeep_server::config_diff::Entry;
+use wardkeep_server::{config_diff::Entry, wire::MAX_FAILURE_RATE};
 use wardkeep_steward::{Config, GroupSpec, WardSpec};
 
 use crate::{
@@ -22,7 +22,7 @@ use crate::{
 };
 
 /// What a change to a key does: the part of a file, the effect, and the keys that have it.
-const ON_CHANGE: [(&str, ConfigEffect, &[&str]); 21] = [
+const ON_CHANGE: [(&str, ConfigEffect, &[&str]); 22] = [
     ("node", Refused, &["name", "listen", "supervisor", "advertise", "insecure"]),
     ("node", Refused, &["machine", "zone", "labels"]),
     (
@@ -44,6 +44,7 @@ const ON_CHANGE: [(&str, ConfigEffect, &[&str]); 21] = [
     ("ward", Restarts, &["success_exit_status", "serve", "copies", "recycle", "stall_timeout"]),
     ("ward", Refused, &["dedupe", "allow", "allow_method"]),
     ("ward", Live, &["output", "group", "restart", "manual_start", "significant"]),
+    ("ward", Live, &["after", "quarantine_retry", "max_failure_rate", "replace_failing", "replace_frozen"]),
     // The program finds its pulse timeout in its environment.
     ("ward with notify", Restarts, &["pulse_timeout"]),
     ("ward without notify", Live, &["pulse_timeout", "start_timeout", "grace"]),
@@ -127,6 +128,10 @@ fn ward(entry: &WardEntry) -> Result<Entry, String> {
     let unset = json!({
         "dir": "the node's",
         "copies": 1,
+        "quarantine_retry": true,
+        "max_failure_rate": MAX_FAILURE_RATE,
+        "replace_failing": true,
+        "replace_frozen": true,
         "stop_signal": "SIGTERM",
         "pulse_timeout": entry.probe.as_ref().map(|_| "from the probe"),
         "grace": time(WardSpec::new("").grace),

@@ -315,6 +315,13 @@ pub struct WardEntry {
     /// Its end counts for its group's `auto_shutdown`.
     #[serde(default)]
     pub(crate) significant: bool,
+    /// The wards that it waits for before each start.
+    #[serde(default)]
+    pub(crate) after: Vec<String>,
+    pub(crate) quarantine_retry: Option<bool>,
+    pub(crate) max_failure_rate: Option<f64>,
+    pub(crate) replace_failing: Option<bool>,
+    pub(crate) replace_frozen: Option<bool>,
 }
 
 /// The key `serve` of a ward. See [`wardkeep_node::Serve`].

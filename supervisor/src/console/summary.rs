@@ -11,8 +11,10 @@ use crate::{
     operator::{exit::Failure, resolve},
     report::{
         format::{bytes, millis, one_line, rough, short_duration, some},
+        names::path,
         problems::{About, Finding, Findings, findings, size},
-        words::Tone,
+        services::{Service, services},
+        words::{Tone, ward_state},
     },
 };
 
@@ -28,7 +30,7 @@ pub(super) struct Summary {
     /// Problems, and then notices.
     pub(super) explained: Vec<Explained>,
     pub(super) more: Vec<Finding>,
-    /// The worst finding about each node and ward.
+    /// The worst finding about each node, ward and service.
     pub(super) flagged: HashMap<String, (Tone, &'static str)>,
 }
 
@@ -43,7 +45,7 @@ pub(super) struct Explained {
 }
 
 impl Summary {
-    /// With a `name`, it has only the findings about that node or ward.
+    /// With a `name`, it has only the findings about that node, ward or service.
     pub(super) async fn of(source: &Source, name: Option<&str>) -> Result<Self, Failure> {
         let (fleet, trends) = (source.fleet().await?, source.trends().await?);
         let Findings { problems, notices } = findings(&fleet);
@@ -62,11 +64,19 @@ impl Summary {
             .chain(notices.into_iter().map(|it| (it, Tone::Warn)))
             .collect();
         let is_hosted = |it: &Finding| matches!(it.subject, About::Node(_) | About::Ward(_));
-        let flagged = all.iter().rev().filter(|(it, _)| is_hosted(it));
-        let flagged = flagged.map(|(it, tone)| (it.subject.name().to_owned(), (*tone, it.kind))).collect();
+        let key = |it: &Finding| match &it.subject {
+            About::Service(name) => Some(service_path(name)),
+            subject => is_hosted(it).then(|| subject.name().to_owned()),
+        };
+        let flagged = all.iter().rev().filter_map(|(it, tone)| Some((key(it)?, (*tone, it.kind)))).collect();
         if let Some(name) = name {
-            all.retain(|(it, _)| {
-                is_hosted(it) && (is_in(name, it.subject.name()) || is_in(it.subject.name(), name))
+            let (node, ward) = name.split_once('/').unwrap_or((name, ""));
+            all.retain(|(it, _)| match &it.subject {
+                About::Service(service) => service == ward,
+                About::Ward(path) if node == ALL_NODES => {
+                    path.split_once('/').is_some_and(|(_, it)| it == ward)
+                }
+                subject => is_hosted(it) && (is_in(name, subject.name()) || is_in(subject.name(), name)),
             });
         }
         let more = all.split_off(all.len().min(MAX_EXPLAINED)).into_iter().map(|(it, _)| it).collect();
@@ -91,6 +101,21 @@ impl Summary {
             Some((tone, "overload")) => ("overloaded".to_owned(), *tone),
             Some((Tone::Bad, _)) => ("degraded".to_owned(), Tone::Bad),
             _ => (word.replace('_', "-"), tone),
+        }
+    }
+
+    /// The state of a service on all its nodes.
+    pub(super) fn service_state(&self, service: &Service<'_>) -> (String, Tone) {
+        let (all, state) = (service.wards.len(), |ward| self.state(&path(ward), ward_state(ward)).1);
+        let unwell = service.wards.iter().copied().filter(|ward| state(ward) == Tone::Bad).count();
+        match self.flagged.get(&service_path(service.name)) {
+            Some((Tone::Bad, _)) => ("failing".to_owned(), Tone::Bad),
+            _ if unwell > 0 => (format!("{} of {all} well", all - unwell), Tone::Bad),
+            Some((tone, _)) => ("partly slow".to_owned(), *tone),
+            None if service.wards.iter().copied().any(|ward| state(ward) == Tone::Good) => {
+                ("serving".to_owned(), Tone::Good)
+            }
+            None => ("not serving".to_owned(), Tone::Plain),
         }
     }
 
@@ -125,6 +150,19 @@ pub(super) const FIGURES: [Figure; 4] = [
     ("Memory", |used| bytes(used as u64)),
     ("Calls/s", rough),
 ];
+
+/// Stands for the node in the name of a service.
+const ALL_NODES: &str = "*";
+
+/// `*/WARD`: the name under which consoles show the wards of one name together.
+pub(super) fn service_path(name: &str) -> String {
+    format!("{ALL_NODES}/{name}")
+}
+
+/// The reverse of [`service_path`].
+pub(super) fn service_name(path: &str) -> Option<&str> {
+    path.strip_prefix(ALL_NODES)?.strip_prefix('/')
+}
 
 /// Whether a node or ward is `outer`, or a ward of it.
 pub(super) fn is_in(name: &str, outer: &str) -> bool {
@@ -170,6 +208,14 @@ impl Explained {
                     .and_then(|node| node.last_report_at);
                 it.next = Some("Check its machine, its process and the network.".to_owned());
             }
+            About::Service(name) if it.finding.kind == "failing" => {
+                let service = services(&fleet.wards).into_iter().find(|service| service.name == name);
+                let failing = service.map(|service| service.failing()).unwrap_or_default();
+                if let Some(failure) = failing.iter().find_map(|(_, results)| results.failure.as_ref()) {
+                    it.error = source.error(&failure.id).await.ok();
+                }
+                it.next = Some("Check what it depends on, and what has changed since then.".to_owned());
+            }
             About::Group(_) => it.action = Some(Action::StartGroup),
             _ => {}
         }
@@ -181,6 +227,11 @@ impl Explained {
             self.since = self.error.as_ref().and_then(|error| error.occurred_at);
         }
         let (next, action) = match (self.finding.kind, ward.state()) {
+            ("ward_gave_up", _) if ward.retry.is_some() => (
+                format!("It is tried again by itself. To try it now: wardkeep ward start {name}"),
+                Some(Action::StartWard),
+            ),
+            ("ward_waits", _) => (format!("It starts by itself after {}.", ward.waits_for), None),
             (_, WardState::Quarantined) => {
                 (format!("Fix the cause, then run: wardkeep ward start {name}"), Some(Action::StartWard))
             }

@@ -2,6 +2,7 @@
 //! behind a decision. `wardkeep explain` shows both.
 
 use wardkeep_proto::{duration, v1};
+use wardkeep_server::wire;
 use wardkeep_steward::{Asked, GroupView, INTENSITY, Note, PERIOD, Steward, Time, Verdict, WardId, What};
 
 use crate::fleet::node_record::Nodes;
@@ -45,7 +46,14 @@ fn decision(note: &Note, group: &str, steward: &Steward, now: Time) -> Option<v1
             v1::Decision { recent, delay: Some(duration(delay)), ..decision }
         }
         What::WardGaveUp { recent } | What::GroupGaveUp { recent, .. } | What::GroupFailed { recent, .. } => {
-            v1::Decision { recent, gave_up: true, ..decision }
+            let retry =
+                note.ward.as_ref().and_then(|ward| steward.retry(ward)).filter(|retry| retry.due.is_some());
+            v1::Decision {
+                recent,
+                gave_up: true,
+                retry: retry.map(|it| wire::retry_message(it, now)),
+                ..decision
+            }
         }
         What::NodeRestart { .. } => v1::Decision { restarts_node: true, ..decision },
         What::GroupShutDown { .. } => v1::Decision { recent: 0, ..decision },

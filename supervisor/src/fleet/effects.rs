@@ -98,6 +98,45 @@ impl Fleet {
         }
     }
 
+    /// Restarts the wards that fail where their namesakes succeed, as far as the steward allows.
+    pub(crate) fn replace_failing_wards(&mut self) {
+        let now = self.now();
+        for (ward, cause) in self.namesakes.convicted(now, &self.nodes, &self.steward) {
+            let actions = self.steward.replace(now, &ward, cause.clone());
+            let stopped = actions.iter().find_map(|action| match action {
+                Action::Stop { ward: stopped, incarnation, .. } if *stopped == ward => Some(*incarnation),
+                _ => None,
+            });
+            if let Some(incarnation) = stopped {
+                self.namesakes.replaced(now, &ward);
+                self.tally.ward_replaced();
+                self.outbox.intend(self.ward_intent(CommandKind::Restart, &ward, incarnation, &cause));
+                let text = format!("restarts it because its namesakes do better: {}", cause.reason);
+                tracing::info!(target: "steward", "{ward}: {text}");
+                self.add_event(v1::Event {
+                    at: Some(timestamp(Utc::now())),
+                    kind: v1::EventKind::Steward.into(),
+                    node: ward.node.to_string(),
+                    ward: ward.ward.to_string(),
+                    incarnation,
+                    text,
+                    error: cause.error_id.map(|id| v1::Error { id: id.to_string(), ..Default::default() }),
+                    ..Default::default()
+                });
+            }
+            let mut latest = Cause::default();
+            for action in actions {
+                self.apply_action(action, &mut latest, false, &Requester::default());
+            }
+        }
+    }
+
+    /// If a quarantined ward will be tried again: the tries so far, and the time until the next.
+    fn next_try(&self, ward: &WardId) -> Option<(u32, Duration)> {
+        let retry = self.steward.retry(ward)?;
+        Some((retry.tries, retry.due?.saturating_sub(self.now())))
+    }
+
     /// Drafts the events, history entries and commands for one action. `latest` is the cause of the latest
     /// note, for actions that have none of their own. `was_up`: whether the ward was up already when its start
     /// was requested.
@@ -124,11 +163,15 @@ impl Fleet {
             }
             Action::Hold { ward, incarnation, quarantined } => {
                 self.outbox.hold(&ward.node, &ward.ward, quarantined);
-                let hold = v1::HoldWard { slot: 0, incarnation, quarantined, released: false };
+                let (tries, after) = self.next_try(&ward).unzip();
+                let (tries, retry_after) = (tries.unwrap_or_default(), after.map(duration));
+                let hold =
+                    v1::HoldWard { incarnation, quarantined, tries, retry_after, ..Default::default() };
                 self.command_hold(&ward, latest, hold);
             }
             Action::Release { ward, incarnation } => {
-                let hold = v1::HoldWard { slot: 0, incarnation, quarantined: false, released: true };
+                self.outbox.release(&ward.node, &ward.ward);
+                let hold = v1::HoldWard { incarnation, released: true, ..Default::default() };
                 self.command_hold(&ward, latest, hold);
             }
             Action::Stop { ward, incarnation, grace, replaced, stalled, cause } => {
@@ -162,7 +205,8 @@ impl Fleet {
             self.stalls.add(ward.clone());
         }
         let now = self.now();
-        let mut event = event_text::event(note);
+        let next_try = note.ward.as_ref().and_then(|ward| self.next_try(ward));
+        let mut event = event_text::event_with_retry(note, next_try.map(|(_, after)| after));
         let error = event.error.as_ref().map(|error| error.id.as_str());
         let place = place(&event.node, &event.ward);
         if matches!(note.what, What::StaleDropped) {

@@ -9,6 +9,7 @@
 //! * [`names`], [`rollout`], [`restarts`], [`launchers`]: what goes on with nodes and wards.
 //! * [`reconcile`]: what a node did while it was disconnected, and orders that were lost with a session.
 //! * [`fatal_requests`]: which requests have killed processes.
+//! * [`namesakes`]: which wards fail calls that they answer on other nodes.
 //! * [`outbox`]: holds decisions until they are on disk.
 //! * [`node_record`], [`view`], [`snapshots`], [`tally`]: what operators, clients and monitoring systems see.
 
@@ -22,6 +23,7 @@ pub(crate) mod launchers;
 pub(crate) mod memory_growth;
 pub(crate) mod messages;
 pub(crate) mod names;
+pub(crate) mod namesakes;
 pub(crate) mod node_record;
 pub(crate) mod outbox;
 pub(crate) mod reconcile;
@@ -58,6 +60,7 @@ use crate::{
         fatal_requests::FatalRequests,
         messages::{FleetMessage, Measured},
         names::Names,
+        namesakes::Namesakes,
         node_record::{NodeRecord, take_where},
         outbox::{Effect, Outbox},
         restarts::PendingRestarts,
@@ -69,7 +72,7 @@ use crate::{
     },
     histogram::Histogram,
     history::{
-        recall::{REMEMBERED, recall},
+        recall::{REMEMBERED, recall_with_retries},
         store::{KnownNode, State},
     },
     launcher::{LauncherCommand, LauncherEvent},
@@ -96,14 +99,17 @@ impl Fleet {
     ) -> Self {
         let began = Utc::now();
         fatal_requests.recall(&state.recent);
-        let memory = recall(&state, began.timestamp_millis(), REMEMBERED);
+        let (memory, retries) = recall_with_retries(&state, began, REMEMBERED);
+        let mut steward = Steward::new(settings.config.steward)
+            .with_retries()
+            .with_groups(settings.config.groups.clone())
+            .with_memory(memory);
+        retries.into_iter().for_each(|(of, retry)| steward.expect_retry(of, retry));
         let holds = state.holds.into_iter().collect();
         let recalled =
             |known: &KnownNode| (known.name.as_str().into(), NodeRecord::recalled(known, &holds, began));
         Self {
-            steward: Steward::new(settings.config.steward)
-                .with_groups(settings.config.groups.clone())
-                .with_memory(memory),
+            steward,
             settings,
             nodes: state.nodes.iter().map(recalled).collect(),
             sessions: HashMap::new(),
@@ -115,6 +121,7 @@ impl Fleet {
             pending_restarts: PendingRestarts::default(),
             rollouts: Rollouts::default(),
             names: Names::default(),
+            namesakes: Namesakes::default(),
             stalls: Stalls::recall(&state.recent),
             fatal_requests,
             snapshots,
@@ -147,6 +154,7 @@ impl Fleet {
             self.launch_unresponsive_nodes();
             let restarts = self.rollouts.advance(&self.nodes, &self.steward);
             self.carry_out(restarts);
+            self.replace_failing_wards();
             self.collect_own_errors();
             // The calls above may have drafted more.
             self.outbox.commit();

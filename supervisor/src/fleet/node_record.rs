@@ -301,6 +301,7 @@ impl NodeRecord {
             (Some(joined), _) if *joined == slot => {
                 if let Some(before) = self.wards.get(&slot) {
                     (known.activity, known.steward_slot) = (before.activity, before.steward_slot);
+                    known.ward.results.clone_from(&before.ward.results);
                 }
             }
             (None, None) if slot >= self.next_slot => {
@@ -414,6 +415,15 @@ impl NodeRecord {
             if let Some(calls) = measured.calls {
                 let refusing_since = self.clock.to_local(calls.refusing_since);
                 known.ward.calls = Some(v1::CallLoad { refusing_since, ..calls });
+            }
+            if let Some(mut results) = measured.results {
+                for part in results.all.iter_mut().chain(&mut results.methods).chain(&mut results.copies) {
+                    part.failing_since = self.clock.to_local(part.failing_since);
+                    part.failure
+                        .iter_mut()
+                        .for_each(|it| it.occurred_at = self.clock.to_local(it.occurred_at));
+                }
+                known.ward.results = Some(results);
             }
             let Some(mut usage) = measured.usage else { continue };
             let before = known.ward.usage.take();

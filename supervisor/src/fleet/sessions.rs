@@ -2,15 +2,15 @@
 
 use std::{sync::Arc, time::Duration};
 
-use chrono::Utc;
+use chrono::{DateTime, Utc};
 use tokio::time::Instant;
 use uuid::Uuid;
 use wardkeep_proto::{
-    Error, duration, timestamp,
+    Error, date, duration, timestamp,
     v1::{self, node_message::Kind as Up, steward_message::Kind as Down},
 };
 use wardkeep_server::wire;
-use wardkeep_steward::{Departure, Event, GroupSpec, Verdict, WardId};
+use wardkeep_steward::{Departure, Event, GroupSpec, Member, Verdict, WardId};
 
 use crate::{
     error::SupervisorError,
@@ -122,6 +122,7 @@ impl Fleet {
                 self.outbox.settle(name, &intent.ward, intent.aim.lane(), outcome);
             }
         }
+        hello.wards.iter().for_each(|ward| self.introduce(name, ward, date(hello.at)));
         self.step(Event::NodeAttached {
             node: name.clone(),
             boot: boot.as_u128(),
@@ -138,6 +139,29 @@ impl Fleet {
             let resumed = record.and_then(|it| reconcile::resume(intent, it, &self.steward, epoch));
             self.carry_out(resumed);
         }
+    }
+
+    /// Tells the steward what the report of a ward has no room for. `sent` is the time on the node's clock.
+    fn introduce(&mut self, node: &Arc<str>, ward: &v1::Ward, sent: Option<DateTime<Utc>>) {
+        let Some(spec) = &ward.spec else { return };
+        let id = WardId::new(node.clone(), spec.name.as_str());
+        self.steward.set_rules(&id, wire::ward_rules(node, spec));
+        if let Some(retry) = ward.retry.as_ref().filter(|_| ward.state() == v1::WardState::Quarantined) {
+            let retry = wire::retry(retry, sent.unwrap_or_else(Utc::now), self.now());
+            self.steward.expect_retry(Member::Ward(id), retry);
+        }
+    }
+
+    fn usages(&mut self, node: &Arc<str>, usages: v1::Usages) {
+        let now = self.now();
+        let Some(record) = self.nodes.get_mut(node) else { return };
+        for (slot, results) in usages.wards.iter().filter_map(|it| Some((it.slot, it.results.as_ref()?))) {
+            if let Some((name, known)) = record.name(slot).zip(record.wards.get(&slot)) {
+                self.namesakes.observe(now, &WardId::new(node.clone(), name.clone()), &known.ward, results);
+            }
+        }
+        record.apply_usages(usages, self.settings.config.memory_window);
+        self.snapshots.counters_changed = true;
     }
 
     /// Writes down what the next supervisor has to know about a node.
@@ -233,10 +257,7 @@ impl Fleet {
             }
             Up::Attempts(found) => record.answer_search(found),
             Up::Output(output) => record.answer_output(output),
-            Up::Usages(usages) => {
-                record.apply_usages(usages, self.settings.config.memory_window);
-                self.snapshots.counters_changed = true;
-            }
+            Up::Usages(usages) => self.usages(&name, usages),
             Up::WardJoined(joined) => self.ward_joined(name, joined),
             Up::WardLeft(left) => self.ward_left(name, left.slot),
             Up::GroupsChanged(changed) => {
@@ -362,6 +383,7 @@ impl Fleet {
         }
         self.remember(&node);
         self.snapshots.state_changed = true;
+        self.introduce(&node, &ward, None);
         self.step(Event::WardJoined { node: node.clone(), ward: wire::ward_report(&ward) });
         // The ward may belong to a group that the node's `Legacy` does not contain.
         self.outdated_legacies.insert(node);

@@ -16,8 +16,8 @@ use crate::{
     config::file::{ConfigFile, NotifyEntry, SupervisorConfig},
     fleet::{
         errors::ErrorStore, fatal_requests::FatalRequests, launchers::Launchers, messages::SessionId,
-        names::Names, node_record::Nodes, outbox::Outbox, restarts::PendingRestarts, rollout::Rollouts,
-        snapshots::Snapshots, stalls::Stalls, tally::Tally,
+        names::Names, namesakes::Namesakes, node_record::Nodes, outbox::Outbox, restarts::PendingRestarts,
+        rollout::Rollouts, snapshots::Snapshots, stalls::Stalls, tally::Tally,
     },
     histogram::Histogram,
     jobs::JobStats,
@@ -58,6 +58,7 @@ pub(crate) struct Fleet {
     pub(crate) pending_restarts: PendingRestarts,
     pub(crate) rollouts: Rollouts,
     pub(crate) names: Names,
+    pub(crate) namesakes: Namesakes,
     pub(crate) stalls: Stalls,
     pub(crate) fatal_requests: FatalRequests,
     pub(crate) snapshots: Snapshots,

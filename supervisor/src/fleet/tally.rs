@@ -83,7 +83,7 @@ impl Default for Tally {
                 ("node", &["crashed", "runtime_stalled", "unreachable"]),
             ]),
             restarts: counts(&[
-                ("ward", &["crashed", "stalled", "ended", "operator"]),
+                ("ward", &["crashed", "stalled", "ended", "failing", "operator"]),
                 ("group", &["member_failed"]),
                 ("node", &["group_gave_up", "leaked_threads", "launched", "operator"]),
             ]),
@@ -165,6 +165,11 @@ impl Tally {
             | What::GroupShutDown { .. }
             | What::NodeNotRestarted => {}
         }
+    }
+
+    /// Counts the restart of a ward that has failed calls which its namesakes answer.
+    pub(crate) fn ward_replaced(&mut self) {
+        count(&mut self.restarts, ["ward", "failing"]);
     }
 
     /// Counts a restart of a node that an operator requested.

@@ -5,7 +5,7 @@ use std::collections::HashSet;
 
 use uuid::Uuid;
 use wardkeep_proto::v1;
-use wardkeep_server::wire::{MOST_WARDS, check_name as name, check_text as plain};
+use wardkeep_server::wire::{MOST_AFTER, MOST_WARDS, check_name as name, check_text as plain};
 
 /// The version of the protocol that this supervisor speaks.
 const PROTOCOL: u32 = 1;
@@ -84,6 +84,8 @@ pub(crate) fn ward(spec: &v1::WardSpec) -> Result<(), String> {
     if !spec.group.is_empty() {
         name("group", &spec.group)?;
     }
+    check_count("wards that one starts after", spec.after.len(), MOST_AFTER)?;
+    spec.after.iter().try_for_each(|other| plain("ward", other))?;
     check_count("services of one ward", spec.services.len(), MAX_ENTRIES)?;
     spec.services.iter().try_for_each(|service| plain("service", service))
 }

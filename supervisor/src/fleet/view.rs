@@ -19,6 +19,16 @@ pub(crate) fn fleet(supervisor: v1::Supervisor, from: &Fleet, now: Time) -> v1::
         ward.stalled_at = from.stalls.latest(view.id);
         let services = ward.spec.as_ref().map(|spec| spec.services.as_slice()).unwrap_or_default();
         ward.blocked_requests = from.fatal_requests.to_services(services);
+        ward.retry = from.steward.retry(view.id).map(|retry| wire::retry_message(retry, now));
+        ward.worse_than_namesakes = from.namesakes.why_kept(view.id, &ward).unwrap_or_default();
+        (ward.waits_for, ward.waiting_since) = Default::default();
+        if let Some((other, since)) = from.steward.waits_for(view.id) {
+            ward.set_state(v1::WardState::Starting);
+            (ward.waits_for, ward.waiting_since) =
+                (other.to_string(), Some(timestamp(Utc::now() - now.saturating_sub(since))));
+            let name = if other.node == view.id.node { &*other.ward } else { &ward.waits_for };
+            ward.status = format!("waits for {name}");
+        }
         wards.push(ward);
     }
     let recalled = from.nodes.values().filter(|record| record.recalled);
@@ -103,6 +113,7 @@ fn groups(steward: &Steward, now: Time) -> Vec<v1::Group> {
             members: view.members.iter().map(ToString::to_string).collect(),
             recent_restarts: view.recent,
             gave_up: view.gave_up,
+            retry: steward.group_retry(&view.spec.name).map(|retry| wire::retry_message(retry, now)),
         })
         .collect()
 }

@@ -3,10 +3,11 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use chrono::Utc;
+use chrono::{DateTime, Utc};
 use uuid::Uuid;
 use wardkeep_proto::v1;
-use wardkeep_steward::{Cause, GroupEnd, Memory, Rest, Resume, Time, WardId};
+use wardkeep_server::wire;
+use wardkeep_steward::{Cause, GroupEnd, Member, Memory, Rest, Resume, Retry, Time, WardId};
 
 use crate::{
     error::StoreError,
@@ -31,6 +32,36 @@ pub(crate) fn load(store: &mut dyn Store) -> Result<State, StoreError> {
     let filter = Filter { since: Some(since(RECENT)), newest: MAX_RECENT, ..Filter::default() };
     let after = store.locate(&filter)?;
     Ok(State { recent: store.page(&filter, after, MAX_RECENT)?, ..store.state(since(REMEMBERED))? })
+}
+
+/// Like [`recall`], and also finds the quarantines that are to be lifted by a try. The decision to give up says so.
+/// Those of earlier releases never do.
+pub(crate) fn recall_with_retries(
+    state: &State,
+    now: DateTime<Utc>,
+    time: Time,
+) -> (Memory, Vec<(Member, Retry)>) {
+    let (mut memory, mut latest) = (recall(state, now.timestamp_millis(), time), BTreeMap::new());
+    for (event, decision) in
+        state.decisions.iter().filter_map(|event| Some((event, event.decision.as_ref()?)))
+    {
+        let ward = Member::Ward(WardId::new(event.node.as_str(), event.ward.as_str()));
+        let of = if event.group.is_empty() { ward } else { Member::Group(event.group.as_str().into()) };
+        if decision.gave_up {
+            latest.insert(of, (event, decision));
+        }
+    }
+    let mut retries = Vec::new();
+    for (of, (event, decision)) in latest {
+        let Some(retry) = &decision.retry else { continue };
+        let id = WardId::new(event.node.as_str(), event.ward.as_str());
+        if memory.wards.get(&id).is_none_or(|ward| ward.rests.is_none()) {
+            // A try has started it since.
+            decision.groups.iter().for_each(|group| _ = memory.gave_up.remove(group.as_str()));
+        }
+        retries.push((of, wire::retry(retry, now, time)));
+    }
+    (memory, retries)
 }
 
 /// Builds the steward's memory. `now` is the current wall-clock time, and `time` is the same moment on the

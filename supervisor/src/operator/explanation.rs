@@ -10,10 +10,11 @@ use wardkeep_steward::{INTENSITY, MAX_DEPTH, PERIOD};
 use crate::{
     operator::{options::Format, out::Out, resolve::Subject, table::Table},
     report::{
-        format::{age, id_prefix, millis, now, one_line, short_duration, some},
-        names::{group_name, name_of},
+        format::{age, id_prefix, millis, next_try, now, one_line, short_duration, some},
+        names::{group_name, name_of, short_name},
         narrative::Sentence,
         problems::missing,
+        services::Service,
         words::{node_state, state_phrase, ward_state},
     },
 };
@@ -43,6 +44,7 @@ pub(crate) fn budgets(fleet: &Fleet, path: &str, ward: Option<&Ward>) -> Vec<Gro
             spec: Some(spec),
             recent_restarts: ward.recent_restarts.min(INTENSITY),
             gave_up: ward.state() == WardState::Quarantined,
+            retry: ward.retry,
             ..Default::default()
         }
     };
@@ -76,7 +78,9 @@ pub(crate) fn headline(fleet: &Fleet, name: &str, subject: Option<Subject<'_>>, 
             Some(group) => (format!(" of group {group}"), format!("group start {group}")),
             None => (String::new(), format!("ward start {name}")),
         };
-        let left = if group.gave_up {
+        let left = if let Some(retry) = &group.retry {
+            format!("the steward gave up; {}", next_try(retry, now(fleet)))
+        } else if group.gave_up {
             format!("the steward gave up until you run `wardkeep {start}`")
         } else {
             format!("{} left", left(group, &spec))
@@ -101,6 +105,11 @@ fn running(path: &str, ward: &Ward, now: DateTime<Utc>) -> String {
     text.push('\n');
     if !ward.status.is_empty() {
         text.push_str(&format!("{}\n", one_line(&ward.status)));
+    }
+    let failure = Service { name: short_name(ward), wards: vec![ward] }.failure(now);
+    let copies = ward.copies.as_ref().and_then(|copies| some(&copies.problem));
+    for problem in failure.as_deref().into_iter().chain(copies) {
+        text.push_str(&format!("{}\n", one_line(problem)));
     }
     if ward.spec.as_ref().is_some_and(|spec| spec.kind() == WardKind::Process) {
         text.push_str(&format!("for its output: wardkeep ward logs {path}\n"));

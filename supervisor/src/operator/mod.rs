@@ -10,6 +10,7 @@ pub(crate) mod options;
 pub(crate) mod out;
 pub(crate) mod output_text;
 pub(crate) mod resolve;
+pub(crate) mod result_tables;
 pub(crate) mod session;
 pub(crate) mod table;
 pub(crate) mod ward_table;

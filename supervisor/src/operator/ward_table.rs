@@ -4,20 +4,23 @@ use chrono::{DateTime, Utc};
 use wardkeep_proto::v1::{Ward, WardState};
 
 use crate::{
-    operator::table::{Cell, Table, state_cell},
+    operator::{
+        result_tables,
+        table::{Cell, Table, state_cell},
+    },
     report::{
         figures::Figures,
         format::{
-            age, blocked_request, bytes, call_load, count, millis, percent, refusal, short_duration, some,
-            tenants,
+            age, blocked_request, bytes, call_load, count, millis, next_try, percent, refusal,
+            short_duration, some, tenants,
         },
-        names,
+        names, services,
         words::{ward_state, word},
     },
 };
 
 /// Number of columns in the table of wards.
-pub(crate) const COLUMNS: usize = 15;
+pub(crate) const COLUMNS: usize = 19;
 
 /// An empty table of wards. [`cells`] makes its rows.
 pub(crate) fn table() -> Table {
@@ -33,32 +36,44 @@ pub(crate) fn table() -> Table {
         "DONE",
         "MEMORY",
         "CPU",
+        "CALLS/S",
+        "FAILED",
+        "P50",
+        "P99",
         "GROUP",
         "RESTART",
         "LAST ERROR",
         "NOTE",
     ];
-    Table::new(heading)
-        .wide_only(&["INCARNATION", "DONE", "GROUP", "RESTART", "LAST ERROR"])
-        .optional(&["KIND", "OLDEST", "WORK", "CPU", "MEMORY", "AGE", "RESTARTS"])
+    Table::new(heading).wide_only(&["INCARNATION", "DONE", "GROUP", "RESTART", "LAST ERROR"]).optional(&[
+        "KIND", "OLDEST", "WORK", "CPU", "AGE", "MEMORY", "P50", "RESTARTS", "P99", "CALLS/S", "FAILED",
+    ])
 }
 
 /// The row of a ward, under this name.
 pub(crate) fn cells(name: String, ward: &Ward, now: DateTime<Utc>) -> [Cell; COLUMNS] {
     let spec = ward.spec.clone().unwrap_or_default();
     let figures = Figures::of_ward(ward);
+    let [rate, failed, p50, p99] = result_tables::cells(services::results(ward));
+    // Next to a ward that is down, the time since its last start would read as the time that it has been up.
+    let is_down = matches!(ward.state(), WardState::Stopped | WardState::Backoff | WardState::Quarantined);
+    let started = ward.started_at.filter(|_| !is_down && ward.waits_for.is_empty());
     [
         name.into(),
         word(spec.kind()).into(),
         state_cell(ward_state(ward)),
         ward.incarnation.to_string().into(),
-        age(ward.started_at, now).into(),
+        age(started, now).into(),
         ward.restarts.to_string().into(),
         ward.work_in_progress.to_string().into(),
         short_duration(millis(ward.oldest_work)).into(),
         ward.work_done.to_string().into(),
         figures.memory.map(bytes).unwrap_or_default().into(),
         figures.cpu.map(percent).unwrap_or_default().into(),
+        rate,
+        failed,
+        p50,
+        p99,
         (&spec.group).into(),
         word(spec.restart()).into(),
         some(&ward.last_error_id).unwrap_or("-").into(),
@@ -93,8 +108,19 @@ pub(crate) fn details(ward: &Ward, now: DateTime<Utc>) -> Table {
     };
     table.fact("incarnation", incarnation);
     table.fact("restarts", format!("{} ({})", ward.restarts, word(spec.restart())));
+    table.fact("quarantine", ward.retry.map(|retry| next_try(&retry, now)).unwrap_or_default());
     table.fact("group", &spec.group);
+    table.fact("after", spec.after.join(" "));
     table.fact("work", work);
+    if let Some(results) = services::results(ward).filter(|it| it.calls > 0) {
+        let [rate, _, p50, p99] = services::figures(Some(results));
+        let (failures, calls) = (results.failures, results.calls);
+        table.fact(
+            "results",
+            format!("{rate} calls/s, {failures} of the last {calls} failed, p50 {p50}, p99 {p99}"),
+        );
+        table.fact("namesakes", &ward.worse_than_namesakes);
+    }
     if let Some(calls) = ward.calls.as_ref().filter(|calls| calls.per_second > 0.0 || calls.waiting > 0) {
         table.fact("calls", call_load(calls));
         if let Some(tenants) = tenants(calls) {

@@ -1,6 +1,6 @@
 //! Formats times, sizes and loads for people and for JSON.
 
-use chrono::{DateTime, SecondsFormat, Utc};
+use chrono::{DateTime, SecondsFormat, TimeDelta, Utc};
 use prost_types::Timestamp;
 use wardkeep_proto::{
     date,
@@ -97,6 +97,18 @@ pub(crate) fn refusal(calls: &CallLoad, now: DateTime<Utc>) -> Option<String> {
     let since = age(Some(calls.refusing_since?), now);
     let share = rough(calls.refused_share * 100.0);
     Some(format!("refuses {share}% of its calls for {since}: {}", calls.refused_why))
+}
+
+/// "next try in 12s", or "try 2 is under way".
+pub(crate) fn next_try(retry: &v1::Retry, now: DateTime<Utc>) -> String {
+    match date(retry.next_at) {
+        Some(at) if at > now => format!(
+            "next try in {}",
+            age(Some(wardkeep_proto::timestamp(now)), at + TimeDelta::milliseconds(999))
+        ),
+        Some(_) => "the next try is due".to_owned(),
+        None => format!("try {} is under way", retry.tries),
+    }
 }
 
 /// Which request all nodes refuse, and why.

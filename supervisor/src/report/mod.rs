@@ -7,4 +7,5 @@ pub(crate) mod format;
 pub(crate) mod names;
 pub(crate) mod narrative;
 pub(crate) mod problems;
+pub(crate) mod services;
 pub(crate) mod words;

@@ -72,7 +72,10 @@ fn sentence(event: &Event, before: &[Event]) -> String {
         EventKind::GroupShutDown => group_ends(event).unwrap_or_else(|| text.clone()),
         EventKind::WardStarted => format!("{text}{}", since_it_failed(event, before)),
         EventKind::WardGaveUp | EventKind::GroupGaveUp => gave_up(event),
-        EventKind::Steward if !event.node.is_empty() => format!("the steward {text}"),
+        // What happens to copies is the node's doing.
+        EventKind::Steward if !event.node.is_empty() && !text.starts_with("copy ") => {
+            format!("the steward {text}")
+        }
         EventKind::DiedAtWork if event.ward.is_empty() => format!("node {}: {text}", event.node),
         EventKind::DiedAtWork
         | EventKind::RequestBlocked
@@ -157,15 +160,24 @@ fn gave_up(event: &Event) -> String {
         return text;
     }
     let period = short_duration(millis(decision.period));
+    let pause = decision.retry.and_then(|retry| (date(retry.next_at)? - date(event.at)?).to_std().ok());
+    let next =
+        pause.map(|pause| format!("is tried again in {}", short_duration(Some(pause.as_millis() as u64))));
+    if let (0, Some(next), Some(retry)) = (decision.recent, &next, decision.retry) {
+        let what = some(&event.group).map_or("it".to_owned(), |group| format!("group {group}"));
+        return format!("try {} has failed; {what} {next}", retry.tries);
+    }
     if event.kind() == EventKind::WardGaveUp {
+        let then = next.as_deref().unwrap_or("stays down until an operator starts it");
         return format!(
-            "the steward gave up on it: {} within {period} did not help; it stays down until an operator starts it",
+            "the steward gave up on it: {} within {period} did not help; it {then}",
             count(decision.intensity as usize, "restart")
         );
     }
+    let until = next.map_or("until an operator starts its wards".to_owned(), |next| format!("and {next}"));
     format!(
         "the steward gave up: {} restarts of group {} within {period}, {} are allowed (the last for {}/{}); \
-         the group is quarantined until an operator starts its wards",
+         the group is quarantined {until}",
         decision.recent, event.group, decision.intensity, event.node, event.ward
     )
 }

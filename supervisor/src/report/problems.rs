@@ -12,15 +12,19 @@ use wardkeep_steward::{INTENSITY, PERIOD};
 
 use crate::report::{
     format::{
-        age, blocked_request, bytes, count, job_rate, millis, now, one_line, refusal, rfc3339,
+        age, blocked_request, bytes, count, job_rate, millis, next_try, now, one_line, refusal, rfc3339,
         short_duration, some,
     },
-    names::{group_name, name_of, path},
+    names::{group_name, name_of, path, short_name},
+    services::services,
     words::{Tone, node_state, state_phrase, ward_state, word},
 };
 
 /// A start that takes longer than this is a problem, if the ward has no `start_timeout`.
 const SLOW_START_MS: u64 = 60_000;
+
+/// A wait for another ward that takes longer is a problem.
+const LONG_WAIT: TimeDelta = TimeDelta::minutes(1);
 
 /// A queue falls behind if a job that could run has waited longer.
 const BEHIND: TimeDelta = TimeDelta::minutes(1);
@@ -50,6 +54,8 @@ pub(crate) enum About {
     Node(String),
     /// `NODE/WARD`.
     Ward(String),
+    /// The wards of this name, on all nodes.
+    Service(String),
     Group(String),
     Queue(String),
     Certificate(String),
@@ -63,6 +69,7 @@ impl About {
             Self::Supervisor => "supervisor",
             Self::Node(name)
             | Self::Ward(name)
+            | Self::Service(name)
             | Self::Group(name)
             | Self::Queue(name)
             | Self::Certificate(name)
@@ -108,8 +115,14 @@ pub(crate) fn findings(fleet: &Fleet) -> Findings {
             down.push(name_of(node));
         }
     }
-    for ward in fleet.wards.iter().filter(|ward| !down.contains(&ward.node.as_str())) {
-        found.ward(ward, now(fleet));
+    let wards = || fleet.wards.iter().filter(|ward| !down.contains(&ward.node.as_str()));
+    for service in services(wards()) {
+        let it = About::Service(service.name.to_owned());
+        found.problems.extend(service.failure(now(fleet)).map(|text| it.is("failing", text)));
+        found.notices.extend(service.slowness().map(|text| it.is("slow", text)));
+    }
+    for ward in wards() {
+        found.ward(ward, fleet);
     }
     // Each node that has the service lists them.
     let mut blocked = BTreeMap::new();
@@ -124,15 +137,16 @@ pub(crate) fn findings(fleet: &Fleet) -> Findings {
                 .is("request_blocked", format!("{what}; to accept it again: wardkeep ward unblock {ward}")),
         );
     }
-    for group in fleet.groups.iter().filter(|group| group.gave_up) {
+    for group in fleet.groups.iter().filter(|group| group.gave_up || group.retry.is_some()) {
         let most = group.spec.as_ref().map(|spec| spec.intensity).unwrap_or_default();
         let (name, restarts) = (group_name(group), count(most as usize, "restart"));
-        found.problems.push(About::Group(name.to_owned()).is(
-            "group_gave_up",
-            format!(
-                "group {name} gave up after {restarts}; to start its wards again: wardkeep group start {name}"
-            ),
-        ));
+        let then = match group.retry.map(|retry| (retry.next_at, next_try(&retry, now(fleet)))) {
+            Some((None, trying)) => trying,
+            Some((_, next)) => format!("{next}, or now: wardkeep group start {name}"),
+            None => format!("to start its wards again: wardkeep group start {name}"),
+        };
+        let text = format!("group {name} gave up after {restarts}; {then}");
+        found.problems.push(About::Group(name.to_owned()).is("group_gave_up", text));
     }
     found
 }
@@ -266,12 +280,45 @@ impl Findings {
         tone != Tone::Bad
     }
 
-    fn ward(&mut self, ward: &Ward, now: DateTime<Utc>) {
-        let spec = ward.spec.clone().unwrap_or_default();
+    /// A wait is a problem if it lasts long, or if the other ward is not on its way.
+    fn waiting(&mut self, ward: &Ward, fleet: &Fleet) {
+        let other =
+            fleet.wards.iter().find(|it| ward.waits_for.split_once('/') == Some((&it.node, short_name(it))));
+        let which = match other.map(|it| (it.state(), ward_state(it).0)) {
+            Some((WardState::Running, _)) => "has not finished yet".to_owned(),
+            Some((_, state)) => format!("is {}", state_phrase(&state)),
+            None => "has not connected".to_owned(),
+        };
+        let (it, long) = (About::Ward(path(ward)), age(ward.waiting_since, now(fleet)));
+        let text = format!("{} has waited {long} for {}, which {which}", path(ward), ward.waits_for);
+        let is_long = date(ward.waiting_since).is_some_and(|since| now(fleet) - since > LONG_WAIT);
+        if is_long
+            || other.is_some_and(|it| matches!(it.state(), WardState::Stopped | WardState::Quarantined))
+        {
+            self.problems.push(it.is("ward_waits", text));
+        } else {
+            self.notices.push(it.is("ward_waits", text));
+        }
+    }
+
+    fn ward(&mut self, ward: &Ward, fleet: &Fleet) {
+        let (spec, now) = (ward.spec.clone().unwrap_or_default(), now(fleet));
         let (path, status) = (path(ward), some(&ward.status));
         let it = About::Ward(path.clone());
         let (state, tone) = ward_state(ward);
-        if tone == Tone::Bad {
+        let retry = ward.retry.map(|retry| format!("; {}", next_try(&retry, now))).unwrap_or_default();
+        // It is the same problem until a try has succeeded.
+        if ward.retry.is_some() && state != "quarantined" {
+            let status = status.map(|status| format!(" ({status})")).unwrap_or_default();
+            return self
+                .problems
+                .push(it.is("ward_gave_up", format!("{path} was quarantined{retry}{status}")));
+        }
+        if !ward.waits_for.is_empty() {
+            return self.waiting(ward, fleet);
+        }
+        // Failures of calls are reported for all nodes together.
+        if tone == Tone::Bad && state != "failing" {
             // The verdict of a ward that is down is an old one. "healthy" would mislead.
             let verdict = Some(word(ward.verdict())).filter(|verdict| verdict != "healthy");
             let why = status.filter(|status| *status != state).or(verdict.as_deref());
@@ -285,7 +332,7 @@ impl Findings {
             };
             self.problems.push(it.is(
                 if state == "quarantined" { "ward_gave_up" } else { "ward_down" },
-                format!("{path} {is}{why}"),
+                format!("{path} {is}{why}{retry}"),
             ));
             return;
         }
@@ -297,6 +344,12 @@ impl Findings {
         }
         if let Some(problem) = ward.copies.as_ref().and_then(|copies| some(&copies.problem)) {
             return self.problems.push(it.is("copies", format!("{path}: {problem}")));
+        }
+        let mut copies =
+            ward.results.iter().filter(|_| ward.state() == WardState::Running).flat_map(|it| &it.copies);
+        if let Some(copy) = copies.find(|copy| copy.avoided) {
+            let text = format!("{path} avoids copy {}, which does worse than the others", copy.name);
+            self.notices.push(it.is("avoided", text));
         }
         let since = |at| date(at).map(|at| (now - at).num_milliseconds().max(0).unsigned_abs());
         match ward.state() {

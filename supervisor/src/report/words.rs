@@ -7,6 +7,8 @@ use wardkeep_proto::{
     v1::{self, Node, Verdict, Ward, WardState},
 };
 
+use crate::report::services::is_failing;
+
 /// How good a state is. It decides the colour. Later variants are worse.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Tone {
@@ -50,12 +52,14 @@ pub(crate) fn node_state(node: &Node) -> (String, Tone) {
     (state.to_owned(), tone)
 }
 
-/// The state of a ward as one word. A running ward that is not healthy shows its verdict.
+/// The state of a ward as one word. A running ward that is not healthy shows its verdict, or that it fails its calls.
 pub(crate) fn ward_state(ward: &Ward) -> (String, Tone) {
     let is_unhealthy = !matches!(ward.verdict(), Verdict::Healthy | Verdict::Unspecified);
     let tone = match ward.state() {
         WardState::Running if is_unhealthy => return (word(ward.verdict()), Tone::Bad),
+        WardState::Running if is_failing(ward) => return ("failing".to_owned(), Tone::Bad),
         WardState::Running => Tone::Good,
+        WardState::Starting if !ward.waits_for.is_empty() => return ("waiting".to_owned(), Tone::Warn),
         WardState::Stopped => Tone::Plain,
         WardState::Starting | WardState::Stopping => Tone::Warn,
         _ => Tone::Bad,

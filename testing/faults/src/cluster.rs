@@ -444,6 +444,17 @@ impl Cluster {
         Ok(asked.context("the supervisor")?.context("the supervisor")?.into_inner())
     }
 
+    /// What `wardkeep status` prints, in one line.
+    ///
+    /// # Errors
+    /// Fails if the command cannot be run.
+    pub async fn status(&self) -> Outcome<String> {
+        let mut command = self.command("status.log")?;
+        command.args(["wardkeep", "--supervisor", &self.uri(), "status"]).stdout(Stdio::piped());
+        let printed = command.output().await.context("wardkeep status")?.stdout;
+        Ok(String::from_utf8_lossy(&printed).split_whitespace().collect::<Vec<_>>().join(" "))
+    }
+
     /// The nodes as the supervisor sees them.
     ///
     /// # Errors

@@ -64,6 +64,9 @@ enum Command {
     /// Run one node of the suite's cluster
     #[command(hide = true)]
     Node(NodeArgs),
+    /// Run one copy of a program that serves
+    #[command(hide = true)]
+    Copy { path: wardkeep_faults::answer::Path, port: u16 },
     /// Run the command `wardkeep`
     #[command(hide = true, disable_help_flag = true)]
     Wardkeep {
@@ -154,6 +157,7 @@ fn main() -> ExitCode {
             Some(Command::Soak(args)) => soak(args).await,
             Some(Command::Proxy(args)) => proxy(*args).await,
             Some(Command::Node(args)) => run_node(args).await,
+            Some(Command::Copy { path, port }) => node::copy(path, port).await.map(|()| ExitCode::SUCCESS),
             Some(Command::Wardkeep { args }) => wardkeep(args).await,
         }
     });

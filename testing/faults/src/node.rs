@@ -10,11 +10,15 @@ use std::{
 };
 
 use clap::Args;
+use futures_util::{
+    StreamExt as _,
+    stream::{self, BoxStream},
+};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use tokio::time::Instant;
 use tokio_util::task::TaskTracker;
 use tonic::{Request, Response, Status};
-use wardkeep_node::{Node, OnPanic, Program, Ward, WardContext, shutdown_signal};
+use wardkeep_node::{Listen, Node, OnPanic, Program, Serve, Ward, WardContext, shutdown_signal};
 use wardkeep_proto::{Error, error::Code};
 
 use crate::{
@@ -26,7 +30,7 @@ use crate::{
 };
 
 /// Environment variable with the path of a file. While that file exists, the node's program exits as soon as
-/// it starts.
+/// it starts, and the copies of a program that serves exit at once.
 pub const FAIL_IF_EXISTS: &str = "FAULTS_LACKS";
 
 /// Reason of the error that all calls get during an outage.
@@ -56,6 +60,9 @@ pub struct NodeArgs {
     /// Host no process ward: a container with a single file has no program to run
     #[arg(long)]
     no_program: bool,
+    /// Answer through this many copies of a program, instead of a Rust ward
+    #[arg(long)]
+    copies: Option<usize>,
     /// Restart the service ward when one of its handlers panics
     #[arg(long)]
     restart_on_panic: bool,
@@ -77,6 +84,8 @@ enum AnswerError {
     Outage,
     #[error("cannot set the limit on {what}")]
     Limit { what: &'static str, source: nix::Error },
+    #[error("cannot set up the program that serves")]
+    Program(#[source] std::io::Error),
 }
 
 impl wardkeep_proto::Kind for AnswerError {
@@ -90,6 +99,7 @@ impl wardkeep_proto::Kind for AnswerError {
             Self::Flaps { .. } => "FLAPS",
             Self::Outage => OUTAGE,
             Self::Limit { .. } => "LIMIT",
+            Self::Program(_) => "PROGRAM",
         }
     }
 
@@ -98,7 +108,7 @@ impl wardkeep_proto::Kind for AnswerError {
             Self::TooLarge(_) => Code::InvalidArgument,
             Self::Flaps { .. } => Code::Unavailable,
             Self::Outage => Code::Internal,
-            Self::Limit { .. } => Code::FailedPrecondition,
+            Self::Limit { .. } | Self::Program(_) => Code::FailedPrecondition,
         }
     }
 
@@ -125,6 +135,17 @@ pub async fn run(args: NodeArgs) -> Result<(), Error> {
             blocked: TaskTracker::new(),
         })
     });
+    // Copies read it when they start.
+    let descriptors = args.copies.map(|_| descriptor_file()).transpose().map_err(AnswerError::Program)?;
+    let answer: Ward = match args.copies {
+        None => answer.stall_timeout(Duration::from_secs(1)).on_panic(on_panic).into(),
+        Some(copies) => {
+            let descriptors = descriptors.as_ref().map(|file| file.path().to_owned());
+            let serve = Serve { listen: Listen::Port, descriptors, copies, ..Serve::default() };
+            let program = Program::new(std::env::current_exe().map_err(AnswerError::Program)?);
+            Ward::process("answer", program.args(["copy", args.path.name(), "{port}"]).serves(serve)).into()
+        }
+    };
     let name = args.name.unwrap_or_else(|| args.path.to_string());
     let mut builder = Node::builder(name.clone())
         .label("data_path", args.path.name())
@@ -132,7 +153,7 @@ pub async fn run(args: NodeArgs) -> Result<(), Error> {
         .zone(format!("zone-{}", args.path))
         .descriptors(pb::FILE_DESCRIPTOR_SET)
         .restartable()
-        .ward(answer.stall_timeout(Duration::from_secs(1)).on_panic(on_panic))
+        .ward(answer)
         .ward(
             Ward::task("tick", move |context| tick(context, for_ticks.clone()))
                 .group(format!("{name}-tick"))
@@ -153,6 +174,29 @@ pub async fn run(args: NodeArgs) -> Result<(), Error> {
         builder = builder.advertise(advertise);
     }
     builder.bind(&args.listen).await?.run_until(shutdown_signal()).await
+}
+
+fn descriptor_file() -> std::io::Result<tempfile::NamedTempFile> {
+    let file = tempfile::NamedTempFile::new()?;
+    std::fs::write(&file, pb::FILE_DESCRIPTOR_SET).map(|()| file)
+}
+
+/// Runs one copy of a program that serves, as a plain tonic server.
+///
+/// # Errors
+/// Fails if it cannot listen, or when the file named by [`FAIL_IF_EXISTS`] exists.
+pub async fn copy(path: Path, port: u16) -> crate::Outcome<()> {
+    let away = async {
+        while !std::env::var_os(FAIL_IF_EXISTS).is_some_and(|file| std::path::Path::new(&file).exists()) {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    };
+    let server = tonic::transport::Server::builder().add_service(answering_by(path));
+    tokio::select! {
+        biased;
+        () = away => Err(crate::SuiteError(AnswerError::Outage.to_string())),
+        ended = server.serve(([127, 0, 0, 1], port).into()) => crate::Context::context(ended, "serving"),
+    }
 }
 
 /// Sets the resource limits from the command line.
@@ -193,8 +237,12 @@ async fn tick(context: WardContext, flaps: Arc<AtomicU32>) -> Result<(), Error> 
 
 /// The service `Answer` alone, for tests that set up their own node.
 pub fn answering() -> AnswerServer<impl Answer> {
+    answering_by(Path::Formula)
+}
+
+fn answering_by(path: Path) -> AnswerServer<Answering> {
     AnswerServer::new(Answering {
-        answers: Arc::new(Answers::new(Path::Formula)),
+        answers: Arc::new(Answers::new(path)),
         flaps: Arc::default(),
         outage: Mutex::default(),
         blocked: TaskTracker::new(),
@@ -223,7 +271,12 @@ impl Answering {
         }
         let number = question.number;
         let sum = self.answers.find(number).ok_or_else(|| Error::from(AnswerError::TooLarge(number)))?;
-        Ok(Response::new(Reply { number, sum, path: self.answers.path().name().to_owned() }))
+        Ok(Response::new(Reply {
+            number,
+            sum,
+            path: self.answers.path().name().to_owned(),
+            pid: std::process::id(),
+        }))
     }
 
     fn outage(&self) -> MutexGuard<'_, Option<Instant>> {
@@ -263,6 +316,17 @@ impl Answering {
 
 #[tonic::async_trait]
 impl Answer for Answering {
+    type WatchStream = BoxStream<'static, Result<Reply, Status>>;
+
+    async fn watch(&self, request: Request<Question>) -> Result<Response<Self::WatchStream>, Status> {
+        let reply = self.answer(request.into_inner()).await?.into_inner();
+        let later = |reply| async {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+            Ok(reply)
+        };
+        Ok(Response::new(stream::repeat(reply).then(later).boxed()))
+    }
+
     async fn ask(&self, request: Request<Question>) -> Result<Response<Reply>, Status> {
         self.answer(request.into_inner()).await
     }

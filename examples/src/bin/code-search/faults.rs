@@ -64,6 +64,7 @@ pub(crate) async fn all(cluster: &Cluster, expected: &Expected, say: &Say) -> Re
     run.stall_ward("trigram").await?;
     run.panic_ward("sqlite").await?;
     run.freeze_node("trigram").await?;
+    run.break_ward("sqlite").await?;
     let tally = run.load.stop().await;
     Ok(Faults { reports: run.reports, tally, error: run.error })
 }
@@ -126,6 +127,30 @@ impl FaultRun<'_> {
         self.close("panic_ward", name, detected, healed, before).await;
         self.say.line(&format!(
             "  detected in {}, restarted (incarnation {}), answered again after {}",
+            ms(detected),
+            now.map_or(0, |node| node.incarnation),
+            ms(healed)
+        ));
+        Ok(())
+    }
+
+    async fn break_ward(&mut self, name: &str) -> Result<(), Failure> {
+        let node = self.cluster.node(name).await?;
+        self.say
+            .line(&format!("\n* the search ward of {name} begins to fail every query, though it is alive"));
+        let events = self.cluster.events().await?;
+        let (before, begun) = (self.load.tally(), Instant::now());
+        self.cluster.break_search(&node, Fault::Break, TIMEOUT).await?;
+        let is_verdict = |event: &v1::Event| event.kind() == EventKind::Steward && event.node == name;
+        let verdict = wait_for(events, is_verdict, begun).await;
+        if let Some((_, event)) = &verdict {
+            self.say.line(&format!("  the steward {}", event.text));
+        }
+        let detected = verdict.map(|(after, _)| after);
+        let (healed, now) = self.answers_again(&node, begun, |now| now.incarnation > node.incarnation).await;
+        self.close("break_ward", name, detected, healed, before).await;
+        self.say.line(&format!(
+            "  convicted in {}, restarted (incarnation {}), answered again after {}",
             ms(detected),
             now.map_or(0, |node| node.incarnation),
             ms(healed)
@@ -217,11 +242,20 @@ async fn wait_for_verdict(
     let ours = |event: &v1::Event| {
         event.kind() == kind && event.node == node && event.ward == ward && event.verdict() == verdict
     };
+    wait_for(events, ours, begun).await.map(|(after, _)| after)
+}
+
+/// Waits for an event, and returns it with the time since `begun`.
+async fn wait_for(
+    events: impl Stream<Item = v1::Event>,
+    ours: impl Fn(&v1::Event) -> bool,
+    begun: Instant,
+) -> Option<(Duration, v1::Event)> {
     let mut events = pin!(events);
     timeout(TIMEOUT, async {
         loop {
             match events.next().await {
-                Some(event) if ours(&event) => return Some(begun.elapsed()),
+                Some(event) if ours(&event) => return Some((begun.elapsed(), event)),
                 Some(_) => {}
                 None => return None,
             }

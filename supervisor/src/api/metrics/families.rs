@@ -18,7 +18,10 @@ use crate::{
     },
     histogram::Histogram,
     jobs::JobStats,
-    report::words::{job_state, word},
+    report::{
+        services::services,
+        words::{job_state, word},
+    },
 };
 
 /// If there are more wards than this, none has series of its own. The same goes for groups.
@@ -82,6 +85,7 @@ pub(crate) fn families(measured: &Measured, process: Option<&Process>) -> Vec<Fa
     all.extend(steward(measured));
     all.extend(nodes(&measured.fleet));
     all.extend(wards(&measured.fleet));
+    all.extend(results(&measured.fleet));
     all.extend(groups(&measured.fleet));
     all.extend(errors(measured));
     all.extend(history(measured));
@@ -236,6 +240,11 @@ fn wards(fleet: &v1::Fleet) -> Vec<Family> {
         metric("wardkeep_wards", "Wards by kind and state").series(states),
         metric("wardkeep_ward_up", "Whether the ward is running and healthy")
             .series(of(&|ward| gauge(flag(is_up(ward))))),
+        metric(
+            "wardkeep_ward_gave_up",
+            "Whether the ward is quarantined, or is being tried after a quarantine",
+        )
+        .series(of(&|ward| gauge(flag(ward.state() == WardState::Quarantined || ward.retry.is_some())))),
         metric("wardkeep_ward_incarnation", "Incarnation of the ward")
             .series(of(&|ward| gauge(number(ward.incarnation)))),
         metric("wardkeep_ward_restarts_total", "Restarts of the ward by a steward, not by operators")
@@ -283,6 +292,36 @@ fn wards(fleet: &v1::Fleet) -> Vec<Family> {
     ]
 }
 
+fn results(fleet: &v1::Fleet) -> Vec<Family> {
+    let services = services(if fleet.wards.len() <= MAX_WARD_SERIES { &fleet.wards[..] } else { &[] });
+    let (mut failing, mut methods) = (Vec::new(), Vec::new());
+    for service in &services {
+        let bad = service.failing();
+        for ward in &service.wards {
+            let labels = vec![("node", ward.node.clone()), ("ward", service.name.to_owned())];
+            for it in ward.results.iter().flat_map(|results| &results.methods) {
+                methods.push(([labels.clone(), vec![("method", it.name.clone())]].concat(), it));
+            }
+            failing.push((labels, Value::Gauge(flag(bad.iter().any(|(it, _)| it.node == ward.node)))));
+        }
+    }
+    let of = |value: &dyn Fn(&v1::CallResults) -> Option<Value>| -> Vec<(Labels, Value)> {
+        methods.iter().filter_map(|(labels, it)| Some((labels.clone(), value(it)?))).collect()
+    };
+    vec![
+        metric("wardkeep_ward_failing", "Whether the ward fails more of its calls than it may")
+            .series(failing),
+        metric("wardkeep_ward_calls_total", "Calls that the ward has answered or failed")
+            .series(of(&|it| Some(Value::Counter(number(it.calls_total))))),
+        metric("wardkeep_ward_call_failures_total", "Calls that have failed by the ward's fault")
+            .series(of(&|it| Some(Value::Counter(number(it.failures_total))))),
+        metric("wardkeep_ward_call_p50_seconds", "Median latency of the latest calls")
+            .series(of(&|it| Some(Value::Gauge(seconds(Some(it.p50.as_ref()?)))))),
+        metric("wardkeep_ward_call_p99_seconds", "99th percentile of the latency of the latest calls")
+            .series(of(&|it| Some(Value::Gauge(seconds(Some(it.p99.as_ref()?)))))),
+    ]
+}
+
 fn groups(fleet: &v1::Fleet) -> Vec<Family> {
     let few = fleet.groups.len() <= MAX_WARD_SERIES;
     let groups: &[v1::Group] = if few { &fleet.groups } else { &[] };
@@ -298,8 +337,8 @@ fn groups(fleet: &v1::Fleet) -> Vec<Family> {
             .series(of(&|group, _| f64::from(group.recent_restarts))),
         metric("wardkeep_group_intensity", "Restarts that the group may have within its period")
             .series(of(&|_, spec| f64::from(spec.intensity))),
-        metric("wardkeep_group_gave_up", "Whether the group gave up and has not been started since")
-            .series(of(&|group, _| flag(group.gave_up))),
+        metric("wardkeep_group_gave_up", "Whether the group gave up and has not recovered since")
+            .series(of(&|group, _| flag(group.gave_up || group.retry.is_some()))),
     ]
 }
 

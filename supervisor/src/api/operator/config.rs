@@ -94,9 +94,10 @@ impl Api {
                     Some(now) if now.state() == v1::WardState::Running && now.incarnation > incarnation => {
                         Ok(Some(()))
                     }
-                    // Done if only an operator starts it.
+                    // Done if only an operator starts it, or if it has finished already.
                     Some(now) if now.state() == v1::WardState::Stopped && incarnation == 0 => {
-                        Ok(now.spec.is_some_and(|spec| spec.manual_start).then_some(()))
+                        let has_finished = now.incarnation > 0 && now.verdict() == v1::Verdict::Healthy;
+                        Ok((has_finished || now.spec.is_some_and(|spec| spec.manual_start)).then_some(()))
                     }
                     Some(now) => can_start(&now, incarnation).map(|()| None),
                     // A new ward appears in a later snapshot. A ward that was there before has been removed

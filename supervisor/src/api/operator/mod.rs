@@ -385,11 +385,11 @@ impl Operator for Api {
         let seen = |before: &v1::Node, now: &v1::Node| now.attending && boot(now) != boot(before);
         let (node, before) = (request.node.clone(), self.fleet_now().await?);
         let outcome = self.change_node(request, restart, "restart", seen).await?;
-        // The caller may go on to the next node, so this one has to take its calls again.
-        let served = before
-            .wards
-            .iter()
-            .filter(|it| it.node == node && it.copies.as_ref().is_some_and(|it| it.ready > 0));
+        // The caller may go on to the next node, so what ran on this one has to run again.
+        let ran = |it: &v1::Ward| {
+            it.copies.as_ref().map_or(it.state() == v1::WardState::Running, |it| it.ready > 0)
+        };
+        let served = before.wards.iter().filter(|it| it.node == node && ran(it));
         for ward in served.filter_map(|ward| ward.spec.as_ref()).filter(|_| outcome.get_ref().after.is_some())
         {
             let serves = |fleet: &v1::Fleet| match find_ward(fleet, &node, &ward.name) {

@@ -13,12 +13,13 @@ use ratatui::{
 
 use crate::{
     console::{
-        summary::{FIGURES, shape},
+        summary::{FIGURES, service_name, shape},
         top::screen::{Input, ORDERS, Screen, View},
     },
     operator::out::wrapped,
     report::{
         format::{age, leadership, now, one_line},
+        services,
         words::{Tone, in_each_state},
     },
 };
@@ -26,6 +27,9 @@ use crate::{
 /// From this width on, figures have a chart of the last hour, of [`CHART`] characters.
 const WIDE: u16 = 140;
 const CHART: u16 = 12;
+
+/// Width of the columns for failures and latencies.
+const RESULT: u16 = 6;
 
 pub(super) fn draw(frame: &mut Frame<'_>, screen: &mut Screen) {
     let (area, width) = (frame.area(), usize::from(frame.area().width.max(8)));
@@ -37,6 +41,7 @@ pub(super) fn draw(frame: &mut Frame<'_>, screen: &mut Screen) {
     screen.height = middle.height.saturating_sub(1).into();
     let title = match &screen.view {
         View::List => return list(frame, screen, middle),
+        View::Story(name) if service_name(name).is_some() => format!("LATEST CALLS OF {name}"),
         View::Story(name) => format!("STORY OF {name}"),
         View::Logs(name) => format!("OUTPUT OF {name}"),
     };
@@ -124,15 +129,23 @@ fn list(frame: &mut Frame<'_>, screen: &mut Screen, area: Rect) {
         .min(all.saturating_sub(screen.height))
         .max((selected + 1).saturating_sub(screen.height))
         .min(selected);
-    let (is_wide, figures) = (area.width >= WIDE, usize::from(area.width.saturating_sub(36) / 10).min(4));
+    let has_calls = screen.rows.iter().any(|row| !row.results[0].is_empty());
+    let results =
+        if has_calls { usize::from(area.width.saturating_sub(40) / (RESULT + 1)).min(3) } else { 0 };
+    let room = area.width - results as u16 * (RESULT + 1);
+    let is_wide = room >= WIDE;
+    // Positions in `FIGURES`, the most important first.
+    let mut figures = if has_calls { vec![3, 0, 2, 1] } else { vec![0, 1, 2, 3] };
+    figures.truncate(usize::from(room.saturating_sub(36) / 10));
+    figures.sort_unstable();
     let rows = screen.rows.iter().enumerate().skip(screen.first).take(screen.height).map(|(n, row)| {
         let (word, tone) =
             if screen.lost.is_some() { ("not known", Tone::Plain) } else { (&*row.state.0, row.state.1) };
         let name = format!("{} {}", if n == selected { ">" } else { " " }, row.name);
         let mut cells =
             vec![name.into(), Line::styled(format!("{} {word}", shape(tone)), style(screen, tone))];
-        for (((_, write), value), series) in
-            FIGURES.iter().zip(row.figures).zip(screen.summary.series(&row.name)).take(figures)
+        let series = screen.summary.series(&row.name);
+        for ((_, write), value, series) in figures.iter().map(|i| (FIGURES[*i], row.figures[*i], series[*i]))
         {
             // Of a node, only its own memory is listed.
             let series = if value > 0.0 || row.name.contains('/') { series } else { &[] };
@@ -142,20 +155,23 @@ fn list(frame: &mut Frame<'_>, screen: &mut Screen, area: Rect) {
                     .right_aligned(),
             );
         }
+        cells.extend(row.results[1..=results].iter().map(|text| Line::from(text.as_str()).right_aligned()));
         cells.push(row.note.as_str().into());
         Row::new(cells).style(if n == selected { Style::new().bold() } else { Style::new() })
     });
     let title = format!("  NAME ({} of {all})", all.min(selected + 1));
     let longest = screen.rows.iter().map(|row| row.name.len() + 2).fold(title.len(), usize::max);
     let mut widths = vec![15];
-    widths.extend(std::iter::repeat_n(if is_wide { CHART + 10 } else { 9 }, figures));
+    widths.extend(std::iter::repeat_n(if is_wide { CHART + 10 } else { 9 }, figures.len()));
+    widths.extend(std::iter::repeat_n(RESULT, results));
     let room = area.width.saturating_sub(widths.iter().map(|width| width + 1).sum());
     let name = room.min(u16::try_from(longest).unwrap_or(room));
     let widths = [name].into_iter().chain(widths).map(Length).chain((room > name + 12).then_some(Fill(1)));
-    let titles = ["RESTARTS", "OLDEST", "MEMORY", "CALLS/S"].map(|title| Line::from(title).right_aligned());
+    let titles = figures.iter().map(|i| ["RESTARTS", "OLDEST", "MEMORY", "CALLS/S"][*i]);
+    let titles = titles.chain(services::FIGURES[1..=results].iter().copied());
     let heading = [title.into(), "STATE".into()]
         .into_iter()
-        .chain(titles.into_iter().take(figures))
+        .chain(titles.map(|title| Line::from(title).right_aligned()))
         .chain(["NOTE".into()]);
     frame.render_widget(Table::new(rows, widths).header(Row::new(heading).bold()), area);
 }

@@ -19,7 +19,7 @@ use self::screen::{Effect, Screen, View};
 use crate::{
     console::{
         source::{Source, Supervisor},
-        summary::{Summary, reason},
+        summary::{Summary, reason, service_name},
     },
     operator::{
         error_text,
@@ -29,9 +29,10 @@ use crate::{
         out::Out,
         output_text,
         resolve::{self, Subject},
+        result_tables,
         session::Session,
     },
-    report::{format::now, narrative},
+    report::{format::now, narrative, services::services},
 };
 
 const INTERVAL: Duration = Duration::from_millis(500);
@@ -114,6 +115,13 @@ async fn text(source: &Source, summary: &Summary, view: &View, out: &Out) -> Res
                 .collect();
             Ok(if text.is_empty() { "It has printed nothing.".into() } else { text })
         }
+        View::Story(name) if service_name(name).is_some() => {
+            let service = services(&fleet.wards).into_iter().find(|it| Some(it.name) == service_name(name));
+            Ok(result_tables::render(
+                &service.iter().flat_map(result_tables::of_service).collect::<Vec<_>>(),
+                out,
+            ))
+        }
         View::Story(name) => {
             let (subject, events) = (resolve::subject(fleet, name)?, source.events(fleet, name).await?);
             let ward = if let Subject::Ward(ward) = subject { Some(ward) } else { None };
@@ -126,6 +134,7 @@ async fn text(source: &Source, summary: &Summary, view: &View, out: &Out) -> Res
             {
                 text += &format!("\nWHAT IT WAS DOING\n{}", error_text::doing(&error, out));
             }
+            text += &result_tables::render(&ward.map(result_tables::of_ward).unwrap_or_default(), out);
             let present =
                 explanation::headline(fleet, name, Some(subject), &explanation::budgets(fleet, name, ward));
             Ok(format!("{text}\n{}", out.paragraph(present.trim_end(), 0)))

@@ -5,10 +5,14 @@ use std::cmp::Reverse;
 use crossterm::event::{KeyCode, KeyEvent, KeyModifiers};
 
 use crate::{
-    console::{action::Action, summary::Summary},
+    console::{
+        action::Action,
+        summary::{Summary, service_name, service_path},
+    },
     report::{
         format::one_line,
         names::{name_of, path, wards_of},
+        services::{self, services},
         words::{Tone, node_state, ward_state},
     },
 };
@@ -36,11 +40,13 @@ pub(super) enum Effect {
     Run(Action, String),
 }
 
-/// A node or a ward.
+/// A node, a ward, or a service on several nodes.
 pub(super) struct Row {
     pub(super) name: String,
     pub(super) state: (String, Tone),
     pub(super) figures: [f64; 4],
+    /// As in [`services::FIGURES`].
+    pub(super) results: [String; 4],
     pub(super) note: String,
 }
 
@@ -106,6 +112,16 @@ impl Screen {
     fn list(&mut self) {
         let Self { summary, rows, filter, .. } = self;
         rows.clear();
+        for service in services(&summary.fleet.wards).iter().filter(|service| service.wards.len() > 1) {
+            let results = service.results();
+            rows.push(Row {
+                name: service_path(service.name),
+                state: summary.service_state(service),
+                figures: [0.0, 0.0, 0.0, results.per_second],
+                results: services::figures(Some(&results)),
+                note: format!("on {} nodes", service.wards.len()),
+            });
+        }
         for node in &summary.fleet.nodes {
             let (name, memory) =
                 (name_of(node), if node.attending { node.resident_bytes as f64 } else { 0.0 });
@@ -114,12 +130,19 @@ impl Screen {
                 name: name.to_owned(),
                 state,
                 figures: [0.0, 0.0, memory, 0.0],
+                results: Default::default(),
                 note: String::new(),
             });
             rows.extend(wards_of(&summary.fleet, name).iter().map(|ward| {
                 let name = path(ward);
                 let (state, figures) = (summary.state(&name, ward_state(ward)), summary.figures(&name, ward));
-                Row { name, state, figures, note: one_line(&ward.status) }
+                Row {
+                    name,
+                    state,
+                    figures,
+                    results: services::figures(services::results(ward)),
+                    note: one_line(&ward.status),
+                }
             }));
         }
         rows.retain(|row| row.name.contains(&**filter) || row.state.0.contains(&**filter));
@@ -176,6 +199,9 @@ impl Screen {
             Home | Char('g') => self.scroll(-isize::MAX),
             End | Char('G') => self.scroll(isize::MAX),
             Enter => return self.open(View::Story(name?)),
+            Char('l' | 'r') if name.as_deref().and_then(service_name).is_some() => {
+                self.message = "Choose the ward on one of its nodes.".into();
+            }
             Char('l') if is_ward => return self.open(View::Logs(name?)),
             Char('l') => self.message = "Choose a ward to see its output.".into(),
             Char('r') => {

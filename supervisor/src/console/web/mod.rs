@@ -8,6 +8,7 @@ mod login;
 mod overview;
 mod page;
 mod records;
+mod service;
 mod site;
 mod subject;
 

@@ -7,24 +7,28 @@ use wardkeep_steward::MAX_DEPTH;
 use super::{
     chart,
     page::{Page, button, link, state, text, time},
-    records,
+    records, service,
 };
 use crate::{
     console::{
         source::Source,
-        summary::{FIGURES, Summary},
+        summary::{FIGURES, Summary, service_path},
     },
     operator::exit::Failure,
     report::{
         format::{age, bytes, leadership, millis, now, short_duration},
         names::{group_name, labels, name_of, path, short_name, wards_of},
         problems::{About, Finding},
+        services,
         words::{Tone, node_state, ward_state, word},
     },
 };
 
 /// Most wards in a block. A browser gets only the blocks that have changed, and lays out only those that it shows.
 const BLOCK: usize = 25;
+
+/// The columns after the calls a second.
+const RESULTS: [&str; 3] = ["Failed", "p50", "p99"];
 
 /// Most members that are named for a group.
 const MAX_MEMBERS: usize = 12;
@@ -39,6 +43,7 @@ pub(super) async fn page(source: &Source) -> Result<Page, Failure> {
             @if fleet.nodes.is_empty() { p { "Start one with " code { "wardkeep serve node --config FILE --supervisor ADDRESS" } "." } }
         },
         findings(&summary),
+        service::list(&summary),
         html! { @if !supervisor.job_queues.is_empty() { h2 { a href="jobs" { "Queues" } } (records::queues(fleet)) } },
         html! { @if !fleet.groups.is_empty() { h2 { "Groups" } (groups(&summary, &|parent| !is_known(parent), MAX_DEPTH)) } },
         html! { @if !fleet.nodes.is_empty() { h2 { "Nodes and wards " small { "charts: last " (chart::period(&summary.trends)) } } } },
@@ -61,6 +66,7 @@ pub(super) fn findings(summary: &Summary) -> Markup {
     let today = now(&summary.fleet);
     let page = |it: &Finding| match &it.subject {
         About::Node(name) | About::Ward(name) => Some(link("show", name)),
+        About::Service(name) => Some(link("show", &service_path(name))),
         About::Request(id) => Some(link("error", id)),
         About::Queue(_) => Some("jobs".to_owned()),
         About::Supervisor | About::Group(_) | About::Certificate(_) => None,
@@ -95,7 +101,7 @@ fn groups(summary: &Summary, is_parent: &dyn Fn(&str) -> bool, depth: usize) -> 
             @for (group, spec) in all.filter(|(_, spec)| depth > 0 && is_parent(&spec.parent)) {
                 li {
                     b { (spec.name) } " "
-                    @if group.gave_up { (state(("gave up ", Tone::Bad))) }
+                    @if group.gave_up || group.retry.is_some() { (state(("gave up ", Tone::Bad))) }
                     small { (word(spec.strategy())) ", " (group.recent_restarts) " of " (spec.intensity) " restarts in " (short_duration(millis(spec.period))) }
                     @for member in group.members.iter().take(MAX_MEMBERS) { " " a href=(link("show", member)) { (member) } }
                     @if group.members.len() > MAX_MEMBERS { " and " (group.members.len() - MAX_MEMBERS) " more" }
@@ -115,12 +121,13 @@ pub(super) fn node(summary: &Summary, node: &v1::Node) -> Vec<Markup> {
             @if let Some(info) = node.info.as_ref().filter(|it| !it.machine.is_empty()) { small { "on " (text(&info.machine)) " " (text(labels(info))) } }
         }
     };
+    let has_calls = summary.fleet.wards.iter().any(|ward| ward.results.is_some());
     let block = |wards: &[v1::Ward]| {
         html! {
             div.wards.long[wards.len() > BLOCK / 2] {
                 table aria-label={ "Wards of " (name) } {
-                    thead { tr { th { "Ward" } th { "State" } @for (title, _) in FIGURES { th { (title) } } } }
-                    tbody { @for it in wards { (ward(summary, it)) } }
+                    thead { tr { th { "Ward" } th { "State" } @for (title, _) in FIGURES { th { (title) } } @if has_calls { @for title in RESULTS { th.narrow { (title) } } } } }
+                    tbody { @for it in wards { (ward(summary, it, has_calls)) } }
                 }
             }
         }
@@ -128,7 +135,7 @@ pub(super) fn node(summary: &Summary, node: &v1::Node) -> Vec<Markup> {
     std::iter::once(head).chain(wards_of(&summary.fleet, name).chunks(BLOCK).map(block)).collect()
 }
 
-fn ward(summary: &Summary, ward: &v1::Ward) -> Markup {
+fn ward(summary: &Summary, ward: &v1::Ward, has_calls: bool) -> Markup {
     let name = path(ward);
     html! {
         tr {
@@ -136,6 +143,9 @@ fn ward(summary: &Summary, ward: &v1::Ward) -> Markup {
             td { (state(summary.state(&name, ward_state(ward)))) }
             @for (((title, write), value), series) in FIGURES.iter().zip(summary.figures(&name, ward)).zip(summary.series(&name)) {
                 @if value > 0.0 || !series.is_empty() { td data-is=(title) { (chart::line(series)) (write(value)) } } @else { td {} }
+            }
+            @if has_calls {
+                @for (title, value) in RESULTS.iter().zip(&services::figures(services::results(ward))[1..]) { td data-is=(title) { (value) } }
             }
         }
     }

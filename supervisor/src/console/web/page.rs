@@ -14,7 +14,7 @@ use wardkeep_proto::date;
 use crate::{
     console::{action::Action, summary::shape},
     http1::reply,
-    operator::table::Table,
+    operator::table::{Cell, Table},
     report::{
         format::one_line,
         words::{Tone, word},
@@ -152,6 +152,21 @@ pub(super) fn table<const N: usize>(
         table.list {
             thead { tr { @for title in heading { th scope="col" { (title) } } } }
             tbody { @for row in rows { tr { @for (cell, title) in row.into_iter().zip(heading) { td data-is=(title) { (cell) } } } } }
+        }
+    }
+}
+
+/// A table of the command line.
+pub(super) fn listed(table: &Table) -> Markup {
+    let title = |cell: &Cell| cell.text.to_lowercase();
+    html! {
+        table.list.figures {
+            thead { tr { @for cell in &table.heading { th scope="col" { (title(cell)) } } } }
+            tbody { @for row in &table.rows { tr { @for (cell, heading) in row.iter().zip(&table.heading) {
+                td data-is=(title(heading)) {
+                    @if cell.tone == Tone::Plain || cell.text.is_empty() { (cell.text) } @else { (state((&cell.text, cell.tone))) }
+                }
+            } } } }
         }
     }
 }

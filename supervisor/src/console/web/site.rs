@@ -27,7 +27,7 @@ use crate::{
         action::Action,
         memo::{Memo, Shared},
         source::Source,
-        summary::reason,
+        summary::{reason, service_name},
     },
     http1::{plain, reply},
     operator::{
@@ -127,7 +127,10 @@ impl Site {
         let render = async {
             let page = match path {
                 "" => overview::page(source).await,
-                "show" => subject::page(source, name).await,
+                "show" => match service_name(name) {
+                    Some(name) => super::service::page(source, name).await,
+                    None => subject::page(source, name).await,
+                },
                 "errors" => records::errors(source).await,
                 "error" => records::error(source, name).await,
                 "jobs" => records::jobs(source).await,

@@ -9,7 +9,7 @@ use wardkeep_proto::{
 
 use super::{
     chart, overview,
-    page::{Page, button, facts, link, state, time},
+    page::{Page, button, facts, link, listed, state, time},
     records,
 };
 use crate::{
@@ -19,7 +19,7 @@ use crate::{
         source::Source,
         summary::{Summary, is_in, reason},
     },
-    operator::{exit::Failure, explanation, node_table, ward_table},
+    operator::{exit::Failure, explanation, node_table, result_tables, ward_table},
     report::{
         format::now,
         names::{self, name_of},
@@ -55,6 +55,7 @@ pub(super) async fn page(source: &Source, name: &str) -> Result<Page, Failure> {
             Some(ward) => output(source.output(fleet, ward).await, today),
             None => html! {},
         };
+    let calls = ward.map(result_tables::of_ward).unwrap_or_default();
     let mut blocks = vec![
         html! {
             h1 {
@@ -64,6 +65,7 @@ pub(super) async fn page(source: &Source, name: &str) -> Result<Page, Failure> {
             p.buttons { @for action in actions(node, ward) { (button(*action, name)) } }
         },
         overview::findings(&summary),
+        html! { @if !calls.is_empty() { h2 { "Latest calls" } @for it in &calls { (listed(it)) } } },
         chart::timeline(&summary, name, &events, &own_errors),
         html! { @if let Some(error) = stall { (records::doing(&error)) } },
         printed,

@@ -115,6 +115,7 @@ pub fn fleet() -> Fleet {
             members: vec!["scan/search".into(), "trigram/search".into()],
             recent_restarts: 1,
             gave_up: false,
+            retry: None,
         }],
     }
 }

@@ -5,6 +5,7 @@ mod leaders;
 mod network;
 mod nodes;
 mod report;
+mod results;
 pub mod soak;
 mod strangers;
 mod supervisors;
@@ -145,6 +146,8 @@ pub struct Finding {
     nodes: Vec<Path>,
     /// Wards that the fault may restart.
     wards: Vec<(Path, &'static str)>,
+    /// Copies of programs that were replaced, and how many of them the fault calls for.
+    copies: (u64, u64),
     /// Results of calls in addition to those of the load.
     more: Tally,
     /// What was promised and did not hold.
@@ -211,6 +214,7 @@ pub fn all() -> Vec<Fault> {
     let parts = [
         nodes::FAULTS,
         wards::FAULTS,
+        results::FAULTS,
         supervisors::FAULTS,
         leaders::FAULTS,
         network::FAULTS,

@@ -70,6 +70,9 @@ impl Row {
     /// Counts the restarts between two states of the nodes. A node that was restarted counts once. For other
     /// nodes, each new incarnation of a ward counts.
     pub(super) fn count_restarts(&mut self, before: &NodeStates, after: &NodeStates, found: &Finding) {
+        let (replaced, meant) = found.copies;
+        self.restarts += replaced;
+        self.false_restarts += replaced.saturating_sub(meant);
         for (name, was) in before {
             let Some(is) = after.get(name) else { continue };
             if was.boot != is.boot {

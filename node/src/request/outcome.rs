@@ -1,0 +1,108 @@
+//! Counts how a call has ended, once, if its handler has begun. [`results`](crate::ward::results) has the rules.
+
+use std::{
+    sync::{
+        PoisonError,
+        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+use http::HeaderMap;
+use tokio::time::Instant;
+use wardkeep_proto::Error;
+use wardkeep_server::peer::Peer;
+
+use crate::{request::Call, ward::results::Outcome};
+
+/// How far a call has come.
+pub(crate) struct Timing {
+    arrived: Instant,
+    /// Nanoseconds from then until its handler began, and until it answered. 0: it has not.
+    began: AtomicU64,
+    answered: AtomicU64,
+    is_counted: AtomicBool,
+    /// `None` for our own clients, which spread their calls over the nodes.
+    pub(crate) caller: Option<Peer>,
+}
+
+impl Timing {
+    pub(crate) fn new(arrived: Instant, caller: Option<Peer>) -> Self {
+        let (began, answered, is_counted) = Default::default();
+        Self { arrived, began, answered, is_counted, caller }
+    }
+
+    /// The handler was polled from `begun` on, for this long.
+    #[inline]
+    pub(crate) fn polled(&self, begun: Instant, took: Duration, has_answered: bool) {
+        let nanos = |time: Duration| u64::try_from(time.as_nanos()).unwrap_or(u64::MAX).max(1);
+        let waited = begun - self.arrived;
+        if self.began.load(Relaxed) == 0 {
+            self.began.store(nanos(waited), Relaxed);
+        }
+        if has_answered {
+            self.answered.store(nanos(waited + took), Relaxed);
+        }
+    }
+
+    fn is_open(&self) -> bool {
+        self.began.load(Relaxed) > 0 && !self.is_counted.load(Relaxed)
+    }
+
+    fn worked(&self) -> Duration {
+        self.arrived.elapsed().saturating_sub(Duration::from_nanos(self.began.load(Relaxed)))
+    }
+}
+
+impl Call {
+    /// Makes the headers or trailers with which the ward has ended the call well-formed, and counts the call.
+    #[inline]
+    pub(crate) fn check_end(&self, end: &mut HeaderMap) {
+        match self.incarnation().place().checked(end) {
+            Some(error) => self.count_error(&error),
+            None => self.count(Some(Outcome::Answered), None),
+        }
+    }
+
+    pub(crate) fn count_error(&self, error: &Error) {
+        self.count(Outcome::of(error.code(), error.what(), self.timing.worked()), Some(error));
+    }
+
+    fn count(&self, outcome: Option<Outcome>, error: Option<&Error>) {
+        let timing = &self.timing;
+        if !timing.is_open() || timing.is_counted.swap(true, Relaxed) {
+            return;
+        }
+        let answered =
+            Some(timing.answered.load(Relaxed)).filter(|nanos| *nanos > 0).map(Duration::from_nanos);
+        let outcome = match outcome {
+            None => return,
+            Some(Outcome::Answered) => Outcome::Answered,
+            // The node has cut it off.
+            Some(_) if self.incarnation().is_aborted() => return,
+            // Subscriptions end like this.
+            Some(Outcome::Late(_) | Outcome::Cancelled) if self.is_stream(answered.is_some()) => {
+                return;
+            }
+            Some(outcome) => outcome,
+        };
+        let took = answered.unwrap_or_else(|| timing.arrived.elapsed());
+        let mut results = self.live.record.results.lock().unwrap_or_else(PoisonError::into_inner);
+        results.add(&self.context().method, (outcome, took), timing.caller, error);
+    }
+
+    /// Whether the call is a stream. Without descriptors, it is taken for one if the ward has sent its headers.
+    fn is_stream(&self, has_reply_begun: bool) -> bool {
+        self.live.record.method(&self.context().method).map_or(has_reply_begun, |method| method.streams())
+    }
+}
+
+impl Drop for Call {
+    /// Its caller has gone.
+    fn drop(&mut self) {
+        if self.timing.is_open() {
+            let left = self.context().limit(Instant::now());
+            self.count(Some(Outcome::of_dropped(self.timing.worked(), left)), None);
+        }
+    }
+}

@@ -1,0 +1,64 @@
+//! What the pool does about a copy that does worse than the others. [`Siblings`] has the rule.
+//!
+//! A suspected copy gets next to no calls. A convicted one is replaced like one that is recycled, so it loses no call.
+
+use std::time::Duration;
+
+use wardkeep_steward::{Siblings, Standing};
+
+use super::copies::{Copies, Worker};
+use crate::ward::rules::Rules;
+
+/// Least time between two calls to a suspected copy, and to a convicted one.
+const TRIAL_PAUSE: Duration = Duration::from_millis(200);
+const CONVICT_PAUSE: Duration = Duration::from_secs(2);
+
+/// What the results of the ready copies call for.
+#[derive(Default)]
+pub(super) struct Verdict {
+    /// The number of the copy to replace, and the evidence.
+    pub(super) replace: Option<(u64, String)>,
+    /// For operators.
+    pub(super) problem: Option<String>,
+}
+
+/// The pause between two calls to a copy with this standing. `None` if it gets its full share.
+pub(super) fn pause_of(standing: Standing) -> Option<Duration> {
+    match standing {
+        Standing::Good => None,
+        Standing::Suspected(_) => Some(TRIAL_PAUSE),
+        _ => Some(CONVICT_PAUSE),
+    }
+}
+
+/// Judges the copies. `heir` is the number of the copy that would be started now, if one may be.
+pub(super) fn judge(copies: &Copies, ready: &[&Worker], rules: &Rules, heir: Option<u64>) -> Verdict {
+    let (now, mut verdict) = (copies.now(), Verdict::default());
+    let siblings: &mut Siblings<u64> = &mut copies.siblings();
+    siblings.tolerate(rules.max_failure_rate);
+    siblings.retain(|number| ready.iter().any(|worker| worker.number == *number));
+    siblings.judge(now);
+    for worker in ready {
+        let (number, standing) = (worker.number, siblings.standing(&worker.number));
+        worker.state().pause = pause_of(standing);
+        let (evidence, then) = match standing {
+            Standing::Convicted(evidence) if !rules.replace_failing => {
+                (evidence, "it is avoided, and not replaced because replace_failing is off")
+            }
+            Standing::Convicted(evidence) => {
+                verdict.replace =
+                    verdict.replace.or(heir.map(|_| (number, format!("copy {number} {evidence}"))));
+                (evidence, "it is being replaced")
+            }
+            Standing::Hopeless(evidence) => {
+                (evidence, "it is avoided, and not replaced because the copy before it was as bad")
+            }
+            _ => continue,
+        };
+        verdict.problem = Some(format!("copy {number} {evidence}; {then}"));
+    }
+    if let Some(heir) = heir.filter(|_| verdict.replace.is_some()) {
+        siblings.replaces(now, heir);
+    }
+    verdict
+}

@@ -1,0 +1,109 @@
+//! Finds a ward that fails calls which the wards of the same name on other nodes answer. [`Siblings`] has the rule.
+//!
+//! Nodes are unlike on purpose, so slowness and missed deadlines convict nobody here.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use wardkeep_proto::v1;
+use wardkeep_server::wire::MAX_FAILURE_RATE;
+use wardkeep_steward::{Cause, Phase, Siblings, Standing, Steward, Time, WardId};
+
+use crate::fleet::node_record::Nodes;
+
+/// Time between two judgements.
+const INTERVAL: Duration = Duration::from_millis(250);
+
+/// The wards that have had calls, by name.
+#[derive(Default)]
+pub(crate) struct Namesakes {
+    services: BTreeMap<Arc<str>, Service>,
+    next_judgement: Time,
+}
+
+#[derive(Default)]
+struct Service {
+    /// By node.
+    siblings: Siblings<Arc<str>>,
+    /// The node whose ward is being restarted.
+    replacing: Option<Arc<str>>,
+}
+
+impl Namesakes {
+    /// Takes the calls that a ward has had since it was as `known`.
+    pub(crate) fn observe(&mut self, now: Time, id: &WardId, known: &v1::Ward, results: &v1::Results) {
+        // Its node is dealing with a bad copy.
+        if results.copies.iter().any(|copy| copy.avoided) {
+            return;
+        }
+        let siblings = &mut self.services.entry(id.ward.clone()).or_default().siblings;
+        siblings
+            .tolerate(known.spec.as_ref().and_then(|spec| spec.max_failure_rate).unwrap_or(MAX_FAILURE_RATE));
+        let counts = |it: &v1::CallResults| {
+            [it.calls_total, it.failures_total].map(|total| total.saturating_sub(it.missed_deadlines_total))
+        };
+        for method in &results.methods {
+            let before = known.results.iter().flat_map(|it| &it.methods).find(|it| it.name == method.name);
+            // After a new connection, the totals may be of any age.
+            let Some(before) = before.map(counts).or((method.calls == method.calls_total).then_some([0, 0]))
+            else {
+                continue;
+            };
+            let [calls, failures] = [0, 1].map(|i| counts(method)[i].saturating_sub(before[i]));
+            let excused = if results.one_caller_fails { failures.min(calls) } else { 0 };
+            siblings.called(now, &id.node, &method.name, calls - excused, failures - excused);
+        }
+    }
+
+    /// The wards to restart now, at most one of each name.
+    pub(crate) fn convicted(&mut self, now: Time, nodes: &Nodes, steward: &Steward) -> Vec<(WardId, Cause)> {
+        if now < self.next_judgement {
+            return Vec::new();
+        }
+        self.next_judgement = now + INTERVAL;
+        let mut convicted = Vec::new();
+        self.services.retain(|name, Service { siblings, replacing }| {
+            let id = |node: &Arc<str>| WardId::new(node.clone(), name.clone());
+            let phase = |node: &Arc<str>| steward.ward(&id(node)).map(|view| view.phase);
+            replacing.take_if(|node| {
+                !matches!(phase(node), Some(Phase::Stopping | Phase::Backoff | Phase::Starting))
+            });
+            let is_left = siblings.retain(|node| phase(node) == Some(Phase::Running));
+            siblings.judge(now);
+            let convict = |node: &Arc<str>| {
+                let Standing::Convicted(evidence) = siblings.standing(node) else { return None };
+                let ward = nodes.get(node)?.ward(name).filter(|ward| !is_kept(ward))?;
+                let failure = ward.results.as_ref().and_then(|it| it.all.as_ref()?.failure.as_ref());
+                let error_id = failure.map(|error| error.id.as_str().into());
+                Some((id(node), Cause { error_id, ..Cause::because(format!("it {evidence}")) }))
+            };
+            convicted.extend(siblings.suspects().filter(|_| replacing.is_none()).find_map(convict));
+            is_left || replacing.is_some()
+        });
+        convicted
+    }
+
+    /// Notes that a ward is being restarted because it was convicted.
+    pub(crate) fn replaced(&mut self, now: Time, id: &WardId) {
+        if let Some(service) = self.services.get_mut(&id.ward) {
+            service.siblings.replaces(now, id.node.clone());
+            service.replacing = Some(id.node.clone());
+        }
+    }
+
+    /// Why a convicted ward is not restarted, for operators.
+    pub(crate) fn why_kept(&self, id: &WardId, ward: &v1::Ward) -> Option<String> {
+        match self.services.get(&id.ward)?.siblings.standing(&id.node) {
+            Standing::Hopeless(evidence) => {
+                Some(format!("it {evidence}, also after a restart; it is left running"))
+            }
+            Standing::Convicted(evidence) if is_kept(ward) => {
+                Some(format!("it {evidence}; its settings allow no restart"))
+            }
+            _ => None,
+        }
+    }
+}
+
+fn is_kept(ward: &v1::Ward) -> bool {
+    ward.spec.as_ref().is_some_and(|spec| spec.kept_when_failing || spec.restart() == v1::Restart::Temporary)
+}
