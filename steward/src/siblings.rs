@@ -57,10 +57,10 @@ pub enum Symptom {
 }
 
 impl Symptom {
-    /// How long the bad calls must go on after the suspicion.
+    /// How long the bad calls must go on after the suspicion. Shorter trouble ends by itself.
     fn persistence(self) -> Duration {
         match self {
-            Self::Failures => Duration::from_millis(1_500),
+            Self::Failures => Duration::from_secs(5),
             Self::Slowness => Duration::from_secs(10),
         }
     }
@@ -181,10 +181,17 @@ struct Trial<K> {
     evidence: Evidence,
     is_convicted: bool,
     since: Time,
-    /// When the suspect last had a bad call.
+    /// When the suspect last had a bad call, and its good calls since then to methods that have had bad ones.
     last_bad: Time,
-    /// The calls since then, by method and member.
+    good_since: f64,
+    /// The calls since the trial began, by method and member.
     calls: BTreeMap<Arc<str>, BTreeMap<K, Count>>,
+}
+
+impl<K> Trial<K> {
+    fn new(now: Time, evidence: Evidence, is_convicted: bool) -> Self {
+        Self { evidence, is_convicted, since: now, last_bad: now, good_since: 0.0, calls: BTreeMap::new() }
+    }
 }
 
 /// The outcome of a comparison.
@@ -265,6 +272,7 @@ impl<K: Clone + Ord> Siblings<K> {
         let least = self.least_share(symptom);
         let Some(method) = self.method(now, member, name).filter(|_| count.calls > 0.0) else { return };
         method.recent[symptom as usize].add(now, count, least);
+        let was_bad = method.recent[symptom as usize].all.bad >= 0.5;
         for (suspect, trial) in self.trials.iter_mut().filter(|(_, it)| it.evidence.symptom == symptom) {
             let counts = trial.calls.entry(name.into()).or_default();
             if counts.len() < MAX_SIBLINGS || suspect == member || counts.contains_key(member) {
@@ -272,7 +280,9 @@ impl<K: Clone + Ord> Siblings<K> {
                 *sum = sum.plus(count);
             }
             if suspect == member && count.bad > 0.0 {
-                trial.last_bad = now;
+                (trial.last_bad, trial.good_since) = (now, 0.0);
+            } else if suspect == member && was_bad {
+                trial.good_since += count.calls;
             }
         }
         if count.bad > 0.0 && !self.trials.contains_key(member) {
@@ -295,9 +305,7 @@ impl<K: Clone + Ord> Siblings<K> {
             Finding::Shared => self.shared_at = Some(now),
             Finding::Worse(evidence, g) if evidence.own.0 as f64 >= SUSPICION.0 && g >= SUSPICION.1 => {
                 if self.trials.len() < (self.members.len() / 2).min(MAX_SUSPECTS) {
-                    let (since, last_bad, calls) = (now, now, BTreeMap::new());
-                    let trial = Trial { evidence, is_convicted: false, since, last_bad, calls };
-                    self.trials.insert(member.clone(), trial);
+                    self.trials.insert(member.clone(), Trial::new(now, evidence, false));
                 }
             }
             Finding::Worse(..) | Finding::Nothing => {}
@@ -357,8 +365,9 @@ impl<K: Clone + Ord> Siblings<K> {
         let own = methods().fold(Count::default(), |sum, (own, _): (_, Vec<_>)| sum.plus(own));
         let accused = trial.evidence.own.0 as f64 / trial.evidence.own.1.max(1) as f64;
         let finding = self.compare(symptom, methods());
-        // It has had far fewer bad calls than it was accused of.
+        // It has had far fewer bad calls than it was accused of, lately or in all.
         let is_cleared = match finding {
+            _ if trial.good_since * accused >= 5.0 => true,
             Finding::Worse(..) => false,
             Finding::Shared => true,
             Finding::Nothing => own.calls * accused >= 16.0,
@@ -369,9 +378,7 @@ impl<K: Clone + Ord> Siblings<K> {
                     && g >= CONVICTION.1
                     && self.is_ripe(now, suspect, trial) =>
             {
-                let (since, last_bad, calls) = (now, now, BTreeMap::new());
-                self.trials
-                    .insert(suspect.clone(), Trial { evidence, is_convicted: true, since, last_bad, calls });
+                self.trials.insert(suspect.clone(), Trial::new(now, evidence, true));
             }
             _ if is_cleared
                 || own.calls >= MAX_TRIAL_CALLS

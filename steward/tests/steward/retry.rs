@@ -63,6 +63,7 @@ fn a_ward_that_has_recovered_has_all_its_restarts_again() {
     world.run(secs(20));
     assert_eq!((world.phase(&id("a")), world.steward.retry(&id("a"))), (Phase::Running, None));
     world.crashes("a");
+    world.run(secs(5));
     assert_eq!(world.phase(&id("a")), Phase::Running, "{}", world.log_text());
 }
 

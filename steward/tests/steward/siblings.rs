@@ -163,7 +163,7 @@ fn no_healthy_sibling_is_convicted_under_noise_shared_outages_and_poison() {
 fn a_broken_sibling_is_found_and_never_another() {
     // The least share that is found within two minutes, and the longest median.
     for (trouble, least, most) in
-        [(Trouble::Broken(1.0), 0.97, 12.0), (Trouble::Broken(0.3), 0.5, 60.0), (Trouble::Slow, 0.9, 30.0)]
+        [(Trouble::Broken(1.0), 0.97, 12.0), (Trouble::Broken(0.3), 0.9, 25.0), (Trouble::Slow, 0.97, 15.0)]
     {
         let seeds = seeds()
             .filter(|(seed, _)| seed % 3 == 0)
@@ -199,15 +199,15 @@ fn calls(siblings: &mut Siblings<usize>, seconds: std::ops::Range<u64>, broken: 
 fn a_replacement_that_is_as_bad_is_not_replaced_until_it_has_been_well() {
     let mut siblings = Siblings::default();
     calls(&mut siblings, 0..10, &[]);
-    calls(&mut siblings, 10..13, &[2]);
+    calls(&mut siblings, 10..16, &[2]);
     let Standing::Convicted(evidence) = siblings.standing(&2) else { panic!("{siblings:?}") };
-    assert_eq!(evidence.to_string(), "failed 20 of 20 calls, the other three 0 of 70");
-    siblings.replaces(Duration::from_secs(13), 2);
-    calls(&mut siblings, 13..3_600, &[2]);
+    assert_eq!(evidence.to_string(), "failed 50 of 50 calls, the other three 0 of 160");
+    siblings.replaces(Duration::from_secs(16), 2);
+    calls(&mut siblings, 16..3_600, &[2]);
     assert!(matches!(siblings.standing(&2), Standing::Hopeless(_)));
     calls(&mut siblings, 3_600..3_700, &[]);
     assert_eq!(siblings.standing(&2), Standing::Good);
-    calls(&mut siblings, 3_700..3_705, &[2]);
+    calls(&mut siblings, 3_700..3_710, &[2]);
     assert!(matches!(siblings.standing(&2), Standing::Convicted(_)));
 }
 

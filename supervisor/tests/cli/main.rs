@@ -9,6 +9,7 @@ mod change;
 mod cli_support;
 mod config_apply;
 mod console;
+mod dependencies;
 mod docs;
 mod each;
 mod error;

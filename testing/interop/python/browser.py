@@ -62,14 +62,15 @@ def node(config):
     return start("serve", "node", "--config", config, "--listen", "127.0.0.1:0", cwd=config.parent)
 
 
-def service(name, slower):
+def service(name, slower, more=""):
     (home / name).write_text(f"""name = '{name}'
         [[ward]]
         name = 'thumbs'
         command = ['{sys.executable}', '-B', 'worker.py', 'unix:{{socket}}']
         dir = '{HERE}'
-        env = {{ SLOWER = '{slower}' }}
-        serve = true""")
+        env = {{ SLOWER = '{slower}', OUTAGE = '{home}/outage' }}
+        serve = true
+        {more}""")
     return node(home / name)
 
 
@@ -114,6 +115,31 @@ def search(page, text):
     page.keyboard.type("/" + text)
     with page.expect_navigation():
         page.keyboard.press("Enter")
+
+
+def failing_calls_are_shown(page):
+    requests = home / "calls"
+    requests.write_text('{"text": "sleep 0.02"}\n' * 20_000)
+    load = subprocess.Popen([args.wardkeep, "call", "test.Work/Once", "--each", requests, "-j", "4"], env=ENV, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+    cleanup.callback(load.kill)
+    shows(page, "Services")
+    run("call", "test.Work/Do", '{"text": "break"}', "--node", "eu-1")
+    shows(page, "eu-1/thumbs", "it is avoided")
+    look(page, "broken-copy")
+    with timed("from the start of an outage until the page names it"):
+        (home / "outage").touch()
+        shows(page, "of its calls on 2 of 2 nodes", "db pool is broken")
+    if args.pictures:
+        shows(page, "fails 100 % of its calls on 2 of 2 nodes")
+    look(page, "outage")
+    choose(page, "thumbs")
+    shows(page, "Once", "eu-2")
+    look(page, "service")
+    (home / "outage").unlink()
+    run("ward", "restart", "eu-1/thumbs", "-y")
+    page.go_back()
+    shows(page, "all well")
+    load.kill()
 
 
 def causes_are_on_the_first_screen(page):
@@ -228,8 +254,9 @@ def small_fleet(page):
     link = start("web").stdout.readline().strip()
     page.goto(link)
     root = page.url
-    nodes = [service("eu-1", 0), service("eu-2", 1)]
+    nodes = [service("eu-1", 0, "copies = 4\nreplace_failing = false"), service("eu-2", 1)]
     shows(page, "2 nodes, 2 wards: all well")
+    failing_calls_are_shown(page)
     causes_are_on_the_first_screen(page)
     a_call_shows_its_race(page)
     actions_ask_and_land_in_the_history(page)

@@ -22,6 +22,7 @@ pb, stubs = grpc.protos_and_services("work.proto")
 VERSION = os.environ.get("VERSION", "1")
 mirror = reflection.ReflectionServicer(["test.Work"])
 ballast = []
+broken = threading.Event()
 
 
 def stuck_in_here():
@@ -30,7 +31,11 @@ def stuck_in_here():
 
 
 def obey(words, context):
+    if broken.is_set() or os.path.exists(os.environ.get("OUTAGE", "")):
+        context.abort(grpc.StatusCode.INTERNAL, "db pool is broken")
     match words:
+        case ["break"]:
+            broken.set()
         case ["sleep", seconds, *_]:
             time.sleep(float(seconds) + float(os.environ.get("SLOWER", 0)))
         case ["note", file, line, seconds]:

@@ -4,6 +4,7 @@ mod bad_programs;
 mod copies;
 mod load;
 mod proxy;
+mod results;
 
 use std::{process::Stdio, time::Duration};
 

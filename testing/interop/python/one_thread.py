@@ -1,0 +1,48 @@
+"""The method `Once` of work.proto, on a server with a single thread. While it works, it answers nothing else.
+
+python3 one_thread.py SOCKET
+"""
+
+import asyncio
+import ctypes
+import os
+import signal
+import sys
+import time
+
+from google.protobuf.wrappers_pb2 import StringValue  # type: ignore[import-untyped]
+from grpclib.const import Cardinality, Handler
+from grpclib.server import Server, Stream
+
+PTRACE_TRACEME = 0
+
+
+class Work:
+    async def once(self, stream: Stream[StringValue, StringValue]) -> None:
+        request = await stream.recv_message()
+        match request.value.split() if request else []:
+            case ["compute", seconds]:
+                end = time.monotonic() + float(seconds)
+                while time.monotonic() < end:
+                    # Leaves most of the processor to other tests.
+                    sum(range(500_000))
+                    time.sleep(0.05)
+            case ["breakpoint"]:
+                if ctypes.CDLL(None).ptrace(PTRACE_TRACEME, 0, 0, 0) == 0:
+                    signal.raise_signal(signal.SIGTRAP)
+        await stream.send_message(StringValue(value=f"{os.getpid()} 1 done"))
+
+    def __mapping__(self) -> dict[str, Handler]:
+        return {"/test.Work/Once": Handler(self.once, Cardinality.UNARY_UNARY, StringValue, StringValue)}
+
+
+async def serve() -> None:
+    server = Server([Work()])
+    await server.start(path=sys.argv[1])
+    await server.wait_closed()
+
+
+# The parent is the debugger, if one is wanted.
+if os.fork():
+    signal.pause()
+asyncio.run(serve())
