@@ -17,6 +17,7 @@ use nix::{
 };
 use tokio::time::timeout;
 use wardkeep_proto::{Error, text::clean};
+use wardkeep_server::log_queue;
 
 use crate::error::NodeError;
 
@@ -119,6 +120,8 @@ impl Plan {
         let Some(listener) = &self.listener else {
             return failed(std::io::ErrorKind::Unsupported.into());
         };
+        // The lines that are still in memory would end with this image.
+        log_queue::flush();
         if let Err(errno) = fcntl(listener, FcntlArg::F_SETFD(FdFlag::empty())) {
             return failed(errno.into());
         }

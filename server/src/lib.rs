@@ -5,6 +5,7 @@
 //! * [`services`], [`well_formed`]: tonic services whose errors always have an ID, a place and a reason;
 //! * [`error_buffer`]: errors that wait to be sent to the supervisor;
 //! * [`telemetry`]: log lines, and spans for OpenTelemetry;
+//! * `log_queue`: writes to stderr, and never waits for its reader;
 //! * `wire`, `event_text`: convert the messages of `wardkeep.v1` to the steward's types and to text;
 //! * `config_diff`: finds what has changed in a configuration.
 //!
@@ -27,6 +28,8 @@ pub mod event_text;
 pub mod handshake;
 pub mod http2;
 mod limits;
+#[doc(hidden)]
+pub mod log_queue;
 #[doc(hidden)]
 pub mod memory_trim;
 #[doc(hidden)]

@@ -18,6 +18,8 @@ use wardkeep_proto::{
     error::{Bug, Frames},
 };
 
+use crate::log_queue;
+
 /// Where a panic happened: file, line, stack.
 type Place = (String, u32, Frames);
 
@@ -26,16 +28,19 @@ thread_local! {
 }
 
 /// Installs a panic hook that prints nothing for panics in a ward's code, because the error made from them is
-/// logged. All other panics go to the previous hook.
+/// logged. All other panics go to the previous hook, unless nobody reads stderr: that hook would wait for ever.
 pub fn install_hook() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
         let before = std::panic::take_hook();
         std::panic::set_hook(Box::new(move |info| {
-            if !Frames::end_here() {
-                return before(info);
+            if Frames::end_here() {
+                PLACE.set(info.location().map(|at| (at.file().to_owned(), at.line(), Frames::capture())));
+            } else if log_queue::flush() {
+                before(info);
+            } else {
+                log_queue::write(format!("{info}\n").as_bytes());
             }
-            PLACE.set(info.location().map(|at| (at.file().to_owned(), at.line(), Frames::capture())));
         }));
     });
 }

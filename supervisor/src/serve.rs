@@ -13,7 +13,7 @@ use futures_util::{
 use tokio::signal::unix::SignalKind;
 use wardkeep_node::{Node, NodeBuilder, signalled, telemetry::LogFormat};
 use wardkeep_proto::{Error, identity::Role, machine_name};
-use wardkeep_server::telemetry;
+use wardkeep_server::{panics, telemetry};
 use wardkeep_tls::{
     Credentials, authority::AuthorityFile, has_certificate, join_if_needed, joined_supervisor,
 };
@@ -68,6 +68,7 @@ fn log(service: &str, args: &LogArgs) -> Result<telemetry::Telemetry, ServeError
         args::LogFormat::Text => LogFormat::Text,
         args::LogFormat::Json => LogFormat::Json,
     };
+    panics::install_hook();
     telemetry::init(service, format, args.verbose).map_err(ServeError::Usage)
 }
 

@@ -20,3 +20,4 @@ mod support;
 mod task;
 mod telemetry;
 mod twins;
+mod unread_log;

@@ -6,10 +6,16 @@
 //! `OTEL_LOGS_EXPORTER=none` and `OTEL_TRACES_EXPORTER=none` turn either export off. The export needs the
 //! feature `otlp`.
 //!
+//! No thread waits for the reader of stderr or for the collector. What they do not take is dropped, and a line
+//! says how much when they are back. Lines are written in the background, so your own output on stderr may
+//! overtake them.
+//!
 //! A line that is written while a call is served names that call. The names come from the call's context when
 //! the line is written. Spans of calls (target `wardkeep::call`) are created only if traces are exported, so
 //! they cost nothing otherwise.
 
+#[cfg(feature = "otlp")]
+mod counted;
 mod line;
 #[cfg(feature = "otlp")]
 mod otlp;
@@ -27,16 +33,27 @@ use tracing_subscriber::{
     util::SubscriberInitExt as _,
 };
 
-use crate::telemetry::line::Line;
+use crate::{log_queue, telemetry::line::Line};
 
 const ENDPOINT: &str = "OTEL_EXPORTER_OTLP_ENDPOINT";
 
-/// Keeps the export running. When this is dropped, remaining data is sent and the export ends.
+/// Keeps the export running. When this is dropped, remaining data is sent, the export ends and the log is
+/// flushed. That takes five seconds at most.
 #[must_use = "traces and logs are lost when this is dropped too early"]
 #[derive(Debug, Default)]
 pub struct Telemetry {
     #[cfg(feature = "otlp")]
     _export: otlp::Export,
+    _flush: FlushOnDrop,
+}
+
+#[derive(Debug, Default)]
+struct FlushOnDrop;
+
+impl Drop for FlushOnDrop {
+    fn drop(&mut self) {
+        log_queue::flush();
+    }
 }
 
 /// Sets up logs and traces of this process. `RUST_LOG` sets the filter. Without it, the level is `info`,
@@ -61,7 +78,8 @@ pub fn init(service: &str, format: LogFormat, verbose: u8) -> Result<Telemetry, 
     let colour = std::io::stderr().is_terminal()
         && std::env::var_os("NO_COLOR").is_none_or(|v| v.is_empty())
         && std::env::var_os("TERM").is_none_or(|t| t != "dumb");
-    layers.push(log_layer(format, colour, std::io::stderr, filter));
+    log_queue::start();
+    layers.push(log_layer(format, colour, || log_queue::Writer, filter));
     let _ = tracing_subscriber::registry().with(layers).try_init();
     if cfg!(not(feature = "otlp")) && std::env::var_os(ENDPOINT).is_some_and(|it| !it.is_empty()) {
         tracing::warn!(service, "{ENDPOINT} has no effect, because this program lacks the feature `otlp`");
@@ -69,6 +87,7 @@ pub fn init(service: &str, format: LogFormat, verbose: u8) -> Result<Telemetry, 
     Ok(Telemetry {
         #[cfg(feature = "otlp")]
         _export: export,
+        _flush: FlushOnDrop,
     })
 }
 

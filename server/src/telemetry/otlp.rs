@@ -1,5 +1,7 @@
 //! Exports spans and log records over OTLP.
 
+use std::{thread, time::Duration};
+
 use opentelemetry::{
     InstrumentationScope, TraceId,
     logs::{AnyValue, LogRecord as _},
@@ -19,7 +21,10 @@ use tracing_subscriber::{
     filter::{FilterExt as _, LevelFilter, filter_fn},
 };
 
-use crate::telemetry::{BoxedLayer, ENDPOINT, line};
+use crate::telemetry::{BoxedLayer, ENDPOINT, counted::Counted, line};
+
+/// How long the collector may take for the remaining data when the export ends.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The running export of each signal. When this is dropped, remaining data is sent and the export ends.
 #[derive(Debug, Default)]
@@ -64,12 +69,16 @@ impl Export {
 
 impl Drop for Export {
     fn drop(&mut self) {
-        if let Some(provider) = &self.traces {
-            let _ = provider.shutdown();
-        }
-        if let Some(provider) = &self.logs {
-            let _ = provider.shutdown();
-        }
+        // Both at once, so that a collector that hangs is waited for only once.
+        thread::scope(|scope| {
+            if let Some(provider) = &self.traces {
+                let shut_down = || provider.shutdown_with_timeout(SHUTDOWN_TIMEOUT);
+                let _ = thread::Builder::new().spawn_scoped(scope, shut_down);
+            }
+            if let Some(provider) = &self.logs {
+                let _ = provider.shutdown_with_timeout(SHUTDOWN_TIMEOUT);
+            }
+        });
     }
 }
 
@@ -97,7 +106,7 @@ fn span_exporter(service: &str) -> Result<Option<SdkTracerProvider>, String> {
         return Ok(None);
     }
     let exporter = SpanExporter::builder().with_tonic().build().map_err(unusable)?;
-    let processor = BatchSpanProcessor::builder(exporter).build();
+    let processor = BatchSpanProcessor::builder(Counted::new(exporter)).build();
     let provider = SdkTracerProvider::builder().with_span_processor(processor);
     Ok(Some(provider.with_resource(resource(service)).build()))
 }
@@ -109,7 +118,7 @@ fn log_exporter(service: &str) -> Result<Option<SdkLoggerProvider>, String> {
     let exporter = LogExporter::builder().with_tonic().build().map_err(unusable)?;
     let provider = SdkLoggerProvider::builder()
         .with_log_processor(ExceptionAttributes)
-        .with_log_processor(BatchLogProcessor::builder(exporter).build());
+        .with_log_processor(BatchLogProcessor::builder(Counted::new(exporter)).build());
     Ok(Some(provider.with_resource(resource(service)).build()))
 }
 
@@ -153,7 +162,7 @@ impl LogProcessor for ExceptionAttributes {
         Ok(())
     }
 
-    fn shutdown_with_timeout(&self, _: std::time::Duration) -> OTelSdkResult {
+    fn shutdown_with_timeout(&self, _: Duration) -> OTelSdkResult {
         Ok(())
     }
 }

@@ -145,8 +145,8 @@ pub(crate) fn report(failure: &Failure, json: bool) {
 }
 
 fn stderr_line(line: &str) {
-    // If stderr cannot be written, there is no place to report that.
-    let _ = writeln!(io::stderr().lock(), "{line}");
+    // A daemon that has failed must end, even if nobody reads its log. Other commands have no queue.
+    wardkeep_server::log_queue::write(format!("{line}\n").as_bytes());
 }
 
 /// Wraps text between words. Only a word that is longer than the width is broken.

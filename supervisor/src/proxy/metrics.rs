@@ -7,9 +7,10 @@ use std::{
 
 use wardkeep_client::{CallObserver, CallSummary, Replicated};
 use wardkeep_proto::error::Code;
+use wardkeep_server::log_queue;
 
 use crate::{
-    api::metrics::families::{Family, Value, metric},
+    api::metrics::families::{Family, Value, dropped_log_lines, metric},
     histogram::Histogram,
 };
 
@@ -64,6 +65,7 @@ impl Metrics {
             metric("wardkeep_proxy_call_duration_seconds", "Time until the reply began")
                 .series(each(|it| Value::Histogram(it.durations.clone()))),
             metric("wardkeep_proxy_ready_nodes", "Nodes that take calls").gauge(ready as f64),
+            dropped_log_lines(log_queue::dropped()),
         ]
     }
 }

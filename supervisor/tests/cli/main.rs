@@ -19,3 +19,4 @@ mod serve;
 mod terminal;
 mod three_wards;
 mod tls;
+mod unread_log;

@@ -32,7 +32,7 @@ pub use local::{LocalNode, Running, find};
 pub use peers::{python, skip};
 pub use ports::{free_address, until_free};
 pub use postgres::Postgres;
-pub use process::{Printed, Process, lives, signal};
+pub use process::{FullStream, Printed, Process, lives, signal};
 
 /// How long a test may take, or wait for something.
 pub const PATIENCE: Duration = Duration::from_secs(30);

@@ -1,6 +1,11 @@
 //! Processes that a test starts.
 
-use std::{fs, process::ExitStatus};
+use std::{
+    fs,
+    io::Write as _,
+    os::{fd::OwnedFd, unix::net::UnixStream},
+    process::{ExitStatus, Stdio},
+};
 
 use nix::{
     sys::signal::{Signal, kill},
@@ -99,6 +104,29 @@ impl Printed {
         let line = self.says(text).await;
         let (_, rest) = line.split_once(text).unwrap_or_default();
         rest.split_whitespace().next().unwrap_or_default().to_owned()
+    }
+}
+
+/// An output that nobody reads. It is full, so the first write to it waits.
+pub struct FullStream {
+    writer: UnixStream,
+    _reader: UnixStream,
+}
+
+impl Default for FullStream {
+    fn default() -> Self {
+        let (mut writer, _reader) = UnixStream::pair().unwrap();
+        writer.set_nonblocking(true).unwrap();
+        while writer.write(b"\n").is_ok() {}
+        writer.set_nonblocking(false).unwrap();
+        Self { writer, _reader }
+    }
+}
+
+impl FullStream {
+    /// The output, for one more process.
+    pub fn stdio(&self) -> Stdio {
+        OwnedFd::from(self.writer.try_clone().unwrap()).into()
     }
 }
 

@@ -399,7 +399,12 @@ fn own_process(process: &Process) -> Vec<Family> {
         metric("process_threads", "Threads of the supervisor").gauge(number(process.threads)),
         metric("process_start_time_seconds", "When the supervisor started, in seconds since 1970")
             .gauge(process.started_at),
+        dropped_log_lines(process.dropped_log_lines),
     ]
+}
+
+pub(crate) fn dropped_log_lines(count: u64) -> Family {
+    metric("wardkeep_log_lines_dropped_total", "Log lines that stderr did not take").counter(count)
 }
 
 fn seconds(of: Option<&prost_types::Duration>) -> f64 {
@@ -533,6 +538,7 @@ mod tests {
         max_fds: 1_024,
         threads: 9,
         started_at: 1_700_000_000.5,
+        dropped_log_lines: 0,
     };
 
     fn rendered(format: Format) -> String {

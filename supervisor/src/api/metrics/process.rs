@@ -15,6 +15,7 @@ pub(crate) struct Process {
     pub(crate) threads: u64,
     /// Seconds since 1970.
     pub(crate) started_at: f64,
+    pub(crate) dropped_log_lines: u64,
 }
 
 /// Resource use of this process. `None` if the system has no `/proc` like that of Linux.
@@ -30,6 +31,7 @@ pub(crate) fn own() -> Option<Process> {
         max_fds: getrlimit(Resource::RLIMIT_NOFILE).ok()?.0,
         threads: stat.num_threads.cast_unsigned(),
         started_at: procfs::boot_time_secs().ok()? as f64 + seconds(stat.starttime),
+        dropped_log_lines: wardkeep_server::log_queue::dropped(),
     })
 }
 
