@@ -22,6 +22,9 @@ const MAX_RECORDS_PER_GROUP: u32 = 20;
 /// Maximum number of groups. Errors of further groups are dropped and counted.
 const MAX_GROUPS: usize = 256;
 
+/// Maximum number of causes in a day that get a group of their own, for each method of a program and status code.
+const MAX_CAUSES: usize = 16;
+
 /// Number of recent error IDs that are remembered, to recognize an error that is written twice.
 const MAX_RECENT_IDS: usize = 64;
 
@@ -50,6 +53,8 @@ struct BufferedErrors {
     recent: VecDeque<String>,
     /// By caller. Known callers have a throttle of their own, so that strangers cannot hide what they try.
     denied: [Throttle<16, 10, 60>; 2],
+    /// The groups of programs' exceptions, by the group that they would share without their causes.
+    causes: HashMap<String, Throttle<MAX_CAUSES, { u32::MAX }, { 24 * 60 * 60 }>>,
 }
 
 #[derive(Debug, Default)]
@@ -71,8 +76,11 @@ impl ErrorBuffer {
         Self(Arc::new(Mutex::new(BufferedErrors { log_only: true, ..BufferedErrors::default() })))
     }
 
-    /// Logs an error and stores its record.
+    /// Logs an error and stores its record. That reflection does not know something is an answer, so it is left out.
     pub fn write(&self, error: &Error) {
+        if is_answer_of_reflection(error) {
+            return tracing::debug!(error.id = error.id(), "reflection has no answer: {error}");
+        }
         error.log();
         self.0.lock().unwrap_or_else(PoisonError::into_inner).add(error.as_proto());
     }
@@ -89,6 +97,16 @@ impl ErrorBuffer {
             Some(tally) => tally.further += 1,
             None => errors.dropped += 1,
         }
+    }
+
+    /// Gives the exception of a program the group of its cause. If its method has had too many causes, they are
+    /// probably names in the message, and the error stays in the group of the method.
+    pub(crate) fn group_by_cause(&self, error: Error) -> Error {
+        error.grouped_by_cause(|shared, own| {
+            let causes = &mut self.0.lock().unwrap_or_else(PoisonError::into_inner).causes;
+            (causes.len() < MAX_GROUPS || causes.contains_key(shared))
+                && causes.entry(shared.to_owned()).or_default().admits(own, Instant::now())
+        })
     }
 
     /// Creates a recorder for the context of a ward's calls. It stores errors that occur while the ward
@@ -194,6 +212,13 @@ impl BufferedErrors {
     }
 }
 
+/// Whether the error only says that a descriptor, or reflection itself, is not there. Proxies and tools ask again and
+/// again, and have no other way to find out.
+fn is_answer_of_reflection(error: &Error) -> bool {
+    matches!(error.code(), Code::NotFound | Code::Unimplemented)
+        && error.as_proto().hops.last().is_some_and(|hop| hop.method.starts_with("/grpc.reflection."))
+}
+
 /// The number of errors that a message reports.
 #[cfg(test)]
 pub(crate) fn count_errors(message: &v1::ErrorRecords) -> u64 {
@@ -245,6 +270,20 @@ mod tests {
         let tallies: Vec<_> = message.tallies.iter().map(|t| (t.group_hash.as_str(), t.count)).collect();
         assert_eq!(tallies, [("flood", 100_000 - u64::from(MAX_RECORDS_PER_GROUP))]);
         assert_eq!(waiting.take(), None);
+    }
+
+    #[test]
+    fn names_in_the_messages_of_a_program_make_a_bounded_number_of_groups() {
+        let buffer = ErrorBuffer::new();
+        let group = |message: &str| {
+            let error = Error::from_status(&tonic::Status::internal(message));
+            buffer.group_by_cause(error).group_hash().to_owned()
+        };
+        let first = group("disk full");
+        let groups: std::collections::HashSet<_> =
+            (1..500).map(|n| group(&format!("no user {}", "x".repeat(n)))).collect();
+        assert_eq!(groups.len(), MAX_CAUSES);
+        assert!(group("disk full") == first && !groups.contains(&first));
     }
 
     #[test]

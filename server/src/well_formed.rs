@@ -138,9 +138,17 @@ impl Place {
     /// here, its place is filled in, and it is logged in full and stored. An error that already has a place came
     /// from another node. It is passed on unchanged and logged in one line.
     pub fn check(&self, headers: &mut HeaderMap) {
-        let Some((error, came)) = read_headers(headers) else { return };
+        self.check_reply(headers, false);
+    }
+
+    /// Like [`check`](Self::check). If the reply is that of a program, its exceptions are grouped by cause.
+    pub fn check_reply(&self, headers: &mut HeaderMap, of_program: bool) {
+        let Some((mut error, came)) = read_headers(headers) else { return };
         if came == Came::Whole && !error.as_proto().node.is_empty() {
             return error.log_passing();
+        }
+        if of_program && came == Came::Adopted {
+            error = self.error_buffer.group_by_cause(error);
         }
         let ServedBy { node, ward, incarnation, .. } = &*self.served_by;
         let error = error.at(node, ward, *incarnation);

@@ -269,7 +269,7 @@ impl CallBody {
                     tenant.passed(frame.data_ref().map_or(0, Bytes::len));
                 }
                 if let Some(trailers) = frame.trailers_mut() {
-                    self.call.incarnation().place().check(trailers);
+                    self.call.incarnation().place().check_reply(trailers, self.call.live.forwards);
                     self.finish();
                     self.call.add_fate_and_load(trailers);
                 } else if self.call.should_end(ended.unwrap_or_else(Instant::now)) {

@@ -97,7 +97,8 @@ impl Call {
                 // Most replies have a `content-type` and nothing to check.
                 if head.headers.len() > 1 {
                     if head.headers.contains_key(headers::GRPC_STATUS) {
-                        self.scope().run(|| incarnation.place().check(&mut head.headers));
+                        self.scope()
+                            .run(|| incarnation.place().check_reply(&mut head.headers, self.live.forwards));
                         self.add_fate_and_load(&mut head.headers);
                     }
                     // A handler may forward headers that it got from another node. This one was about that

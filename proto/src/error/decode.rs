@@ -30,7 +30,7 @@ const TONIC_BASE64: GeneralPurpose = GeneralPurpose::new(
 );
 
 /// Domain of errors that are made from a status without details.
-const STATUS_DOMAIN: &str = "grpc.status";
+pub(crate) const STATUS_DOMAIN: &str = "grpc.status";
 
 /// Domain of errors from untrusted peers.
 const UNTRUSTED_DOMAIN: &str = "grpc.stranger";

@@ -16,10 +16,16 @@ pub const EXACT_HASH_VERSION: &str = "e1";
 ///
 /// The site is the source file, so the hash changes when code moves to another file. Functions would be more
 /// lasting, but a release binary does not know their names at this point.
+///
+/// For the exceptions of a program that serves gRPC, its node adds the words of the message as a fourth part.
 pub fn group_hash(error: &v1::Error) -> String {
+    group_hash_with(error, None)
+}
+
+pub(crate) fn group_hash_with(error: &v1::Error, cause: Option<&str>) -> String {
     let origin = error.hops.last().and_then(|hop| hop.sites.first()).map(|site| site.file.as_str());
     let mut hasher = Sha256::new();
-    for part in [error.domain.as_str(), error.kind.as_str()].into_iter().chain(origin) {
+    for part in [error.domain.as_str(), error.kind.as_str()].into_iter().chain(origin).chain(cause) {
         hasher.update(part.as_bytes());
         hasher.update([0]);
     }

@@ -35,6 +35,7 @@
 //! assert_eq!(Error::from_status(&status).id(), error.id());
 //! ```
 
+pub(crate) mod cause;
 pub(crate) mod code;
 pub(crate) mod decode;
 pub(crate) mod details;

@@ -69,6 +69,8 @@ def obey(words, context):
             context.abort_with_status(rpc_status.to_status(status))
         case ["bug"]:
             raise KeyError("DATABASE_URL")
+        case ["fail", *message]:
+            raise OSError(" ".join(message))
         case ["offer", service]:
             mirror.__init__(["test.Work", service])
     return ""

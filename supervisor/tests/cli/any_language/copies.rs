@@ -226,3 +226,19 @@ async fn a_restart_of_nodes_waits_for_their_programs_and_ends_at_one_that_fails(
     })
     .await;
 }
+
+#[tokio::test]
+async fn exceptions_of_one_method_are_grouped_by_cause_and_not_by_the_values_in_them() {
+    with_lab(async |lab| {
+        let node = lab.node("n", WORKER, "serve = true").await;
+        let group = async |command| {
+            Error::from_status(&node.call("Once", command).await.unwrap_err()).group_hash().to_owned()
+        };
+        let full = group("fail disk 7 is full at /var/a").await;
+        assert_eq!(group("fail disk 12 is full at /srv/b").await, full);
+        assert_ne!(group("bug").await, full);
+        lab.shows("error ls -o wide", "DATABASE_URL").await;
+        assert!(lab.ok("error ls -o wide").await.contains("disk 12 is full"));
+    })
+    .await;
+}
