@@ -51,6 +51,12 @@ impl Replicated {
         }
     }
 
+    /// The paths of the methods of a service (`package.Service`) that may be sent more than once, because descriptors,
+    /// [`idempotent`](crate::ReplicatedBuilder::idempotent) or the service config say so. They are sorted.
+    pub fn idempotent_methods(&self, service: &str) -> Vec<String> {
+        self.shared.methods.read().unwrap_or_else(PoisonError::into_inner).declared.repeatable(service)
+    }
+
     /// Stops following the directory, cancels losing attempts that still run, and waits until they have
     /// ended. Clones of this channel keep working with the last known members. The connections close when the
     /// last clone and the last call are gone.

@@ -2,7 +2,7 @@
 //! has.
 
 use std::{
-    collections::{HashMap, HashSet},
+    collections::{BTreeSet, HashMap, HashSet},
     time::Duration,
 };
 
@@ -131,6 +131,18 @@ impl Methods {
         self.policies.keys().chain(named).filter(streams).map(String::as_str)
     }
 
+    /// The paths of the known methods of a service that may be repeated, sorted.
+    pub(crate) fn repeatable(&self, service: &str) -> Vec<String> {
+        let in_config = self.config.keys().filter_map(|scope| match scope {
+            Scope::Method(path) => Some(path),
+            _ => None,
+        });
+        let declared = self.idempotent.iter().chain(in_config).map(String::as_str);
+        let declared = declared.filter(|path| path.split('/').nth(1) == Some(service));
+        let known: BTreeSet<_> = self.shapes.of(service).map(|(path, _)| path).chain(declared).collect();
+        known.into_iter().filter(|path| self.plan(path).repeatable()).map(str::to_owned).collect()
+    }
+
     /// Decides how a call of this method is carried out.
     ///
     /// A policy that was set in code comes first, then that of the service config, then the default. Of the
@@ -201,6 +213,17 @@ mod tests {
         let stream = methods.plan("/wardkeep.v1.Directory/Watch");
         assert_eq!(stream.reading, Reading::FirstMessage);
         assert_eq!(methods.plan(UNSAFE), unsafe_unary());
+    }
+
+    #[test]
+    fn the_repeatable_methods_of_a_service_include_those_that_were_declared() {
+        let mut methods = known();
+        methods.idempotent.extend(["/a.S/Set", "/a.Other/Set", CLIENT_STREAM].map(str::to_owned));
+        methods.config.insert(Scope::Method("/a.S/Get".to_owned()), hedging());
+        methods.config.insert(Scope::Method("/a.S/Add".to_owned()), MethodConfig::default());
+        assert_eq!(methods.repeatable("a.S"), ["/a.S/Get", "/a.S/Set"]);
+        assert!(methods.repeatable("wardkeep.v1.Operator").contains(&SAFE.to_owned()));
+        assert!(!methods.repeatable("wardkeep.v1.Stewardship").contains(&CLIENT_STREAM.to_owned()));
     }
 
     #[test]

@@ -169,7 +169,7 @@ impl Learner {
             for offer in &asked.offers {
                 let seen = known.services.entry(offer.service.clone()).or_default();
                 if !std::mem::replace(&mut seen.was_asked, true) {
-                    log_service(&offer.service, &nodes[&asked.name].descriptors);
+                    log_service(&offer.service, &self.channel.idempotent_methods(&offer.service));
                 }
             }
         });
@@ -198,14 +198,12 @@ impl Learner {
 }
 
 /// Says which methods of a new service are replicated. People are surprised if none is.
-fn log_service(service: &str, descriptors: &Descriptors) {
-    let methods = Methods::read(descriptors.get(service).map(Vec::as_slice)).unwrap_or_default();
-    let names = Vec::from_iter(
-        methods.of(service).filter(|(_, it)| it.idempotent).filter_map(|(path, _)| path.rsplit('/').next()),
-    );
+fn log_service(service: &str, idempotent: &[String]) {
+    let names = Vec::from_iter(idempotent.iter().filter_map(|path| path.rsplit('/').next()));
     match names[..] {
         [] => tracing::info!(
-            "{service}: no method is known to be idempotent; set `idempotency_level` in its .proto file"
+            "{service}: no method is known to be idempotent; set `idempotency_level` in its .proto file, or \
+             `idempotent` in the proxy's file"
         ),
         _ => tracing::info!(
             "{service}: idempotent methods: {:.500}",

@@ -120,3 +120,20 @@ async fn browsers_call_with_grpc_web_from_allowed_origins_and_see_no_internals()
     })
     .await;
 }
+
+#[tokio::test]
+async fn a_ward_without_reflection_causes_no_errors_and_its_declared_methods_are_logged() {
+    with_lab(async |lab| {
+        let args = format!("{WORKER} no-reflection");
+        let node = lab.node("n", &args, "serve = { services = ['test.Work'] }").await;
+        lab.site.write("proxy.toml", "[[method]]\nname = 'test.Work/Once'\nidempotent = true");
+        let (mut process, _) = lab.proxy(&["--config", &lab.site.path("proxy.toml")]).await;
+        let line = process.err.says("idempotent").await;
+        assert!(line.ends_with("test.Work: idempotent methods: Once"), "{line}");
+        // A node reports its errors in order, so those of the proxy's question would come before this one.
+        node.call("Do", "missing").await.unwrap_err();
+        let (_, errors) = lab.shows("error ls -o jsonl", "no such photo").await;
+        assert_eq!(errors.lines().count(), 1, "{errors}");
+    })
+    .await;
+}
