@@ -5059,12 +5059,24 @@ _wardkeep() {
             return 0
             ;;
         wardkeep__subcmd__ward__subcmd__restart)
-            opts="-y -o -v -h --reason --detach --yes --supervisor --output --tls-dir --timeout --log-format --verbose --help"
+            opts="-l -y -o -v -h --all --node --label --reason --detach --yes --together --supervisor --output --tls-dir --timeout --log-format --verbose --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 3 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
             fi
             case "${prev}" in
+                --node)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --label)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                -l)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
                 --reason)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
@@ -5139,12 +5151,24 @@ _wardkeep() {
             return 0
             ;;
         wardkeep__subcmd__ward__subcmd__start)
-            opts="-y -o -v -h --reason --detach --yes --supervisor --output --tls-dir --timeout --log-format --verbose --help"
+            opts="-l -y -o -v -h --all --node --label --reason --detach --yes --supervisor --output --tls-dir --timeout --log-format --verbose --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 3 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
             fi
             case "${prev}" in
+                --node)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --label)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                -l)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
                 --reason)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
@@ -5181,12 +5205,24 @@ _wardkeep() {
             return 0
             ;;
         wardkeep__subcmd__ward__subcmd__stop)
-            opts="-y -o -v -h --reason --detach --yes --supervisor --output --tls-dir --timeout --log-format --verbose --help"
+            opts="-l -y -o -v -h --all --node --label --reason --detach --yes --supervisor --output --tls-dir --timeout --log-format --verbose --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 3 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
             fi
             case "${prev}" in
+                --node)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --label)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                -l)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
                 --reason)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
@@ -5223,12 +5259,24 @@ _wardkeep() {
             return 0
             ;;
         wardkeep__subcmd__ward__subcmd__unblock)
-            opts="-y -o -v -h --reason --detach --yes --supervisor --output --tls-dir --timeout --log-format --verbose --help"
+            opts="-l -y -o -v -h --all --node --label --reason --detach --yes --supervisor --output --tls-dir --timeout --log-format --verbose --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 3 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
             fi
             case "${prev}" in
+                --node)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --label)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                -l)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
                 --reason)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0

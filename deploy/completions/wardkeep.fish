@@ -280,6 +280,8 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_
 json\t'One JSON object per line'"
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from show" -s v -l verbose -d 'Log more; -vv logs everything'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from show" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from start" -l node -d 'Only this node, or nodes whose names begin with NODE; can be repeated' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from start" -s l -l label -d 'Only nodes with this label, zone or machine; can be repeated' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from start" -l reason -d 'Reason to record in the history' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from start" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from start" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
@@ -291,10 +293,13 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from start" -l timeout -d 'How long to wait for an answer, or for a change to take effect (500ms, 30s, 2m)' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from start" -l log-format -d 'Format of log lines' -r -f -a "text\t'Plain text'
 json\t'One JSON object per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from start" -l all -d 'On all nodes that have the ward'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from start" -l detach -d 'Return at once, without waiting for the change to take effect'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from start" -s y -l yes -d 'Skip the confirmation prompt'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from start" -s v -l verbose -d 'Log more; -vv logs everything'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from start" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from stop" -l node -d 'Only this node, or nodes whose names begin with NODE; can be repeated' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from stop" -s l -l label -d 'Only nodes with this label, zone or machine; can be repeated' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from stop" -l reason -d 'Reason to record in the history' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from stop" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from stop" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
@@ -306,6 +311,7 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from stop" -l timeout -d 'How long to wait for an answer, or for a change to take effect (500ms, 30s, 2m)' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from stop" -l log-format -d 'Format of log lines' -r -f -a "text\t'Plain text'
 json\t'One JSON object per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from stop" -l all -d 'On all nodes that have the ward'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from stop" -l detach -d 'Return at once, without waiting for the change to take effect'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from stop" -s y -l yes -d 'Skip the confirmation prompt'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from stop" -s v -l verbose -d 'Log more; -vv logs everything'
@@ -324,6 +330,8 @@ json\t'One JSON object per line'"
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from logs" -s f -l follow -d 'Keep printing new lines until Ctrl-C, also after restarts'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from logs" -s v -l verbose -d 'Log more; -vv logs everything'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from logs" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from restart" -l node -d 'Only this node, or nodes whose names begin with NODE; can be repeated' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from restart" -s l -l label -d 'Only nodes with this label, zone or machine; can be repeated' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from restart" -l reason -d 'Reason to record in the history' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from restart" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from restart" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
@@ -335,10 +343,14 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from restart" -l timeout -d 'How long to wait for an answer, or for a change to take effect (500ms, 30s, 2m)' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from restart" -l log-format -d 'Format of log lines' -r -f -a "text\t'Plain text'
 json\t'One JSON object per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from restart" -l all -d 'On all nodes that have the ward'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from restart" -l detach -d 'Return at once, without waiting for the change to take effect'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from restart" -s y -l yes -d 'Skip the confirmation prompt'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from restart" -l together -d 'Restart all of them at the same time, not one by one'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from restart" -s v -l verbose -d 'Log more; -vv logs everything'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from restart" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from unblock" -l node -d 'Only this node, or nodes whose names begin with NODE; can be repeated' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from unblock" -s l -l label -d 'Only nodes with this label, zone or machine; can be repeated' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from unblock" -l reason -d 'Reason to record in the history' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from unblock" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from unblock" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
@@ -350,6 +362,7 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from unblock" -l timeout -d 'How long to wait for an answer, or for a change to take effect (500ms, 30s, 2m)' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from unblock" -l log-format -d 'Format of log lines' -r -f -a "text\t'Plain text'
 json\t'One JSON object per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from unblock" -l all -d 'On all nodes that have the ward'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from unblock" -l detach -d 'Return at once, without waiting for the change to take effect'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from unblock" -s y -l yes -d 'Skip the confirmation prompt'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from unblock" -s v -l verbose -d 'Log more; -vv logs everything'

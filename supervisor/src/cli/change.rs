@@ -69,10 +69,23 @@ pub(crate) async fn each(
     targets: &[String],
     make: impl AsyncFn(usize) -> Result<Made, Failure>,
 ) -> Result<Exit, Failure> {
-    let Operation { action, doing, detach, pace: Pace { batch, pause } } = operation;
+    let order = Vec::from_iter(0..targets.len());
+    let batches = order.chunks(operation.pace.batch.max(1)).map(<[_]>::to_vec).collect();
+    in_batches(session, operation, targets, batches, make).await
+}
+
+/// Like [`each`], with batches that the caller has chosen. They hold indices of targets.
+pub(crate) async fn in_batches(
+    session: &Session,
+    operation: Operation<'_>,
+    targets: &[String],
+    batches: Vec<Vec<usize>>,
+    make: impl AsyncFn(usize) -> Result<Made, Failure>,
+) -> Result<Exit, Failure> {
+    let Operation { action, doing, detach, pace: Pace { pause, .. } } = operation;
     let (out, all) = (&session.out, targets.len());
-    let start = |i: usize| {
-        let place = if all > 1 { format!(" ({} of {all})", i + 1) } else { String::new() };
+    let start = |(number, i): (usize, usize)| {
+        let place = if all > 1 { format!(" ({number} of {all})") } else { String::new() };
         out.progress(&format!("{doing} {}{place} ...", targets[i]));
         let (started, made) = (Instant::now(), make(i));
         async move { (i, made.await.map(|made| (made, started.elapsed()))) }
@@ -80,15 +93,16 @@ pub(crate) async fn each(
     // `None`: the target was not tried.
     let mut results: Vec<Option<Ended>> = targets.iter().map(|_| None).collect();
     let change_all = async {
-        for first in (0..all).step_by(batch.max(1)) {
+        for batch in batches {
             if results.iter().flatten().any(Result::is_err) {
                 break;
             }
-            if first > 0 && !pause.is_zero() {
+            let tried = results.iter().flatten().count();
+            if tried > 0 && !pause.is_zero() {
                 out.progress(&format!("pausing for {} ...", humantime::format_duration(pause)));
                 tokio::time::sleep(pause).await;
             }
-            let mut running: FuturesUnordered<_> = (first..all).take(batch.max(1)).map(start).collect();
+            let mut running: FuturesUnordered<_> = (tried + 1..).zip(batch).map(start).collect();
             while let Some((i, ended)) = running.next().await {
                 if let Ok((made, took)) = &ended {
                     print(out, &targets[i], &made.line, *took)?;

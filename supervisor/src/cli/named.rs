@@ -5,7 +5,10 @@ use wardkeep_proto::v1::Fleet;
 
 use crate::{
     cli::{
-        args::{DrainLimit, ErrorCommand, GroupCommand, NodeCommand, Target, Verb, WardCommand, WardTarget},
+        args::{
+            DrainLimit, ErrorCommand, GroupCommand, NodeCommand, Target, Verb, WardCommand, WardRestart,
+            WardTarget, list::OfNodes,
+        },
         error, group, node, ward,
     },
     operator::{
@@ -27,7 +30,7 @@ pub(crate) async fn run(session: &Session, verb: &Verb) -> Result<Exit, Failure>
         Verb::Start(target) => WardCommand::Start(wards(&fleet, target, "start")?),
         Verb::Stop(target) => WardCommand::Stop(wards(&fleet, target, "stop")?),
         Verb::Restart(target) => match first_node(&fleet, target)? {
-            None => WardCommand::Restart(as_wards(target)),
+            None => WardCommand::Restart(WardRestart { target: as_wards(target), together: false }),
             Some(_) => {
                 let (nodes, change, drain) =
                     (target.names.clone(), target.change.clone(), DrainLimit::default());
@@ -68,7 +71,12 @@ fn first_node(fleet: &Fleet, target: &Target) -> Result<Option<String>, Failure>
 
 /// The targets of a change, which are known to be wards.
 fn as_wards(target: &Target) -> WardTarget {
-    WardTarget { wards: target.names.clone(), change: target.change.clone() }
+    WardTarget {
+        wards: target.names.clone(),
+        all: false,
+        of: OfNodes::default(),
+        change: target.change.clone(),
+    }
 }
 
 /// The targets of a change, which must be wards.

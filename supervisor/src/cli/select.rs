@@ -1,18 +1,21 @@
-//! Filters and sorts the entries of lists. Pure.
+//! Filters and sorts the entries of lists, and finds the wards that a change is for. Pure.
 
 use std::{cmp::Ordering, collections::BTreeSet};
 
-use wardkeep_proto::v1::{Fleet, Node, Ward};
+use wardkeep_proto::v1::{Fleet, Node, Ward, WardState};
 
 use crate::{
-    cli::args::list::{ListArgs, OfNodes, Sort},
+    cli::args::{
+        WardTarget,
+        list::{ListArgs, OfNodes, Sort},
+    },
     operator::{
         exit::{Exit, Failure},
         resolve,
     },
     report::{
         figures::Figures,
-        names::name_of,
+        names::{name_of, path},
         words::{node_state, ward_state},
     },
 };
@@ -84,6 +87,47 @@ fn has_label(node: &Node, label: &str) -> bool {
     found.is_some_and(|found| value.map_or(!found.is_empty(), |value| value == found))
 }
 
+impl WardTarget {
+    /// The wards to change, in the order of their names on the command line, each once.
+    ///
+    /// # Errors
+    /// Fails if a name matches nothing (4), or is ambiguous (2).
+    pub(crate) fn find<'a>(&self, fleet: &'a Fleet) -> Result<Vec<&'a Ward>, Failure> {
+        let nodes = self.of.names(fleet)?;
+        let is_selection = self.all || nodes.is_some();
+        let left: BTreeSet<_> = fleet.nodes.iter().filter(|node| node.left).map(name_of).collect();
+        let is_selected = |ward: &&Ward| {
+            !left.contains(ward.node.as_str())
+                && nodes.as_ref().is_none_or(|nodes| nodes.contains(ward.node.as_str()))
+        };
+        let selected: Vec<_> = fleet.wards.iter().filter(is_selected).collect();
+        let mut found = Vec::new();
+        for name in &self.wards {
+            match (is_selection, name.contains('/')) {
+                (true, true) => {
+                    let why =
+                        format!("{name:?} names a node; with --all, --node or --label, name only the ward");
+                    return Err(Failure::usage(why));
+                }
+                (true, false) => found.extend(resolve::namesakes(&selected, name)?),
+                (false, _) => found.push(resolve::ward(fleet, name).map_err(|mut failure| {
+                    if failure.exit == Exit::Usage && resolve::namesakes(&selected, name).is_ok() {
+                        failure.message.push_str("; for all of them, pass --all");
+                    }
+                    failure
+                })?),
+            }
+        }
+        let mut seen = BTreeSet::new();
+        found.retain(|ward| seen.insert(path(ward)));
+        if is_selection {
+            // A failure ends the change, and a node that cannot be reached must not keep it from the others.
+            found.sort_by_key(|ward| ward.state() == WardState::Unknown);
+        }
+        Ok(found)
+    }
+}
+
 impl ListArgs {
     /// The nodes to show.
     ///
@@ -132,7 +176,6 @@ mod tests {
     use wardkeep_proto::v1::{NodeInfo, ProcessUsage, Verdict, WardSpec, WardState};
 
     use super::*;
-    use crate::report::names::path;
 
     fn node(name: &str, zone: &str) -> Node {
         let info = NodeInfo { name: name.into(), zone: zone.into(), ..Default::default() };

@@ -1,13 +1,11 @@
 //! `ward`: list, show, start, stop and restart wards.
 
-use std::collections::BTreeSet;
-
 use serde_json::json;
 use wardkeep_proto::v1::{Ward, WardOutcome, WardRequest, WardState};
 
 use crate::{
     cli::{
-        args::{WardCommand, WardTarget, list::ListArgs},
+        args::{WardCommand, WardRestart, WardTarget, list::ListArgs},
         change::{self, Made, Operation, confirm},
         documents, logs,
     },
@@ -28,8 +26,24 @@ use crate::{
 enum Action {
     Start,
     Stop,
-    Restart,
+    Restart { together: bool },
     Unblock,
+}
+
+impl Action {
+    /// Which wards are changed at the same time, and in which order. Wards that start may need each other to become
+    /// ready, as the members of a consensus cluster do, so none of them is waited for alone.
+    fn batches(self, wards: &[&Ward]) -> Vec<Vec<usize>> {
+        let is_first = |i: &usize| match self {
+            Self::Start | Self::Restart { together: true } => true,
+            Self::Restart { together: false } => {
+                !matches!(wards[*i].state(), WardState::Running | WardState::Unknown)
+            }
+            Self::Stop | Self::Unblock => false,
+        };
+        let (first, others): (Vec<_>, Vec<_>) = (0..wards.len()).partition(is_first);
+        [first].into_iter().chain(others.into_iter().map(|i| vec![i])).collect()
+    }
 }
 
 /// Runs a subcommand of `ward`.
@@ -43,7 +57,9 @@ pub(crate) async fn run(session: &Session, command: &WardCommand) -> Result<Exit
         WardCommand::Show { ward } => show(session, ward).await,
         WardCommand::Start(target) => change_wards(session, Action::Start, target).await,
         WardCommand::Stop(target) => change_wards(session, Action::Stop, target).await,
-        WardCommand::Restart(target) => change_wards(session, Action::Restart, target).await,
+        WardCommand::Restart(WardRestart { target, together }) => {
+            change_wards(session, Action::Restart { together: *together }, target).await
+        }
         WardCommand::Unblock(target) => change_wards(session, Action::Unblock, target).await,
     }
 }
@@ -74,13 +90,11 @@ async fn show(session: &Session, wanted: &str) -> Result<Exit, Failure> {
 
 async fn change_wards(session: &Session, action: Action, target: &WardTarget) -> Result<Exit, Failure> {
     let (operator, fleet) = session.fleet().await?;
-    let wards: Result<Vec<&Ward>, _> = target.wards.iter().map(|name| resolve::ward(&fleet, name)).collect();
-    let (mut wards, mut seen) = (wards?, BTreeSet::new());
-    wards.retain(|ward| seen.insert(names::path(ward)));
+    let wards = target.find(&fleet)?;
     let (verb, doing) = match action {
         Action::Start => ("start", "starting"),
         Action::Stop => ("stop", "stopping"),
-        Action::Restart => ("restart", "restarting"),
+        Action::Restart { .. } => ("restart", "restarting"),
         Action::Unblock => ("unblock", "unblocking"),
     };
     let describe = |ward: &&Ward| {
@@ -92,7 +106,7 @@ async fn change_wards(session: &Session, action: Action, target: &WardTarget) ->
     let action_name = format!("{verb}_ward");
     let operation = Operation::new(&action_name, doing, change);
     let paths: Vec<_> = wards.iter().map(|ward| names::path(ward)).collect();
-    change::each(session, operation, &paths, async |i| {
+    change::in_batches(session, operation, &paths, action.batches(&wards), async |i| {
         let mut operator = operator.clone();
         let (ward, path) = (wards[i], &paths[i]);
         let request = session.request(WardRequest {
@@ -106,7 +120,7 @@ async fn change_wards(session: &Session, action: Action, target: &WardTarget) ->
         let outcome = match action {
             Action::Start => session.answer(address, operator.start_ward(request)).await?,
             Action::Stop => session.answer(address, operator.stop_ward(request)).await?,
-            Action::Restart => session.answer(address, operator.restart_ward(request)).await?,
+            Action::Restart { .. } => session.answer(address, operator.restart_ward(request)).await?,
             Action::Unblock => session.answer(address, operator.unblock_ward(request)).await?,
         };
         let line = if change.detach {
@@ -139,7 +153,7 @@ fn effect(action: Action, outcome: &WardOutcome) -> Result<String, Failure> {
     Ok(match action {
         Action::Start => format!("started, incarnation {}", after.incarnation),
         Action::Stop => "stopped".to_owned(),
-        Action::Restart => format!("restarted, incarnation {from} -> {}", after.incarnation),
+        Action::Restart { .. } => format!("restarted, incarnation {from} -> {}", after.incarnation),
         Action::Unblock => {
             let blocked = outcome.before.as_ref().map_or(0, |before| before.blocked_requests.len());
             format!("{} accepted again", count(blocked, "blocked request"))

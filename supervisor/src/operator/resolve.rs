@@ -45,6 +45,17 @@ pub(crate) fn ward<'a>(fleet: &'a Fleet, wanted: &str) -> Result<&'a Ward, Failu
     pick(&format!("ward on {node}"), ward_part, of_node, short_name, short_name)
 }
 
+/// Finds the wards with one name, on all nodes that have it. `wanted` is the name or a unique prefix.
+///
+/// # Errors
+/// Fails if no name (4) or several names (2) match.
+pub(crate) fn namesakes<'a>(among: &[&'a Ward], wanted: &str) -> Result<Vec<&'a Ward>, Failure> {
+    let mut seen = BTreeSet::new();
+    let one_of_each = among.iter().copied().filter(|ward| seen.insert(short_name(ward))).collect();
+    let name = short_name(pick("ward", wanted, one_of_each, short_name, short_name)?);
+    Ok(among.iter().copied().filter(|ward| short_name(ward) == name).collect())
+}
+
 /// What a name belongs to.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Subject<'a> {

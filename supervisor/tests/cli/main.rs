@@ -16,6 +16,7 @@ mod exit;
 mod follow;
 mod look;
 mod serve;
+mod several_wards;
 mod terminal;
 mod three_wards;
 mod tls;

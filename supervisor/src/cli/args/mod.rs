@@ -31,7 +31,7 @@ pub use crate::cli::args::{
     serve::{LogArgs, LogFormat, ProxyArgs, Serve, ServeNode, ServeSupervisor},
     store::{StoreArgs, StoreCommand, TransferArgs},
     tls::{JoinArgs, TlsCommand, TokenArgs},
-    ward::{LogsArgs, WardCommand, WardTarget},
+    ward::{LogsArgs, WardCommand, WardRestart, WardTarget},
     words::understood,
 };
 pub use crate::{

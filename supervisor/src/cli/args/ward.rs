@@ -2,7 +2,10 @@
 
 use clap::{Args, Subcommand};
 
-use crate::cli::args::{change::Change, list::ListArgs};
+use crate::cli::args::{
+    change::Change,
+    list::{ListArgs, OfNodes},
+};
 
 /// Subcommands of `ward`.
 #[derive(Debug, Subcommand)]
@@ -17,6 +20,8 @@ pub enum WardCommand {
         ward: String,
     },
     /// Start wards that are stopped or quarantined
+    #[command(after_help = "Several wards start together.\n\nExamples:\n  \
+        wardkeep ward start etcd --all\n  wardkeep ward start search -l zone=eu-1")]
     Start(WardTarget),
     /// Stop wards; they stay stopped until you start them
     Stop(WardTarget),
@@ -25,8 +30,13 @@ pub enum WardCommand {
         wardkeep ward logs vacuum -n 20\n  wardkeep ward logs trigram/vacuum -f -o jsonl")]
     Logs(LogsArgs),
     /// Restart wards
-    #[command(after_help = "Example:\n  wardkeep ward restart trigram/search --reason 'clear its cache'")]
-    Restart(WardTarget),
+    #[command(
+        after_help = "Wards that are down start first, together. Those that run then restart one by one. If one \
+        fails, no further wards are restarted.\n\nExamples:\n  \
+        wardkeep ward restart trigram/search --reason 'clear its cache'\n  \
+        wardkeep ward restart etcd --all --together"
+    )]
+    Restart(WardRestart),
     /// Accept requests again that all nodes refuse because processes died of them
     #[command(
         after_help = "`wardkeep status` lists such requests. After 10 minutes they are accepted again anyway.\n\n\
@@ -51,10 +61,27 @@ pub struct LogsArgs {
 /// The wards to change.
 #[derive(Args, Debug)]
 pub struct WardTarget {
-    /// NODE/WARD, or WARD if only one node has it
+    /// NODE/WARD, or WARD; if several nodes have it, add --all, --node or --label
     #[arg(required = true, value_name = "WARD")]
     pub wards: Vec<String>,
+    /// On all nodes that have the ward
+    #[arg(long)]
+    pub all: bool,
+    /// Limits the change to some nodes.
+    #[command(flatten)]
+    pub of: OfNodes,
     /// Options of every change.
     #[command(flatten)]
     pub change: Change,
+}
+
+/// Arguments of `ward restart`.
+#[derive(Args, Debug)]
+pub struct WardRestart {
+    /// The wards to restart.
+    #[command(flatten)]
+    pub target: WardTarget,
+    /// Restart all of them at the same time, not one by one
+    #[arg(long)]
+    pub together: bool,
 }

@@ -169,6 +169,8 @@ pub struct Script {
     pub hangs: bool,
     /// Requests for changes of nodes fail with this code.
     pub refuses: Option<tonic::Code>,
+    /// Requests for changes of wards on these nodes wait for each other.
+    pub together: Option<(&'static [&'static str], tokio::sync::Barrier)>,
 }
 
 #[derive(Clone)]
@@ -203,20 +205,25 @@ impl Fake {
         Ok(Response::new(NodeOutcome { before, after }))
     }
 
-    fn ward(
+    async fn ward(
         &self,
         verb: &'static str,
         request: Request<WardRequest>,
     ) -> Result<Response<WardOutcome>, Status> {
         let request = request.into_inner();
         self.0.asked.lock().unwrap().push(Asked::Ward(verb, request.clone()));
+        if let Some((nodes, others)) = &self.0.together
+            && nodes.contains(&request.node.as_str())
+        {
+            others.wait().await;
+        }
         let named = |w: &&Ward| w.node == request.node && w.spec.as_ref().unwrap().name == request.ward;
         let before = self.0.fleet.wards.iter().find(named).cloned();
         let mut after = before.clone();
         if let Some(ward) = &mut after {
             match verb {
                 "stop" => ward.state = WardState::Stopped.into(),
-                _ => ward.incarnation += 1,
+                _ => (ward.state, ward.incarnation) = (WardState::Running.into(), ward.incarnation + 1),
             }
             if request.ward == "vacuum" && verb != "stop" {
                 ward.state = WardState::Backoff.into();
@@ -268,16 +275,16 @@ impl Operator for Fake {
         Ok(Response::new(self.0.fleet.clone()))
     }
     async fn start_ward(&self, r: Request<WardRequest>) -> Result<Response<WardOutcome>, Status> {
-        self.ward("start", r)
+        self.ward("start", r).await
     }
     async fn stop_ward(&self, r: Request<WardRequest>) -> Result<Response<WardOutcome>, Status> {
-        self.ward("stop", r)
+        self.ward("stop", r).await
     }
     async fn restart_ward(&self, r: Request<WardRequest>) -> Result<Response<WardOutcome>, Status> {
-        self.ward("restart", r)
+        self.ward("restart", r).await
     }
     async fn unblock_ward(&self, r: Request<WardRequest>) -> Result<Response<WardOutcome>, Status> {
-        self.ward("unblock", r)
+        self.ward("unblock", r).await
     }
     async fn start_group(&self, r: Request<v1::GroupRequest>) -> Result<Response<v1::GroupOutcome>, Status> {
         let group = r.into_inner().group;
