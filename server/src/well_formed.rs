@@ -138,15 +138,19 @@ impl Place {
     /// here, its place is filled in, and it is logged in full and stored. An error that already has a place came
     /// from another node. It is passed on unchanged and logged in one line.
     pub fn check(&self, headers: &mut HeaderMap) {
-        self.checked(headers);
+        self.check_reply(headers, false);
     }
 
-    /// Like [`check`](Self::check), and returns the error if there is one.
-    pub fn checked(&self, headers: &mut HeaderMap) -> Option<Error> {
-        let (error, came) = read_headers(headers)?;
+    /// Like [`check`](Self::check), and returns the error if there is one. If the reply is that of a program, its
+    /// exceptions are grouped by cause.
+    pub fn check_reply(&self, headers: &mut HeaderMap, of_program: bool) -> Option<Error> {
+        let (mut error, came) = read_headers(headers)?;
         if came == Came::Whole && !error.as_proto().node.is_empty() {
             error.log_passing();
             return Some(error);
+        }
+        if of_program && came == Came::Adopted {
+            error = self.error_buffer.group_by_cause(error);
         }
         let ServedBy { node, ward, incarnation, .. } = &*self.served_by;
         let error = error.at(node, ward, *incarnation);

@@ -2,8 +2,8 @@
 //! in debug builds.
 //!
 //! `WARDKEEP_FAILPOINT=NAME` aborts the process when it first reaches the failpoint, `NAME*2` when it reaches
-//! it for the second time. `WARDKEEP_DISK_FULL=FILE` makes all writes to the history fail while the file
-//! exists.
+//! it for the second time. With `WARDKEEP_FAILPOINT_FROM=FILE`, that begins when the file exists.
+//! `WARDKEEP_DISK_FULL=FILE` makes all writes to the history fail while the file exists.
 
 /// Aborts the process if `WARDKEEP_FAILPOINT` names this failpoint.
 #[cfg(debug_assertions)]
@@ -20,6 +20,7 @@ pub(crate) fn reach(name: &str) {
     });
     if let Some((wanted, left)) = chosen
         && wanted == name
+        && std::env::var_os("WARDKEEP_FAILPOINT_FROM").is_none_or(|file| std::path::Path::new(&file).exists())
         && left.fetch_sub(1, Relaxed) == 1
     {
         std::process::abort();

@@ -243,7 +243,11 @@ impl CallBody {
             let inner = Pin::new(&mut body.inner);
             let poll =
                 || Tracked::poll(body.guard.progress.tracked.as_deref(), cx, |cx| inner.poll_frame(cx));
-            Some(panics::contain(poll))
+            let polled = panics::contain(poll);
+            if body.guard.progress.caller_gone.load(Relaxed) {
+                self.call.timing.discard();
+            }
+            Some(polled)
         });
         let ended = begun.map(|begun| {
             let now = Instant::now();

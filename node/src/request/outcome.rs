@@ -45,6 +45,11 @@ impl Timing {
         }
     }
 
+    /// Leaves the call uncounted, because its request has broken off. Whatever follows is not the ward's fault.
+    pub(crate) fn discard(&self) {
+        self.is_counted.store(true, Relaxed);
+    }
+
     fn is_open(&self) -> bool {
         self.began.load(Relaxed) > 0 && !self.is_counted.load(Relaxed)
     }
@@ -58,7 +63,7 @@ impl Call {
     /// Makes the headers or trailers with which the ward has ended the call well-formed, and counts the call.
     #[inline]
     pub(crate) fn check_end(&self, end: &mut HeaderMap) {
-        match self.incarnation().place().checked(end) {
+        match self.incarnation().place().check_reply(end, self.live.forwards) {
             Some(error) => self.count_error(&error),
             None => self.count(Some(Outcome::Answered), None),
         }

@@ -244,8 +244,11 @@ async fn names_may_be_abbreviated_while_they_are_unique() {
     assert!(ran.ends_with(0).stdout.starts_with("ward         trigram/search\n"), "{}", ran.stdout);
 
     let ran = cluster.run(&["ward", "show", "search"]).await;
+    assert!(ran.ends_with(0).stdout.starts_with("search is on 3 nodes;"), "{}", ran.stdout);
+
+    let ran = cluster.run(&["ward", "show", "sea"]).await;
     let expected =
-        r#"wardkeep: "search" matches more than one ward: scan/search, sqlite/search, trigram/search"#;
+        r#"wardkeep: "sea" matches more than one ward: scan/search, sqlite/search, trigram/search"#;
     assert_eq!(ran.ends_with(2).complaint(), expected);
 
     let ran = cluster.run(&["node", "show", "s"]).await;

@@ -17,6 +17,8 @@ mod exit;
 mod follow;
 mod look;
 mod serve;
+mod several_wards;
 mod terminal;
 mod three_wards;
 mod tls;
+mod unread_log;

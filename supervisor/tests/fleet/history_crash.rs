@@ -25,10 +25,15 @@ const POINTS: [&str; 6] = [
 /// The supervisor crashes at this failpoint, after `cause` has led to a restart. Returns its successor, and
 /// the node.
 async fn crash_at(site: &Site, point: &str, cause: impl AsyncFnOnce(&Site)) -> (Process, Process) {
-    let mut first = site.supervisor(&[("WARDKEEP_FAILPOINT", point)]).await;
+    let armed = site.path("armed");
+    let mut first =
+        site.supervisor(&[("WARDKEEP_FAILPOINT", point), ("WARDKEEP_FAILPOINT_FROM", &armed)]).await;
     let node = site.node().await;
     site.runs(VICTIM, 1).await;
     site.runs(BYSTANDER, 1).await;
+    // The first starts pass the same points.
+    site.settled().await;
+    site.write("armed", "");
     cause(site).await;
     let ended = first.ended().await;
     assert_eq!(ended.signal(), Some(Signal::SIGABRT as i32), "{point}: {:#?}", first.err.seen);

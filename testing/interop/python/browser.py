@@ -120,10 +120,11 @@ def search(page, text):
 def failing_calls_are_shown(page):
     requests = home / "calls"
     requests.write_text('{"text": "sleep 0.02"}\n' * 20_000)
-    load = subprocess.Popen([args.wardkeep, "call", "test.Work/Once", "--each", requests, "-j", "4"], env=ENV, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+    load = subprocess.Popen([args.wardkeep, "call", "test.Work/Once", "--each", requests, "-j", "4", "--timeout", "5m"], env=ENV, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
     cleanup.callback(load.kill)
     shows(page, "Services")
-    run("call", "test.Work/Do", '{"text": "break"}', "--node", "eu-1")
+    address = json.loads(run("node", "show", "eu-1", "-o", "json"))["node"]["uri"]
+    run("call", "test.Work/Do", '{"text": "break"}', "--address", address)
     shows(page, "eu-1/thumbs", "it is avoided")
     look(page, "broken-copy")
     with timed("from the start of an outage until the page names it"):

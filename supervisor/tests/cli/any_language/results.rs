@@ -40,7 +40,7 @@ async fn a_shared_outage_is_one_problem_that_restarts_nothing_and_ends_by_itself
             lab.ok("status").await;
             lab.site.write("outage", "");
             let (code, status) = lab.shows("status", "of its calls on 3 of 3 nodes since").await;
-            assert!(code == 1 && status.contains("1 thing is wrong"), "{status}");
+            assert!(code == 1 && status.starts_with("3 nodes, 3 wards: work fails"), "{status}");
             let id = status.split("db pool is broken [error ").nth(1).expect(&status).split(']').next();
             lab.shows(&format!("error show {}", id.unwrap()), "db pool is broken").await;
             lab.shows("ward ls", "100%").await;
@@ -150,7 +150,7 @@ async fn a_frozen_copy_loses_its_streams_but_none_that_is_busy_under_a_debugger_
 #[tokio::test]
 async fn a_slow_node_that_the_proxy_avoids_is_named_and_not_restarted() {
     with_lab(async |lab| {
-        for (name, slower) in [("a", 0.0), ("b", 0.0), ("c", 0.3)] {
+        for (name, slower) in [("a", 0.0), ("b", 0.0), ("c", 1.0)] {
             lab.node(name, WORKER, &format!("serve = true\nenv = {{ SLOWER = '{slower}' }}")).await;
         }
         let (_proxy, proxy) = lab.proxy(&[]).await;
