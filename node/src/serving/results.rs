@@ -10,7 +10,7 @@ use super::copies::{Copies, Worker};
 use crate::ward::rules::Rules;
 
 /// Least time between two calls to a suspected copy, and to a convicted one.
-const TRIAL_PAUSE: Duration = Duration::from_millis(200);
+const TRIAL_PAUSE: Duration = Duration::from_millis(400);
 const CONVICT_PAUSE: Duration = Duration::from_secs(2);
 
 /// What the results of the ready copies call for.

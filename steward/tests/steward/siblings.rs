@@ -65,11 +65,11 @@ impl Pool {
         Self { dice, siblings, members, trouble, rate, noise, is_reported, unreported, last_test, turn: 0 }
     }
 
-    /// As a node chooses: a suspect gets one call in 200 ms at most, and only on its turn.
+    /// As a node chooses: a suspect gets one call in 400 ms at most, and only on its turn.
     fn choose(&mut self, now: f64, favourite: Option<usize>) -> usize {
         self.turn += 1;
         let is_good = |member: &usize| self.is_reported || self.siblings.standing(member) == Standing::Good;
-        let due = (0..self.members).find(|member| !is_good(member) && now - self.last_test[*member] >= 0.2);
+        let due = (0..self.members).find(|member| !is_good(member) && now - self.last_test[*member] >= 0.4);
         if let Some(suspect) = due.filter(|_| self.turn.is_multiple_of(2 * self.members + 1)) {
             self.last_test[suspect] = now;
             return suspect;

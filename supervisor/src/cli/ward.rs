@@ -1,7 +1,5 @@
 //! `ward`: list, show, start, stop and restart wards.
 
-use std::collections::BTreeSet;
-
 use chrono::{DateTime, Utc};
 use serde_json::json;
 use wardkeep_proto::v1::{Ward, WardOutcome, WardRequest, WardState};

@@ -340,7 +340,7 @@ async fn run_node(args: NodeArgs) -> Outcome<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Runs `wardkeep serve`, with the same code as the published program.
+/// Runs the command `wardkeep`, with the same code as the published program.
 async fn wardkeep(args: Vec<String>) -> Outcome<ExitCode> {
     use wardkeep::cli::args::{Command, Serve};
     process::exit_with_suite();
@@ -349,7 +349,7 @@ async fn wardkeep(args: Vec<String>) -> Outcome<ExitCode> {
     let ended = match cli.command {
         Command::Serve(Serve::Supervisor(args)) => wardkeep::serve::supervisor(args, &cli.log).await,
         Command::Serve(Serve::Node(args)) => wardkeep::serve::node(args, &cli.log).await,
-        _ => return Err(SuiteError("this program has only `wardkeep serve`".to_owned())),
+        _ => return Ok(wardkeep::cli::run(cli).await.into()),
     };
     match ended {
         Ok(()) => Ok(ExitCode::SUCCESS),

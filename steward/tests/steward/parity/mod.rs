@@ -37,9 +37,16 @@ fn the_steward_behaves_like_otp_in_random_stories() {
     let Some(erl) = erl() else { return };
     let (seed, count) = (number("WARDKEEP_PARITY_SEED", 1), number("WARDKEEP_PARITY_STORIES", 10_000));
     eprintln!("parity with OTP: {count} stories from seed {seed}");
-    let stories: Vec<_> = (seed..seed + count).map(Story::draw).collect();
+    let mut stories: Vec<_> = (seed..seed + count).map(Story::draw).collect();
     let terms: Vec<_> = stories.iter().map(|story| story.term()).collect();
-    let answers = peer::play(&erl, &terms);
+    let mut answers = peer::play(&erl, &terms);
+    // At a node's start, only the members of a `rest_for_one` group wait for each other.
+    for words in stories.iter_mut().map(|story| &mut story.words).chain(&mut answers) {
+        let (starts, alive) = words[0].split_once('/').unwrap();
+        let mut starts: Vec<_> = starts.split('+').collect();
+        starts.sort_unstable();
+        words[0] = format!("{}/{alive}", starts.join("+"));
+    }
     let differing: Vec<_> =
         stories.iter().zip(&answers).filter(|(story, answer)| story.words != **answer).collect();
     if let Some((story, answer)) = differing.first() {

@@ -147,7 +147,10 @@ impl Teller<'_> {
         let others: Vec<_> = alive.iter().filter(|p| p.group == group && p.ward.name != name).collect();
         let op = match (self.drawer.dice.below(3), self.drawer.dice.pick(&others)) {
             (0, _) if place.outermost && !place.joint => Op::Stop(group, name.clone()),
-            (1, _) if place.outermost && self.drawer.has_names() => self.joins(tree),
+            // In a `rest_for_one` group, the new ward would wait for the one that is restarting.
+            (1, _) if place.outermost && self.drawer.has_names() && tree.strategy != Strategy::RestForOne => {
+                self.joins(tree)
+            }
             (_, Some(other)) => Op::Exit(other.ward.name.clone(), Exit::Kill, vec![]),
             _ => return,
         };
