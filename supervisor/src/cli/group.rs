@@ -18,7 +18,7 @@ use crate::{
         table::{Table, state_cell},
     },
     report::{
-        format::{count, millis, short_duration},
+        format::{count, millis, next_try, now, short_duration},
         names::group_name,
         words::{Tone, word},
     },
@@ -66,7 +66,7 @@ pub(crate) async fn run(session: &Session, command: &GroupCommand) -> Result<Exi
         GroupCommand::Show { group } => {
             let group = resolve::group(&fleet, group)?;
             let document = json!({ "schema": "wardkeep.group/v1", "group": documents::group(group) });
-            out.result(&document, [group_name(group)], &details(group).render(out))
+            out.result(&document, [group_name(group)], &details(group, &fleet).render(out))
         }
     }
 }
@@ -116,12 +116,15 @@ fn table(groups: &[&Group]) -> Table {
     table
 }
 
-fn details(group: &Group) -> Table {
+fn details(group: &Group, fleet: &Fleet) -> Table {
     let spec = spec(group);
     let duration = |duration| short_duration(millis(duration));
     let mut table = Table::bare();
     table.fact("name", &spec.name);
     table.fact("state", state_cell(state(group)));
+    if let Some(retry) = &group.retry {
+        table.fact("quarantine", next_try(retry, now(fleet)));
+    }
     table.fact("strategy", word(spec.strategy()));
     table.fact("restarts", restarts_used(group));
     table.fact("backoff", format!("{} up to {}", duration(spec.backoff_first), duration(spec.backoff_max)));

@@ -121,7 +121,7 @@ def failing_calls_are_shown(page):
     shows(page, "4 of 4 copies ready")
     requests = home / "calls"
     requests.write_text('{"text": "sleep 0.02"}\n' * 20_000)
-    load = subprocess.Popen([args.wardkeep, "call", "test.Work/Once", "--each", requests, "-j", "4", "--timeout", "5m"], env=ENV, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+    load = subprocess.Popen([args.wardkeep, "call", "test.Work/Once", "--each", requests, "-j", "12", "--unordered", "--timeout", "5m"], env=ENV, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
     cleanup.callback(load.kill)
     shows(page, "Services")
     address = json.loads(run("node", "show", "eu-1", "-o", "json"))["node"]["uri"]
