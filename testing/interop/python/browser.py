@@ -140,7 +140,7 @@ def failing_calls_are_shown(page):
     (home / "outage").unlink()
     run("ward", "restart", "eu-1/thumbs", "-y")
     page.go_back()
-    shows(page, "all well")
+    shows(page, "nothing is wrong", "thumbs is slow on eu-2")
     load.kill()
 
 
