@@ -10,11 +10,19 @@ import signal
 import sys
 import time
 
-from google.protobuf.wrappers_pb2 import StringValue  # type: ignore[import-untyped]
+from google.protobuf.wrappers_pb2 import StringValue
 from grpclib.const import Cardinality, Handler
 from grpclib.server import Server, Stream
 
 PTRACE_TRACEME = 0
+
+
+def compute(seconds: float) -> None:
+    """Keeps the thread, but leaves most of the processor to other tests."""
+    end = time.monotonic() + seconds
+    while time.monotonic() < end:
+        sum(range(500_000))
+        time.sleep(0.05)
 
 
 class Work:
@@ -22,11 +30,7 @@ class Work:
         request = await stream.recv_message()
         match request.value.split() if request else []:
             case ["compute", seconds]:
-                end = time.monotonic() + float(seconds)
-                while time.monotonic() < end:
-                    # Leaves most of the processor to other tests.
-                    sum(range(500_000))
-                    time.sleep(0.05)
+                compute(float(seconds))
             case ["breakpoint"]:
                 if ctypes.CDLL(None).ptrace(PTRACE_TRACEME, 0, 0, 0) == 0:
                     signal.raise_signal(signal.SIGTRAP)
