@@ -14,8 +14,7 @@ use std::{
 };
 
 use crate::{
-    decide::{order::Wait, retry::Tries},
-    state::{Group, Memory, Node, Origin, Table, Ward, seconds},
+    state::{Group, Memory, Node, Origin, Table, Tries, Wait, Ward, seconds},
     timing::{Agenda, Alarms, Budget, Detector, Key, NEVER, SUSPICION_PHI, deviations, nanos},
     types::{
         Action, Asked, Cause, Config, Event, GroupSpec, GroupView, Member, NodeName, NodeView, Note, PERIOD,

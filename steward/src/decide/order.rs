@@ -8,18 +8,10 @@ use std::iter;
 
 use crate::{
     decide::plan::START_PATIENCE,
-    state::Intent,
+    state::{Intent, Wait},
     steward::Steward,
     types::{Cause, Member, Phase, Strategy, Time, WardId, WardRules, What},
 };
-
-/// A start that is due, and what it waits for.
-#[derive(Clone, Debug)]
-pub(crate) struct Wait {
-    on: WardId,
-    /// When the start was due.
-    since: Time,
-}
 
 impl Steward {
     /// Sets the rules of a ward. Call it before each step that adds the ward or changes its spec.

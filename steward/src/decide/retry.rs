@@ -7,7 +7,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use crate::{
-    state::{Group, Intent, Pending, Ward, seconds},
+    state::{Group, Intent, Pending, Stage, Tries, Ward, seconds},
     steward::Steward,
     timing::{Key, retry_pause},
     types::{Cause, Member, Phase, Retry, Time, Verdict, WardId, What},
@@ -19,26 +19,6 @@ const MAX_PROOF: Duration = Duration::from_secs(60);
 
 /// If a ward is quarantined again this soon after it has recovered, its pauses go on growing.
 const RELAPSE_WITHIN: Duration = Duration::from_secs(60);
-
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Tries {
-    count: u32,
-    stage: Stage,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Stage {
-    Waiting {
-        due: Time,
-    },
-    /// The first failure ends the try.
-    Trying,
-    /// An operator has started it, so it has all its restarts.
-    Started,
-    Recovered {
-        at: Time,
-    },
-}
 
 impl Steward {
     /// Tries what it quarantines again: after 10 s, then at doubling pauses of up to 5 minutes. Without this, or with

@@ -4,8 +4,9 @@ mod group;
 mod memory;
 mod node;
 mod table;
+mod waits;
 mod ward;
 
-pub(crate) use self::{group::*, table::*, ward::*};
+pub(crate) use self::{group::*, table::*, waits::*, ward::*};
 pub use self::{memory::*, node::*};
 pub(crate) use crate::types::Member;

@@ -15,7 +15,7 @@ use crate::{
 };
 
 /// Number of faults that must be reported.
-const FAULTS: usize = 4;
+const FAULTS: usize = 5;
 
 /// The JSON document. Latencies are in milliseconds.
 #[derive(Debug, Serialize)]
