@@ -158,7 +158,7 @@ async fn a_quarantine_ends_by_itself_under_the_next_supervisor_unless_it_is_mean
                 .flatten()
                 .filter(|it| it["subject"] == "n/back")
         };
-        until(|| began().count() == 1).await;
+        until(|| site.lines("data/notified.json").concat().contains("n/back")).await;
 
         supervisor.killed().await;
         let _supervisor = site.supervisor(&[]).await;

@@ -390,12 +390,14 @@ impl Operator for Api {
             it.copies.as_ref().map_or(it.state() == v1::WardState::Running, |it| it.ready > 0)
         };
         let served = before.wards.iter().filter(|it| it.node == node && ran(it));
-        for ward in served.filter_map(|ward| ward.spec.as_ref()).filter(|_| outcome.get_ref().after.is_some())
-        {
+        let served = served.filter_map(|ward| Some((ward.spec.as_ref()?, ward.copies.is_some())));
+        for (ward, has_copies) in served.filter(|_| outcome.get_ref().after.is_some()) {
             let serves = |fleet: &v1::Fleet| match find_ward(fleet, &node, &ward.name) {
                 Some(now) if now.state() == v1::WardState::Quarantined => {
                     Err(format!("it is quarantined ({})", now.status))
                 }
+                // A program that takes long to fail is never quarantined.
+                Some(now) if has_copies && now.state() == v1::WardState::Backoff => Err(now.status),
                 Some(now) if !matches!(now.state(), v1::WardState::Running | v1::WardState::Stopped) => {
                     can_start(&now, 0).map(|()| None)
                 }

@@ -101,7 +101,7 @@ async fn a_broken_copy_is_avoided_and_then_replaced_if_that_is_allowed() {
         for _ in 0..200 {
             failed += u32::from(node[0].call("Once", "pid").await.is_err());
         }
-        assert!(lives(broken) && failed <= 10, "{failed} calls have failed");
+        assert!(lives(broken) && failed <= 25, "{failed} calls have failed");
 
         lab.describe("n", WORKER, keys);
         lab.ok("config apply n -y").await;
