@@ -27,6 +27,7 @@ mod fleet;
 mod histogram;
 mod history;
 mod http1;
+mod input;
 mod jobs;
 mod launcher;
 mod notify;

@@ -51,7 +51,8 @@ impl FromStr for Token {
 
     fn from_str(text: &str) -> Result<Self, TlsError> {
         let parts = || {
-            let (hashes, supervisor) = text.trim().strip_prefix("wk1.")?.split_once('@')?;
+            let (hashes, supervisor) =
+                text.trim_start_matches('\u{feff}').trim().strip_prefix("wk1.")?.split_once('@')?;
             let (authority, secret) = hashes.split_once('.')?;
             supervisor.parse::<http::uri::Authority>().ok()?.port()?;
             let token =

@@ -27,9 +27,6 @@ use crate::{
     report::words::job_state,
 };
 
-/// Largest request that is stored, in bytes.
-const MAX_REQUEST_BYTES: usize = 1 << 20;
-
 /// Longest time that a try may take.
 const LONGEST_TIMEOUT: Duration = Duration::from_secs(366 * 86_400);
 
@@ -89,11 +86,8 @@ fn checked(mut job: v1::NewJob) -> Result<v1::NewJob, Error> {
     {
         return refuse("a time of the job is out of range".to_owned());
     }
-    if job.request.len() > MAX_REQUEST_BYTES {
-        let size = job.request.len();
-        return refuse(format!(
-            "its request has {size} bytes, and the limit is {MAX_REQUEST_BYTES}; store the data elsewhere, and send where it is"
-        ));
+    if let Err(why) = crate::jobs::store::check_request(&job.request) {
+        return refuse(why);
     }
     Ok(job)
 }

@@ -71,7 +71,7 @@ pub(crate) async fn run(session: &Session, args: &CallArgs) -> Result<Exit, Fail
     if let Some(file) = &args.each {
         return call_each(session, channel, &path, &method, types, (file, args)).await;
     }
-    let message = types.request(&method, &request(&args.json).await?).await?;
+    let message = types.request(&method, &request(session, &args.json).await?).await?;
     send(session, channel, &path, &method, message, types).await
 }
 

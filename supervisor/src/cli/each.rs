@@ -4,7 +4,8 @@
 use std::{
     collections::BTreeMap,
     fs::File,
-    io::{self, BufRead as _, BufReader, BufWriter, Read, Write as _},
+    io::{self, BufWriter, Read, Write as _},
+    os::unix::fs::FileTypeExt as _,
     path::Path,
     thread,
     time::Duration,
@@ -17,9 +18,9 @@ use futures_util::{
 use http::uri::PathAndQuery;
 use prost_reflect::{DynamicMessage, MethodDescriptor};
 use tokio::{
-    io::AsyncReadExt as _,
     signal::unix::{SignalKind, signal},
     sync::mpsc,
+    task::spawn_blocking,
     time::Instant,
 };
 use tonic::{Status, client::Grpc};
@@ -27,9 +28,10 @@ use wardkeep_client::Replicated;
 
 use crate::{
     cli::{
-        args::CallArgs,
+        args::{CallArgs, NO_REQUEST},
         protobuf::{dynamic::DynamicCodec, json, types::Types},
     },
+    input::{self, Requests},
     operator::{
         exit::{Exit, Failure},
         session::{MAX_REPLY_BYTES, Session},
@@ -43,21 +45,24 @@ const READ_AHEAD: usize = 64;
 /// How often a long run says how far it is.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Lines and their numbers, from 1.
+/// [`Requests`], and the numbers of their lines.
 pub(crate) type Lines = mpsc::Receiver<(usize, io::Result<String>)>;
 
-/// The lines of a file; `-` is standard input. A thread reads them, because a pipe can be silent for a long time.
+/// The requests to a method in a file, of up to `limit` bytes each; `-` is standard input. A thread reads them, because
+/// a pipe can be silent for a long time.
 ///
 /// # Errors
 /// Fails if the file cannot be opened.
-pub(crate) fn lines(file: &Path) -> Result<Lines, Failure> {
+pub(crate) fn lines(file: &Path, method: &MethodDescriptor, limit: usize) -> Result<Lines, Failure> {
     let input: Box<dyn Read + Send> = match file.to_str() {
         Some("-") => Box::new(io::stdin()),
         _ => Box::new(File::open(file).map_err(|e| unreadable(file, &e))?),
     };
     let (read, lines) = mpsc::channel(READ_AHEAD);
-    let run =
-        move || _ = (1..).zip(BufReader::new(input).lines()).try_for_each(|line| read.blocking_send(line));
+    let takes_arrays =
+        matches!(method.input().full_name(), "google.protobuf.ListValue" | "google.protobuf.Value");
+    let mut requests = Requests::new(input::decoded(input), limit, takes_arrays);
+    let run = move || _ = requests.try_for_each(|line| read.blocking_send(line));
     thread::Builder::new().name("wardkeep-each".into()).spawn(run).map_err(|e| unreadable(file, &e))?;
     Ok(lines)
 }
@@ -107,24 +112,22 @@ impl Progress {
     }
 }
 
-/// Maximum size of a request on standard input.
+/// Maximum size of the JSON of a request.
 const MAX_REQUEST_BYTES: usize = 64 << 20;
 
 /// The JSON of the request. `-` reads it from standard input.
-pub(crate) async fn request(given: &str) -> Result<String, Failure> {
-    if given != "-" {
-        return Ok(given.to_owned());
+pub(crate) async fn request(session: &Session, given: &str) -> Result<String, Failure> {
+    if given == "-" {
+        let read = spawn_blocking(|| input::text(io::stdin(), MAX_REQUEST_BYTES)).await;
+        let wrong = |e| Failure::usage(format!("cannot read the request from standard input: {e}"));
+        return read.map_err(io::Error::other).and_then(|read| read).map_err(wrong);
     }
-    let mut text = String::new();
-    let most = u64::try_from(MAX_REQUEST_BYTES).unwrap_or(u64::MAX);
-    let read = tokio::io::stdin().take(most.saturating_add(1)).read_to_string(&mut text).await;
-    read.map_err(|e| Failure::usage(format!("cannot read the request from standard input: {e}")))?;
-    if text.len() > MAX_REQUEST_BYTES {
-        return Err(Failure::usage(format!(
-            "the request on standard input has more than {MAX_REQUEST_BYTES} bytes"
-        )));
+    // It is not read, because it may belong to a loop of the script that runs us.
+    let is_piped = |it: std::fs::Metadata| it.file_type().is_fifo() || it.is_file() && it.len() > 0;
+    if given == NO_REQUEST && Path::new("/dev/stdin").metadata().is_ok_and(is_piped) {
+        session.out.progress("(the request is {}; to read it from standard input, add `-` after the method)");
     }
-    Ok(text)
+    Ok(given.trim_start_matches('\u{feff}').to_owned())
 }
 
 /// Sends one request for each line of a file, several at a time, and prints the replies. Requests that
@@ -153,7 +156,7 @@ pub(crate) async fn call_each(
             (number, session.answer(method.full_name(), exchange).await)
         }
     };
-    let mut lines = lines(file)?;
+    let mut lines = lines(file, method, MAX_REQUEST_BYTES)?;
     let mut unanswered = Unanswered::create(args.unanswered.as_deref(), file)?;
     let mut interrupts = signal(SignalKind::interrupt()).map_err(|e| unreadable(file, &e))?;
     let mut ends = signal(SignalKind::terminate()).map_err(|e| unreadable(file, &e))?;
@@ -169,10 +172,14 @@ pub(crate) async fn call_each(
                     reads = false;
                     continue;
                 };
-                let line = line.map_err(|e| unreadable(file, &e))?;
-                if line.trim().is_empty() {
-                    continue;
-                }
+                let line = match line {
+                    Ok(line) => line,
+                    Err(error) => {
+                        failed += 1;
+                        session.out.progress(&format!("line {number} is not sent: {error}"));
+                        continue;
+                    }
+                };
                 let message = types.request(method, &line).await;
                 sent.insert(number, line);
                 match message {
@@ -276,8 +283,11 @@ impl<'a> Unanswered<'a> {
         if let Some((number, _)) = &next {
             session.out.progress(&format!("stopped before line {number}"));
         }
-        while let Some((_, line)) = next.filter(|_| self.0.is_some()) {
-            self.add(&line.map_err(|e| unreadable(file, &e))?)?;
+        while let Some((number, line)) = next.filter(|_| self.0.is_some()) {
+            match line {
+                Ok(line) => self.add(&line)?,
+                Err(error) => session.out.progress(&format!("line {number} is not kept: {error}")),
+            }
             next = lines.recv().await;
         }
         Ok(())

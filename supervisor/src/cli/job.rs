@@ -20,6 +20,7 @@ use crate::{
         method::{find, in_directory, is_idempotent, split},
         protobuf::{json, types::Types},
     },
+    jobs::store,
     operator::{
         exit::{Exit, Failure},
         options::Format,
@@ -34,6 +35,9 @@ use crate::{
 
 /// Most jobs, and most bytes of their requests, in one message to the supervisor.
 const BATCH: (usize, usize) = (500, 2 << 20);
+
+/// Longest line of `--each`. As JSON, a request is longer than when it is stored.
+const MAX_LINE_BYTES: usize = 8 << 20;
 
 /// Length of an ID in a table.
 const SHORT_ID: usize = 23;
@@ -91,6 +95,7 @@ async fn add(session: &Session, mut client: Client, args: &JobAddArgs) -> Result
         Ok(target) => target,
         // An empty request has no bytes, whatever its type.
         Err(_) if args.each.is_none() && args.json.trim() == "{}" => {
+            request(session, &args.json).await?;
             session.out.progress("(no ready node knows this method, so nobody has checked its name)");
             return add_one(session, client, args, new_job(args, format!("{service}/{method}"))).await;
         }
@@ -110,11 +115,11 @@ async fn add(session: &Session, mut client: Client, args: &JobAddArgs) -> Result
         ..new_job(args, format!("{}/{}", target.service.full_name(), method.name()))
     };
     let Some(file) = &args.each else {
-        let request = types.request(&method, &request(&args.json).await?).await?;
+        let request = types.request(&method, &request(session, &args.json).await?).await?;
         return add_one(session, client, args, job(&request)).await;
     };
     let (mut batch, mut bytes, mut ids) = (Vec::new(), 0, Vec::new());
-    let (mut lines, mut progress) = (lines(file)?, Progress::of(file));
+    let (mut lines, mut progress) = (lines(file, &method, MAX_LINE_BYTES)?, Progress::of(file));
     while let Some((number, line)) = lines.recv().await {
         let wrong = |what: String| {
             let before = match ids.len() {
@@ -127,11 +132,9 @@ async fn add(session: &Session, mut client: Client, args: &JobAddArgs) -> Result
         };
         let line = line.map_err(|e| wrong(e.to_string()))?;
         progress.pass(&line);
-        if line.trim().is_empty() {
-            continue;
-        }
         let request = types.request(&method, &line).await.map_err(|failure| wrong(failure.message))?;
         let job = job(&request);
+        store::check_request(&job.request).map_err(wrong)?;
         bytes += job.request.len();
         batch.push(job);
         if batch.len() >= BATCH.0 || bytes >= BATCH.1 {

@@ -118,7 +118,7 @@ impl Transfer<'_> {
             }
             Err(StoreError::of("it has another certificate authority; import without a `tls init` before"))
         };
-        let rows = stores.import(io::stdin().lock(), restore, self.progress)?;
+        let rows = stores.import(crate::input::decoded(io::stdin()), restore, self.progress)?;
         let document = json!({ "schema": "wardkeep.store-import/v1", "rows": rows });
         Ok(self.session.out.result(&document, None::<&str>, &format!("imported {}\n", count(rows, "row"))))
     }

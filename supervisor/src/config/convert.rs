@@ -497,7 +497,7 @@ impl WardEntry {
         if lines > most_lines || bytes > most_bytes {
             return Err(format!("output is kept in memory: {most_lines} lines, {most_bytes} bytes at most"));
         }
-        program = program.keeps_output(lines, bytes);
+        program = program.keeps_output(lines, bytes as usize);
         if let Some(probe) = &self.probe {
             program = program.probe(&probe.address, probe.service.as_str()).map_err(wrong)?;
             let interval = probe.interval.unwrap_or(PROBE_INTERVAL);

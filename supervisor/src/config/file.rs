@@ -7,7 +7,10 @@ use wardkeep_proto::v1;
 use wardkeep_server::config_diff::Entry;
 use wardkeep_steward::{AutoShutdown, Config, Escalate, GroupSpec, Restart, Strategy};
 
-use crate::launcher::spec::Launch;
+use crate::{
+    config::values::{bytes, command, listen, texts},
+    launcher::spec::Launch,
+};
 
 /// Shortest `memory_window`. Nodes measure the memory of programs every two seconds, so a shorter window
 /// would have too few values.
@@ -18,8 +21,10 @@ pub(crate) const MIN_MEMORY_WINDOW: Duration = Duration::from_secs(12);
 #[serde(deny_unknown_fields, default)]
 pub struct SupervisorFile {
     /// The address to listen on, as `host:port`.
+    #[serde(deserialize_with = "listen")]
     pub listen: Option<String>,
     /// The address for the page and metrics, as `host:port`, or `off`.
+    #[serde(deserialize_with = "listen")]
     pub http_listen: Option<String>,
     /// Directory for everything that must survive a restart.
     pub data_dir: Option<PathBuf>,
@@ -89,6 +94,7 @@ pub struct NotifyEntry {
     #[serde(skip_serializing)]
     pub(crate) name: String,
     /// Program and arguments.
+    #[serde(deserialize_with = "command")]
     pub(crate) command: Vec<String>,
     /// How long a problem must last to count, and how long it must be gone to have ended.
     #[serde(with = "duration")]
@@ -192,6 +198,7 @@ pub struct NodeFile {
     /// The node's name.
     pub name: Option<String>,
     /// The address to listen on, as `host:port`.
+    #[serde(deserialize_with = "listen")]
     pub listen: Option<String>,
     /// The address of the supervisor, as `http://host:port`.
     pub supervisor: Option<String>,
@@ -204,6 +211,7 @@ pub struct NodeFile {
     /// Zone that the node runs in.
     pub zone: Option<String>,
     /// Free-form labels.
+    #[serde(deserialize_with = "texts")]
     pub labels: BTreeMap<String, String>,
     /// Settings of groups.
     #[serde(skip_serializing)]
@@ -250,8 +258,10 @@ pub struct GroupEntry {
 pub struct LaunchEntry {
     pub(crate) name: String,
     /// Program and arguments of the node itself, which runs as a child process of the supervisor.
+    #[serde(default, deserialize_with = "command")]
     pub(crate) launch: Option<Vec<String>>,
     /// Program and arguments that start the node somewhere else.
+    #[serde(default, deserialize_with = "command")]
     pub(crate) command: Option<Vec<String>>,
     /// The container that the node runs in: its name, its ID, or a label that no other container has.
     pub(crate) container: Option<String>,
@@ -260,7 +270,7 @@ pub struct LaunchEntry {
     /// How long the command or the engine may take.
     #[serde(default, with = "duration")]
     pub(crate) timeout: Option<Duration>,
-    #[serde(default)]
+    #[serde(default, deserialize_with = "texts")]
     pub(crate) env: BTreeMap<String, String>,
 }
 
@@ -271,8 +281,9 @@ pub struct WardEntry {
     #[serde(skip_serializing)]
     pub(crate) name: String,
     /// Program and arguments.
+    #[serde(deserialize_with = "command")]
     pub(crate) command: Vec<String>,
-    #[serde(default)]
+    #[serde(default, deserialize_with = "texts")]
     pub(crate) env: BTreeMap<String, String>,
     pub(crate) dir: Option<PathBuf>,
     /// The program uses sd_notify: it is ready when it says so.
@@ -341,6 +352,11 @@ fn serve<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<ServeEntry
     use serde::de::Error as _;
     match toml::Value::deserialize(deserializer)? {
         toml::Value::Boolean(serves) => Ok(serves.then(ServeEntry::default)),
+        toml::Value::Table(table) if table.get("port").is_some_and(|port| !port.is_bool()) => {
+            Err(D::Error::custom(
+                "serve: port is true or false; for a fixed port, write { address = \"http://127.0.0.1:9000\" }",
+            ))
+        }
         toml::Value::Table(table) => {
             table.try_into().map(Some).map_err(|error| D::Error::custom(error.message()))
         }
@@ -388,7 +404,8 @@ pub(crate) enum GoodExit {
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct OutputEntry {
     pub(crate) lines: usize,
-    pub(crate) bytes: usize,
+    #[serde(deserialize_with = "bytes")]
+    pub(crate) bytes: u64,
 }
 
 impl Default for OutputEntry {
@@ -475,23 +492,6 @@ pub(crate) mod duration {
 
 /// Smallest `history.max_bytes`.
 pub(crate) const MIN_HISTORY_BYTES: u64 = 1 << 20;
-
-/// Parses a number of bytes, or text with a unit.
-fn bytes<'de, D: Deserializer<'de>, T: From<u64>>(deserializer: D) -> Result<T, D::Error> {
-    #[derive(Deserialize)]
-    #[serde(untagged)]
-    enum Bytes {
-        Number(u64),
-        Text(String),
-    }
-    let text = match Bytes::deserialize(deserializer)? {
-        Bytes::Number(bytes) => return Ok(bytes.into()),
-        Bytes::Text(text) => text,
-    };
-    text.parse::<bytesize::ByteSize>().map(|size| size.as_u64().into()).map_err(|_| {
-        serde::de::Error::custom(format!("{text:?} is not a number of bytes such as \"256MiB\" or 1000000"))
-    })
-}
 
 /// Keys that flags or environment variables set. The values in the file are ignored for them.
 pub type Given<'a> = &'a [&'static str];

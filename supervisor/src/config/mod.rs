@@ -5,16 +5,24 @@ pub mod convert;
 pub(crate) mod entries;
 pub mod file;
 pub mod proxy;
+mod values;
 
 pub use file::{NodeFile, SupervisorFile};
 
-use std::{fs, path::Path};
+use std::{ops::Range, path::Path};
 
 use serde::de::DeserializeOwned;
-use toml::{Spanned, de::DeTable};
+use toml::{
+    Spanned,
+    de::{DeTable, DeValue},
+};
 use wardkeep_node::NodeConfig;
 
-use crate::config::{convert::Invalid, file::Given};
+use crate::{
+    config::{convert::Invalid, file::Given},
+    input,
+    report::format::capital_m,
+};
 
 /// Reads a file into its entries, without checking what they mean.
 ///
@@ -47,13 +55,49 @@ fn load<F: DeserializeOwned, C>(
     convert: impl FnOnce(&F) -> Result<C, Invalid>,
 ) -> Result<(F, C), String> {
     let shown = path.display();
-    let text = fs::read_to_string(path).map_err(|e| format!("cannot read {shown}: {e}"))?;
+    let text = input::file(path)?;
     let file = toml::from_str(&text).map_err(|e| format!("{shown}:{}", explain(&text, &e)))?;
     let converted = convert(&file).map_err(|wrong| match find(&text, &wrong) {
         Some(start) => format!("{shown}:{}: {wrong}", line(&text, start)),
         None => format!("{shown}: {wrong}"),
     })?;
+    let free = ["name", "command", "launch", "env", "labels", "memory", "bytes", "max_bytes"];
+    for (key, span) in
+        keys(&text).into_iter().filter(|(key, _)| !key.split('.').any(|key| free.contains(&key)))
+    {
+        if let Some(hint) = capital_m(text[span.clone()].trim_matches(['"', '\''])) {
+            warn(&format!("{shown}:{}: {key}: {hint}", line(&text, span.start)));
+        }
+    }
     Ok((file, converted))
+}
+
+/// A daemon reads its file before it has a log.
+fn warn(text: &str) {
+    if tracing::dispatcher::has_been_set() { tracing::warn!("{text}") } else { eprintln!("wardkeep: {text}") }
+}
+
+/// Each key whose value is no table, such as `output.lines`, and where that value is. Keys of a `[[ward]]` or another
+/// entry are named without it.
+fn keys(text: &str) -> Vec<(String, Range<usize>)> {
+    fn add(path: &str, table: &DeTable<'_>, all: &mut Vec<(String, Range<usize>)>) {
+        for (key, value) in table {
+            let key = format!("{path}{}", key.get_ref());
+            match value.get_ref() {
+                DeValue::Table(inner) => add(&format!("{key}."), inner, all),
+                DeValue::Array(items) if items.iter().all(|item| item.get_ref().is_table()) => {
+                    items
+                        .iter()
+                        .filter_map(|item| item.get_ref().as_table())
+                        .for_each(|it| add(path, it, all));
+                }
+                _ => all.push((key, value.span())),
+            }
+        }
+    }
+    let mut all = Vec::new();
+    DeTable::parse(text).iter().for_each(|file| add("", file.get_ref(), &mut all));
+    all
 }
 
 /// Finds where the wrong key begins, or else the entry that is wrong.
@@ -76,8 +120,13 @@ fn line(text: &str, at: usize) -> usize {
 }
 
 fn explain(text: &str, error: &toml::de::Error) -> String {
-    let line = line(text, error.span().map_or(0, |span| span.start));
-    let message = error.message().trim().replace('\n', " ");
+    let at = error.span().map_or(0, |span| span.start);
+    let (line, mut message) = (line(text, at), error.message().trim().replace('\n', " "));
+    if message.starts_with("invalid ")
+        && let Some((key, _)) = keys(text).into_iter().find(|(_, span)| span.contains(&at))
+    {
+        message = format!("{}: {message}", key.escape_debug());
+    }
     match nearest_key(&message) {
         Some(key) => {
             let message = message.split(", expected").next().unwrap_or(&message);
@@ -101,7 +150,7 @@ fn nearest_key(message: &str) -> Option<&str> {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
+    use std::{fs, time::Duration};
 
     use wardkeep_steward::AutoShutdown;
 

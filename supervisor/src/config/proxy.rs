@@ -15,8 +15,11 @@ pub const PROXY_ADDRESS: &str = "127.0.0.1:7600";
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct ProxyFile {
+    #[serde(default, deserialize_with = "super::values::listen")]
     pub(crate) listen: Option<String>,
+    #[serde(default, deserialize_with = "super::values::listen")]
     pub(crate) http_listen: Option<String>,
+    #[serde(default, deserialize_with = "super::values::listen")]
     pub(crate) web_listen: Option<String>,
     pub(crate) allow_origins: Vec<String>,
     pub(crate) insecure: bool,
@@ -76,9 +79,7 @@ impl ProxyFile {
             }
         }
         if let Some(path) = &self.service_config {
-            let json =
-                std::fs::read_to_string(path).map_err(|e| format!("cannot read {}: {e}", path.display()))?;
-            channel = channel.service_config(&json);
+            channel = channel.service_config(&crate::input::file(path)?);
         }
         Ok(with(channel, self.default_deadline, ReplicatedBuilder::default_deadline))
     }

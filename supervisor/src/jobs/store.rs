@@ -106,6 +106,19 @@ pub(crate) struct Delivery {
     pub(crate) request: Vec<u8>,
 }
 
+/// Largest request that is stored, in bytes.
+const MAX_REQUEST_BYTES: usize = 1 << 20;
+
+/// Says why a request cannot be stored, if it is too long.
+pub(crate) fn check_request(request: &[u8]) -> Result<(), String> {
+    match request.len() {
+        ..=MAX_REQUEST_BYTES => Ok(()),
+        size => Err(format!(
+            "its request has {size} bytes, and the limit is {MAX_REQUEST_BYTES}; store the data elsewhere, and send where it is"
+        )),
+    }
+}
+
 /// The full name of the service that has a method.
 pub(crate) fn service_of(method: &str) -> &str {
     method.rsplit_once('/').map_or("", |(service, _)| service)

@@ -99,6 +99,14 @@ pub(crate) fn refusal(calls: &CallLoad, now: DateTime<Utc>) -> Option<String> {
     Some(format!("refuses {share}% of its calls for {since}: {}", calls.refused_why))
 }
 
+/// If a duration has the unit `M`, which is easily taken for minutes: what it means, and what to write instead.
+pub(crate) fn capital_m(duration: &str) -> Option<String> {
+    let has_it = duration.split(|c: char| !c.is_alphabetic()).any(|unit| unit == "M");
+    let with = |unit| duration.replace('M', unit);
+    (has_it && humantime::parse_duration(duration).is_ok())
+        .then(|| format!("M means months; write {} for minutes, or {} for months", with("m"), with("months")))
+}
+
 /// "next try in 12s", or "try 2 is under way".
 pub(crate) fn next_try(retry: &v1::Retry, now: DateTime<Utc>) -> String {
     match date(retry.next_at) {

@@ -12,8 +12,8 @@ pub struct CallArgs {
     /// The method, for example `my.package.Search/Find`
     #[arg(value_name = "SERVICE/METHOD")]
     pub method: String,
-    /// The request as JSON; "-" reads it from standard input
-    #[arg(default_value = "{}")]
+    /// The request as JSON; "-" reads it from standard input [default: {}]
+    #[arg(default_value = super::NO_REQUEST, hide_default_value = true)]
     pub json: String,
     /// Send one request for each line of this file ("-": standard input), and print one reply per line
     #[arg(long, value_name = "FILE", conflicts_with = "json")]

@@ -5,7 +5,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand, ValueEnum};
 use wardkeep_proto::v1::JobRate;
 
-use crate::operator::options::duration;
+use crate::{cli::args::NO_REQUEST, operator::options::duration, report::format::capital_m};
 
 /// Subcommands of `job`.
 #[derive(Debug, Subcommand)]
@@ -80,19 +80,23 @@ fn rate(text: &str) -> Result<JobRate, String> {
     Ok(JobRate { jobs, per: Some(wardkeep_proto::duration(duration(&per)?)) })
 }
 
+fn delay(text: &str) -> Result<Duration, String> {
+    capital_m(text).map_or_else(|| duration(text), Err)
+}
+
 /// Arguments of `job add`.
 #[derive(Args, Debug)]
 pub struct JobAddArgs {
     /// The method: SERVICE/METHOD
     pub method: String,
     /// The request as JSON; `-` reads it from standard input
-    #[arg(default_value = "{}", hide_default_value = true)]
+    #[arg(default_value = NO_REQUEST, hide_default_value = true)]
     pub json: String,
     /// Add one job for each line of this file; `-` reads standard input
     #[arg(long, value_name = "FILE", conflicts_with_all = ["json", "key", "wait"])]
     pub each: Option<std::path::PathBuf>,
     /// Do not begin before this time has passed
-    #[arg(long = "in", value_name = "DURATION", value_parser = duration)]
+    #[arg(long = "in", value_name = "DURATION", value_parser = delay)]
     pub delay: Option<Duration>,
     /// Replaces a job for this method with the same key, if that is still waiting
     #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]

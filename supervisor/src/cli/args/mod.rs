@@ -46,6 +46,9 @@ You can leave out `node` or `ward` with restart, start, stop, show and logs: `wa
 Exit codes: 0 ok, 1 failed, 2 wrong usage or refused, 3 no supervisor (status), 4 not found, 5 unreachable, \
 6 partly done, 7 not allowed, 124 timeout, 130 interrupted.";
 
+/// The request if none is given. The space tells it from a `{}` that the user has typed.
+pub(crate) const NO_REQUEST: &str = "{} ";
+
 /// Supervises gRPC services, background tasks and programs, and sends requests to several of them at once.
 #[derive(Debug, Parser)]
 #[command(name = "wardkeep", version, after_help = AFTER_HELP, infer_subcommands = true)]

@@ -1,7 +1,11 @@
 //! Messages whose type is known only at run time: parsing from JSON, and a codec for tonic.
 
 use prost::Message as _;
-use prost_reflect::{DynamicMessage, MessageDescriptor};
+use prost_reflect::{DescriptorPool, DynamicMessage, MessageDescriptor};
+use prost_types::{
+    DescriptorProto, FileDescriptorSet,
+    field_descriptor_proto::{Label, Type},
+};
 use tonic::{
     Status,
     codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder},
@@ -22,6 +26,22 @@ pub(crate) fn parse(wanted: MessageDescriptor, text: &str) -> Result<DynamicMess
         let name = wanted.full_name();
         one_line(&format!("the JSON is not a valid {name}: {e}; its fields are: {fields}"))
     })
+}
+
+/// The same types, in which a `float` or `double` that is set is always encoded. prost-reflect otherwise takes -0.0
+/// for the default, and leaves it out.
+pub(crate) fn with_explicit_zeros(types: &DescriptorPool) -> Option<DescriptorPool> {
+    fn mark(message: &mut DescriptorProto) {
+        for field in message.field.iter_mut().filter(|field| field.label() == Label::Optional) {
+            if matches!(field.r#type(), Type::Double | Type::Float) && field.oneof_index.is_none() {
+                field.proto3_optional = Some(true);
+            }
+        }
+        message.nested_type.iter_mut().for_each(mark);
+    }
+    let mut file: Vec<_> = types.file_descriptor_protos().cloned().collect();
+    file.iter_mut().flat_map(|file| &mut file.message_type).for_each(mark);
+    DescriptorPool::from_file_descriptor_set(FileDescriptorSet { file }).ok()
 }
 
 fn type_name(field: &prost_reflect::FieldDescriptor) -> String {
@@ -72,5 +92,22 @@ impl Decoder for DynamicCodec {
     fn decode(&mut self, buffer: &mut DecodeBuf<'_>) -> Result<Option<DynamicMessage>, Status> {
         let decoded = DynamicMessage::decode(self.0.clone(), buffer);
         decoded.map(Some).map_err(|e| Status::internal(format!("the reply cannot be decoded: {e}")))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_double_is_sent_as_it_was_written() {
+        let types = with_explicit_zeros(&DescriptorPool::global()).unwrap();
+        let wanted = types.get_message_by_name("google.protobuf.DoubleValue").unwrap();
+        let mut dice = fastrand::Rng::with_seed(1);
+        let random = (0..1_000).map(|_| dice.f64() * 200.0 - 100.0);
+        for value in [0.999_999_999_999_999_9, -0.0].into_iter().chain(random) {
+            let sent = parse(wanted.clone(), &format!("{value:?}")).unwrap().encode_to_vec();
+            assert_eq!(sent[1..], f64::to_le_bytes(value), "{value:?}");
+        }
     }
 }

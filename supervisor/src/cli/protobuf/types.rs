@@ -28,6 +28,8 @@ pub(crate) struct Types<'a> {
     address: String,
     known: DescriptorPool,
     asked: BTreeSet<String>,
+    /// See [`dynamic::with_explicit_zeros`].
+    keeps_zeros: bool,
 }
 
 impl<'a> Types<'a> {
@@ -36,7 +38,7 @@ impl<'a> Types<'a> {
         let known = method.parent_pool().clone();
         let details = FileDescriptorSet::decode(tonic_types::pb::FILE_DESCRIPTOR_SET).unwrap_or_default();
         let known = grown(&known, details.file).unwrap_or(known);
-        Self { session, address, known, asked: BTreeSet::new() }
+        Self { session, address, known, asked: BTreeSet::new(), keeps_zeros: false }
     }
 
     /// Parses the JSON of a request.
@@ -49,11 +51,14 @@ impl<'a> Types<'a> {
         text: &str,
     ) -> Result<DynamicMessage, Failure> {
         let mut named = BTreeSet::new();
-        if let Ok(json) = serde_json::from_str(text) {
-            any_types(&json, &mut named);
-        }
+        let json = serde_json::from_str(text).unwrap_or_default();
+        any_types(&json, &mut named);
         named.retain(|name| self.known.get_message_by_name(name).is_none());
         self.look_up(named).await;
+        if !self.keeps_zeros && has_negative_zero(&json) {
+            self.known = dynamic::with_explicit_zeros(&self.known).unwrap_or_else(|| self.known.clone());
+            self.keeps_zeros = true;
+        }
         let wanted =
             self.known.get_message_by_name(method.input().full_name()).unwrap_or_else(|| method.input());
         dynamic::parse(wanted, text).map_err(Failure::usage)
@@ -112,6 +117,15 @@ impl<'a> Types<'a> {
             }
         }
         found
+    }
+}
+
+fn has_negative_zero(json: &Json) -> bool {
+    match json {
+        Json::Array(items) => items.iter().any(has_negative_zero),
+        Json::Object(fields) => fields.values().any(has_negative_zero),
+        Json::String(text) => text.parse().is_ok_and(|it: f64| it == 0.0 && it.is_sign_negative()),
+        _ => json.as_f64().is_some_and(|it| it == 0.0 && it.is_sign_negative()),
     }
 }
 

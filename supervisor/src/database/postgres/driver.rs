@@ -3,7 +3,7 @@
 use std::{
     env,
     error::Error,
-    fmt, fs,
+    fmt,
     future::poll_fn,
     path::{Path, PathBuf},
     sync::Arc,
@@ -48,11 +48,8 @@ impl Address {
     /// # Errors
     /// Fails if the URL is not valid, or a file cannot be read.
     pub(crate) fn parse(url: &str, password_file: Option<&Path>) -> Result<Self, StoreError> {
-        let password = password_file.map(|file| {
-            let text =
-                fs::read_to_string(file).map_err(|why| format!("cannot read {}: {why}", file.display()))?;
-            Ok(text.trim_end_matches(['\r', '\n']).to_owned())
-        });
+        let password =
+            password_file.map(|file| Ok(crate::input::file(file)?.trim_end_matches(['\r', '\n']).to_owned()));
         let variable = |name: &str| env::var(name).ok().filter(|value| !value.is_empty());
         Self::with(url, password.transpose().map_err(StoreError)?, variable).map_err(StoreError)
     }

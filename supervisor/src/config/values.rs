@@ -1,0 +1,112 @@
+//! Values that people write in more than one way. What is clear is accepted; otherwise the error has the right form.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Deserializer, de::Error as _};
+use toml::Value;
+
+/// What only a shell would understand.
+const SHELL: &[char] = &['|', '&', ';', '<', '>', '(', ')', '$', '`', '*', '?', '~', '#', '\n'];
+
+/// A program and its arguments: a list, or one text that is split as a shell would split it.
+pub(super) fn command<'de, D: Deserializer<'de>, T: From<Vec<String>>>(
+    deserializer: D,
+) -> Result<T, D::Error> {
+    let wrong = "a command is a list of texts, such as [\"python3\", \"app.py\", \"8080\"]";
+    let words = match Value::deserialize(deserializer)? {
+        Value::String(text) if text.contains(SHELL) => {
+            let list = format!("[\"sh\", \"-c\", {text:?}]");
+            return Err(D::Error::custom(format!("a command runs without a shell; for one, write {list}")));
+        }
+        Value::String(text) => shlex::split(&text),
+        Value::Array(words) => words.into_iter().map(plain).collect(),
+        _ => None,
+    };
+    words.map(T::from).ok_or_else(|| D::Error::custom(wrong))
+}
+
+/// A fraction is not clear: 1.10 would become 1.1.
+fn plain(value: Value) -> Option<String> {
+    match value {
+        Value::String(text) => Some(text),
+        Value::Integer(_) | Value::Boolean(_) => Some(value.to_string()),
+        _ => None,
+    }
+}
+
+/// A table of texts, such as `env`. Whole numbers, `true` and `false` need no quotes.
+pub(super) fn texts<'de, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<BTreeMap<String, String>, D::Error> {
+    let text = |(key, value)| match plain(value) {
+        Some(text) => Ok((key, text)),
+        None => Err(D::Error::custom(format!("the value of {key:?} must be a text in quotes"))),
+    };
+    BTreeMap::<String, Value>::deserialize(deserializer)?.into_iter().map(text).collect()
+}
+
+/// A number of bytes, or text with a unit.
+pub(super) fn bytes<'de, D: Deserializer<'de>, T: From<u64>>(deserializer: D) -> Result<T, D::Error> {
+    let value = Value::deserialize(deserializer)?;
+    let bytes = match &value {
+        Value::Integer(bytes) => u64::try_from(*bytes).ok(),
+        Value::Float(bytes) => bytes.to_string().parse().ok(),
+        Value::String(text) => text.parse::<bytesize::ByteSize>().ok().map(|size| size.as_u64()),
+        _ => None,
+    };
+    let wrong =
+        || D::Error::custom(format!("{value} is not a number of bytes such as \"256MiB\" or 1000000"));
+    bytes.map(T::from).ok_or_else(wrong)
+}
+
+/// An address to listen on: `host:port`, also as the URL that callers use.
+pub(super) fn listen<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<String>, D::Error> {
+    let wrong =
+        |_| D::Error::custom("an address has a host and a port, in quotes, such as \"127.0.0.1:7500\"");
+    let text = String::deserialize(deserializer).map_err(wrong)?;
+    Ok(Some(text.strip_prefix("http://").map_or(&*text, |rest| rest.trim_end_matches('/')).to_owned()))
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::config::{NodeFile, read};
+
+    fn node(ward: &str) -> Result<NodeFile, String> {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, format!("listen = 'http://localhost:7500/'\n[[ward]]\nname = 'w'\n{ward}"))
+            .unwrap();
+        read(file.path()).map_err(|error| error.replace(&file.path().display().to_string(), "f"))
+    }
+
+    #[test]
+    fn what_is_clear_is_accepted() {
+        let keys = "command = \"python3 'my app.py'\"\nenv = { PORT = 8080, DEBUG = true }\noutput = { bytes = '256KiB' }";
+        let file = node(&format!("{keys}\nrecycle = {{ memory = 1e9 }}")).unwrap();
+        let ward = &file.ward[0];
+        assert_eq!(
+            (file.listen.as_deref(), ward.command.join("|")),
+            (Some("localhost:7500"), "python3|my app.py".into())
+        );
+        assert_eq!((&*ward.env["PORT"], &*ward.env["DEBUG"], ward.output.bytes), ("8080", "true", 256 << 10));
+        assert_eq!(ward.recycle.unwrap().memory, Some(1_000_000_000));
+    }
+
+    #[test]
+    fn otherwise_the_key_and_the_right_form_are_named() {
+        for (keys, error) in [
+            (
+                "command = 'a | b'",
+                r#"f:4: a command runs without a shell; for one, write ["sh", "-c", "a | b"]"#,
+            ),
+            ("command = 'a'\nenv = { V = 1.10 }", r#"f:5: the value of "V" must be a text in quotes"#),
+            ("command = 'a'\nrecycle = { memory = 1.5 }", "f:5: 1.5 is not a number of bytes such as"),
+            (
+                "command = 'a'\nserve = { port = 9000 }",
+                "f:5: serve: port is true or false; for a fixed port, write",
+            ),
+            ("command = 'a'\noutput = { lines = 'all' }", "f:5: output.lines: invalid type: string"),
+        ] {
+            assert!(node(keys).unwrap_err().starts_with(error), "{:?}", node(keys));
+        }
+    }
+}
