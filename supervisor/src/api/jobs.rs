@@ -298,7 +298,7 @@ impl v1::jobs_server::Jobs for Api {
             let (jobs, change) = (self.jobs()?, checked_change(request.into_inner())?);
             let change = move |store: &mut JobBook| match store.refuse_queues([&change.name])? {
                 Some(why) => Ok(Err(why)),
-                None => store.change_queue(change).map(Ok),
+                None => store.change_queue(change, Utc::now()).map(Ok),
             };
             let changed = jobs.store(change).await?.map_err(SupervisorError::BadJob)?;
             self.record(format!("the settings of queue {} have changed", changed.name), String::new()).await;

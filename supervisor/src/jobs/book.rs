@@ -61,6 +61,9 @@ const CONNECTING: chrono::TimeDelta = chrono::TimeDelta::seconds(5);
 
 const REPLACED: &str = "a later job with its key replaces it";
 
+/// Why a job waits. This also tells it from one that was added for later.
+const OVER_KEY_RATE: &str = "its key has used up its rate";
+
 const REPLY_LOST: &str = "it was carried out, but its node no longer had the reply";
 
 /// The process of a node: its name and its boot ID.
@@ -394,5 +397,8 @@ fn ready(job: &v1::Job, now: DateTime<Utc>) -> Option<i64> {
 
 fn end(job: &mut v1::Job, state: JobState, now: DateTime<Utc>) {
     job.set_state(state);
+    if job.why == OVER_KEY_RATE {
+        job.why.clear();
+    }
     (job.due_at, job.ended_at) = (None, Some(timestamp(now)));
 }

@@ -20,6 +20,9 @@ pub(crate) const UNSURE: &str = "nobody knows whether it was carried out, and it
 
 const LONGEST_PAUSE: Duration = Duration::from_secs(600);
 
+/// A handler may ask for a longer pause, up to this.
+const LONGEST_HINT: Duration = Duration::from_secs(30 * 86_400);
+
 /// A job that has failed so often is dead.
 pub(crate) const MOST_FAILURES: u32 = 10;
 
@@ -89,8 +92,8 @@ fn back_off(job: &v1::Job, counts: bool, hint: Option<Duration>, random: f64) ->
         return After::Never(format!("it has failed {failures} times"));
     }
     let doubled = FIRST_PAUSE.saturating_mul(1 << failures.saturating_sub(1));
-    let pause = hint.unwrap_or_default().max(doubled).min(LONGEST_PAUSE).mul_f64(1.0 + random / 2.0);
-    After::Again { pause, counts }
+    let least = hint.unwrap_or_default().min(LONGEST_HINT).max(doubled.min(LONGEST_PAUSE));
+    After::Again { pause: least + least.min(LONGEST_PAUSE).mul_f64(random / 2.0), counts }
 }
 
 #[cfg(test)]
@@ -112,6 +115,15 @@ mod tests {
         assert_eq!(pauses[..3], [again(1), again(2), again(4)]);
         assert_eq!(pauses[8], again(256));
         assert_eq!(pauses[9], After::Never("it has failed 10 times".into()));
+    }
+
+    #[test]
+    fn a_handler_gets_the_pause_that_it_asks_for() {
+        let pause = |hint, random| back_off(&v1::Job::default(), true, Some(hint), random);
+        let again = |pause| After::Again { pause, counts: true };
+        let hour = Duration::from_secs(3_600);
+        assert_eq!([pause(hour, 0.0), pause(hour, 1.0)], [again(hour), again(hour + LONGEST_PAUSE / 2)]);
+        assert_eq!(pause(Duration::MAX, 0.0), again(LONGEST_HINT));
     }
 
     #[test]

@@ -47,6 +47,9 @@ const FIRST: &str = runnable!("ready");
 
 const DUE: &str = "SELECT body FROM job WHERE due <= ?1 ORDER BY due, number LIMIT ?2";
 
+const DELAYED: &str = "SELECT body, number FROM job WHERE queue = ?1 AND state = ?2 AND number > ?3
+    AND due IS NOT NULL AND key IS NOT NULL ORDER BY number LIMIT ?4";
+
 const OLDEST: &str =
     "SELECT min(ready) FROM job WHERE queue = ?1 AND service = ?2 AND priority = ?3 AND ready IS NOT NULL";
 
@@ -208,6 +211,20 @@ impl Store for SqlJobs {
         self.db.read()?.value(NEXT, &[])
     }
 
+    fn delayed_with_key(
+        &mut self,
+        queue: &str,
+        after: i64,
+        limit: usize,
+    ) -> Result<Vec<(i64, v1::Job)>, StoreError> {
+        let numbered = |row: &Row| Ok((row.get(1)?, body(row)?));
+        self.db.read()?.rows(
+            DELAYED,
+            params![queue, JobState::Waiting as i32, after, number(limit)],
+            numbered,
+        )
+    }
+
     fn remove(&mut self, state: JobState, before: Millis, limit: usize) -> Result<usize, StoreError> {
         Ok(self.db.write()?.query(OLD, params![state as i32, before, number(limit)])?.len())
     }
@@ -257,7 +274,7 @@ mod tests {
     #[test]
     fn an_index_serves_each_query() {
         let store = Sqlite::in_memory(&SCHEMA).unwrap();
-        for sql in [READY, FIRST, OLDEST, DUE, NEXT, WITH_KEY.one, HIGHEST, NEWEST, OLD] {
+        for sql in [READY, FIRST, OLDEST, DUE, DELAYED, NEXT, WITH_KEY.one, HIGHEST, NEWEST, OLD] {
             let mut plan = store.db.prepare(&format!("EXPLAIN QUERY PLAN {sql}")).unwrap();
             let nothing = vec![None::<i64>; plan.parameter_count()];
             let steps =

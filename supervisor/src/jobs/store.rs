@@ -70,6 +70,15 @@ pub(crate) trait Store: Send {
 
     fn next_due(&mut self) -> Result<Option<Millis>, StoreError>;
 
+    /// The waiting jobs of a queue that have a key and a `due_at`, each with its number, in the order of their numbers.
+    /// Unlike the other methods, this looks at all that wait.
+    fn delayed_with_key(
+        &mut self,
+        queue: &str,
+        after: i64,
+        limit: usize,
+    ) -> Result<Vec<(i64, v1::Job)>, StoreError>;
+
     /// Removes jobs in this state that ended before a time. Returns how many.
     fn remove(&mut self, state: JobState, before: Millis, limit: usize) -> Result<usize, StoreError>;
 

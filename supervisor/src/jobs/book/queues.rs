@@ -3,9 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use chrono::{DateTime, Utc};
-use wardkeep_proto::{timestamp, v1};
+use wardkeep_proto::{
+    timestamp,
+    v1::{self, JobState},
+};
 
-use super::{JobBook, summary::default_queue};
+use super::{BATCH, JobBook, OVER_KEY_RATE, summary::default_queue};
 use crate::{error::StoreError, jobs::rate::Used};
 
 /// Most queues. Their names are values of a label in metrics.
@@ -43,7 +46,12 @@ impl JobBook {
         if key.is_empty() {
             summary.used_until.insert(queue.to_owned(), until);
         }
-        Ok(Some(Used::new(rate, until, now)))
+        let used = Used::new(rate, until, now);
+        // The period is shorter now, or the clock was set back. The limit fills up from here on.
+        if used.until < until {
+            self.store_used(queue, key, &used)?;
+        }
+        Ok(Some(used))
     }
 
     /// Stores what [`used`](Self::used) returns from now on.
@@ -72,12 +80,34 @@ impl JobBook {
         Ok(later)
     }
 
+    /// Makes the jobs ready that wait for the rate of their key, so that a new rate decides about them.
+    fn release_keys(&mut self, queue: &str, now: DateTime<Utc>) -> Result<(), StoreError> {
+        let mut last = 0;
+        loop {
+            let delayed = self.store.delayed_with_key(queue, last, BATCH)?;
+            let Some((number, _)) = delayed.last() else { return Ok(()) };
+            last = *number;
+            for (_, job) in delayed.into_iter().filter(|(_, job)| job.why == OVER_KEY_RATE) {
+                self.update(
+                    JobState::Waiting,
+                    &v1::Job { due_at: None, why: String::new(), ..job },
+                    now,
+                    None,
+                )?;
+            }
+        }
+    }
+
     /// Changes the settings of a queue. Returns it as it is now.
     pub(crate) fn change_queue(
         &mut self,
         change: v1::ChangeQueueRequest,
+        now: DateTime<Utc>,
     ) -> Result<v1::JobQueue, StoreError> {
         let old = self.summary()?.queue(&change.name);
+        if change.key_rate.is_some() && change.key_rate != old.key_rate {
+            self.release_keys(&old.name, now)?;
+        }
         let rate =
             |new: Option<v1::JobRate>, old| new.map_or(old, |new| Some(new).filter(|new| new.jobs > 0));
         let queue = v1::JobQueue {

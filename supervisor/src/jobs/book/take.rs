@@ -8,7 +8,7 @@ use wardkeep_proto::{
     v1::{self, JobState},
 };
 
-use super::{BATCH, JobBook, Offers, Place, end, key_of, place_of};
+use super::{BATCH, JobBook, OVER_KEY_RATE, Offers, Place, end, key_of, place_of};
 use crate::{
     error::StoreError,
     jobs::{
@@ -94,7 +94,9 @@ impl JobBook {
                 };
                 let later = match least {
                     Some(_) if !self.stopping.iter().any(is_same) => {
-                        self.key_is_over_its_rate(&queue, &owned_key(&job.owner, &job.key), now)?
+                        let later =
+                            self.key_is_over_its_rate(&queue, &owned_key(&job.owner, &job.key), now)?;
+                        later.inspect(|_| OVER_KEY_RATE.clone_into(&mut job.why))
                     }
                     _ => Some(now + SHORT_PAUSE),
                 };
@@ -147,6 +149,7 @@ impl JobBook {
             let before = job.state();
             job.due_at = None;
             if !job.may_run {
+                job.why.clear();
                 job.set_state(JobState::Waiting);
             } else if offers.can_ask_for(&job) {
                 if !job.repeatable {

@@ -31,7 +31,7 @@ fn taken(book: &mut JobBook, at: DateTime<Utc>) -> Vec<v1::Job> {
 }
 
 fn limit(book: &mut JobBook, change: v1::ChangeQueueRequest) {
-    book.change_queue(v1::ChangeQueueRequest { name: "thumbs".into(), ..change }).unwrap();
+    book.change_queue(v1::ChangeQueueRequest { name: "thumbs".into(), ..change }, now()).unwrap();
 }
 
 /// The jobs that are sent to this node.
@@ -191,6 +191,34 @@ fn a_queue_can_be_paused_and_its_rates_hold(store: Box<dyn Store>) {
     assert_eq!(ids(&next(&mut book, 70)), ["e"]);
 }
 
+fn a_new_rate_applies_to_the_jobs_that_wait(store: Box<dyn Store>) {
+    let mut book = JobBook::open(store, now()).unwrap();
+    let rate =
+        |jobs, seconds| Some(v1::JobRate { jobs, per: Some(prost_types::Duration { seconds, nanos: 0 }) });
+    let within_3_s = |book: &mut JobBook| -> Vec<_> {
+        (0..30).flat_map(|tenths| taken(book, now() + TimeDelta::milliseconds(100 * tenths))).collect()
+    };
+    let slow =
+        v1::ChangeQueueRequest { rate: rate(2, 3_600), key_rate: rate(1, 3_600), ..Default::default() };
+    limit(&mut book, slow);
+    for (id, key) in [("a", "k"), ("b", ""), ("c", "")] {
+        add(&mut book, new(id, key));
+    }
+    let first = within_3_s(&mut book);
+    assert_eq!(ids(&first), ["a", "b"]);
+    book.ended(&first[0], &Outcome::Done { reply: Vec::new(), served_by: String::new() }, now()).unwrap();
+    add(&mut book, new("d", "k"));
+    add(
+        &mut book,
+        v1::NewJob { not_before: Some(timestamp(now() + TimeDelta::hours(1))), ..new("later", "l") },
+    );
+    limit(&mut book, v1::ChangeQueueRequest { rate: rate(50, 1), ..Default::default() });
+    assert_eq!(ids(&within_3_s(&mut book)), ["c"]);
+    limit(&mut book, v1::ChangeQueueRequest { key_rate: rate(1, 1), ..Default::default() });
+    let last = within_3_s(&mut book);
+    assert_eq!((ids(&last), last[0].why.as_str()), (vec!["d"], ""));
+}
+
 fn old_jobs_are_removed_and_the_counts_are_right(store: Box<dyn Store>) {
     let mut book = JobBook::open(store, now()).unwrap();
     let (a, b) = (add(&mut book, new("a", "")), add(&mut book, new("b", "")));
@@ -316,6 +344,7 @@ on_every_engine!(
     a_job_whose_reply_is_lost_is_done_and_says_so,
     the_latest_job_with_a_key_wins,
     a_queue_can_be_paused_and_its_rates_hold,
+    a_new_rate_applies_to_the_jobs_that_wait,
     old_jobs_are_removed_and_the_counts_are_right,
     many_jobs_are_written_together_and_a_part_that_fails_leaves_nothing,
     nothing_is_committed_if_the_write_of_an_earlier_part_fails,
