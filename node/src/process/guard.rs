@@ -263,6 +263,16 @@ impl Group {
         let _ = killpg(self.id, signal);
     }
 
+    /// Returns when only zombies are left of the group. The kernel does not announce that.
+    pub(crate) async fn emptied(&self) {
+        let (id, mut pause) = (self.id, Duration::from_millis(5));
+        let is_alive = move || ProcessStats::take().is_ok_and(|all| all.usage(id.as_raw()).processes > 0);
+        while killpg(id, None).is_ok() && tokio::task::spawn_blocking(is_alive).await.unwrap_or(false) {
+            tokio::time::sleep(pause).await;
+            pause = (2 * pause).min(Duration::from_millis(200));
+        }
+    }
+
     /// Sends a signal to the program itself. Do not call it after the program was reaped: its PID may then
     /// belong to another process.
     pub(crate) fn signal_leader(&self, signal: Signal) {

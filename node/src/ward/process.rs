@@ -181,11 +181,19 @@ impl Running<'_> {
         }
         let mut by = Instant::now().checked_add(grace);
         let mut more_orders = true;
+        let (child, group) = (&mut self.child, &self.group);
+        let mut ended = Box::pin(async move {
+            drop(child.wait().await);
+            // A start script ends at once. The program that it has started has got the signal, too.
+            if !program.stops_children {
+                group.emptied().await;
+            }
+        });
         let ended_well = loop {
             tokio::select! {
-                _ = self.child.wait() => break true,
+                () = &mut ended => break true,
                 () = &mut output => {}
-                messages = next_messages(&mut self.socket, &self.group) => for message in messages {
+                messages = next_messages(&mut self.socket, group) => for message in messages {
                     match message {
                         Message::Extend(time) => by = by.map(|by| extended(by, time)),
                         Message::Status(text) => incarnation.set_status(format!("stopping; {text}")),
@@ -200,6 +208,7 @@ impl Running<'_> {
                 () = sleep_until(by.unwrap_or_else(Instant::now)), if by.is_some() => break false,
             }
         };
+        drop(ended);
         // Kills what is left of the group, including the program if its grace is over.
         self.group.signal(Signal::SIGKILL);
         if ended_well || timeout(REAP_TIMEOUT, self.child.wait()).await.is_ok() {
