@@ -83,6 +83,18 @@ pub(crate) fn held() -> Vec<(String, Held)> {
     std::env::var(HELD_VARIABLE).map(|text| read_held(&text, std::process::id())).unwrap_or_default()
 }
 
+/// The path by which this program was started, with its symbolic links: they may lead to a new release by the time of
+/// the restart. The first argument is only a convention, so it must lead to the `real` file.
+fn started_as(real: PathBuf) -> PathBuf {
+    let first = PathBuf::from(std::env::args_os().next().unwrap_or_default());
+    let folders = match std::env::var_os("PATH") {
+        Some(path) if first.components().count() == 1 => std::env::split_paths(&path).collect(),
+        _ => vec![PathBuf::new()],
+    };
+    let mut paths = folders.into_iter().filter_map(|folder| std::path::absolute(folder.join(&first)).ok());
+    paths.find(|path| path.canonicalize().is_ok_and(|it| it == real)).unwrap_or(real)
+}
+
 impl Plan {
     /// Remembers how this process was started.
     ///
@@ -90,7 +102,7 @@ impl Plan {
     /// Fails if the path of the program is unknown.
     pub(crate) fn new(listener: TcpListener, check: Option<&'static str>) -> std::io::Result<Self> {
         // The path, not the open file: if the program has been upgraded by then, the new version starts.
-        let program = std::env::current_exe()?;
+        let program = started_as(std::env::current_exe()?);
         Ok(Self { program, args: std::env::args_os().skip(1).collect(), listener: Some(listener), check })
     }
 

@@ -170,7 +170,14 @@ fn describe(node: &Node, fleet: &Fleet) -> String {
 fn effect(action: Action, outcome: &NodeOutcome) -> Result<String, Failure> {
     let info = |node: &Node| node.info.clone().unwrap_or_default();
     let done = match (action, &outcome.before, &outcome.after) {
-        (Action::Restart, Some(before), Some(after)) => return restarted(&info(before), &info(after)),
+        (Action::Restart, Some(before), Some(after)) => {
+            let ended = if before.draining && !after.draining {
+                "; its drain has ended, so it takes calls again"
+            } else {
+                ""
+            };
+            return Ok(restarted(&info(before), &info(after))? + ended);
+        }
         (Action::Forget, _, None) => "forgotten",
         (Action::Drain, _, Some(after)) if after.draining => "drained",
         (Action::Undrain, _, Some(after)) if !after.draining => "back in service",
