@@ -80,7 +80,7 @@ impl ControlLoop {
             }
             Some(Kind::ApplyConfig(apply)) => self.begin_apply(id, apply.dry_run),
             Some(Kind::RestartNode(restart)) => {
-                let drain = wire::to_duration(restart.drain_timeout).unwrap_or(Duration::from_secs(10));
+                let drain = wire::to_duration(restart.drain_timeout).unwrap_or_else(|| self.time_to_stop());
                 self.begin_restart_check(id, drain);
                 return None;
             }

@@ -12,6 +12,11 @@ use crate::control::{ControlLoop, GOODBYE_TIMEOUT, SERVER_STOP_TIMEOUT, SessionE
 const EXTRA_STOP_TIME: Duration = Duration::from_secs(10);
 
 impl ControlLoop {
+    /// How long all wards together may take to stop, unless an operator says otherwise.
+    pub(crate) fn time_to_stop(&self) -> Duration {
+        self.setup.host.longest_grace().saturating_add(EXTRA_STOP_TIME)
+    }
+
     /// Drains the node, asks clients to disconnect, says goodbye to the supervisor, stops all wards in
     /// reverse order and ends the server. Before a restart in place, `grace` is the time for all wards
     /// together.
@@ -19,13 +24,13 @@ impl ControlLoop {
         self.drain(true).await;
         self.setup.ending.leave();
         self.setup.leadership.resign();
-        // Before the wards stop, so that the supervisor does not take their ends for failures.
-        self.send(Up::Goodbye(v1::Goodbye { restarting: grace.is_some() }));
-        self.pending_actions.clear();
         // The wards share one budget: each gets what is left of it. If the node shuts down for good, a ward
         // also gets no more than its own grace.
-        let patience =
-            grace.unwrap_or_else(|| self.setup.host.longest_grace().saturating_add(EXTRA_STOP_TIME));
+        let patience = grace.unwrap_or_else(|| self.time_to_stop());
+        // Before the wards stop, so that the supervisor does not take their ends for failures.
+        let stops_within = Some(wardkeep_proto::duration(patience));
+        self.send(Up::Goodbye(v1::Goodbye { restarting: grace.is_some(), stops_within }));
+        self.pending_actions.clear();
         let by = Instant::now().checked_add(patience);
         let mut sweep = sweep_timer();
         for slot in self.setup.host.stop_order(&self.setup.leadership.groups) {

@@ -289,7 +289,9 @@ async fn a_leaving_node_says_goodbye_and_starts_nothing_more() {
         node.running("slow", 1).await;
         let mut session = supervisor.attended(&node, 1, LONG).await;
         node.run.tell_to_stop();
-        session.find(|up| matches!(up, Up::Goodbye(v1::Goodbye { restarting: false })).then_some(())).await;
+        session
+            .find(|up| matches!(up, Up::Goodbye(v1::Goodbye { restarting: false, .. })).then_some(()))
+            .await;
         assert_eq!(session.command(1, start_after(1)).await.unwrap_err().reason(), "NO_MANDATE");
         // The node still sends reports.
         session.report().await;

@@ -50,7 +50,7 @@ async fn a_node_restarts_in_place_and_refuses_no_connection_meanwhile() {
             let drain_timeout = Some(duration(Duration::from_millis(500)));
             session.command(epoch, Kind::RestartNode(v1::RestartNode { drain_timeout })).await.unwrap();
             session
-                .find(|up| matches!(up, Up::Goodbye(v1::Goodbye { restarting: true })).then_some(()))
+                .find(|up| matches!(up, Up::Goodbye(v1::Goodbye { restarting: true, .. })).then_some(()))
                 .await;
             session.closed().await;
             drop(session);

@@ -11,6 +11,14 @@ use crate::{
 };
 
 impl Steward {
+    /// Gives a node that is about to leave this much more time to come back, because its wards finish their work first.
+    /// Call it before the step in which it leaves.
+    pub fn expect_stop(&mut self, node: &str, within: Duration) {
+        if let Some(node) = self.nodes.get_mut(node) {
+            node.stops_within = within;
+        }
+    }
+
     pub(crate) fn detach(&mut self, name: &NodeName, departure: Departure) {
         let active_now = self.active_now();
         let Some(node) = self.node_mut(name).filter(|node| node.attached) else { return };

@@ -14,6 +14,8 @@ pub(crate) struct Node {
     pub(crate) attached: bool,
     /// When the node left on purpose (active).
     pub(crate) left: Option<Time>,
+    /// How long it may then take to stop its wards.
+    pub(crate) stops_within: Duration,
     /// Whether it left for good.
     pub(crate) for_good: bool,
     /// The node was connected to the previous steward.
@@ -62,7 +64,7 @@ impl Node {
     /// Records that a session began.
     pub(crate) fn begin(&mut self, boot: u128, now: Time, active_now: Time) {
         (self.boot, self.attached, self.left, self.exited) = (boot, true, None, false);
-        self.for_good = false;
+        (self.for_good, self.stops_within) = (false, Duration::ZERO);
         (self.heard, self.heard_active, self.reported) = (Some(now), active_now, active_now);
         self.lag = Duration::ZERO;
         self.detector.restarted();
@@ -84,7 +86,8 @@ impl Node {
 
     /// When the node must be back (active), if it left on purpose and is expected to return.
     pub(crate) fn back_by(&self) -> Option<Time> {
-        self.left.filter(|_| !self.is_gone()).map(|left| left.saturating_add(GOODBYE_PATIENCE))
+        let patience = self.stops_within.saturating_add(GOODBYE_PATIENCE);
+        self.left.filter(|_| !self.is_gone()).map(|left| left.saturating_add(patience))
     }
 }
 
@@ -122,7 +125,7 @@ impl Launch {
     }
 }
 
-/// How long a node that left on purpose may take to come back. After that it counts as unreachable.
+/// How long a node that left on purpose may take to come back, once it has stopped its wards. After that it counts as unreachable.
 pub const GOODBYE_PATIENCE: Duration = Duration::from_secs(10);
 
 /// A node restart that has been requested.

@@ -337,6 +337,17 @@ fn a_node_that_leaves_to_restart_is_unreachable_only_if_it_stays_away() {
     assert_eq!(world.verdict("n"), Verdict::Unreachable);
 }
 
+#[test]
+fn a_node_that_leaves_has_the_time_that_its_wards_were_granted() {
+    let mut world = one(WardSpec::new("a"));
+    world.steward.expect_stop("n", ms(30_000));
+    world.disconnect("n", true);
+    world.run(ms(30_000) + GOODBYE_PATIENCE - ms(1));
+    assert_eq!(world.verdict("n"), Verdict::Healthy);
+    world.run(ms(2));
+    assert_eq!(world.verdict("n"), Verdict::Unreachable);
+}
+
 fn nodes(steward: &Steward) -> Vec<(String, Verdict)> {
     steward.nodes().map(|node| (node.name.to_string(), node.verdict)).collect()
 }

@@ -189,7 +189,9 @@ impl Fleet {
             }
             Action::RestartNode { node, cause } => {
                 self.outbox.intend(self.intent(CommandKind::RestartNode, &node, &cause));
-                let kind = command::Kind::RestartNode(v1::RestartNode { drain_timeout: None });
+                // The steward waits only so long for the node.
+                let drain_timeout = Some(duration(Duration::from_secs(10)));
+                let kind = command::Kind::RestartNode(v1::RestartNode { drain_timeout });
                 self.command(&node, kind, &cause);
             }
             Action::Launch { node, cause } => {

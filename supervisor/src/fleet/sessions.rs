@@ -238,7 +238,8 @@ impl Fleet {
                 self.outbox.settle(&name, "", Lane::Drain, text);
                 self.record_event(v1::EventKind::NodeDraining, &name, text.to_owned(), "");
             }
-            Up::Goodbye(v1::Goodbye { restarting }) => {
+            Up::Goodbye(v1::Goodbye { restarting, stops_within }) => {
+                self.steward.expect_stop(&name, wire::to_duration(stops_within).unwrap_or_default());
                 self.end_session(&name);
                 if let Some(record) = self.nodes.get_mut(&name) {
                     (record.lost_at, record.left) = (None, !restarting);

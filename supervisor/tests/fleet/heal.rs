@@ -152,7 +152,7 @@ async fn a_lost_connection_is_distinguished_from_a_goodbye() {
         // The same boot connects again: nothing is restarted.
         let (mut fake, _) = FakeNode::attend(&sup, first).await.unwrap();
         assert_eq!(events.says("connected again").await.kind(), EventKind::NodeAttended);
-        fake.send(Up::Goodbye(v1::Goodbye { restarting: true })).await;
+        fake.send(Up::Goodbye(v1::Goodbye { restarting: true, stops_within: None })).await;
         assert_eq!(events.kind(EventKind::NodeLeft).await.text, "left");
         assert!(fake.end().await.is_none());
         let gone = sup.node("n", |n| !n.attending).await;

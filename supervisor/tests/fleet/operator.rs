@@ -163,7 +163,7 @@ async fn a_node_restart_is_confirmed_by_the_new_boot() {
         let asked = tokio::task::spawn(async move { operator.restart_node(request).await });
         let Some(Kind::RestartNode(restart)) = fake.command().await.kind else { panic!("not a restart") };
         assert_eq!(restart.drain_timeout, drain_timeout);
-        fake.send(Up::Goodbye(v1::Goodbye { restarting: true })).await;
+        fake.send(Up::Goodbye(v1::Goodbye { restarting: true, stops_within: None })).await;
         assert!(fake.end().await.is_none());
         assert!(!asked.is_finished());
         let again = hello("n", &[]);

@@ -21,7 +21,7 @@ async fn next(sup: Sup, builder: SupervisorBuilder) -> Sup {
     supervisor(builder).await
 }
 
-const GOODBYE: Up = Up::Goodbye(v1::Goodbye { restarting: false });
+const GOODBYE: Up = Up::Goodbye(v1::Goodbye { restarting: false, stops_within: None });
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lost_node_is_missing_until_it_returns_or_is_forgotten_also_after_a_supervisor_restart() {
@@ -100,7 +100,7 @@ async fn a_node_that_left_has_no_wards_and_is_forgotten_after_a_while() {
         sup.until(|fleet| fleet.nodes.is_empty().then_some(())).await;
         // A node that restarts in place has not left.
         let (node, _) = FakeNode::attend(&sup, hello("n", &["w"])).await.unwrap();
-        node.send(Up::Goodbye(v1::Goodbye { restarting: true })).await;
+        node.send(Up::Goodbye(v1::Goodbye { restarting: true, stops_within: None })).await;
         assert!(!sup.node("n", |node| !node.attending).await.left);
     })
     .await;

@@ -87,7 +87,7 @@ pub enum NodeCommand {
 /// Time limit of a drain.
 #[derive(Args, Clone, Debug, Default)]
 pub struct DrainLimit {
-    /// How long work in progress may take to finish [default: 10s]
+    /// How long work in progress may take to finish [default: the longest grace of a ward, plus 10s]
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     pub drain_timeout: Option<Duration>,
 }
