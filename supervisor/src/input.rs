@@ -212,7 +212,9 @@ mod tests {
 
     fn value(dice: &mut fastrand::Rng, depth: u8) -> Value {
         let text = |dice: &mut fastrand::Rng| -> String {
-            (0..dice.u8(..6)).filter_map(|_| dice.choice("{}[],\"\\\n ü😀a".chars())).collect()
+            (0..dice.u8(..6))
+                .filter_map(|_| dice.choice(["{", "}", "[", "]", ",", "\"", "\\", "\n", " ", "ü", "😀"]))
+                .collect()
         };
         match if depth == 0 { 0 } else { dice.u8(if depth < 3 { 0..4 } else { 2..4 }) } {
             0 => (0..dice.u8(..3)).map(|_| (text(dice), value(dice, depth + 1))).collect(),

@@ -30,6 +30,8 @@ use tokio::{
 };
 use wardkeep_proto::new_id;
 
+use super::ProcessStats;
+
 /// The guard's program. It reads these lines:
 ///
 /// * `? MARK`: a program with this mark is about to start.

@@ -16,6 +16,7 @@ mod error;
 mod exit;
 mod follow;
 mod look;
+mod restarts;
 mod serve;
 mod several_wards;
 mod terminal;

@@ -66,7 +66,12 @@ impl World {
         let now = DateTime::UNIX_EPOCH + chrono::TimeDelta::days(20_000);
         let mut store = JobBook::open(store, now).unwrap();
         let (name, concurrency) = ("q".into(), Some(CONCURRENCY));
-        store.change_queue(v1::ChangeQueueRequest { name, concurrency, ..Default::default() }).unwrap();
+        store
+            .change_queue(
+                v1::ChangeQueueRequest { name, concurrency, ..Default::default() },
+                DateTime::UNIX_EPOCH,
+            )
+            .unwrap();
         Self {
             random: Rng::with_seed(seed),
             now,
