@@ -101,12 +101,15 @@ mod tests {
 
     #[test]
     fn every_double_is_sent_as_it_was_written() {
-        let types = with_explicit_zeros(&DescriptorPool::global()).unwrap();
-        let wanted = types.get_message_by_name("google.protobuf.DoubleValue").unwrap();
+        let types =
+            with_explicit_zeros(&DescriptorPool::decode(wardkeep_proto::FILE_DESCRIPTOR_SET).unwrap())
+                .unwrap();
+        let wanted = types.get_message_by_name("wardkeep.v1.CallResults").unwrap();
         let mut dice = fastrand::Rng::with_seed(1);
         let random = (0..1_000).map(|_| dice.f64() * 200.0 - 100.0);
         for value in [0.999_999_999_999_999_9, -0.0].into_iter().chain(random) {
-            let sent = parse(wanted.clone(), &format!("{value:?}")).unwrap().encode_to_vec();
+            let sent =
+                parse(wanted.clone(), &format!(r#"{{"perSecond": {value:?}}}"#)).unwrap().encode_to_vec();
             assert_eq!(sent[1..], f64::to_le_bytes(value), "{value:?}");
         }
     }
