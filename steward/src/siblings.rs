@@ -202,8 +202,8 @@ enum Finding {
     Nothing,
 }
 
-/// Members that do the same work, and what their calls say about them. See the [module](self). Pure: the same calls
-/// at the same times give the same standings.
+/// Members that do the same work, and what their calls say about them. Pure: the same calls at the same times give
+/// the same standings.
 #[derive(Debug)]
 pub struct Siblings<K> {
     tolerated: f64,
