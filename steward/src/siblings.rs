@@ -42,7 +42,7 @@ const WARM_UP: Duration = Duration::from_secs(60);
 /// A replacement that is convicted within this time is not replaced again.
 const HEIR_FOR: Duration = Duration::from_secs(600);
 
-/// A suspicion ends after this many calls without a conviction, or this long after the last bad call.
+/// A suspicion ends after this many calls without proof, or this long after the last bad call.
 const MAX_TRIAL_CALLS: f64 = 300.0;
 const MAX_TRIAL: Duration = Duration::from_secs(15 * 60);
 
@@ -372,16 +372,13 @@ impl<K: Clone + Ord> Siblings<K> {
             Finding::Shared => true,
             Finding::Nothing => own.calls * accused >= 16.0,
         };
+        let is_proven = matches!(finding, Finding::Worse(evidence, g) if evidence.own.0 as f64 >= CONVICTION.0 && g >= CONVICTION.1);
         match finding {
-            Finding::Worse(evidence, g)
-                if evidence.own.0 as f64 >= CONVICTION.0
-                    && g >= CONVICTION.1
-                    && self.is_ripe(now, suspect, trial) =>
-            {
+            Finding::Worse(evidence, _) if is_proven && self.is_ripe(now, suspect, trial) => {
                 self.trials.insert(suspect.clone(), Trial::new(now, evidence, true));
             }
             _ if is_cleared
-                || own.calls >= MAX_TRIAL_CALLS
+                || own.calls >= MAX_TRIAL_CALLS && !is_proven
                 || now.saturating_sub(trial.last_bad) > MAX_TRIAL =>
             {
                 if matches!(finding, Finding::Shared) {

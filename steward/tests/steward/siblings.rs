@@ -212,6 +212,21 @@ fn a_replacement_that_is_as_bad_is_not_replaced_until_it_has_been_well() {
 }
 
 #[test]
+fn a_broken_member_is_convicted_however_many_calls_it_gets() {
+    for rate in [10, 100, 1_000, 100_000] {
+        let mut siblings = Siblings::default();
+        for second in 0..20 {
+            let (now, failures) = (Duration::from_secs(second), if second < 10 { 0 } else { rate });
+            (0..3).for_each(|member| {
+                siblings.called(now, &member, "/s/Get", rate, failures * u64::from(member == 2))
+            });
+            siblings.judge(now);
+        }
+        assert!(matches!(siblings.standing(&2), Standing::Convicted(_)), "{rate} calls a second");
+    }
+}
+
+#[test]
 fn half_of_the_members_can_be_convicted_but_not_most_and_none_that_may_fail() {
     let convicted = |broken: &[usize], tolerated| {
         let mut siblings = Siblings::default();
