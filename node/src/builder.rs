@@ -401,8 +401,7 @@ impl NodeBuilder {
     /// Moves each ward behind those that it starts after.
     fn sort_wards(&mut self) -> Result<(), rules::OrderError> {
         let wards: Vec<_> = self.wards.iter().collect();
-        rules::check_names(&wards)?;
-        let order = rules::start_order(&wards, &self.groups)?;
+        let order = rules::checked_order(&wards, &self.groups)?;
         if !order.is_sorted() {
             self.wards = order.into_iter().map(|position| wards[position].clone()).collect();
         }

@@ -26,8 +26,7 @@ impl NodeConfig {
     /// Fails if a ward names one that is not there, or if wards would wait for each other.
     pub fn check_order(&self) -> Result<(), OrderError> {
         let wards: Vec<_> = self.wards.iter().collect();
-        rules::check_names(&wards)?;
-        rules::start_order(&wards, &self.groups).map(drop)
+        rules::checked_order(&wards, &self.groups).map(drop)
     }
 }
 

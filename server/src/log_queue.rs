@@ -103,7 +103,7 @@ struct State {
     /// Set while a line is being written. It is no longer in `lines`.
     writing_since: Option<Instant>,
     dropped: u64,
-    /// How many of the dropped lines the log has told of.
+    /// How many of the dropped lines have been reported in the log.
     told: u64,
 }
 
@@ -189,7 +189,7 @@ fn write_whole(to: &mut impl Write, mut rest: &[u8]) -> bool {
 mod tests {
     use super::*;
 
-    /// Writes all that is in the queue, with `[N]` where it tells of dropped lines.
+    /// Writes the whole queue. `[N]` stands for the message that N lines were dropped.
     fn drain(queue: &Queue, to: &mut impl Write) {
         while queue.state().is_busy() {
             queue.write_next(to, |dropped| queue.push(format!("[{dropped}]").as_bytes()));

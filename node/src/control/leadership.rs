@@ -121,8 +121,7 @@ impl Leadership {
 
     /// If the node's own steward will try a quarantined ward again: the tries so far, and the time until the next.
     pub(crate) fn next_try(&self, ward: &WardId, now: Duration) -> Option<(u32, Duration)> {
-        let retry = self.own()?.retry(ward)?;
-        Some((retry.tries, retry.due?.saturating_sub(now)))
+        self.own()?.next_try(ward, now)
     }
 
     /// Whether the node's own steward lets the start of this ward wait for another.

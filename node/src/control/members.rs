@@ -30,6 +30,14 @@ pub(crate) fn check_ward(ward: &Ward) -> Result<(), String> {
 }
 
 impl ControlLoop {
+    /// Adds a single ward, if it fits into the start order. `config apply` checks the order of its whole file instead.
+    pub(crate) async fn add_in_order(&mut self, ward: Ward) -> Result<(), Error> {
+        if !ward.rules.after.is_empty() {
+            self.check_order(std::slice::from_ref(&ward), &[], &self.setup.leadership.groups)?;
+        }
+        self.add_ward(ward).await
+    }
+
     /// Adds a ward and tells the steward in charge, which starts it.
     pub(crate) async fn add_ward(&mut self, ward: Ward) -> Result<(), Error> {
         self.check(&ward)?;
@@ -71,7 +79,7 @@ impl ControlLoop {
             self.setup.host.routes().map(|(ward, _)| ward).filter(|old| !removed.contains(&old.name()));
         let mut wards: Vec<_> = staying.map(|old| described(old).map_or(old, |at| &new[at])).collect();
         wards.extend(new.iter().filter(|ward| self.setup.host.slot(ward.name()).is_none()));
-        let checked = rules::check_names(&wards).and_then(|()| rules::start_order(&wards, groups));
+        let checked = rules::checked_order(&wards, groups);
         checked.map(drop).map_err(|error| NodeError::Misconfigured(error.what).into())
     }
 

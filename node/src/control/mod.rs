@@ -182,19 +182,7 @@ impl ControlLoop {
                 let _ = answer.send(Ok(()));
             }
             OwnerRequest::Add(ward, answer) => {
-                let in_order = match ward.rules.after.is_empty() {
-                    true => Ok(()),
-                    false => {
-                        self.check_order(std::slice::from_ref(&ward), &[], &self.setup.leadership.groups)
-                    }
-                };
-                let _ = answer.send(
-                    async {
-                        in_order?;
-                        self.add_ward(*ward).await
-                    }
-                    .await,
-                );
+                let _ = answer.send(self.add_in_order(*ward).await);
             }
             OwnerRequest::Remove(ward, answer) => self.remove(&ward, answer),
             OwnerRequest::Reload => self.reload(),

@@ -86,7 +86,7 @@ pub(crate) struct NextTry {
 
 impl NextTry {
     pub(crate) fn new(tries: u32, after: Duration) -> Self {
-        Self { tries, at: Instant::now() + after.min(Duration::from_secs(300)) }
+        Self { tries, at: Instant::now() + after.min(Retry::LONGEST_PAUSE) }
     }
 
     /// For a steward whose clock shows `now`.

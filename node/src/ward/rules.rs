@@ -68,8 +68,8 @@ pub struct OrderError {
     pub what: String,
 }
 
-/// Checks that each `after` names one of these wards, or a ward of another node.
-pub(crate) fn check_names(wards: &[&Ward]) -> Result<(), OrderError> {
+/// Like [`start_order`], and also checks that each `after` names one of these wards, or a ward of another node.
+pub(crate) fn checked_order(wards: &[&Ward], groups: &[GroupSpec]) -> Result<Vec<usize>, OrderError> {
     for (position, ward) in wards.iter().enumerate() {
         if let Some(name) =
             ward.rules.after_here().find(|name| !wards.iter().any(|other| other.name() == *name))
@@ -80,7 +80,7 @@ pub(crate) fn check_names(wards: &[&Ward]) -> Result<(), OrderError> {
             return Err(OrderError { ward: position, what });
         }
     }
-    Ok(())
+    start_order(wards, groups)
 }
 
 /// The positions of the wards in start order: as they are listed, except that each follows those that it names.
@@ -155,8 +155,7 @@ mod tests {
         let wards: Vec<Ward> = wards.into_iter().map(Into::into).collect();
         let wards: Vec<_> = wards.iter().collect();
         let groups = [GroupSpec { strategy: Strategy::RestForOne, ..GroupSpec::new("g") }];
-        let order =
-            check_names(&wards).and_then(|()| start_order(&wards, &groups)).map_err(|error| error.what)?;
+        let order = checked_order(&wards, &groups).map_err(|error| error.what)?;
         Ok(order.into_iter().map(|position| wards[position].name()).collect::<Vec<_>>().join(" "))
     }
 

@@ -3,7 +3,7 @@
 use std::{sync::atomic::Ordering::SeqCst, time::Duration};
 
 use wardkeep_proto::Error;
-use wardkeep_steward::Phase;
+use wardkeep_steward::{Phase, Retry};
 
 use crate::{
     reexec::Held,
@@ -13,9 +13,6 @@ use crate::{
 
 /// How far the age of work at the last sweep may be behind the age that the steward has computed.
 const SWEEP_LAG: Duration = Duration::from_millis(150);
-
-/// After a restart in place, the tries of a quarantined ward begin again with this pause.
-const FIRST_TRY_AFTER: Duration = Duration::from_secs(10);
 
 impl WardTable {
     /// Stops the copies that still wait for the next incarnation of their ward.
@@ -144,11 +141,11 @@ impl WardTable {
         held.map(|hosted| (hosted.ward.name().to_owned(), why(hosted))).collect()
     }
 
-    /// Restores the held wards after a restart in place.
+    /// Restores the held wards after a restart in place. Their tries begin again.
     pub(crate) fn hold_as_before(&mut self, held: &[(String, Held)]) {
         for (name, why) in held {
             if let Some(slot) = self.slot(name) {
-                let retry = (*why == Held::UntilTried).then(|| NextTry::new(0, FIRST_TRY_AFTER));
+                let retry = (*why == Held::UntilTried).then(|| NextTry::new(0, Retry::FIRST_PAUSE));
                 // Cannot fail: no ward has started yet.
                 let _ = self.hold(slot, 0, *why != Held::Stopped, retry);
             }

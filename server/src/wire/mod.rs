@@ -104,7 +104,8 @@ pub fn retry_message(retry: steward::Retry, now: Duration) -> v1::Retry {
 /// Converts tries for the steward. `sent` is the current time of the sender's wall clock.
 pub fn retry(retry: &v1::Retry, sent: DateTime<Utc>, now: Duration) -> steward::Retry {
     // No pause is longer, whatever has happened to the clocks.
-    let left = |at: DateTime<Utc>| (at - sent).to_std().unwrap_or_default().min(Duration::from_secs(300));
+    let left =
+        |at: DateTime<Utc>| (at - sent).to_std().unwrap_or_default().min(steward::Retry::LONGEST_PAUSE);
     steward::Retry { tries: retry.tries, due: date(retry.next_at).map(|at| now + left(at)) }
 }
 

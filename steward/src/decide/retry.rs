@@ -43,7 +43,13 @@ impl Steward {
         (is_quarantined(ward) || retry.due.is_none() && ward.intent == Intent::Up).then_some(retry)
     }
 
-    /// The same for a group.
+    /// If a quarantined ward will be tried again: the tries so far, and the time from `now` until the next.
+    pub fn next_try(&self, id: &WardId, now: Time) -> Option<(u32, Duration)> {
+        let retry = self.retry(id)?;
+        Some((retry.tries, retry.due?.saturating_sub(now)))
+    }
+
+    /// Like [`retry`](Self::retry), for a group.
     pub fn group_retry(&self, name: &str) -> Option<Retry> {
         let group = self.groups.get(name).filter(|group| group.parent.is_none())?;
         let retry = self.retry_of(&Member::Group(group.spec.name.clone()))?;
@@ -67,13 +73,6 @@ impl Steward {
     fn outermost(&self, id: &WardId) -> Member {
         let group = self.groups_of(id).last();
         group.map_or_else(|| Member::Ward(id.clone()), |group| Member::Group(group.spec.name.clone()))
-    }
-
-    pub(crate) fn wards_of_member(&self, member: &Member) -> Vec<WardId> {
-        match member {
-            Member::Ward(id) => self.wards.contains(id).then(|| id.clone()).into_iter().collect(),
-            Member::Group(name) => self.wards_in(name),
-        }
     }
 
     fn may_retry(&self, unit: &Member) -> bool {

@@ -183,11 +183,14 @@ impl Steward {
 
     /// All wards of a group and of groups nested in it, in start order.
     pub(crate) fn wards_in(&self, name: &str) -> Vec<WardId> {
-        let wards = |member| match member {
-            Member::Ward(id) => vec![id],
-            Member::Group(name) => self.wards_in(&name),
-        };
-        self.members(name).into_iter().flat_map(wards).collect()
+        self.members(name).iter().flat_map(|member| self.wards_of_member(member)).collect()
+    }
+
+    pub(crate) fn wards_of_member(&self, member: &Member) -> Vec<WardId> {
+        match member {
+            Member::Ward(id) => self.wards.contains(id).then(|| id.clone()).into_iter().collect(),
+            Member::Group(name) => self.wards_in(name),
+        }
     }
 
     pub(crate) fn place(&self, id: &WardId) -> Place {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::{
     timing::{NEVER, Nanos, nanos},
-    types::{Backoff, Time},
+    types::{Backoff, Retry, Time},
 };
 
 /// How many failures in a row there were, and when the last restart was due.
@@ -59,7 +59,7 @@ impl Streak {
 /// The pause before the next try of something that is quarantined: 10 s, doubled with each of the `tries` so far.
 /// Jitter adds up to a quarter, which makes the longest pause 5 minutes.
 pub(crate) fn retry_pause(tries: u32, seed: u64, salt: &str) -> Duration {
-    let least = Duration::from_secs((10 << tries.min(5)).min(240));
+    let least = (Retry::FIRST_PAUSE * (1 << tries.min(5))).min(Retry::LONGEST_PAUSE * 4 / 5);
     least + least / 2 - jitter(least / 2, mix(seed ^ hash(salt) ^ u64::from(tries)))
 }
 

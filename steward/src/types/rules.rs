@@ -1,6 +1,6 @@
 //! Start order, and tries after a quarantine.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use crate::types::{Time, WardId};
 
@@ -33,4 +33,12 @@ pub struct Retry {
     pub tries: u32,
     /// When it is tried next. `None` while a try is under way.
     pub due: Option<Time>,
+}
+
+impl Retry {
+    /// The shortest pause before a try.
+    pub const FIRST_PAUSE: Duration = Duration::from_secs(10);
+
+    /// The longest one, including its jitter.
+    pub const LONGEST_PAUSE: Duration = Duration::from_secs(300);
 }

@@ -10,7 +10,7 @@ fn after(wards: &[WardId]) -> WardRules {
     rules
 }
 
-/// Connects the node `n`. Its ward `db` is not ready before it is told so.
+/// Connects the node `n`. Its ward `db` stays in the phase `Starting` until the test makes it ready.
 fn world(steward: Steward, wards: Vec<WardSpec>) -> World {
     let mut world = World::new(steward).with_node("n", Vec::new());
     let ward = |spec: WardSpec| FakeWard { never_ready: &*spec.name == "db", ..FakeWard::new(spec) };

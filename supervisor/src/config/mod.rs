@@ -17,6 +17,7 @@ use toml::{
     de::{DeTable, DeValue},
 };
 use wardkeep_node::NodeConfig;
+use wardkeep_server::log_queue;
 
 use crate::{
     config::{convert::Invalid, file::Given},
@@ -74,7 +75,11 @@ fn load<F: DeserializeOwned, C>(
 
 /// A daemon reads its file before it has a log.
 fn warn(text: &str) {
-    if tracing::dispatcher::has_been_set() { tracing::warn!("{text}") } else { eprintln!("wardkeep: {text}") }
+    if tracing::dispatcher::has_been_set() {
+        tracing::warn!("{text}")
+    } else {
+        log_queue::write(format!("wardkeep: {text}\n").as_bytes())
+    }
 }
 
 /// Each key whose value is no table, such as `output.lines`, and where that value is. Keys of a `[[ward]]` or another

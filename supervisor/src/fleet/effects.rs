@@ -131,12 +131,6 @@ impl Fleet {
         }
     }
 
-    /// If a quarantined ward will be tried again: the tries so far, and the time until the next.
-    fn next_try(&self, ward: &WardId) -> Option<(u32, Duration)> {
-        let retry = self.steward.retry(ward)?;
-        Some((retry.tries, retry.due?.saturating_sub(self.now())))
-    }
-
     /// Drafts the events, history entries and commands for one action. `latest` is the cause of the latest
     /// note, for actions that have none of their own. `was_up`: whether the ward was up already when its start
     /// was requested.
@@ -163,7 +157,7 @@ impl Fleet {
             }
             Action::Hold { ward, incarnation, quarantined } => {
                 self.outbox.hold(&ward.node, &ward.ward, quarantined);
-                let (tries, after) = self.next_try(&ward).unzip();
+                let (tries, after) = self.steward.next_try(&ward, self.now()).unzip();
                 let (tries, retry_after) = (tries.unwrap_or_default(), after.map(duration));
                 let hold =
                     v1::HoldWard { incarnation, quarantined, tries, retry_after, ..Default::default() };
@@ -207,7 +201,7 @@ impl Fleet {
             self.stalls.add(ward.clone());
         }
         let now = self.now();
-        let next_try = note.ward.as_ref().and_then(|ward| self.next_try(ward));
+        let next_try = note.ward.as_ref().and_then(|ward| self.steward.next_try(ward, now));
         let mut event = event_text::event_with_retry(note, next_try.map(|(_, after)| after));
         let error = event.error.as_ref().map(|error| error.id.as_str());
         let place = place(&event.node, &event.ward);

@@ -7,7 +7,10 @@ use wardkeep_proto::v1::{Fleet, Group, Node, Ward};
 
 use crate::{
     operator::exit::{Exit, Failure},
-    report::names::{group_name, name_of, path, short_name},
+    report::{
+        format,
+        names::{group_name, name_of, path, short_name},
+    },
 };
 
 /// Minimum Jaro-Winkler similarity of a suggestion.
@@ -137,11 +140,7 @@ pub(crate) fn not_found(
 
 /// Lists the first names, and how many more there are.
 pub(crate) fn list(names: impl IntoIterator<Item = impl Into<String>>) -> String {
-    let mut names: Vec<String> = names.into_iter().map(Into::into).collect();
-    let more = names.len().saturating_sub(MAX_LISTED);
-    names.truncate(MAX_LISTED);
-    let shown = names.join(", ");
-    if more > 0 { format!("{shown} and {more} more") } else { shown }
+    format::list(names, MAX_LISTED)
 }
 
 #[cfg(test)]

@@ -99,6 +99,15 @@ pub(crate) fn refusal(calls: &CallLoad, now: DateTime<Utc>) -> Option<String> {
     Some(format!("refuses {share}% of its calls for {since}: {}", calls.refused_why))
 }
 
+/// "a, b, c and 4 more": the first names, up to `most`, and how many more there are.
+pub(crate) fn list(names: impl IntoIterator<Item = impl Into<String>>, most: usize) -> String {
+    let mut names: Vec<String> = names.into_iter().map(Into::into).collect();
+    let more = names.len().saturating_sub(most);
+    names.truncate(most);
+    let shown = names.join(", ");
+    if more > 0 { format!("{shown} and {more} more") } else { shown }
+}
+
 /// If a duration has the unit `M`, which is easily taken for minutes: what it means, and what to write instead.
 pub(crate) fn capital_m(duration: &str) -> Option<String> {
     let has_it = duration.split(|c: char| !c.is_alphabetic()).any(|unit| unit == "M");

@@ -13,7 +13,7 @@ use wardkeep_server::{
 };
 
 use crate::report::{
-    format::{count, id_prefix, rough, some},
+    format::{count, id_prefix, list, rough, some},
     names::short_name,
 };
 
@@ -116,16 +116,6 @@ fn latency(time: Duration) -> String {
     }
 }
 
-/// "a, b, c and 4 more".
-fn list<T: AsRef<str>>(names: impl IntoIterator<Item = T>, between: &str) -> String {
-    let names: Vec<_> = names.into_iter().collect();
-    let shown: Vec<_> = names.iter().take(MAX_NAMED).map(AsRef::as_ref).collect();
-    match names.len() - shown.len() {
-        0 => shown.join(between),
-        more => format!("{} and {more} more", shown.join(between)),
-    }
-}
-
 /// The value that half of these reach or stay below.
 fn median(values: impl Iterator<Item = f64>) -> Option<f64> {
     let mut values: Vec<_> = values.collect();
@@ -204,14 +194,17 @@ impl<'a> Service<'a> {
         named.dedup();
         let is_all =
             |(ward, it): &(&Ward, &CallResults)| results(ward).is_some_and(|all| std::ptr::eq(all, *it));
-        let to =
-            if failing.iter().any(is_all) { String::new() } else { format!(" to {}", list(named, ", ")) };
+        let to = if failing.iter().any(is_all) {
+            String::new()
+        } else {
+            format!(" to {}", list(named, MAX_NAMED))
+        };
         let mut nodes: Vec<_> = failing.iter().map(|(ward, _)| ward.node.as_str()).collect();
         nodes.dedup();
         let place = match (nodes.len(), self.wards.iter().filter(|ward| is_up(ward)).count()) {
             (1, 1) => format!("node {}", nodes[0]),
             (some, all) if some == all => format!("{some} of {all} nodes"),
-            (some, all) => format!("{some} of {all} nodes ({})", list(nodes, ", ")),
+            (some, all) => format!("{some} of {all} nodes ({})", list(nodes, MAX_NAMED)),
         };
         let error = parts().find_map(|it| it.failure.as_ref());
         let why = error.map(|it| format!(": {} [error {}]", it.what, id_prefix(&it.id))).unwrap_or_default();
@@ -255,8 +248,9 @@ impl<'a> Service<'a> {
             }
         }
         let slow: Vec<_> = slow.into_iter().map(|(node, why)| format!("{node} ({why})")).collect();
-        (!slow.is_empty())
-            .then(|| format!("{} is slow on {}; clients prefer faster nodes", self.name, list(slow, ", ")))
+        (!slow.is_empty()).then(|| {
+            format!("{} is slow on {}; clients prefer faster nodes", self.name, list(slow, MAX_NAMED))
+        })
     }
 }
 

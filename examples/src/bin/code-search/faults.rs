@@ -98,14 +98,8 @@ impl FaultRun<'_> {
         // It never answers, but on a busy machine it takes a moment to reach the ward.
         self.cluster.break_search(&node, Fault::Hang, Duration::from_millis(500)).await?;
         let detected = wait_for_verdict(events, name, "search", Verdict::Stalled, begun).await;
-        let (healed, now) = self.answers_again(&node, begun, |now| now.incarnation > node.incarnation).await;
-        self.close("stall_ward", name, detected, healed, before).await;
-        self.say.line(&format!(
-            "  detected in {} (stall timeout: 1 s), restarted (incarnation {}), answered again after {}",
-            ms(detected),
-            now.map_or(0, |node| node.incarnation),
-            ms(healed)
-        ));
+        let then = self.ward_restarted("stall_ward", &node, begun, detected, before).await;
+        self.say.line(&format!("  detected in {} (stall timeout: 1 s), {then}", ms(detected)));
         Ok(())
     }
 
@@ -123,14 +117,8 @@ impl FaultRun<'_> {
             self.say.line(&format!("  error {} at {at} on {}", error.id(), error.machine()));
         }
         let detected = wait_for_verdict(events, name, "search", Verdict::Crashed, begun).await;
-        let (healed, now) = self.answers_again(&node, begun, |now| now.incarnation > node.incarnation).await;
-        self.close("panic_ward", name, detected, healed, before).await;
-        self.say.line(&format!(
-            "  detected in {}, restarted (incarnation {}), answered again after {}",
-            ms(detected),
-            now.map_or(0, |node| node.incarnation),
-            ms(healed)
-        ));
+        let then = self.ward_restarted("panic_ward", &node, begun, detected, before).await;
+        self.say.line(&format!("  detected in {}, {then}", ms(detected)));
         Ok(())
     }
 
@@ -147,15 +135,24 @@ impl FaultRun<'_> {
             self.say.line(&format!("  the steward {}", event.text));
         }
         let detected = verdict.map(|(after, _)| after);
-        let (healed, now) = self.answers_again(&node, begun, |now| now.incarnation > node.incarnation).await;
-        self.close("break_ward", name, detected, healed, before).await;
-        self.say.line(&format!(
-            "  convicted in {}, restarted (incarnation {}), answered again after {}",
-            ms(detected),
-            now.map_or(0, |node| node.incarnation),
-            ms(healed)
-        ));
+        let then = self.ward_restarted("break_ward", &node, begun, detected, before).await;
+        self.say.line(&format!("  convicted in {}, {then}", ms(detected)));
         Ok(())
+    }
+
+    /// Waits until the search ward of a node answers in a new incarnation, and closes the fault. Returns that in words.
+    async fn ward_restarted(
+        &mut self,
+        kind: &'static str,
+        node: &NodeFacts,
+        begun: Instant,
+        detected: Option<Duration>,
+        before: Tally,
+    ) -> String {
+        let (healed, now) = self.answers_again(node, begun, |now| now.incarnation > node.incarnation).await;
+        self.close(kind, &node.name, detected, healed, before).await;
+        let incarnation = now.map_or(0, |node| node.incarnation);
+        format!("restarted (incarnation {incarnation}), answered again after {}", ms(healed))
     }
 
     async fn freeze_node(&mut self, name: &str) -> Result<(), Failure> {
