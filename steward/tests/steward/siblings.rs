@@ -59,6 +59,8 @@ impl Pool {
     fn new(seed: u64, is_reported: bool, trouble: impl FnOnce(&mut Dice) -> Trouble) -> Self {
         let mut dice = Dice(seed);
         let (members, rate) = (dice.one_of(&[2, 3, 4, 4, 8]), dice.one_of(&[5.0, 20.0, 50.0]));
+        // Few pools are busy, because each of their calls is simulated.
+        let rate = if seed % 50 < 2 { 40.0 * rate } else { rate };
         let (noise, trouble) = (dice.one_of(&[0.0, 0.0, 0.001, 0.01, 0.03]), trouble(&mut dice));
         let (unreported, last_test) = (vec![Default::default(); members], vec![0.0; members]);
         let siblings = Siblings::default();
