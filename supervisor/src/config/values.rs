@@ -92,6 +92,22 @@ mod tests {
     }
 
     #[test]
+    fn a_size_is_exact_in_every_unit_and_spelling() {
+        let read = |text: &str| super::bytes::<_, u64>(toml::Value::String(text.to_owned()));
+        let mut dice = fastrand::Rng::with_seed(1);
+        for _ in 0..1_000 {
+            let units =
+                [("", 1), ("B", 1), ("kB", 1_000), ("KiB", 1 << 10), ("MB", 1_000_000), ("gib", 1 << 30)];
+            let ((unit, bytes), number) = (dice.choice(units).unwrap(), dice.u64(..1_000_000));
+            let space = if dice.bool() && !unit.is_empty() { " " } else { "" };
+            assert_eq!(read(&format!("{number}{space}{unit}")), Ok(number * bytes));
+            assert!(
+                read(&format!("-{number}{unit}")).is_err() && read(&format!("{number},5{unit}")).is_err()
+            );
+        }
+    }
+
+    #[test]
     fn otherwise_the_key_and_the_right_form_are_named() {
         for (keys, error) in [
             (

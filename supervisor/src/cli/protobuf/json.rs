@@ -40,6 +40,9 @@ impl<'a> Writer<'a> {
                 let bytes = part("value").and_then(|it| it.as_bytes().cloned()).unwrap_or_default();
                 self.any(&url, &bytes)
             }
+            "google.protobuf.DoubleValue" | "google.protobuf.FloatValue" => {
+                message.get_field_by_number(1).map_or(Json::Null, |value| self.value(&value, &Kind::Double))
+            }
             // Fails for values that protobuf JSON cannot express, such as the year 10000.
             name if has_special_form(name) => {
                 serde_json::to_value(message).unwrap_or_else(|_| Json::Object(self.fields(message)))
@@ -76,8 +79,20 @@ impl<'a> Writer<'a> {
 
     fn fields(&mut self, message: &DynamicMessage) -> Map<String, Json> {
         let mut shown = Map::new();
-        for (field, value) in message.fields() {
-            shown.insert(field.json_name().to_owned(), self.value(value, &field.kind()));
+        for field in message.descriptor().fields() {
+            // prost-reflect takes -0.0 for the default.
+            let is_signed = || match *message.get_field(&field) {
+                Value::F64(it) => it.is_sign_negative() && it == 0.0,
+                Value::F32(it) => it.is_sign_negative() && it == 0.0,
+                _ => false,
+            };
+            if message.has_field(&field) || matches!(field.kind(), Kind::Double | Kind::Float) && is_signed()
+            {
+                shown.insert(
+                    field.json_name().to_owned(),
+                    self.value(&message.get_field(&field), &field.kind()),
+                );
+            }
         }
         for (extension, value) in message.extensions() {
             shown.insert(extension.json_name().to_owned(), self.value(value, &extension.kind()));

@@ -3,5 +3,6 @@
 pub(crate) mod dynamic;
 pub(crate) mod editions;
 pub(crate) mod json;
+mod mapping;
 pub(crate) mod reflect;
 pub(crate) mod types;

@@ -61,7 +61,7 @@ impl<'a> Types<'a> {
         }
         let wanted =
             self.known.get_message_by_name(method.input().full_name()).unwrap_or_else(|| method.input());
-        dynamic::parse(wanted, text).map_err(Failure::usage)
+        dynamic::parse(wanted, text, json).map_err(Failure::usage)
     }
 
     /// Converts a reply to JSON.
@@ -124,8 +124,7 @@ fn has_negative_zero(json: &Json) -> bool {
     match json {
         Json::Array(items) => items.iter().any(has_negative_zero),
         Json::Object(fields) => fields.values().any(has_negative_zero),
-        Json::String(text) => text.parse().is_ok_and(|it: f64| it == 0.0 && it.is_sign_negative()),
-        _ => json.as_f64().is_some_and(|it| it == 0.0 && it.is_sign_negative()),
+        _ => super::mapping::is_negative_zero(json),
     }
 }
 
