@@ -1,7 +1,10 @@
 //! An authority in a store that several supervisors share. It is encrypted there, so neither the database's operators nor
 //! its backups can sign certificates.
 
-use std::path::Path;
+use std::{
+    path::Path,
+    sync::atomic::{AtomicBool, Ordering::Relaxed},
+};
 
 use ring::{
     aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce},
@@ -46,7 +49,13 @@ pub struct Sealed {
 }
 
 /// The key that encrypts an authority, with ChaCha20-Poly1305 (RFC 8439). It is derived with HKDF (RFC 5869).
-pub struct Secret(LessSafeKey);
+pub struct Secret {
+    key: LessSafeKey,
+    /// `da87370` takes a byte order mark for a part of the secret. This key opens what it has sealed with one.
+    with_mark: LessSafeKey,
+    /// That was needed. Supervisors of `da87370` may still use the store, so this key also seals.
+    needs_mark: AtomicBool,
+}
 
 impl Secret {
     /// Reads a file with at least 32 random characters.
@@ -55,14 +64,18 @@ impl Secret {
     /// Fails if it cannot be read, or is shorter.
     pub fn read(file: &Path) -> Result<Self, TlsError> {
         let text = files::read(file)?;
+        let text = text.trim_start_matches('\u{feff}');
         if text.trim().len() < SHORTEST_SECRET {
             let why =
                 format!("a secret needs {SHORTEST_SECRET} characters; make one with `openssl rand -hex 32`");
             return Err(TlsError::file(file, why));
         }
-        let key = Salt::new(HKDF_SHA256, b"wardkeep authority").extract(text.trim().as_bytes());
-        let key = key.expand(&[], &CHACHA20_POLY1305).map_err(|why| TlsError::file(file, why))?;
-        Ok(Self(LessSafeKey::new(key.into())))
+        let key = |text: &str| {
+            let key = Salt::new(HKDF_SHA256, b"wardkeep authority").extract(text.trim().as_bytes());
+            let key = key.expand(&[], &CHACHA20_POLY1305).map_err(|why| TlsError::file(file, why))?;
+            Ok::<_, TlsError>(LessSafeKey::new(key.into()))
+        };
+        Ok(Self { key: key(text)?, with_mark: key(&format!("\u{feff}{text}"))?, needs_mark: false.into() })
     }
 
     /// Encrypts an authority.
@@ -73,8 +86,8 @@ impl Secret {
         let seal = || {
             let (mut nonce, mut bytes) = ([0; NONCE_LEN], serde_json::to_vec(authority).ok()?);
             SystemRandom::new().fill(&mut nonce).ok()?;
-            self.0
-                .seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), Aad::empty(), &mut bytes)
+            let key = if self.needs_mark.load(Relaxed) { &self.with_mark } else { &self.key };
+            key.seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), Aad::empty(), &mut bytes)
                 .ok()?;
             Some([nonce.as_slice(), &bytes].concat())
         };
@@ -86,14 +99,38 @@ impl Secret {
     /// # Errors
     /// Fails if that was with another secret, or if the bytes were changed.
     pub fn open(&self, sealed: &[u8]) -> Result<Authority, TlsError> {
-        let open = || {
+        let open = |key: &LessSafeKey| {
             let (nonce, bytes) = sealed.split_first_chunk()?;
             let mut bytes = bytes.to_vec();
             let text =
-                self.0.open_in_place(Nonce::assume_unique_for_key(*nonce), Aad::empty(), &mut bytes).ok()?;
+                key.open_in_place(Nonce::assume_unique_for_key(*nonce), Aad::empty(), &mut bytes).ok()?;
             serde_json::from_slice(text).ok()
         };
         let why = "cannot decrypt the authority; use the same secret as when it was stored";
-        open().ok_or_else(|| TlsError::Refused(why.to_owned()))
+        let with_mark = || open(&self.with_mark).inspect(|_| self.needs_mark.store(true, Relaxed));
+        open(&self.key).or_else(with_mark).ok_or_else(|| TlsError::Refused(why.to_owned()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::{Duration, SystemTime};
+
+    use super::*;
+
+    #[test]
+    fn a_byte_order_mark_is_no_part_of_a_secret_but_what_was_sealed_with_one_still_opens() {
+        let read = |text: String| {
+            let file = tempfile::NamedTempFile::new().unwrap();
+            std::fs::write(&file, text).unwrap();
+            Secret::read(file.path()).unwrap()
+        };
+        let text = "x".repeat(SHORTEST_SECRET);
+        let (plain, marked) = (read(text.clone()), read(format!("\u{feff}{text}\r\n")));
+        let authority =
+            Authority::new("sup.example.com", Duration::from_secs(86_400), SystemTime::now()).unwrap();
+        assert!(plain.open(&marked.seal(&authority).unwrap()).is_ok() && !plain.needs_mark.load(Relaxed));
+        marked.needs_mark.store(true, Relaxed);
+        assert!(plain.open(&marked.seal(&authority).unwrap()).is_ok() && plain.needs_mark.load(Relaxed));
     }
 }
