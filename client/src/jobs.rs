@@ -108,9 +108,82 @@ impl Job {
         self
     }
 
-    /// Limits how long each try may take. Default: as long as it needs.
+    /// Limits how long each try may take. Default: as its [`Queue`] says.
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.0.timeout = Some(duration(timeout));
+        self
+    }
+
+    /// Sets how often the job may fail before it is dead. Default, and for 0: as its [`Queue`] says.
+    pub fn tries(mut self, tries: u32) -> Self {
+        self.0.tries = tries;
+        self
+    }
+
+    /// Sets how long the job is kept after its end. Default: as its [`Queue`] says.
+    pub fn keep(mut self, time: Duration) -> Self {
+        self.0.keep = Some(duration(time));
+        self
+    }
+
+    /// Chooses the ID. While a job with this ID is stored, no other is added. Default: a new one.
+    pub fn id(mut self, id: Uuid) -> Self {
+        self.0.id = id.to_string();
+        self
+    }
+}
+
+/// Settings of a queue, for [`Jobs::limit`]. What you do not set stays as it is.
+///
+/// ```no_run
+/// # use std::time::Duration;
+/// # async fn example(jobs: wardkeep_client::Jobs) -> Result<(), wardkeep_proto::Error> {
+/// jobs.limit(wardkeep_client::Queue::named("mail").tries(5).rate(100, Duration::from_secs(60))).await
+/// # }
+/// ```
+#[derive(Clone, Debug, PartialEq)]
+#[must_use = "settings do nothing until they are passed to `Jobs::limit`"]
+pub struct Queue(v1::ChangeQueueRequest);
+
+impl Queue {
+    /// The queue with this name. It need not have jobs yet.
+    pub fn named(name: impl Into<String>) -> Self {
+        Self(v1::ChangeQueueRequest { name: name.into(), ..Default::default() })
+    }
+
+    /// Limits how many of its jobs run at the same time. Default: 64.
+    pub fn concurrency(mut self, jobs: u32) -> Self {
+        self.0.concurrency = Some(jobs);
+        self
+    }
+
+    /// Limits how many of its jobs begin in a period. Default, and for 0: any number.
+    pub fn rate(mut self, jobs: u32, per: Duration) -> Self {
+        self.0.rate = Some(v1::JobRate { jobs, per: Some(duration(per)) });
+        self
+    }
+
+    /// The same for jobs with the same key.
+    pub fn key_rate(mut self, jobs: u32, per: Duration) -> Self {
+        self.0.key_rate = Some(v1::JobRate { jobs, per: Some(duration(per)) });
+        self
+    }
+
+    /// Sets how often each of its jobs may fail before it is dead. Default, and for 0: 25.
+    pub fn tries(mut self, tries: u32) -> Self {
+        self.0.tries = Some(tries);
+        self
+    }
+
+    /// Limits how long each try may take. Default, and for zero: as long as it needs.
+    pub fn timeout(mut self, timeout: Duration) -> Self {
+        self.0.timeout = Some(duration(timeout));
+        self
+    }
+
+    /// Sets how long its jobs are kept after their end. Default, and for zero: a day. Dead jobs stay at least 30 days.
+    pub fn keep(mut self, time: Duration) -> Self {
+        self.0.keep = Some(duration(time));
         self
     }
 }
@@ -143,7 +216,8 @@ impl Jobs {
     /// Stores a job, and returns its ID. If this succeeds, the job is on disk.
     ///
     /// # Errors
-    /// Fails if the supervisor refuses the job, or cannot store it for 10 seconds.
+    /// Fails if the supervisor refuses the job, or cannot store it for 10 seconds. If the job may be stored all the
+    /// same, the error says so and has its ID. Then add a clone of the job, or one with that [`id`](Job::id).
     pub async fn add(&self, job: Job) -> Result<Uuid, Error> {
         let id = Uuid::parse_str(&job.0.id).unexpected()?;
         self.add_all([job]).await?;
@@ -156,16 +230,37 @@ impl Jobs {
     /// Like [`add`](Self::add). They must not have more than 4 MB together.
     pub async fn add_all(&self, jobs: impl IntoIterator<Item = Job>) -> Result<(), Error> {
         let request = v1::AddJobsRequest { jobs: jobs.into_iter().map(|job| job.0).collect() };
-        let begun = Instant::now();
+        let (begun, mut is_in_doubt) = (Instant::now(), false);
         loop {
             // The jobs have IDs, so none is stored twice.
-            match self.client.clone().add_jobs(request.clone()).await {
-                Err(status) if is_passing(&status) && begun.elapsed() < ADD_TIMEOUT => {
-                    sleep(RETRY_INTERVAL).await
-                }
-                added => return added.map(drop).map_err(|status| Error::from_status(&status)),
+            let Err(status) = self.client.clone().add_jobs(request.clone()).await else { return Ok(()) };
+            let error = Error::from_status(&status);
+            let has_broken = status.source().is_some() && status.code() != tonic::Code::Unavailable;
+            is_in_doubt |= has_broken || ["IN_DOUBT", "NO_LEADER", "SHUTTING_DOWN"].contains(&error.reason());
+            if is_passing(&status) && begun.elapsed() < ADD_TIMEOUT {
+                sleep(RETRY_INTERVAL).await;
+                continue;
             }
+            let Some(first) = request.jobs.first().filter(|_| is_in_doubt) else { return Err(error) };
+            return Err(Error::from_status(&Status::unavailable(format!(
+                "it is not known whether job {} was stored ({}); if you add it again, give it this ID",
+                first.id,
+                error.what()
+            ))));
         }
+    }
+
+    /// Changes the settings of a queue. They apply at once, also to the jobs that it has.
+    ///
+    /// # Errors
+    /// Fails if the supervisor cannot be reached, or refuses a value. With TLS, this needs the role `operator`.
+    pub async fn limit(&self, queue: Queue) -> Result<(), Error> {
+        self.client
+            .clone()
+            .change_queue(queue.0)
+            .await
+            .map(drop)
+            .map_err(|status| Error::from_status(&status))
     }
 
     /// Waits until a job has ended, and returns the reply. Also waits while the supervisor restarts.

@@ -92,7 +92,7 @@ pub use crate::deprecated::*;
 pub use crate::{
     balance::pick::Diversity,
     builder::{ReplicatedBuilder, ReplicatedLayer},
-    jobs::{Job, Jobs},
+    jobs::{Job, Jobs, Queue},
     member::{Member, Offer},
     observer::{CallObserver, CallSummary},
     policy::{HedgeDelay, ReplicationPolicy, hedging::HedgingLimits},

@@ -47,6 +47,8 @@ pub struct Offer {
     pub ready: bool,
     /// The ward may be stuck, but this is not certain yet. See [`Member::suspected`].
     pub suspected: bool,
+    /// Methods of the service that only other members have, as during a rollout. Calls to them go to those members.
+    pub missing_methods: Vec<String>,
 }
 
 impl Member {
@@ -91,6 +93,11 @@ impl Member {
         Some(offers.any(|o| o.ready))
     }
 
+    /// Whether only other members have this method.
+    pub(crate) fn lacks(&self, service: &str, method: &str) -> bool {
+        self.offers.iter().any(|o| o.missing_methods.iter().any(|it| it == method) && o.service == service)
+    }
+
     /// Converts a member from the directory. Returns `None` if its name or its address is missing.
     pub(crate) fn from_proto(member: v1::Member) -> Option<Self> {
         let node = member.node.filter(|n| !n.name.is_empty() && !n.uri.is_empty())?;
@@ -100,6 +107,7 @@ impl Member {
             incarnation: o.incarnation,
             ready: o.ready,
             suspected: o.suspected,
+            missing_methods: o.missing_methods,
         });
         let offers: Vec<Offer> = offers.collect();
         let mut up = offers.iter().filter(|offer| offer.ready).peekable();

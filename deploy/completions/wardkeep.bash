@@ -256,6 +256,9 @@ _wardkeep() {
             wardkeep__subcmd__help__subcmd__job,pause)
                 cmd="wardkeep__subcmd__help__subcmd__job__subcmd__pause"
                 ;;
+            wardkeep__subcmd__help__subcmd__job,purge)
+                cmd="wardkeep__subcmd__help__subcmd__job__subcmd__purge"
+                ;;
             wardkeep__subcmd__help__subcmd__job,queues)
                 cmd="wardkeep__subcmd__help__subcmd__job__subcmd__queues"
                 ;;
@@ -358,6 +361,9 @@ _wardkeep() {
             wardkeep__subcmd__job,pause)
                 cmd="wardkeep__subcmd__job__subcmd__pause"
                 ;;
+            wardkeep__subcmd__job,purge)
+                cmd="wardkeep__subcmd__job__subcmd__purge"
+                ;;
             wardkeep__subcmd__job,queues)
                 cmd="wardkeep__subcmd__job__subcmd__queues"
                 ;;
@@ -387,6 +393,9 @@ _wardkeep() {
                 ;;
             wardkeep__subcmd__job__subcmd__help,pause)
                 cmd="wardkeep__subcmd__job__subcmd__help__subcmd__pause"
+                ;;
+            wardkeep__subcmd__job__subcmd__help,purge)
+                cmd="wardkeep__subcmd__job__subcmd__help__subcmd__purge"
                 ;;
             wardkeep__subcmd__job__subcmd__help,queues)
                 cmd="wardkeep__subcmd__job__subcmd__help__subcmd__queues"
@@ -619,7 +628,7 @@ _wardkeep() {
             return 0
             ;;
         wardkeep__subcmd__call)
-            opts="-j -n -o -v -h --each --jobs --unordered --unanswered --copies --policy --delay --equal --address --idempotent --supervisor --output --tls-dir --timeout --log-format --verbose --help"
+            opts="-j -n -o -v -h --each --jobs --skip --unordered --unanswered --copies --policy --delay --equal --address --idempotent --supervisor --output --tls-dir --timeout --log-format --verbose --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -634,6 +643,10 @@ _wardkeep() {
                     return 0
                     ;;
                 -j)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --skip)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
@@ -1749,7 +1762,7 @@ _wardkeep() {
             return 0
             ;;
         wardkeep__subcmd__help__subcmd__job)
-            opts="add ls show retry cancel queues pause resume limit"
+            opts="add ls show retry cancel purge queues pause resume limit"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 3 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -1819,6 +1832,20 @@ _wardkeep() {
             return 0
             ;;
         wardkeep__subcmd__help__subcmd__job__subcmd__pause)
+            opts=""
+            if [[ ${cur} == -* || ${COMP_CWORD} -eq 4 ]] ; then
+                COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
+                return 0
+            fi
+            case "${prev}" in
+                *)
+                    COMPREPLY=()
+                    ;;
+            esac
+            COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
+            return 0
+            ;;
+        wardkeep__subcmd__help__subcmd__job__subcmd__purge)
             opts=""
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 4 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
@@ -2421,7 +2448,7 @@ _wardkeep() {
             return 0
             ;;
         wardkeep__subcmd__job)
-            opts="-o -v -h --supervisor --output --tls-dir --timeout --log-format --verbose --help add ls show retry cancel queues pause resume limit help"
+            opts="-o -v -h --supervisor --output --tls-dir --timeout --log-format --verbose --help add ls show retry cancel purge queues pause resume limit help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -2459,13 +2486,21 @@ _wardkeep() {
             return 0
             ;;
         wardkeep__subcmd__job__subcmd__add)
-            opts="-o -v -h --each --in --key --queue --priority --repeatable --wait --supervisor --output --tls-dir --timeout --log-format --verbose --help"
+            opts="-o -v -h --each --skip --id --in --key --queue --priority --repeatable --tries --try-timeout --keep --wait --supervisor --output --tls-dir --timeout --log-format --verbose --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 3 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
             fi
             case "${prev}" in
                 --each)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --skip)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --id)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
@@ -2483,6 +2518,18 @@ _wardkeep() {
                     ;;
                 --priority)
                     COMPREPLY=($(compgen -W "critical normal batch" -- "${cur}"))
+                    return 0
+                    ;;
+                --tries)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --try-timeout)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --keep)
+                    COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
                 --supervisor)
@@ -2517,12 +2564,20 @@ _wardkeep() {
             return 0
             ;;
         wardkeep__subcmd__job__subcmd__cancel)
-            opts="-o -v -h --supervisor --output --tls-dir --timeout --log-format --verbose --help"
+            opts="-y -o -v -h --state --queue --include-unknown --yes --supervisor --output --tls-dir --timeout --log-format --verbose --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 3 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
             fi
             case "${prev}" in
+                --state)
+                    COMPREPLY=($(compgen -W "waiting running failed done dead cancelled held" -- "${cur}"))
+                    return 0
+                    ;;
+                --queue)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
                 --supervisor)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
@@ -2555,7 +2610,7 @@ _wardkeep() {
             return 0
             ;;
         wardkeep__subcmd__job__subcmd__help)
-            opts="add ls show retry cancel queues pause resume limit help"
+            opts="add ls show retry cancel purge queues pause resume limit help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 3 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -2652,6 +2707,20 @@ _wardkeep() {
             COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
             return 0
             ;;
+        wardkeep__subcmd__job__subcmd__help__subcmd__purge)
+            opts=""
+            if [[ ${cur} == -* || ${COMP_CWORD} -eq 4 ]] ; then
+                COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
+                return 0
+            fi
+            case "${prev}" in
+                *)
+                    COMPREPLY=()
+                    ;;
+            esac
+            COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
+            return 0
+            ;;
         wardkeep__subcmd__job__subcmd__help__subcmd__queues)
             opts=""
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 4 ]] ; then
@@ -2709,7 +2778,7 @@ _wardkeep() {
             return 0
             ;;
         wardkeep__subcmd__job__subcmd__limit)
-            opts="-o -v -h --concurrency --rate --key-rate --supervisor --output --tls-dir --timeout --log-format --verbose --help"
+            opts="-o -v -h --concurrency --rate --key-rate --tries --try-timeout --keep --supervisor --output --tls-dir --timeout --log-format --verbose --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 3 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -2724,6 +2793,18 @@ _wardkeep() {
                     return 0
                     ;;
                 --key-rate)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --tries)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --try-timeout)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --keep)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
@@ -2759,14 +2840,14 @@ _wardkeep() {
             return 0
             ;;
         wardkeep__subcmd__job__subcmd__ls)
-            opts="-n -o -v -h --state --queue --limit --supervisor --output --tls-dir --timeout --log-format --verbose --help"
+            opts="-n -o -v -h --state --queue --limit --all --supervisor --output --tls-dir --timeout --log-format --verbose --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 3 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
             fi
             case "${prev}" in
                 --state)
-                    COMPREPLY=($(compgen -W "waiting running failed done dead cancelled" -- "${cur}"))
+                    COMPREPLY=($(compgen -W "waiting running failed done dead cancelled held" -- "${cur}"))
                     return 0
                     ;;
                 --queue)
@@ -2819,6 +2900,52 @@ _wardkeep() {
                 return 0
             fi
             case "${prev}" in
+                --supervisor)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --output)
+                    COMPREPLY=($(compgen -W "table wide json jsonl name" -- "${cur}"))
+                    return 0
+                    ;;
+                -o)
+                    COMPREPLY=($(compgen -W "table wide json jsonl name" -- "${cur}"))
+                    return 0
+                    ;;
+                --tls-dir)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --timeout)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --log-format)
+                    COMPREPLY=($(compgen -W "text json" -- "${cur}"))
+                    return 0
+                    ;;
+                *)
+                    COMPREPLY=()
+                    ;;
+            esac
+            COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
+            return 0
+            ;;
+        wardkeep__subcmd__job__subcmd__purge)
+            opts="-y -o -v -h --state --queue --include-unknown --yes --supervisor --output --tls-dir --timeout --log-format --verbose --help"
+            if [[ ${cur} == -* || ${COMP_CWORD} -eq 3 ]] ; then
+                COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
+                return 0
+            fi
+            case "${prev}" in
+                --state)
+                    COMPREPLY=($(compgen -W "waiting running failed done dead cancelled held" -- "${cur}"))
+                    return 0
+                    ;;
+                --queue)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
                 --supervisor)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
@@ -2927,12 +3054,20 @@ _wardkeep() {
             return 0
             ;;
         wardkeep__subcmd__job__subcmd__retry)
-            opts="-o -v -h --supervisor --output --tls-dir --timeout --log-format --verbose --help"
+            opts="-y -o -v -h --state --queue --include-unknown --yes --supervisor --output --tls-dir --timeout --log-format --verbose --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 3 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
             fi
             case "${prev}" in
+                --state)
+                    COMPREPLY=($(compgen -W "waiting running failed done dead cancelled held" -- "${cur}"))
+                    return 0
+                    ;;
+                --queue)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
                 --supervisor)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
@@ -3353,7 +3488,7 @@ _wardkeep() {
             return 0
             ;;
         wardkeep__subcmd__node__subcmd__restart)
-            opts="-y -o -v -h --all --batch --pause --reason --detach --yes --drain-timeout --supervisor --output --tls-dir --timeout --log-format --verbose --help"
+            opts="-y -o -v -h --all --batch --pause --keep-drain --reason --detach --yes --drain-timeout --supervisor --output --tls-dir --timeout --log-format --verbose --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 3 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -4141,7 +4276,7 @@ _wardkeep() {
             return 0
             ;;
         wardkeep__subcmd__store__subcmd__import)
-            opts="-o -v -h --data-dir --store --store-password-file --store-secret-file --supervisor --output --tls-dir --timeout --log-format --verbose --help"
+            opts="-o -v -h --data-dir --store --store-password-file --store-secret-file --no-hold --supervisor --output --tls-dir --timeout --log-format --verbose --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 3 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0

@@ -156,7 +156,7 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from restart" -l batch -d 'Number of nodes to restart at the same time' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from restart" -l pause -d 'Pause between batches' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from restart" -l reason -d 'Reason to record in the history' -r
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from restart" -l drain-timeout -d 'How long work in progress may take to finish [default: 10s]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from restart" -l drain-timeout -d 'How long work in progress may take to finish [default: the longest grace of a ward, plus 10s]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from restart" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from restart" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
@@ -168,12 +168,13 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from restart" -l log-format -d 'Format of log lines' -r -f -a "text\t'Plain text'
 json\t'One JSON object per line'"
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from restart" -l all -d 'All connected nodes'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from restart" -l keep-drain -d 'A node that is drained stays drained'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from restart" -l detach -d 'Return at once, without waiting for the change to take effect'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from restart" -s y -l yes -d 'Skip the confirmation prompt'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from restart" -s v -l verbose -d 'Log more; -vv logs everything'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from restart" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from drain" -l reason -d 'Reason to record in the history' -r
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from drain" -l drain-timeout -d 'How long work in progress may take to finish [default: 10s]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from drain" -l drain-timeout -d 'How long work in progress may take to finish [default: the longest grace of a ward, plus 10s]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from drain" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from drain" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
@@ -568,6 +569,7 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand events" -s v -l verbos
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand events" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand call" -l each -d 'Send one request for each line of this file ("-": standard input), and print one reply per line' -r -F
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand call" -s j -l jobs -d 'With --each: how many requests to have in progress at a time' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand call" -l skip -d 'With --each: leave out the first N requests' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand call" -l unanswered -d 'With --each: write the requests without an answer to this file, also after Ctrl-C, to send them again later' -r -F
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand call" -s n -l copies -d 'Number of nodes to send the request to; the first good reply wins [default: 2; with quorum: 3]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand call" -l policy -d 'How the request is sent to nodes [default: single; with -n: all]' -r -f -a "single\t'One node. Another one is tried only if the first cannot be reached'
@@ -592,35 +594,41 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand call" -l unordered -d 
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand call" -l idempotent -d 'Allow sending the request more than once, although the method is not declared idempotent'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand call" -s v -l verbose -d 'Log more; -vv logs everything'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand call" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and not __fish_seen_subcommand_from add ls show retry cancel queues pause resume limit help" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and not __fish_seen_subcommand_from add ls show retry cancel queues pause resume limit help" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and not __fish_seen_subcommand_from add ls show retry cancel purge queues pause resume limit help" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and not __fish_seen_subcommand_from add ls show retry cancel purge queues pause resume limit help" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
 jsonl\t'One JSON document per line'
 name\t'Only names, one per line'"
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and not __fish_seen_subcommand_from add ls show retry cancel queues pause resume limit help" -l tls-dir -d 'Directory with your certificate [default: ~/.config/wardkeep/tls; for root /etc/wardkeep/tls]' -r -F
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and not __fish_seen_subcommand_from add ls show retry cancel queues pause resume limit help" -l timeout -d 'How long to wait for an answer, or for a change to take effect (500ms, 30s, 2m)' -r
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and not __fish_seen_subcommand_from add ls show retry cancel queues pause resume limit help" -l log-format -d 'Format of log lines' -r -f -a "text\t'Plain text'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and not __fish_seen_subcommand_from add ls show retry cancel purge queues pause resume limit help" -l tls-dir -d 'Directory with your certificate [default: ~/.config/wardkeep/tls; for root /etc/wardkeep/tls]' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and not __fish_seen_subcommand_from add ls show retry cancel purge queues pause resume limit help" -l timeout -d 'How long to wait for an answer, or for a change to take effect (500ms, 30s, 2m)' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and not __fish_seen_subcommand_from add ls show retry cancel purge queues pause resume limit help" -l log-format -d 'Format of log lines' -r -f -a "text\t'Plain text'
 json\t'One JSON object per line'"
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and not __fish_seen_subcommand_from add ls show retry cancel queues pause resume limit help" -s v -l verbose -d 'Log more; -vv logs everything'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and not __fish_seen_subcommand_from add ls show retry cancel queues pause resume limit help" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and not __fish_seen_subcommand_from add ls show retry cancel queues pause resume limit help" -f -a "add" -d 'Store a call to any unary gRPC method; a node carries it out as soon as one is ready'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and not __fish_seen_subcommand_from add ls show retry cancel queues pause resume limit help" -f -a "ls" -d 'List jobs, the newest first'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and not __fish_seen_subcommand_from add ls show retry cancel queues pause resume limit help" -f -a "show" -d 'Show one job, and its reply if it is done'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and not __fish_seen_subcommand_from add ls show retry cancel queues pause resume limit help" -f -a "retry" -d 'Run jobs again, even those that are done; running ones are left alone'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and not __fish_seen_subcommand_from add ls show retry cancel queues pause resume limit help" -f -a "cancel" -d 'End jobs; what is running is cancelled'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and not __fish_seen_subcommand_from add ls show retry cancel queues pause resume limit help" -f -a "queues" -d 'List queues, their limits, and how many jobs they have'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and not __fish_seen_subcommand_from add ls show retry cancel queues pause resume limit help" -f -a "pause" -d 'Let no more jobs of a queue begin'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and not __fish_seen_subcommand_from add ls show retry cancel queues pause resume limit help" -f -a "resume" -d 'Let the jobs of a paused queue begin again'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and not __fish_seen_subcommand_from add ls show retry cancel queues pause resume limit help" -f -a "limit" -d 'Limit how many jobs of a queue run at the same time, or begin in a period'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and not __fish_seen_subcommand_from add ls show retry cancel queues pause resume limit help" -f -a "help" -d 'Print this message or the help of the given subcommand(s)'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and not __fish_seen_subcommand_from add ls show retry cancel purge queues pause resume limit help" -s v -l verbose -d 'Log more; -vv logs everything'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and not __fish_seen_subcommand_from add ls show retry cancel purge queues pause resume limit help" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and not __fish_seen_subcommand_from add ls show retry cancel purge queues pause resume limit help" -f -a "add" -d 'Store a call to any unary gRPC method; a node carries it out as soon as one is ready'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and not __fish_seen_subcommand_from add ls show retry cancel purge queues pause resume limit help" -f -a "ls" -d 'List jobs, the newest first'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and not __fish_seen_subcommand_from add ls show retry cancel purge queues pause resume limit help" -f -a "show" -d 'Show one job, and its reply if it is done'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and not __fish_seen_subcommand_from add ls show retry cancel purge queues pause resume limit help" -f -a "retry" -d 'Run jobs again, even those that are done; running ones are left alone'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and not __fish_seen_subcommand_from add ls show retry cancel purge queues pause resume limit help" -f -a "cancel" -d 'End jobs; what is running is cancelled'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and not __fish_seen_subcommand_from add ls show retry cancel purge queues pause resume limit help" -f -a "purge" -d 'Remove jobs that are done, dead or cancelled, with their requests and replies'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and not __fish_seen_subcommand_from add ls show retry cancel purge queues pause resume limit help" -f -a "queues" -d 'List queues, their limits, and how many jobs they have'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and not __fish_seen_subcommand_from add ls show retry cancel purge queues pause resume limit help" -f -a "pause" -d 'Let no more jobs of a queue begin'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and not __fish_seen_subcommand_from add ls show retry cancel purge queues pause resume limit help" -f -a "resume" -d 'Let the jobs of a paused queue begin again'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and not __fish_seen_subcommand_from add ls show retry cancel purge queues pause resume limit help" -f -a "limit" -d 'Limit how many jobs of a queue run at the same time or begin in a period, and set their tries and times'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and not __fish_seen_subcommand_from add ls show retry cancel purge queues pause resume limit help" -f -a "help" -d 'Print this message or the help of the given subcommand(s)'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from add" -l each -d 'Add one job for each line of this file; `-` reads standard input' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from add" -l skip -d 'With --each: leave out the first N requests' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from add" -l id -d 'A UUID or any text; if you repeat the command with it, nothing is added twice' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from add" -l in -d 'Do not begin before this time has passed' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from add" -l key -d 'Replaces a job for this method with the same key, if that is still waiting' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from add" -l queue -d 'Name of its queue; you can pause a queue, and limit it [default: the service]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from add" -l priority -d 'Jobs with a higher priority begin first' -r -f -a "critical\t'Before all others'
 normal\t'The default'
 batch\t'After all others'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from add" -l tries -d 'How often it may fail before it is dead [default: as its queue says]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from add" -l try-timeout -d 'How long each try may take [default: as its queue says]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from add" -l keep -d 'How long it is kept after its end [default: as its queue says]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from add" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from add" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
@@ -640,7 +648,8 @@ running\t'A node works on it'
 failed\t'It has failed, and will be tried again'
 done\t'It was carried out'
 dead\t'It has failed, and is not tried again'
-cancelled\t'It was cancelled'"
+cancelled\t'It was cancelled'
+held\t'It is from a backup, may have run since, and must not be repeated'"
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from ls" -l queue -d 'Only jobs of this queue' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from ls" -s n -l limit -d 'Most jobs to list' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from ls" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
@@ -653,6 +662,7 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_s
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from ls" -l timeout -d 'How long to wait for an answer, or for a change to take effect (500ms, 30s, 2m)' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from ls" -l log-format -d 'Format of log lines' -r -f -a "text\t'Plain text'
 json\t'One JSON object per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from ls" -l all -d 'List all of them'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from ls" -s v -l verbose -d 'Log more; -vv logs everything'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from ls" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from show" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
@@ -667,6 +677,14 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_s
 json\t'One JSON object per line'"
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from show" -s v -l verbose -d 'Log more; -vv logs everything'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from show" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from retry" -l state -d 'Only jobs in this state; can be repeated' -r -f -a "waiting\t'It has not begun yet'
+running\t'A node works on it'
+failed\t'It has failed, and will be tried again'
+done\t'It was carried out'
+dead\t'It has failed, and is not tried again'
+cancelled\t'It was cancelled'
+held\t'It is from a backup, may have run since, and must not be repeated'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from retry" -l queue -d 'Only jobs of this queue' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from retry" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from retry" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
@@ -677,8 +695,18 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_s
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from retry" -l timeout -d 'How long to wait for an answer, or for a change to take effect (500ms, 30s, 2m)' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from retry" -l log-format -d 'Format of log lines' -r -f -a "text\t'Plain text'
 json\t'One JSON object per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from retry" -l include-unknown -d 'Also jobs that must not be repeated, and of which nobody knows whether they were carried out'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from retry" -s y -l yes -d 'Skip the confirmation prompt'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from retry" -s v -l verbose -d 'Log more; -vv logs everything'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from retry" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from cancel" -l state -d 'Only jobs in this state; can be repeated' -r -f -a "waiting\t'It has not begun yet'
+running\t'A node works on it'
+failed\t'It has failed, and will be tried again'
+done\t'It was carried out'
+dead\t'It has failed, and is not tried again'
+cancelled\t'It was cancelled'
+held\t'It is from a backup, may have run since, and must not be repeated'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from cancel" -l queue -d 'Only jobs of this queue' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from cancel" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from cancel" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
@@ -689,8 +717,32 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_s
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from cancel" -l timeout -d 'How long to wait for an answer, or for a change to take effect (500ms, 30s, 2m)' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from cancel" -l log-format -d 'Format of log lines' -r -f -a "text\t'Plain text'
 json\t'One JSON object per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from cancel" -l include-unknown -d 'Also jobs that must not be repeated, and of which nobody knows whether they were carried out'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from cancel" -s y -l yes -d 'Skip the confirmation prompt'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from cancel" -s v -l verbose -d 'Log more; -vv logs everything'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from cancel" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from purge" -l state -d 'Only jobs in this state; can be repeated' -r -f -a "waiting\t'It has not begun yet'
+running\t'A node works on it'
+failed\t'It has failed, and will be tried again'
+done\t'It was carried out'
+dead\t'It has failed, and is not tried again'
+cancelled\t'It was cancelled'
+held\t'It is from a backup, may have run since, and must not be repeated'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from purge" -l queue -d 'Only jobs of this queue' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from purge" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from purge" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
+wide\t'A table with all columns'
+json\t'One JSON document'
+jsonl\t'One JSON document per line'
+name\t'Only names, one per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from purge" -l tls-dir -d 'Directory with your certificate [default: ~/.config/wardkeep/tls; for root /etc/wardkeep/tls]' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from purge" -l timeout -d 'How long to wait for an answer, or for a change to take effect (500ms, 30s, 2m)' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from purge" -l log-format -d 'Format of log lines' -r -f -a "text\t'Plain text'
+json\t'One JSON object per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from purge" -l include-unknown -d 'Also jobs that must not be repeated, and of which nobody knows whether they were carried out'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from purge" -s y -l yes -d 'Skip the confirmation prompt'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from purge" -s v -l verbose -d 'Log more; -vv logs everything'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from purge" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from queues" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from queues" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
@@ -730,6 +782,9 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_s
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from limit" -l concurrency -d 'How many of its jobs run at the same time' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from limit" -l rate -d 'How many of its jobs begin in a period: `100/s`, `20/5m`, or `off`' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from limit" -l key-rate -d 'The same for jobs with the same key' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from limit" -l tries -d 'How often each of its jobs may fail before it is dead [default: 25]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from limit" -l try-timeout -d 'How long each try may take, or `off` [default: off]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from limit" -l keep -d 'How long its jobs are kept after their end; dead ones at least 30 days [default: 1d]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from limit" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from limit" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
@@ -747,10 +802,11 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_s
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from help" -f -a "show" -d 'Show one job, and its reply if it is done'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from help" -f -a "retry" -d 'Run jobs again, even those that are done; running ones are left alone'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from help" -f -a "cancel" -d 'End jobs; what is running is cancelled'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from help" -f -a "purge" -d 'Remove jobs that are done, dead or cancelled, with their requests and replies'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from help" -f -a "queues" -d 'List queues, their limits, and how many jobs they have'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from help" -f -a "pause" -d 'Let no more jobs of a queue begin'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from help" -f -a "resume" -d 'Let the jobs of a paused queue begin again'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from help" -f -a "limit" -d 'Limit how many jobs of a queue run at the same time, or begin in a period'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from help" -f -a "limit" -d 'Limit how many jobs of a queue run at the same time or begin in a period, and set their tries and times'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from help" -f -a "help" -d 'Print this message or the help of the given subcommand(s)'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and not __fish_seen_subcommand_from init token ls revoke rotate renew status help" -l store -d 'PostgreSQL database that several supervisors share: postgres://USER@HOST/DATABASE' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and not __fish_seen_subcommand_from init token ls revoke rotate renew status help" -l store-password-file -d 'File with the password for the database [default: the variable PGPASSWORD]' -r -F
@@ -947,6 +1003,7 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand store; and __fish_seen
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand store; and __fish_seen_subcommand_from import" -l timeout -d 'How long to wait for an answer, or for a change to take effect (500ms, 30s, 2m)' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand store; and __fish_seen_subcommand_from import" -l log-format -d 'Format of log lines' -r -f -a "text\t'Plain text'
 json\t'One JSON object per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand store; and __fish_seen_subcommand_from import" -l no-hold -d 'Hold no jobs: no supervisor has used the exported store since, and none will'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand store; and __fish_seen_subcommand_from import" -s v -l verbose -d 'Log more; -vv logs everything'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand store; and __fish_seen_subcommand_from import" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand store; and __fish_seen_subcommand_from help" -f -a "export" -d 'Write history, jobs and certificate authority to standard output'
@@ -1188,10 +1245,11 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and __fish_seen_
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and __fish_seen_subcommand_from job" -f -a "show" -d 'Show one job, and its reply if it is done'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and __fish_seen_subcommand_from job" -f -a "retry" -d 'Run jobs again, even those that are done; running ones are left alone'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and __fish_seen_subcommand_from job" -f -a "cancel" -d 'End jobs; what is running is cancelled'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and __fish_seen_subcommand_from job" -f -a "purge" -d 'Remove jobs that are done, dead or cancelled, with their requests and replies'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and __fish_seen_subcommand_from job" -f -a "queues" -d 'List queues, their limits, and how many jobs they have'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and __fish_seen_subcommand_from job" -f -a "pause" -d 'Let no more jobs of a queue begin'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and __fish_seen_subcommand_from job" -f -a "resume" -d 'Let the jobs of a paused queue begin again'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and __fish_seen_subcommand_from job" -f -a "limit" -d 'Limit how many jobs of a queue run at the same time, or begin in a period'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and __fish_seen_subcommand_from job" -f -a "limit" -d 'Limit how many jobs of a queue run at the same time or begin in a period, and set their tries and times'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and __fish_seen_subcommand_from tls" -f -a "init" -d 'Create an authority on the supervisor\'s machine, and a token for the first node'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and __fish_seen_subcommand_from tls" -f -a "token" -d 'Create a token with which a machine can join'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and __fish_seen_subcommand_from tls" -f -a "ls" -d 'List certificates, and tokens that can still be used'

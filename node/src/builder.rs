@@ -259,6 +259,8 @@ impl NodeBuilder {
     /// Fails for the same reasons as [`Self::bind`].
     pub async fn check(self, address: &str) -> Result<(), Error> {
         resolve(address, self.insecure || self.tls.is_some()).await?;
+        // The address of its supervisor may only be given when it is started.
+        self.check_counts().map_err(NodeError::Misconfigured)?;
         let cannot = |source| ServerError::CannotListen { address: "any port".to_owned(), source };
         self.listen_on(StdListener::bind("127.0.0.1:0").map_err(cannot)?).map(drop)
     }
@@ -277,16 +279,18 @@ impl NodeBuilder {
     /// Fails if two wards have the same name or service, if the address is invalid or in use, or if it is not
     /// a loopback address and neither [`NodeBuilder::tls`] nor [`NodeBuilder::insecure`] is set.
     pub async fn bind(self, address: &str) -> Result<Node, Error> {
-        let mut held = Vec::new();
+        let mut before = reexec::Handover::default();
         let listener = match reexec::inherited() {
             Some(listener) => {
-                held = reexec::held();
+                before = reexec::Handover::inherited();
                 listener
             }
             None => open(address, self.insecure || self.tls.is_some()).await?,
         };
         let mut node = self.listen_on(listener)?;
-        node.setup.host.hold_as_before(&held);
+        node.setup.host.hold_as_before(&before.held);
+        node.setup.info.cut_off = before.cut_off;
+        node.setup.draining.store(before.draining, std::sync::atomic::Ordering::Relaxed);
         Ok(node)
     }
 
@@ -408,6 +412,24 @@ impl NodeBuilder {
         Ok(())
     }
 
+    /// Fails if the node has more of something than a supervisor accepts.
+    fn check_counts(&self) -> Result<(), String> {
+        let services = self.wards.iter().map(|ward| ward.services().len()).max().unwrap_or_default();
+        for (what, count, most) in [
+            ("labels", self.info.labels.len(), wire::MOST_ENTRIES),
+            ("services in one ward", services, wire::MOST_ENTRIES),
+            ("groups", self.groups.len(), wire::MOST_WARDS),
+        ] {
+            if count > most {
+                return Err(format!(
+                    "node {} has {count} {what}, and a supervisor accepts {most}",
+                    self.info.name
+                ));
+            }
+        }
+        Ok(())
+    }
+
     /// Applies the rules of the supervisor here. Otherwise the node would start, and the supervisor would
     /// refuse each of its sessions.
     fn check_settings(&self) -> Result<(), String> {
@@ -427,6 +449,9 @@ impl NodeBuilder {
             }
         }
         wire::check_name("node", name)?;
+        if self.supervisor.is_some() {
+            self.check_counts()?;
+        }
         let labels = labels.iter().flat_map(|(key, value)| [("label", key), ("label", value)]);
         for (what, text) in [("machine", machine), ("zone", zone)].into_iter().chain(labels) {
             wire::check_text(what, text).map_err(|why| format!("node {name}: {why}"))?;

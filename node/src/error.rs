@@ -251,6 +251,9 @@ pub enum NodeError {
         /// The current one.
         present: u64,
     },
+    /// The node could not answer the command to restart in time, so its operator was told that it did not restart.
+    #[error("not restarted, because the command was too old by the time the node could carry it out")]
+    RestartTooLate,
 }
 
 impl NodeError {
@@ -294,7 +297,7 @@ impl NodeError {
             Self::NoSuchWard { .. } => ("NO_SUCH_WARD", Code::NotFound),
             Self::TooManyWards { .. } => ("TOO_MANY_WARDS", Code::ResourceExhausted),
             Self::Ended => ("NODE_ENDED", Code::FailedPrecondition),
-            Self::RestartRefused(_) => ("RESTART_REFUSED", Code::FailedPrecondition),
+            Self::RestartRefused(_) | Self::RestartTooLate => ("RESTART_REFUSED", Code::FailedPrecondition),
             Self::CannotReexecute { .. } => ("CANNOT_REEXECUTE", Code::Unavailable),
             Self::OldEpoch { .. } => ("OLD_EPOCH", Code::FailedPrecondition),
             Self::NoMandate => ("NO_MANDATE", Code::FailedPrecondition),
@@ -334,7 +337,7 @@ impl Kind for NodeError {
 Self::OutcomeUnknown { .. } => OUTCOME_UNKNOWN_LINE,
             Self::DeadlineExceeded { .. } => "It took too long. Please try again.",
             Self::Unfit(_) => "The configuration was not applied.",
-            Self::RestartRefused(_) => "The node was not restarted and keeps running.",
+            Self::RestartRefused(_) | Self::RestartTooLate => "The node was not restarted and keeps running.",
             Self::Cancelled | Self::Withdrawn { .. } => "The request was cancelled.",
             Self::AlreadyDone { .. } => "That has been done already.",
             Self::StillRuns { .. } | Self::NothingToJoin { .. } => {

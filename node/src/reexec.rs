@@ -37,7 +37,7 @@ pub(crate) struct Plan {
 /// not answer by then, its supervisor launches it again.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// Environment variable that passes the wards on hold from one image of this process to the next.
+/// Environment variable that passes a [`Handover`] from one image of this process to the next.
 pub(crate) const HELD_VARIABLE: &str = "WARDKEEP_HELD";
 
 /// Why a ward stays down.
@@ -49,38 +49,58 @@ pub(crate) enum Held {
     UntilTried,
 }
 
-/// Writes the value of [`HELD_VARIABLE`]: the PID, then `/=name` for each ward that an operator stopped and
-/// `/!name` for each that is quarantined. `/~name` follows if it will be tried again; releases without tries skip
-/// that. Names of wards contain no slash.
-fn write_held(pid: u32, held: &[(String, Held)]) -> String {
-    let ward = |(name, why): &(String, Held)| match why {
-        Held::Stopped => format!("/={name}"),
-        Held::Quarantined => format!("/!{name}"),
-        Held::UntilTried => format!("/!{name}/~{name}"),
-    };
-    std::iter::once(pid.to_string()).chain(held.iter().map(ward)).collect()
+/// What one image of this process passes on to the next.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct Handover {
+    /// The wards that stay down.
+    pub(crate) held: Vec<(String, Held)>,
+    /// The wards that had not finished when the time was over.
+    pub(crate) cut_off: Vec<String>,
+    pub(crate) draining: bool,
 }
 
-/// Reads the value of [`HELD_VARIABLE`]. If it has another PID, it was inherited by a child process and is
-/// ignored.
-fn read_held(text: &str, pid: u32) -> Vec<(String, Held)> {
-    let mut parts = text.split('/');
-    if parts.next() != Some(pid.to_string().as_str()) {
-        return Vec::new();
+impl Handover {
+    /// What the previous image has passed on.
+    pub(crate) fn inherited() -> Self {
+        std::env::var(HELD_VARIABLE).map(|text| Self::read(&text, std::process::id())).unwrap_or_default()
     }
-    parts
-        .filter_map(|part| match part.split_at_checked(1)? {
-            ("!", name) => Some((name.to_owned(), Held::Quarantined)),
-            ("~", name) => Some((name.to_owned(), Held::UntilTried)),
-            ("=", name) => Some((name.to_owned(), Held::Stopped)),
-            _ => None,
-        })
-        .collect()
-}
 
-/// The wards that were on hold in the previous image of this process.
-pub(crate) fn held() -> Vec<(String, Held)> {
-    std::env::var(HELD_VARIABLE).map(|text| read_held(&text, std::process::id())).unwrap_or_default()
+    /// The value of [`HELD_VARIABLE`]: the PID, then `/=name` for each ward that an operator stopped and `/!name` for
+    /// each that is quarantined. `/~name` follows if it will be tried again. `/#name` was cut off, and `/-` is a drain.
+    /// Each release skips what it does not know. Names of wards contain no slash.
+    fn write(&self, pid: u32) -> String {
+        let held = self.held.iter().map(|(name, why)| match why {
+            Held::Stopped => format!("/={name}"),
+            Held::Quarantined => format!("/!{name}"),
+            Held::UntilTried => format!("/!{name}/~{name}"),
+        });
+        let cut_off = self.cut_off.iter().map(|name| format!("/#{name}"));
+        [pid.to_string()]
+            .into_iter()
+            .chain(held)
+            .chain(cut_off)
+            .chain(self.draining.then(|| "/-".into()))
+            .collect()
+    }
+
+    /// If the text has another PID, it was inherited by a child process and is ignored.
+    fn read(text: &str, pid: u32) -> Self {
+        let (mut parts, mut all) = (text.split('/'), Self::default());
+        if parts.next() != Some(pid.to_string().as_str()) {
+            return all;
+        }
+        for part in parts.filter_map(|part| part.split_at_checked(1)) {
+            match part {
+                ("!", name) => all.held.push((name.to_owned(), Held::Quarantined)),
+                ("~", name) => all.held.push((name.to_owned(), Held::UntilTried)),
+                ("=", name) => all.held.push((name.to_owned(), Held::Stopped)),
+                ("#", name) => all.cut_off.push(name.to_owned()),
+                ("-", _) => all.draining = true,
+                _ => {}
+            }
+        }
+        all
+    }
 }
 
 /// The path by which this program was started, with its symbolic links: they may lead to a new release by the time of
@@ -139,9 +159,8 @@ impl Plan {
         Self { program: PathBuf::new(), args: Vec::new(), listener: None, check: None }
     }
 
-    /// Replaces this process with a new image of its program. Returns only if that fails. `held` are the
-    /// wards that stay down in the new image, too.
-    pub(crate) fn execute(&self, held: &[(String, Held)]) -> Error {
+    /// Replaces this process with a new image of its program. Returns only if that fails.
+    pub(crate) fn execute(&self, handover: &Handover) -> Error {
         let failed = |source| NodeError::CannotReexecute { program: self.program.clone(), source }.into();
         let Some(listener) = &self.listener else {
             return failed(std::io::ErrorKind::Unsupported.into());
@@ -158,7 +177,7 @@ impl Plan {
             .env("LISTEN_FDS", "1")
             .env("LISTEN_FDS_FIRST_FD", listener.as_raw_fd().to_string())
             .env("LISTEN_PID", std::process::id().to_string())
-            .env(HELD_VARIABLE, write_held(std::process::id(), held))
+            .env(HELD_VARIABLE, handover.write(std::process::id()))
             .exec();
         // exec failed and this process goes on: programs that it starts must not inherit the socket.
         let _ = fcntl(listener, FcntlArg::F_SETFD(FdFlag::FD_CLOEXEC));
@@ -184,13 +203,15 @@ mod tests {
     #[test]
     fn held_wards_are_passed_to_the_next_image_and_ignored_by_other_processes() {
         let held = vec![("a".to_owned(), Held::Stopped), ("the b".to_owned(), Held::Quarantined)];
-        let text = write_held(7, &held);
-        assert_eq!(read_held(&text, 7), held);
-        let tried = write_held(7, &[("c".to_owned(), Held::UntilTried)]);
+        let all = Handover { held, cut_off: vec!["a".to_owned()], draining: true };
+        let text = all.write(7);
+        assert_eq!(Handover::read(&text, 7), all);
+        let tried =
+            Handover { held: vec![("c".to_owned(), Held::UntilTried)], ..Handover::default() }.write(7);
         assert_eq!(tried, "7/!c/~c", "earlier releases must find the quarantine");
-        assert_eq!(read_held(&tried, 7).pop(), Some(("c".to_owned(), Held::UntilTried)));
-        assert!(read_held(&text, 8).is_empty());
-        assert!(read_held("7", 7).is_empty());
-        assert!(read_held("7//x/=", 7).iter().all(|(name, _)| name.is_empty()));
+        assert_eq!(Handover::read(&tried, 7).held.pop(), Some(("c".to_owned(), Held::UntilTried)));
+        assert_eq!(Handover::read(&text, 8), Handover::default());
+        assert_eq!(Handover::read("7", 7), Handover::default());
+        assert!(Handover::read("7//x/=", 7).held.iter().all(|(name, _)| name.is_empty()));
     }
 }

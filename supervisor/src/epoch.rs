@@ -55,6 +55,15 @@ pub(crate) fn next(data_dir: Option<&Path>) -> Result<Epoch, Error> {
     Ok(Epoch { number, _lock: Some(lock) })
 }
 
+/// The last epoch of a data directory, unless a supervisor uses it.
+pub(crate) fn if_stopped(dir: &Path) -> Option<u64> {
+    let lock =
+        fs::File::open(dir.join("lock")).ok().filter(|file| file.try_lock_shared().is_ok()).map(Lock)?;
+    let epoch = fs::read_to_string(dir.join("epoch")).ok()?.trim().parse().ok();
+    drop(lock);
+    epoch
+}
+
 /// Locks the data directory, because two supervisors on the same data would take each other's nodes away.
 fn lock(dir: &Path) -> Result<Lock, Error> {
     let path = dir.join("lock");

@@ -193,6 +193,18 @@ pub enum SupervisorError {
     /// The supervisor is shutting down.
     #[error("the supervisor is shutting down")]
     ShuttingDown,
+    /// The commit of a change of jobs has failed. It may have been stored all the same.
+    #[error("the store has not confirmed a write: {0}")]
+    InDoubt(String),
+    /// A request of the API is not valid.
+    #[error("the request is not valid: {0}")]
+    BadRequest(String),
+    /// The node is connected, but counts as unreachable.
+    #[error("node {0} does not answer, so nothing was changed; if this lasts, restart its process")]
+    Silent(String),
+    /// Like [`NotSeen`](Self::NotSeen), with the reason.
+    #[error("{0}")]
+    StillPending(String),
 }
 
 impl SupervisorError {
@@ -227,6 +239,11 @@ impl SupervisorError {
             Self::Jobs { .. } => {
                 ("JOBS", Unavailable, "The job could not be stored. Please try again in a moment.")
             }
+            Self::InDoubt(_) => (
+                "IN_DOUBT",
+                Unavailable,
+                "It is not known whether that was stored. If you add a job again, give it the same ID.",
+            ),
             Self::NoOutput { .. } => ("NO_OUTPUT", FailedPrecondition, "That ward has no output of its own."),
             Self::WhichError { .. } => ("WHICH_ERROR", InvalidArgument, "More than one error matches."),
             Self::Unfit(_) => ("UNFIT_CONFIG", FailedPrecondition, "The configuration was not applied."),
@@ -237,13 +254,14 @@ impl SupervisorError {
             Self::FatalRequest { .. } => {
                 ("FATAL_REQUEST", FailedPrecondition, "The service had problems with this request.")
             }
-            Self::NotAttending(_) => {
+            Self::NotAttending(_) | Self::Silent(_) => {
                 ("NOT_ATTENDING", FailedPrecondition, "That node cannot be reached at the moment.")
             }
             Self::NameTaken { .. } => ("NAME_TAKEN", Code::AlreadyExists, "That name is taken."),
             Self::Superseded { .. } => ("SUPERSEDED", FailedPrecondition, "Another supervisor is in charge."),
             Self::Protocol(_) => ("PROTOCOL", InvalidArgument, "The request is not valid."),
-            Self::NotSeen { .. } => {
+            Self::BadRequest(_) => ("BAD_REQUEST", InvalidArgument, "The request is not valid."),
+            Self::NotSeen { .. } | Self::StillPending(_) => {
                 let line = "The change was requested, but has not taken effect yet.";
                 ("NOT_SEEN", Code::DeadlineExceeded, line)
             }
@@ -280,6 +298,7 @@ impl Kind for SupervisorError {
             | Self::NoLeader(_)
             | Self::NotAttending(_)
             | Self::Full { .. }
+            | Self::InDoubt(_)
             | Self::Jobs { .. } => Some(Duration::from_secs(1)),
             _ => None,
         }

@@ -244,7 +244,7 @@ async fn stand_by(lasting: &Lasting, leader: &str) -> Result<Infallible, Error> 
         DirectoryClient::new(Checked(channel.clone())).max_decoding_message_size(MAX_DIRECTORY_BYTES);
     let mut views = directory.watch(request).await.map_err(failed)?.into_inner();
     tracing::info!(leader, "this supervisor stands by");
-    lasting.set_role(Role::Follows([connect()?, channel.clone(), connect()?].into()));
+    lasting.set_role(Role::Follows([connect()?, channel.clone(), connect()?, connect()?].into()));
     let copying = async {
         while let Some(view) = views.message().await.map_err(failed)? {
             lasting.view.send_replace(Arc::new(view));

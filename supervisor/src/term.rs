@@ -20,7 +20,8 @@ use wardkeep_proto::{
     error::Bug,
     tls::Tls,
     v1::{
-        self, jobs_server::JobsServer, operator_server::OperatorServer, stewardship_server::StewardshipServer,
+        self, bulk_jobs_server::BulkJobsServer, jobs_server::JobsServer, operator_server::OperatorServer,
+        stewardship_server::StewardshipServer,
     },
 };
 use wardkeep_server::{error_buffer::ErrorBuffer, services::Services};
@@ -122,6 +123,7 @@ impl Term {
             jobs.as_ref().map_or_else(|| watch::channel(JobStats::default()).1, |jobs| jobs.stats.clone());
         let (trends, notify_failures) = (watch::Sender::default(), watch::Sender::default());
         let notify = watch::Sender::new(config.notify.clone());
+        let queues = watch::Sender::new(config.limits.queues.clone());
         let operator = operator::Api {
             trends: trends.subscribe(),
             notify_failures: notify_failures.subscribe(),
@@ -159,6 +161,7 @@ impl Term {
         let services = Services::new()
             .with(StewardshipServer::new(attend).accept_compressed(Gzip))
             .with(OperatorServer::new(operator).accept_compressed(Gzip))
+            .with(BulkJobsServer::new(job_api.clone()).accept_compressed(Gzip))
             .with(JobsServer::new(job_api).accept_compressed(Gzip))
             .recording(error_buffer.clone());
 
@@ -177,6 +180,7 @@ impl Term {
                 jobs,
                 dispatch,
                 lasting.view.subscribe(),
+                queues.subscribe(),
                 credentials,
                 lease.clone(),
                 stop.clone(),
@@ -192,6 +196,7 @@ impl Term {
             error_buffer: error_buffer.clone(),
             jobs: job_stats,
             notify,
+            queues,
         };
         let outbox = Outbox::new(history, followers, &state, path, max_bytes, lease);
         let snapshots = Snapshots::new(picture, lasting.view.clone());

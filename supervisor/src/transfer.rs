@@ -157,11 +157,12 @@ impl Stores {
         self.jobs.iter_mut().chain([&mut self.history]).try_for_each(|database| work(database.as_mut()))
     }
 
-    /// Writes everything as it is at one moment. Returns the number of rows.
+    /// Writes everything as it is at one moment. Returns the number of rows. `hashed` gets the hash before a reader does.
     pub(crate) fn export(
         mut self,
         authority: Option<Vec<u8>>,
         mut out: impl Write,
+        hashed: impl FnOnce(&str),
         progress: Progress<'_>,
     ) -> Result<usize, StoreError> {
         let mut hash = Sha256::new();
@@ -189,17 +190,21 @@ impl Stores {
                 }
             }
         }
-        write_line(&mut out, &Line::End(BASE64_STANDARD.encode(hash.finalize())))?;
+        let hash = BASE64_STANDARD.encode(hash.finalize());
+        hashed(&hash);
+        write_line(&mut out, &Line::End(hash))?;
         out.flush().map(|()| rows).map_err(StoreError::of)
     }
 
-    /// Stores all of an export, or nothing. Returns the number of rows.
+    /// Stores all of an export, or nothing. Returns the number of rows, and of the jobs that are held. `holds` says
+    /// whether the jobs of the export with this hash may have run since.
     pub(crate) fn import(
         mut self,
         input: impl BufRead,
         restore_authority: impl FnOnce(Vec<u8>) -> Result<(), StoreError>,
+        holds: impl FnOnce(&str) -> bool,
         progress: Progress<'_>,
-    ) -> Result<usize, StoreError> {
+    ) -> Result<(usize, usize), StoreError> {
         self.each(|database| database.begin())?;
         self.check_unused()?;
         let (mut rows, mut authority, mut hash) = (0, None, Sha256::new());
@@ -220,12 +225,14 @@ impl Stores {
                     if BASE64_STANDARD.encode(hash.finalize()) != expected {
                         return Err(StoreError::of("the export is damaged: its hash is wrong"));
                     }
+                    let jobs = self.jobs.as_mut().unwrap_or(&mut self.history).as_mut();
+                    let held = if holds(&expected) { jobs::sql::hold_unrepeatable(jobs)? } else { 0 };
                     // Errors of the last rows must show before the authority is stored.
                     self.each(|database| database.query("SELECT 1", &[]).map(drop))?;
                     if let Some(Value::Blob(sealed)) = authority {
                         restore_authority(sealed)?;
                     }
-                    return self.each(|database| database.commit()).map(|()| rows);
+                    return self.each(|database| database.commit()).map(|()| (rows, held));
                 }
                 _ => return Err(wrong()),
             }

@@ -28,7 +28,8 @@ def show(binary: Path, archive: Path) -> dict[str, Any]:
             database.restore(dump)
             store = f"--store {database.url} --store-secret-file secret"
         if export := lab.read("export.jsonl"):
-            lab.run("store import --data-dir data --tls-dir authority --store-secret-file secret", export)
+            as_it_was = "--no-hold" * ("--no-hold" in lab.run("store import --help"))
+            lab.run(f"store import --data-dir data --tls-dir authority --store-secret-file secret {as_it_was}", export)
         lab.supervise(f"{store or '--data-dir data'} {'--tls-dir authority' * has_tls}")
         if not lab.json("status")["at"].startswith(f"{OPENED:%F}"):
             raise Failure("the clock of the binary cannot be set back; use one that is linked dynamically")

@@ -113,10 +113,10 @@ def under_load(release: str, old: Path, new: Path, supervisor_first: bool) -> st
             cluster.install(new)
             if supervisor_first:
                 cluster.upgrade_supervisor(load)
-            # A job that meets the restart of its node can end with an unknown outcome. If it must not be repeated, it
-            # is dead then. So the docs tell users to pause such queues.
-            lab.run("job pause once")
-            wait_for("the running jobs to end", lambda: not lab.json("job ls --queue once --state running")["jobs"])
+            else:
+                # Under the old supervisor, a job that meets the restart of its node can end with an unknown outcome.
+                lab.run("job pause once")
+                wait_for("the running jobs to end", lambda: not lab.json("job ls --queue once --state running")["jobs"])
             for node in NODES:
                 cluster.upgrade_node(node)
                 load.await_progress()

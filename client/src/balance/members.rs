@@ -128,14 +128,20 @@ impl Members {
         if view.is_empty() {
             return None;
         }
-        let service = method.trim_start_matches('/').split('/').next().unwrap_or_default();
+        let path = method.trim_start_matches('/');
+        let (service, name) = path.split_once('/').unwrap_or((path, ""));
         // Services that no member lists, such as health and reflection, may be offered by all.
         let someone_offers = view.iter().any(|p| p.member.answers(service).is_some());
         let offers = |p: &&Peer| !someone_offers || p.member.answers(service).is_some();
         let ready =
             |p: &&Peer| p.member.ready && (!someone_offers || p.member.answers(service) == Some(true));
-        let mut peers: Vec<&Peer> = view.iter().filter(ready).collect();
+        let able = || view.iter().filter(|p| !p.member.lacks(service, name));
+        let mut peers: Vec<&Peer> = able().filter(ready).collect();
         if peers.is_empty() {
+            peers.extend(able().filter(offers));
+        }
+        if peers.is_empty() {
+            // The member that has the method is not in this view.
             peers.extend(view.iter().filter(offers));
         }
         let at = self.wiring.since_created(now);
@@ -310,6 +316,7 @@ mod tests {
             incarnation: 1,
             ready,
             suspected: false,
+            missing_methods: Vec::new(),
         };
         let mut offers = member("offers");
         offers.offers.push(offer(true));
@@ -328,6 +335,7 @@ mod tests {
             incarnation: 1,
             ready,
             suspected: false,
+            missing_methods: Vec::new(),
         };
         let mut unseen = member("unseen").with_ready(false);
         unseen.offers.push(offer(false));
@@ -337,6 +345,21 @@ mod tests {
         asked.sort();
         assert_eq!(asked, ["restarting", "unseen"]);
         assert_eq!(names(&members([member("draining").with_ready(false)])), ["draining"]);
+    }
+
+    #[test]
+    fn a_method_that_only_some_members_have_goes_to_those() {
+        let with = |name, ready, missing: &[&str]| {
+            let missing_methods = missing.iter().map(|it| (*it).to_owned()).collect();
+            let (service, ward) = ("a.B".into(), "w".into());
+            let offer = Offer { service, ward, incarnation: 1, ready, suspected: false, missing_methods };
+            Member { offers: vec![offer], ..member(name) }
+        };
+        for is_ready in [true, false] {
+            let all = members([with("old", true, &["C"]), with("new", is_ready, &[])]);
+            assert_eq!(names(&all), ["new"]);
+            assert_eq!(order(&all, "/a.B/Old").len(), 1 + usize::from(is_ready));
+        }
     }
 
     #[test]
@@ -378,6 +401,7 @@ mod tests {
                 incarnation,
                 ready: true,
                 suspected: false,
+                missing_methods: Vec::new(),
             });
             member
         };

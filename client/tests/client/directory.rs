@@ -78,7 +78,8 @@ async fn directory(first: Vec<v1::Member>) -> Running {
 
 fn entry(name: &str, puppet: &Puppet, ready: bool) -> v1::Member {
     let node = NodeInfo { name: name.into(), uri: puppet.uri.clone(), ..Default::default() };
-    let offer = Offer { service: SERVICE.into(), ward: "w".into(), incarnation: 1, ready, suspected: false };
+    let offer =
+        Offer { service: SERVICE.into(), ward: "w".into(), incarnation: 1, ready, ..Default::default() };
     v1::Member { node: Some(node), ready: true, offers: vec![offer], ..Default::default() }
 }
 

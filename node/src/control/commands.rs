@@ -1,9 +1,8 @@
 //! Carries out commands of the supervisor, if it is in charge of this node, and reports their outcome.
 
-use std::time::Duration;
-
+use chrono::Utc;
 use wardkeep_proto::{
-    Error, trace,
+    Error, date, trace,
     v1::{self, node_message::Kind as Up},
 };
 use wardkeep_server::wire;
@@ -80,8 +79,7 @@ impl ControlLoop {
             }
             Some(Kind::ApplyConfig(apply)) => self.begin_apply(id, apply.dry_run),
             Some(Kind::RestartNode(restart)) => {
-                let drain = wire::to_duration(restart.drain_timeout).unwrap_or_else(|| self.time_to_stop());
-                self.begin_restart_check(id, drain);
+                self.begin_restart_check(id, restart);
                 return None;
             }
             None => {
@@ -94,7 +92,7 @@ impl ControlLoop {
     /// Starts to check whether the process could run after a restart in place, with its configuration file as
     /// it is now. If it could not, a restart would stop wards that are fine. [`Self::finish_restart_check`]
     /// goes on with the result.
-    fn begin_restart_check(&mut self, command: u64, drain: Duration) {
+    fn begin_restart_check(&mut self, command: u64, restart: v1::RestartNode) {
         let read = self.setup.config.as_ref().map(|file| file.read.clone());
         let plan = self.setup.reexec.clone();
         self.restart_checks.spawn(async move {
@@ -106,18 +104,21 @@ impl ControlLoop {
                 }
                 plan.try_out().await
             };
-            (command, drain, tried.await)
+            (command, restart, tried.await)
         });
     }
 
-    /// Answers the command. If the check was successful, returns how long the node may drain before it
-    /// restarts.
+    /// Answers the command. Returns it if the node restarts now.
     pub(crate) fn finish_restart_check(
         &mut self,
-        (command, drain, tried): (u64, Duration, Result<(), String>),
-    ) -> Option<Duration> {
-        let restart = tried.is_ok().then_some(drain);
-        self.answer_command(command, tried.map_err(|why| NodeError::RestartRefused(why).into()));
+        (command, restart, tried): (u64, v1::RestartNode, Result<(), String>),
+    ) -> Option<v1::RestartNode> {
+        let outcome = match date(restart.not_after) {
+            Some(last) if Utc::now() > last && tried.is_ok() => Err(NodeError::RestartTooLate),
+            _ => tried.map_err(NodeError::RestartRefused),
+        };
+        let restart = outcome.is_ok().then_some(restart);
+        self.answer_command(command, outcome.map_err(Error::from));
         restart
     }
 }

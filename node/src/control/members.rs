@@ -99,7 +99,7 @@ impl ControlLoop {
         let routed = if offer == before { Ok(()) } else { self.reroute(slot, &before.services).await };
         if routed.is_err() {
             self.setup.host.replace_offer(slot, before);
-        } else if offer.services != before.services {
+        } else if offer.services != before.services || offer.methods != before.methods {
             self.announce_ward(slot);
         }
         if let Some(hosted) = self.setup.host.at_mut(slot) {

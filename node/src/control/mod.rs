@@ -51,7 +51,7 @@ use wardkeep_proto::{
 use wardkeep_server::wire;
 use wardkeep_steward::{Event, WardId};
 
-use crate::ward::Ward;
+use crate::{reexec::Handover, ward::Ward};
 
 /// Interval at which heartbeats are collected and deadlines are checked.
 const SWEEP_INTERVAL: Duration = Duration::from_millis(50);
@@ -115,6 +115,9 @@ impl ControlLoop {
     async fn run(&mut self, events: mpsc::Sender<SessionEvent>) -> Result<(), Error> {
         let shutdown = self.setup.shutdown.clone();
         let mut is_answered = false;
+        if self.setup.draining.load(Relaxed) {
+            self.drain(true).await;
+        }
         if let Some(supervisor) = self.setup.supervisor.clone() {
             // Before any ward starts: two nodes with the same name would both run the same wards.
             let requests = self.setup.host.home.fatal_requests.clone();
@@ -142,8 +145,8 @@ impl ControlLoop {
         }
         self.settle().await;
         let mut sweep = sweep_timer();
-        // `None` for a shutdown. Before a restart in place, the time that the wards get to stop.
-        let grace = loop {
+        // `None` for a shutdown.
+        let restart = loop {
             tokio::select! {
                 () = shutdown.cancelled() => break None,
                 Some(request) = self.setup.owner_requests.recv() => self.on_request(request).await,
@@ -151,20 +154,23 @@ impl ControlLoop {
                 noticed = self.setup.host.noticed() => self.setup.host.settle(noticed),
                 Some(Ok(asked)) = self.config_reads.join_next() => self.apply(asked).await,
                 Some(Ok(tried)) = self.restart_checks.join_next() => {
-                    if let Some(grace) = self.finish_restart_check(tried) {
-                        break Some(grace);
+                    if let Some(restart) = self.finish_restart_check(tried) {
+                        break Some(restart);
                     }
                 }
                 _ = sweep.tick() => self.sweep(),
             }
             self.settle().await;
         };
-        self.leave(grace).await;
+        let draining = restart.is_some_and(|it| it.keep_drain) && self.setup.draining.load(Relaxed);
+        let grace =
+            restart.map(|it| wire::to_duration(it.drain_timeout).unwrap_or_else(|| self.time_to_stop()));
+        let cut_off = self.leave(grace).await;
         // A shutdown that was requested in the meantime takes precedence over the restart.
         if grace.is_none() || shutdown.is_cancelled() {
             return Ok(());
         }
-        Err(self.setup.reexec.execute(&self.setup.host.held()))
+        Err(self.setup.reexec.execute(&Handover { held: self.setup.host.held(), cut_off, draining }))
     }
 
     fn now(&self) -> Duration {

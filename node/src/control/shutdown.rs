@@ -4,12 +4,9 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until, timeout};
 use wardkeep_proto::v1::{self, node_message::Kind as Up, steward_message::Kind as Down};
+use wardkeep_server::wire::EXTRA_STOP_TIME;
 
 use crate::control::{ControlLoop, GOODBYE_TIMEOUT, SERVER_STOP_TIMEOUT, SessionEvent, sweep_timer};
-
-/// When the node shuts down, all wards together have the longest grace of any ward plus this time to stop.
-/// The node then ends, whatever they do.
-const EXTRA_STOP_TIME: Duration = Duration::from_secs(10);
 
 impl ControlLoop {
     /// How long all wards together may take to stop, unless an operator says otherwise.
@@ -19,8 +16,8 @@ impl ControlLoop {
 
     /// Drains the node, asks clients to disconnect, says goodbye to the supervisor, stops all wards in
     /// reverse order and ends the server. Before a restart in place, `grace` is the time for all wards
-    /// together.
-    pub(crate) async fn leave(&mut self, grace: Option<Duration>) {
+    /// together. Returns the wards that had not finished when the time was over.
+    pub(crate) async fn leave(&mut self, grace: Option<Duration>) -> Vec<String> {
         self.drain(true).await;
         self.setup.ending.leave();
         self.setup.leadership.resign();
@@ -32,11 +29,12 @@ impl ControlLoop {
         self.send(Up::Goodbye(v1::Goodbye { restarting: grace.is_some(), stops_within }));
         self.pending_actions.clear();
         let by = Instant::now().checked_add(patience);
-        let mut sweep = sweep_timer();
+        let (mut sweep, mut cut_off) = (sweep_timer(), Vec::new());
+        let is_over = || by.is_some_and(|by| Instant::now() >= by);
         for slot in self.setup.host.stop_order(&self.setup.leadership.groups) {
             let Some(number) = self.setup.host.running(slot) else { continue };
             let left = by.map(|by| by.saturating_duration_since(Instant::now()));
-            let own = self.setup.host.grace(slot);
+            let (own, mut is_busy) = (self.setup.host.grace(slot), self.setup.host.is_busy(slot));
             let time = if grace.is_some() { left } else { left.map(|left| left.min(own)) };
             if self.setup.host.stop(slot, number, time).is_err() {
                 continue;
@@ -56,6 +54,11 @@ impl ControlLoop {
                     Some(event) = self.session_events.recv() => self.on_event_while_leaving(event).await,
                 }
                 self.settle().await;
+                is_busy = if is_over() { is_busy } else { self.setup.host.is_busy(slot) };
+            }
+            if let Some(ward) = self.setup.host.name(slot).filter(|_| is_busy && is_over()) {
+                tracing::warn!(node = %self.name(), %ward, "the time to stop is over, so the ward's work was cut off");
+                cut_off.push(ward.to_string());
             }
         }
         let left = by.map_or(patience, |by| by.saturating_duration_since(Instant::now()));
@@ -78,6 +81,7 @@ impl ControlLoop {
             };
             let _ = timeout(GOODBYE_TIMEOUT, closed).await;
         }
+        cut_off
     }
 
     /// Handles events of the session while the node shuts down. Commands are refused, and output can still be

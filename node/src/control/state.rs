@@ -159,7 +159,7 @@ pub(crate) struct ControlLoop {
     pub(crate) config_reads: JoinSet<ConfigRead>,
     /// Checks whether the process could restart in place. Each has the ID of its command, how long the node
     /// may then drain, and the result.
-    pub(crate) restart_checks: JoinSet<(u64, Duration, Result<(), String>)>,
+    pub(crate) restart_checks: JoinSet<(u64, v1::RestartNode, Result<(), String>)>,
     /// A new configuration that is being applied.
     pub(crate) applying: Option<Applying>,
     /// Wards that still have to restart with their new configuration, in order. Used only while the node's

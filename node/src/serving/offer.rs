@@ -30,7 +30,7 @@ pub(crate) struct Offer {
     pub(crate) services: Vec<String>,
     /// Encoded `FileDescriptorSet`s. Some services may be in none.
     pub(crate) descriptors: Vec<Arc<[u8]>>,
-    pub(super) methods: Methods,
+    pub(crate) methods: Methods,
 }
 
 impl Offer {

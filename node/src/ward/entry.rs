@@ -205,6 +205,9 @@ impl HostedWard {
             ..Default::default()
         };
         if let Some(more) = &self.more {
+            if let Some((spec, route)) = view.spec.as_mut().zip(more.route.as_ref()) {
+                spec.methods = route.listed_methods(&spec.services);
+            }
             view.last_error_id = more.last_error_id.clone();
             view.status = more.status.clone();
             view.work_in_progress = more.work_in_progress();

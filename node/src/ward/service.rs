@@ -21,7 +21,7 @@ use wardkeep_proto::{
     descriptors::{Method, Methods},
     v1,
 };
-use wardkeep_server::{boxed_service::BoxedService, panics::Contained};
+use wardkeep_server::{boxed_service::BoxedService, panics::Contained, wire};
 
 use crate::{
     allow::AllowList,
@@ -203,6 +203,16 @@ impl Route {
             return Err(format!("it has no method {name:?}, only {}", route.methods.join(", ")));
         }
         Ok(Arc::new(route))
+    }
+
+    /// The paths of the methods of these services, unless a supervisor would refuse them.
+    pub(crate) fn listed_methods(&self, services: &[String]) -> Vec<String> {
+        let methods = self.record.methods.load();
+        let paths: Vec<_> =
+            services.iter().flat_map(|service| methods.of(service)).map(|(path, _)| path).collect();
+        let fits = paths.len() <= wire::MOST_LISTED_METHODS
+            && paths.iter().all(|it| wire::check_text("", it).is_ok());
+        paths.into_iter().filter(|_| fits).map(str::to_owned).collect()
     }
 
     /// The first of these names that is certainly not a method of the ward.

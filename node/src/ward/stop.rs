@@ -130,6 +130,13 @@ impl WardTable {
         Ok(())
     }
 
+    /// Whether a stop by force would cut work off: the ward has calls in progress, or its work is of another kind.
+    pub(crate) fn is_busy(&self, slot: u32) -> bool {
+        self.at(slot).is_some_and(|hosted| {
+            !hosted.ward.answers_calls() || hosted.incarnation.as_ref().is_some_and(|it| it.has_work())
+        })
+    }
+
     /// The wards that stay down, by name.
     pub(crate) fn held(&self) -> Vec<(String, Held)> {
         let why = |hosted: &HostedWard| match hosted.next_try() {

@@ -87,7 +87,10 @@ async fn a_restart_in_place_leaves_no_zombie_and_has_a_guard_again() {
         let before = pids(dir.path()).await;
         session.welcome(1, Duration::from_secs(5)).await;
         let drain_timeout = Some(duration(Duration::from_millis(500)));
-        session.command(1, Kind::RestartNode(v1::RestartNode { drain_timeout })).await.unwrap();
+        session
+            .command(1, Kind::RestartNode(v1::RestartNode { drain_timeout, ..Default::default() }))
+            .await
+            .unwrap();
         session.find(|up| matches!(up, Up::Goodbye(_)).then_some(())).await;
         session.closed().await;
         drop(session);

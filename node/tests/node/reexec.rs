@@ -48,7 +48,10 @@ async fn a_node_restarts_in_place_and_refuses_no_connection_meanwhile() {
                 break;
             }
             let drain_timeout = Some(duration(Duration::from_millis(500)));
-            session.command(epoch, Kind::RestartNode(v1::RestartNode { drain_timeout })).await.unwrap();
+            session
+                .command(epoch, Kind::RestartNode(v1::RestartNode { drain_timeout, ..Default::default() }))
+                .await
+                .unwrap();
             session
                 .find(|up| matches!(up, Up::Goodbye(v1::Goodbye { restarting: true, .. })).then_some(()))
                 .await;
@@ -79,7 +82,7 @@ async fn a_node_goes_on_and_refuses_to_restart_if_its_program_could_not_run_agai
         let mut process = node(&program, &supervisor);
         let (mut session, hello) = supervisor.session().await;
         session.welcome(1, Duration::from_secs(5)).await;
-        let restart = || Kind::RestartNode(v1::RestartNode { drain_timeout: None });
+        let restart = || Kind::RestartNode(v1::RestartNode::default());
         std::fs::remove_file(&program).unwrap();
         let gone = session.command(1, restart()).await.unwrap_err();
         assert!(gone.what().ends_with("node is not an executable file"), "{gone}");

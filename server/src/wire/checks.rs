@@ -6,6 +6,15 @@ use wardkeep_steward as steward;
 /// Maximum number of wards that a supervisor accepts per node.
 pub const MOST_WARDS: usize = 1_024;
 
+/// Most labels of a node, and most services of a ward.
+pub const MOST_ENTRIES: usize = 128;
+
+/// Most methods that the spec of a ward lists. A ward with more lists none.
+pub const MOST_LISTED_METHODS: usize = 512;
+
+/// When a node shuts down, all wards together have the longest grace of any ward plus this time to stop.
+pub const EXTRA_STOP_TIME: std::time::Duration = std::time::Duration::from_secs(10);
+
 /// Most wards that one starts after.
 pub const MOST_AFTER: usize = 64;
 

@@ -11,7 +11,10 @@ use wardkeep_proto::{date, duration, timestamp, v1};
 use wardkeep_steward as steward;
 
 pub use self::{
-    checks::{MOST_AFTER, MOST_METHODS, MOST_WARDS, check_group, check_name, check_text},
+    checks::{
+        EXTRA_STOP_TIME, MOST_AFTER, MOST_ENTRIES, MOST_LISTED_METHODS, MOST_METHODS, MOST_WARDS,
+        check_group, check_name, check_text,
+    },
     packing::{beats, report},
 };
 

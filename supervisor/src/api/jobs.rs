@@ -1,9 +1,14 @@
 //! `Jobs`: adds, lists, retries and cancels jobs.
 
+mod sweep;
+
 use std::time::Duration;
 
 use chrono::Utc;
-use tokio::{sync::mpsc, time::timeout};
+use tokio::{
+    sync::{broadcast::error::RecvError, mpsc},
+    time::timeout,
+};
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response};
 use uuid::Uuid;
@@ -13,10 +18,11 @@ use wardkeep_proto::{
     new_id,
     v1::{self, JobPriority},
 };
-use wardkeep_server::{error_buffer::ErrorBuffer, wire::to_duration};
+use wardkeep_server::error_buffer::ErrorBuffer;
 
 use crate::{
     api::{Answer, access},
+    config::queues::{self, MAX_NAME_BYTES, is_in_range},
     error::SupervisorError,
     fleet::{errors::report, messages::FleetMessage},
     jobs::{
@@ -27,19 +33,11 @@ use crate::{
     report::words::job_state,
 };
 
-/// Longest time that a try may take.
-const LONGEST_TIMEOUT: Duration = Duration::from_secs(366 * 86_400);
-
-/// Longest method name and key, in bytes.
-const MAX_NAME_BYTES: usize = 512;
-
-/// Highest concurrency of a queue.
-const MOST_CONCURRENT: u32 = 1_000;
-
 /// How often somebody who waits for a job makes sure that it was not missed.
 const LOOK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// See the [module](self).
+#[derive(Clone)]
 pub(crate) struct Api {
     /// `None`: there is no data directory.
     pub(crate) jobs: Option<Jobs>,
@@ -80,8 +78,8 @@ fn checked(mut job: v1::NewJob) -> Result<v1::NewJob, Error> {
     if matches!(job.priority(), JobPriority::Unspecified) {
         job.set_priority(JobPriority::Normal);
     }
-    let is_possible = |time: Duration| time <= LONGEST_TIMEOUT;
-    if job.timeout.is_some() && !to_duration(job.timeout).is_some_and(is_possible)
+    if !is_in_range(job.timeout)
+        || !is_in_range(job.keep)
         || job.not_before.is_some() && date(job.not_before).is_none()
     {
         return refuse("a time of the job is out of range".to_owned());
@@ -92,26 +90,16 @@ fn checked(mut job: v1::NewJob) -> Result<v1::NewJob, Error> {
     Ok(job)
 }
 
-/// Checks new settings of a queue.
-fn checked_change(change: v1::ChangeQueueRequest) -> Result<v1::ChangeQueueRequest, Error> {
-    let is_wrong = |rate: &v1::JobRate| {
-        rate.jobs > 0 && !to_duration(rate.per).is_some_and(|per| !per.is_zero() && per <= LONGEST_TIMEOUT)
-    };
-    let what = match &change {
-        it if it.name.is_empty() || it.name.len() > MAX_NAME_BYTES => {
-            "the name of the queue is too short or too long"
-        }
-        it if it.name.contains('\0') => "the name of the queue has a NUL character",
-        it if it.concurrency == Some(0) => {
-            "with concurrency 0, no job would ever run; pause the queue instead"
-        }
-        it if it.concurrency > Some(MOST_CONCURRENT) => {
-            "at most 1000 jobs of a queue can run at the same time"
-        }
-        it if it.rate.iter().chain(&it.key_rate).any(is_wrong) => "the period of a rate is out of range",
-        _ => return Ok(change),
-    };
-    Err(SupervisorError::BadJob(what.to_owned()).into())
+/// Who has asked for a change, if that belongs in the history. What programs do with their own jobs would flood it.
+fn operator(mut said: String) -> Option<String> {
+    crate::api::truncate::id(&mut said);
+    let actor = access::caller().map_or(said, |caller| caller.to_string());
+    Some(actor).filter(|actor| !actor.is_empty() && only_owner().is_none())
+}
+
+fn event(what: &str, actor: String) -> FleetMessage {
+    let text = format!("{what} (requested by {actor})");
+    FleetMessage::Record { kind: v1::EventKind::Operator, node: None, text, actor }
 }
 
 /// The owner whose jobs the caller may see and change. `None`: all jobs.
@@ -170,17 +158,11 @@ impl Api {
         result.map(Response::new).map_err(|error| report(error, &self.error_buffer).into())
     }
 
-    /// Puts a change by an operator into the history. What programs do with their own jobs would flood it.
-    async fn record(&self, what: String, mut actor: String) {
-        crate::api::truncate::id(&mut actor);
-        let actor = access::caller().map_or(actor, |caller| caller.to_string());
-        if !actor.is_empty() && only_owner().is_none() {
-            let text = format!("{what} (requested by {actor})");
+    /// Puts a change by an operator into the history.
+    async fn record(&self, what: String, actor: String) {
+        if let Some(actor) = operator(actor) {
             // This fails only while the supervisor shuts down.
-            let _ = self
-                .fleet
-                .send(FleetMessage::Record { kind: v1::EventKind::Operator, node: None, text, actor })
-                .await;
+            let _ = self.fleet.send(event(&what, actor)).await;
         }
     }
 
@@ -196,13 +178,13 @@ impl Api {
             }
             store.add(new, now).map(Ok)
         };
-        let added: Vec<v1::Job> = jobs.store(add).await?.map_err(SupervisorError::BadJob)?;
-        if let Some(taken) = only_owner().and_then(|only| added.iter().find(|job| job.owner != only)) {
+        let added: v1::JobList = jobs.store(add).await?.map_err(SupervisorError::BadJob)?;
+        if let Some(taken) = only_owner().and_then(|only| added.jobs.iter().find(|job| job.owner != only)) {
             return Err(
                 SupervisorError::BadJob(format!("another caller has used the ID {}", taken.id)).into()
             );
         }
-        Ok(v1::JobList { jobs: added.into_iter().map(redacted).collect(), queues: Vec::new() })
+        Ok(v1::JobList { jobs: added.jobs.into_iter().map(redacted).collect(), ..added })
     }
 
     async fn get(&self, request: v1::GetJobRequest) -> Result<v1::JobRecord, Error> {
@@ -225,24 +207,6 @@ impl Api {
         }
     }
 
-    /// Cancels the call of a job, and waits until its node has heard of it.
-    async fn stop_run(&self, jobs: &Jobs, job: &v1::Job) {
-        let mut ends = jobs.ends.subscribe();
-        let delivery = jobs.running().get(&job.call_id).cloned();
-        match delivery {
-            Some(delivery) => {
-                delivery.cancel();
-                let stopped =
-                    async { while jobs.running().contains_key(&job.call_id) && ends.recv().await.is_ok() {} };
-                let _ = timeout(LOOK_INTERVAL, stopped).await;
-            }
-            // If there are very many, some of them go on for a while.
-            None if job.may_run => drop(jobs.lost.try_send(job.clone())),
-            None => {}
-        }
-        let _ = jobs.ends.send(job.id.as_str().into());
-    }
-
     /// Changes one job.
     async fn change(
         &self,
@@ -251,15 +215,21 @@ impl Api {
     ) -> Result<v1::Job, Error> {
         let jobs = self.jobs()?;
         let (wanted, only) = (id.clone(), only_owner());
-        let changed = jobs.store(move |store| match visible(store.find(&wanted)?, only.as_ref()) {
+        let work = move |store: &mut JobBook| match visible(store.find(&wanted)?, only.as_ref()) {
             Found::One(record) => change(store, record.job.unwrap_or_default()).map(Ok),
             other => Ok(Err(other)),
-        });
-        match changed.await? {
+        };
+        let (stopper, mut ends) = (jobs.clone(), jobs.ends.subscribe());
+        let is_cancelled = |job: &&v1::Job| job.state() == v1::JobState::Cancelled;
+        let stop = move |changed: &Result<v1::Job, Found>| {
+            changed.iter().filter(is_cancelled).for_each(|job| stopper.stop_run(job));
+        };
+        match jobs.store_and(work, stop).await? {
             Ok(job) => {
-                if job.state() == v1::JobState::Cancelled {
-                    self.stop_run(jobs, &job).await;
-                }
+                // Waits until its node has heard of it.
+                let runs = || is_cancelled(&&job) && jobs.running().contains_key(&job.call_id);
+                let stopped = async { while runs() && ends.recv().await != Err(RecvError::Closed) {} };
+                let _ = timeout(LOOK_INTERVAL, stopped).await;
                 self.record(format!("job {} is {}", job.id, job_state(job.state())), actor).await;
                 Ok(redacted(job))
             }
@@ -279,7 +249,13 @@ impl v1::jobs_server::Jobs for Api {
     }
 
     async fn list_jobs(&self, request: Request<v1::ListJobsRequest>) -> Answer<v1::JobList> {
-        let list = async { self.jobs()?.store(move |store| store.list(request.get_ref())).await };
+        let list = async {
+            let wanted = request.into_inner();
+            let token = Some(&wanted.page_token).filter(|token| !token.is_empty());
+            let wrong = |_| SupervisorError::BadRequest("page_token is not from an earlier reply".to_owned());
+            let before = token.map(|token| token.parse()).transpose().map_err(wrong)?;
+            self.jobs()?.store(move |store| store.list(&wanted, before)).await
+        };
         self.answer(list.await)
     }
 
@@ -295,7 +271,8 @@ impl v1::jobs_server::Jobs for Api {
 
     async fn change_queue(&self, request: Request<v1::ChangeQueueRequest>) -> Answer<v1::JobQueue> {
         let change = async {
-            let (jobs, change) = (self.jobs()?, checked_change(request.into_inner())?);
+            let (jobs, change) = (self.jobs()?, request.into_inner());
+            queues::check(&change).map_err(|why| SupervisorError::BadJob(why.to_owned()))?;
             let change = move |store: &mut JobBook| match store.refuse_queues([&change.name])? {
                 Some(why) => Ok(Err(why)),
                 None => store.change_queue(change, Utc::now()).map(Ok),

@@ -35,8 +35,12 @@ use crate::{error::SupervisorError, fleet::errors::report};
 const LEADER_WAIT: Duration = Duration::from_secs(2);
 
 /// The services that only the leader has.
-const OF_LEADER: [&str; 3] =
-    [v1::stewardship_server::SERVICE_NAME, v1::operator_server::SERVICE_NAME, v1::jobs_server::SERVICE_NAME];
+const OF_LEADER: [&str; 4] = [
+    v1::stewardship_server::SERVICE_NAME,
+    v1::operator_server::SERVICE_NAME,
+    v1::jobs_server::SERVICE_NAME,
+    v1::bulk_jobs_server::SERVICE_NAME,
+];
 
 /// What a supervisor does.
 #[derive(Clone, Default)]

@@ -14,7 +14,8 @@ use wardkeep_proto::headers::SERVED_BY;
 use crate::{
     cli::{
         args::{CallArgs, PolicyArg},
-        each::{call_each, request},
+        call_each::call_each,
+        each::request,
         method::{at_address, find, in_directory, is_idempotent, split},
         protobuf::{dynamic::DynamicCodec, json, types::Types},
     },
@@ -34,7 +35,7 @@ pub(crate) async fn run(session: &Session, args: &CallArgs) -> Result<Exit, Fail
     let policy = policy(args)?;
     let target = match &args.address {
         Some(given) => at_address(session, &session.address(given)?, service).await?,
-        None => in_directory(session, service).await?,
+        None => in_directory(session, service, method).await?,
     };
     let method = find(&target.service, method)?;
     if method.is_client_streaming() {

@@ -128,6 +128,11 @@ pub(crate) async fn in_batches(
     verdict(targets, results)
 }
 
+/// How long a ward may take to stop.
+pub(crate) fn grace(ward: &wardkeep_proto::v1::Ward) -> Duration {
+    wardkeep_server::wire::to_duration(ward.spec.as_ref().and_then(|spec| spec.grace)).unwrap_or_default()
+}
+
 /// Shows the targets and asks whether to continue, unless `-y` was given.
 ///
 /// # Errors

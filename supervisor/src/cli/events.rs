@@ -107,7 +107,7 @@ pub(crate) async fn run(session: &Session, args: &EventsArgs) -> Result<Exit, Fa
     let mut events = session.all(operator.watch_events(session.request(request))).await?;
     let out = &session.out;
     if limit == MAX_EVENTS && events.len() >= MAX_EVENTS as usize {
-        out.progress(&format!("(searched only the newest {MAX_EVENTS} events)"));
+        out.note(&format!("(searched only the newest {MAX_EVENTS} events)"));
     }
     let mut place = Place::of(&fleet);
     place.sequence = events.last().map_or(0, |event| event.sequence).max(place.sequence);

@@ -48,6 +48,9 @@ pub(crate) async fn run(session: &Session, args: &ExplainArgs) -> Result<Exit, F
         ..Default::default()
     });
     let events = session.all(operator.watch_events(request)).await?;
+    if args.limit.is_none() && events.len() >= DEFAULT_EVENTS as usize {
+        session.out.note(&format!("(from the newest {DEFAULT_EVENTS} events; for more, add --limit)"));
+    }
     let about = |event: &Event| event.node == node && (ward.is_empty() || event.ward == ward);
     let name = if ward.is_empty() { node.to_owned() } else { format!("{node}/{ward}") };
     let subject = match found {

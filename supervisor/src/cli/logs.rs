@@ -71,8 +71,7 @@ pub(crate) async fn run(session: &Session, args: &LogsArgs) -> Result<Exit, Fail
 
 fn show(page: &WardOutput, out: &Out) -> Result<(), Failure> {
     if page.dropped > 0 {
-        // JSON output has no such note. There, the sequence numbers show the gap.
-        out.progress(&format!("({} older lines have been discarded)", page.dropped));
+        out.note(&format!("({} older lines have been discarded)", page.dropped));
     }
     let mut text = String::new();
     for line in &page.lines {

@@ -50,10 +50,10 @@ pub(crate) async fn at_address(session: &Session, address: &str, wanted: &str) -
     Ok(Target { members: vec![Member::new(address, address)], service, described_by: address.to_owned() })
 }
 
-pub(crate) async fn in_directory(session: &Session, wanted: &str) -> Result<Target, Failure> {
+pub(crate) async fn in_directory(session: &Session, wanted: &str, method: &str) -> Result<Target, Failure> {
     let view = directory(session).await?;
-    let offering: Vec<&v1::Member> =
-        view.members.iter().filter(|m| m.offers.iter().any(|o| o.service == wanted)).collect();
+    let has_it = |o: &v1::Offer| o.service == wanted && !o.missing_methods.iter().any(|it| it == method);
+    let offering: Vec<&v1::Member> = view.members.iter().filter(|m| m.offers.iter().any(has_it)).collect();
     if offering.is_empty() {
         let offers = view.members.iter().flat_map(|m| &m.offers);
         return Err(resolve::not_found("service", wanted, offers.map(|o| &o.service)));
@@ -63,13 +63,14 @@ pub(crate) async fn in_directory(session: &Session, wanted: &str) -> Result<Targ
     let ready: Vec<v1::NodeInfo> = offering.iter().filter(is_ready).map(info).collect();
     if ready.is_empty() {
         let names = offering.iter().map(|m| info(m).name);
-        let message = format!("none of the nodes that offer {wanted} is ready: {}", resolve::list(names));
+        let message =
+            format!("none of the nodes that offer {wanted}/{method} is ready: {}", resolve::list(names));
         return Err(Failure::new(Exit::Unreachable, message));
     }
     session
         .node_names
         .get_or_init(|| ready.iter().map(|node| (node.uri.clone(), node.name.clone())).collect());
-    // All nodes describe the service in the same way, so the first one that answers is enough.
+    // All these nodes describe the method in the same way, so the first one that answers is enough.
     let mut last = Failure::new(Exit::Unreachable, format!("no node could describe {wanted}"));
     for node in &ready {
         match at_address(session, &node.uri, wanted).await {

@@ -9,6 +9,7 @@
 
 pub mod args;
 pub(crate) mod call;
+pub(crate) mod call_each;
 pub(crate) mod change;
 pub(crate) mod config;
 pub(crate) mod documents;
@@ -26,16 +27,17 @@ pub(crate) mod node;
 pub(crate) mod overview;
 pub(crate) mod protobuf;
 pub(crate) mod select;
+pub(crate) mod state_dir;
 pub(crate) mod status;
 pub(crate) mod store;
 pub(crate) mod tls;
 pub(crate) mod ward;
 
-use clap::{CommandFactory as _, Parser as _, error::ErrorKind};
+use clap::{CommandFactory as _, FromArgMatches as _, error::ErrorKind, parser::ValueSource};
 use futures_util::future::LocalBoxFuture;
 
 use crate::{
-    cli::args::{Command, words},
+    cli::args::{Command, JobCommand, words},
     operator::{
         out::{self, Out},
         session::Session,
@@ -55,7 +57,13 @@ pub use crate::{
 /// # Errors
 /// The exit code that the program must end with: 0 after help or version, 2 after a usage error.
 pub fn read() -> Result<Cli, Exit> {
-    match Cli::try_parse_from(words::understood(std::env::args_os().collect())) {
+    let parsed = Cli::command().try_get_matches_from(words::understood(std::env::args_os().collect()));
+    let parsed = parsed.and_then(|given| {
+        let mut cli = Cli::from_arg_matches(&given)?;
+        cli.global.timeout_is_given = given.value_source("timeout") == Some(ValueSource::CommandLine);
+        Ok(cli)
+    });
+    match parsed {
         Ok(cli) => Ok(cli.settled()),
         Err(e) if matches!(e.kind(), ErrorKind::DisplayHelp | ErrorKind::DisplayVersion) => {
             // The reader may close the pipe early: `wardkeep --help | head`.
@@ -93,7 +101,11 @@ fn wants_json(args: impl Iterator<Item = String>) -> bool {
 pub fn run(cli: Cli) -> LocalBoxFuture<'static, Exit> {
     Box::pin(async move {
         let json = cli.global.output.is_json();
-        let ends_itself = matches!(&cli.command, Command::Call(args) if args.each.is_some());
+        let ends_itself = match &cli.command {
+            Command::Call(args) => args.each.is_some(),
+            Command::Job(JobCommand::Add(args)) => args.each.is_some(),
+            _ => false,
+        };
         let ended = tokio::select! {
             // Polled first, because a change that is interrupted has more to say.
             biased;

@@ -16,7 +16,10 @@ use crate::{
         resolve::{self, Subject},
         session::Session,
     },
-    report::names::{name_of, path, short_name},
+    report::{
+        format::quoted,
+        names::{name_of, path, short_name},
+    },
 };
 
 /// Finds out what the name belongs to, and runs the matching command.
@@ -34,8 +37,15 @@ pub(crate) async fn run(session: &Session, verb: &Verb) -> Result<Exit, Failure>
             Some(_) => {
                 let (nodes, change, drain) =
                     (target.names.clone(), target.change.clone(), DrainLimit::default());
-                let restart =
-                    NodeCommand::Restart { nodes, all: false, batch: 1, pause: None, change, drain };
+                let restart = NodeCommand::Restart {
+                    nodes,
+                    all: false,
+                    batch: 1,
+                    pause: None,
+                    keep_drain: false,
+                    change,
+                    drain,
+                };
                 return node::run(session, &restart).await;
             }
         },
@@ -53,8 +63,9 @@ fn first_node(fleet: &Fleet, target: &Target) -> Result<Option<String>, Failure>
                 let name = name_of(node);
                 if let Some(ward) = fleet.wards.iter().find(|ward| short_name(ward) == name) {
                     return Err(Failure::usage(format!(
-                        "{name:?} is a node and a ward; use `wardkeep node restart {name}` or `wardkeep ward restart {}`",
-                        path(ward)
+                        "{name:?} is a node and a ward; use `wardkeep node restart {}` or `wardkeep ward restart {}`",
+                        quoted(name),
+                        quoted(&path(ward))
                     )));
                 }
                 nodes.push(name.to_owned());
@@ -89,7 +100,8 @@ fn wards(fleet: &Fleet, target: &Target, verb: &str) -> Result<WardTarget, Failu
         _ => ("restart", "starts it again, through its launcher if it has one"),
     };
     Err(Failure::usage(format!(
-        "{node} is a node, and `{verb}` is for wards; `wardkeep node {instead} {node}` {does}"
+        "{node} is a node, and `{verb}` is for wards; `wardkeep node {instead} {}` {does}",
+        quoted(&node)
     )))
 }
 

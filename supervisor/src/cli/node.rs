@@ -1,12 +1,14 @@
 //! `node`: list, show, restart, drain, undrain and forget nodes.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, time::Duration};
 
 use serde_json::{Value as Json, json};
+use tokio::time::{Instant, sleep};
 use wardkeep_proto::{
     duration,
-    v1::{Fleet, Node, NodeInfo, NodeOutcome, NodeRequest},
+    v1::{Fleet, Node, NodeInfo, NodeOutcome, NodeRequest, Ward},
 };
+use wardkeep_server::wire::EXTRA_STOP_TIME;
 
 use crate::{
     cli::{
@@ -29,7 +31,7 @@ use crate::{
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Action {
-    Restart,
+    Restart { keep_drain: bool },
     Drain,
     Undrain,
     Forget,
@@ -45,9 +47,9 @@ pub(crate) async fn run(session: &Session, command: &NodeCommand) -> Result<Exit
     let (action, nodes, change, drain) = match command {
         NodeCommand::Ls(list) => return ls(session, list).await,
         NodeCommand::Show { node } => return show(session, node).await,
-        NodeCommand::Restart { nodes, all: _, batch, pause, change, drain } => {
+        NodeCommand::Restart { nodes, all: _, batch, pause, keep_drain, change, drain } => {
             pace = Pace { batch: usize::from(*batch), pause: pause.unwrap_or_default() };
-            (Action::Restart, nodes.as_slice(), change, drain)
+            (Action::Restart { keep_drain: *keep_drain }, nodes.as_slice(), change, drain)
         }
         NodeCommand::Drain { node, change, drain } => (Action::Drain, one(node), change, drain),
         NodeCommand::Undrain { node, change } => (Action::Undrain, one(node), change, &none),
@@ -96,7 +98,8 @@ async fn change_nodes(
     drain: &DrainLimit,
     pace: Pace,
 ) -> Result<Exit, Failure> {
-    if !change.detach && drain.drain_timeout.is_some_and(|d| d >= session.timeout) {
+    if !change.detach && session.timeout_is_given && drain.drain_timeout.is_some_and(|d| d >= session.timeout)
+    {
         return Err(Failure::usage("--drain-timeout must be shorter than --timeout (or pass --detach)"));
     }
     let (operator, fleet) = session.fleet().await?;
@@ -115,7 +118,7 @@ async fn change_nodes(
     let mut seen = BTreeSet::new();
     nodes.retain(|node| seen.insert(name_of(node)));
     let (verb, doing) = match action {
-        Action::Restart => ("restart", "restarting"),
+        Action::Restart { .. } => ("restart", "restarting"),
         Action::Drain => ("drain", "draining"),
         Action::Undrain => ("undrain", "undraining"),
         Action::Forget => ("forget", "forgetting"),
@@ -126,7 +129,15 @@ async fn change_nodes(
     let names: Vec<_> = nodes.iter().map(|node| name_of(node).to_owned()).collect();
     change::each(session, operation, &names, async |i| {
         let (mut operator, node) = (operator.clone(), &names[i]);
+        let graces = wards_of(&fleet, node).iter().map(change::grace).max().unwrap_or_default();
+        let session = session.granting(match action {
+            Action::Restart { .. } if !change.detach => {
+                drain.drain_timeout.unwrap_or(graces + EXTRA_STOP_TIME)
+            }
+            _ => Duration::ZERO,
+        });
         let request = session.request(NodeRequest {
+            keep_drain: action == Action::Restart { keep_drain: true },
             node: node.clone(),
             reason: change.reason.clone(),
             detach: change.detach,
@@ -135,20 +146,41 @@ async fn change_nodes(
         });
         let address = &session.supervisor;
         let outcome = match action {
-            Action::Restart => session.answer(address, operator.restart_node(request)).await?,
+            Action::Restart { .. } => session.answer(address, operator.restart_node(request)).await?,
             Action::Drain => session.answer(address, operator.drain_node(request)).await?,
             Action::Undrain => session.answer(address, operator.undrain_node(request)).await?,
             Action::Forget => session.answer(address, operator.forget_node(request)).await?,
         };
+        let left = match (action, change.detach, drain.drain_timeout) {
+            (Action::Drain, false, Some(time)) => calls_end(&session, node, time).await?,
+            _ => String::new(),
+        };
         let line = if change.detach && action != Action::Forget {
             format!("{node}: {verb} requested")
         } else {
-            format!("{node}: {}", effect(action, &outcome)?)
+            format!("{node}: {}{left}", effect(action, &outcome)?)
         };
         let [before, after] = [outcome.before, outcome.after].map(|node| node.as_ref().map(documents::node));
         Ok(Made { line, before, after })
     })
     .await
+}
+
+/// Waits until a node has no calls in progress. Says how many are left if that takes too long.
+async fn calls_end(session: &Session, node: &str, within: Duration) -> Result<String, Failure> {
+    let until = Instant::now() + within;
+    loop {
+        let (_, fleet) = session.fleet().await?;
+        let serves = |ward: &&Ward| ward.spec.as_ref().is_some_and(|spec| !spec.services.is_empty());
+        let busy: u64 = wards_of(&fleet, node).iter().filter(serves).map(|ward| ward.work_in_progress).sum();
+        if busy == 0 {
+            return Ok(String::new());
+        }
+        if Instant::now() >= until {
+            return Ok(format!(", but still has {} in progress", count(busy, "call")));
+        }
+        sleep(Duration::from_millis(250)).await;
+    }
 }
 
 fn describe(node: &Node, fleet: &Fleet) -> String {
@@ -170,13 +202,23 @@ fn describe(node: &Node, fleet: &Fleet) -> String {
 fn effect(action: Action, outcome: &NodeOutcome) -> Result<String, Failure> {
     let info = |node: &Node| node.info.clone().unwrap_or_default();
     let done = match (action, &outcome.before, &outcome.after) {
-        (Action::Restart, Some(before), Some(after)) => {
-            let ended = if before.draining && !after.draining {
-                "; its drain has ended, so it takes calls again"
-            } else {
-                ""
-            };
-            return Ok(restarted(&info(before), &info(after))? + ended);
+        (Action::Restart { keep_drain }, Some(before), Some(after)) => {
+            let mut line = restarted(&info(before), &info(after))?;
+            if let cut_off @ [_, ..] = info(after).cut_off.as_slice() {
+                line += &format!("; its time was over, so it cut off the work of {}", resolve::list(cut_off));
+            }
+            match (before.draining, after.draining) {
+                (true, false) if keep_drain => {
+                    let why = "it has restarted, but could not keep its drain; drain it again";
+                    return Err(Failure::new(Exit::Failed, why));
+                }
+                (true, false) => {
+                    line += "; its drain has ended, so it takes calls again (--keep-drain keeps it)"
+                }
+                (_, true) => line += "; it is still drained",
+                (false, false) => {}
+            }
+            return Ok(line);
         }
         (Action::Forget, _, None) => "forgotten",
         (Action::Drain, _, Some(after)) if after.draining => "drained",

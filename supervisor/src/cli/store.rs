@@ -1,18 +1,24 @@
 //! `store export` and `store import`. They use the store directly, so they need no supervisor.
 
 use std::{
+    fs,
     io::{self, BufWriter, IsTerminal as _},
-    path::Path,
+    path::{Path, PathBuf},
     time::SystemTime,
 };
 
+use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tokio::task::spawn_blocking;
 use wardkeep_proto::Error;
 use wardkeep_tls::authority::{AuthorityFile, Secret};
 
 use crate::{
-    cli::args::{StoreArgs, StoreCommand, TransferArgs},
+    cli::{
+        args::{StoreArgs, StoreCommand, TransferArgs},
+        state_dir,
+    },
+    epoch,
     error::StoreError,
     operator::{
         exit::{Exit, Failure},
@@ -46,9 +52,10 @@ pub(crate) async fn open(
 /// # Errors
 /// Fails if the store cannot be used, or the input is not a whole export.
 pub(crate) async fn run(session: &Session, command: &StoreCommand) -> Result<Exit, Failure> {
-    let (StoreCommand::Export(args) | StoreCommand::Import(args)) = command;
+    let (StoreCommand::Export(args) | StoreCommand::Import { to: args, .. }) = command;
     let TransferArgs { data_dir, mut store } = args.clone();
-    let imports = matches!(command, StoreCommand::Import(_));
+    let imports = matches!(command, StoreCommand::Import { .. });
+    let no_hold = matches!(command, StoreCommand::Import { no_hold: true, .. });
     if if imports { io::stdin().is_terminal() } else { io::stdout().is_terminal() } {
         let how = if imports {
             "import reads standard input; add `< FILE`"
@@ -62,6 +69,8 @@ pub(crate) async fn run(session: &Session, command: &StoreCommand) -> Result<Exi
     let (shared, authority) = open(session, &store).await?;
     let session = session.clone();
     let transfer = move || {
+        // Before the export begins to read.
+        let stopped = data_dir.as_deref().filter(|_| !imports).and_then(Stopped::at);
         let stores = match (&data_dir, shared) {
             (Some(dir), _) => Stores::in_dir(dir, imports),
             (None, Some(shared)) => Stores::shared(&shared.address),
@@ -75,9 +84,37 @@ pub(crate) async fn run(session: &Session, command: &StoreCommand) -> Result<Exi
         let stores = stores.map_err(failed)?;
         let progress = |rows| session.out.progress(&format!("{rows} rows ..."));
         let transfer = Transfer { session: &session, authority, secret, progress: &progress };
-        if imports { transfer.import(stores) } else { transfer.export(stores) }.map_err(failed)?
+        if imports { transfer.import(stores, no_hold) } else { transfer.export(stores, stopped) }
+            .map_err(failed)?
     };
     spawn_blocking(transfer).await.map_err(|why| Failure::new(Exit::Failed, why.to_string()))?
+}
+
+/// A data directory that no supervisor uses. An export leaves this for its import, which can then tell a move from a
+/// restore.
+#[derive(Deserialize, PartialEq, Serialize)]
+struct Stopped {
+    dir: PathBuf,
+    epoch: u64,
+}
+
+impl Stopped {
+    fn at(dir: &Path) -> Option<Self> {
+        Some(Self { dir: dir.canonicalize().ok()?, epoch: epoch::if_stopped(dir)? })
+    }
+
+    fn note(&self, export: &str) {
+        if let Some((path, _)) = state_dir::open("export", export) {
+            let _ = fs::write(path, serde_json::to_vec(self).unwrap_or_default());
+        }
+    }
+
+    /// Whether nothing of this export can have run since. That holds for one import only.
+    fn is_move(export: &str) -> bool {
+        let Some((path, file)) = state_dir::open("export", export) else { return false };
+        let then = serde_json::from_reader::<_, Self>(file).ok();
+        fs::remove_file(path).is_ok() && then.is_some_and(|then| Self::at(&then.dir) == Some(then))
+    }
 }
 
 struct Transfer<'a> {
@@ -88,7 +125,7 @@ struct Transfer<'a> {
 }
 
 impl Transfer<'_> {
-    fn export(self, stores: Stores) -> Result<Result<Exit, Failure>, StoreError> {
+    fn export(self, stores: Stores, stopped: Option<Stopped>) -> Result<Result<Exit, Failure>, StoreError> {
         let sealed = match (self.authority.exists(), &self.secret) {
             (true, Some(secret)) => {
                 Some(self.authority.read().and_then(|it| secret.seal(&it)).map_err(StoreError::of)?)
@@ -101,12 +138,13 @@ impl Transfer<'_> {
             }
             (false, _) => None,
         };
-        let rows = stores.export(sealed, BufWriter::new(io::stdout().lock()), self.progress)?;
+        let note = |hash: &str| stopped.iter().for_each(|stopped| stopped.note(hash));
+        let rows = stores.export(sealed, BufWriter::new(io::stdout().lock()), note, self.progress)?;
         self.session.out.progress(&format!("exported {}", count(rows, "row")));
         Ok(Ok(Exit::Ok))
     }
 
-    fn import(self, stores: Stores) -> Result<Result<Exit, Failure>, StoreError> {
+    fn import(self, stores: Stores, no_hold: bool) -> Result<Result<Exit, Failure>, StoreError> {
         let restore = |sealed: Vec<u8>| {
             let why = "the export has a certificate authority; name its secret with --store-secret-file";
             let secret = self.secret.as_ref().ok_or_else(|| StoreError::of(why))?;
@@ -118,8 +156,15 @@ impl Transfer<'_> {
             }
             Err(StoreError::of("it has another certificate authority; import without a `tls init` before"))
         };
-        let rows = stores.import(crate::input::decoded(io::stdin()), restore, self.progress)?;
-        let document = json!({ "schema": "wardkeep.store-import/v1", "rows": rows });
-        Ok(self.session.out.result(&document, None::<&str>, &format!("imported {}\n", count(rows, "row"))))
+        let holds = |hash: &str| !Stopped::is_move(hash) && !no_hold;
+        let (rows, held) =
+            stores.import(crate::input::decoded(io::stdin()), restore, holds, self.progress)?;
+        let document = json!({ "schema": "wardkeep.store-import/v1", "rows": rows, "held": held });
+        let mut text = format!("imported {}\n", count(rows, "row"));
+        if held > 0 {
+            let what = "that must not be repeated, and may have run since the export; see: wardkeep job ls --state held";
+            text += &self.session.out.paragraph(&format!("held {} {what}", count(held, "job")), 0);
+        }
+        Ok(self.session.out.result(&document, None::<&str>, &text))
     }
 }

@@ -17,7 +17,7 @@ use crate::{
         ward_table::{cells, details, table},
     },
     report::{
-        format::{count, now, one_line, some},
+        format::{count, now, one_line, quoted, some},
         names,
         services::Service,
         words::{state_phrase, ward_state, word},
@@ -107,7 +107,7 @@ fn show_service(session: &Session, service: &Service<'_>, now: DateTime<Utc>) ->
         "wards": service.wards.iter().map(|ward| documents::ward(ward)).collect::<Vec<_>>(),
     });
     let (name, nodes) = (service.name, count(service.wards.len(), "node"));
-    let head = format!("{name} is on {nodes}; for one of them: wardkeep ward show NODE/{name}");
+    let head = format!("{name} is on {nodes}; for one of them: wardkeep ward show NODE/{}", quoted(name));
     let lines = [head].into_iter().chain(service.failure(now)).chain(service.slowness());
     let text = lines.map(|line| out.paragraph(&one_line(&line), 0)).collect::<String>()
         + &result_tables::render(&result_tables::of_service(service), out);
@@ -135,6 +135,8 @@ async fn change_wards(session: &Session, action: Action, target: &WardTarget) ->
     change::in_batches(session, operation, &paths, action.batches(&wards), async |i| {
         let mut operator = operator.clone();
         let (ward, path) = (wards[i], &paths[i]);
+        let stops = !change.detach && matches!(action, Action::Stop | Action::Restart { .. });
+        let session = session.granting(if stops { change::grace(ward) } else { Default::default() });
         let request = session.request(WardRequest {
             node: ward.node.clone(),
             ward: names::short_name(ward).to_owned(),

@@ -27,6 +27,7 @@ use crate::{
         MIN_HISTORY_BYTES, MIN_MEMORY_WINDOW, NodeFile, OutputEntry, PROBE_INTERVAL, PROBE_TIMEOUT,
         RateEntry, ServiceEntry, StopTo, SupervisorFile, TenantEntry, WardEntry,
     },
+    config::queues::{MOST_QUEUES, QueueEntry},
     launcher::spec::check_shared,
     launcher::{
         COMMAND_TIMEOUT,
@@ -281,7 +282,11 @@ impl SupervisorFile {
         let tenants = convert(("tenant", "tenants"), &self.tenant, |entry| &entry.name, tenant)?;
         let service = ServiceEntry::limits;
         let services = convert(("service", "services"), &self.service, |entry| &entry.name, service)?;
-        Ok(v1::CallLimits { tenants, services, ..limits })
+        let queues = convert(("queue", "queues"), &self.queue, |entry| &entry.name, QueueEntry::settings)?;
+        if queues.len() > MOST_QUEUES {
+            return Err(format!("queue: there can be {MOST_QUEUES} queues, not {}", queues.len()).into());
+        }
+        Ok(v1::CallLimits { tenants, services, queues, ..limits })
     }
 }
 

@@ -18,11 +18,12 @@ use crate::{
         MEMORY_WINDOW, NODE_ADDRESS, NodeFile, NotifyEntry, OutputEntry, PROBE_INTERVAL, PROBE_TIMEOUT,
         ProbeEntry, RateEntry, SUPERVISOR_ADDRESS, ServiceEntry, SupervisorFile, TenantEntry, WardEntry,
     },
+    config::queues::QueueEntry,
     launcher::{COMMAND_TIMEOUT, docker::SOCKET, spec::LaunchKind},
 };
 
 /// What a change to a key does: the part of a file, the effect, and the keys that have it.
-const ON_CHANGE: [(&str, ConfigEffect, &[&str]); 22] = [
+const ON_CHANGE: [(&str, ConfigEffect, &[&str]); 23] = [
     ("node", Refused, &["name", "listen", "supervisor", "advertise", "insecure"]),
     ("node", Refused, &["machine", "zone", "labels"]),
     (
@@ -39,6 +40,7 @@ const ON_CHANGE: [(&str, ConfigEffect, &[&str]); 22] = [
     ("group", Live, &["parent", "restart", "significant", "auto_shutdown", "escalate"]),
     ("notify", Live, &["command", "after", "pause", "timeout"]),
     ("tenant", Live, &["share", "concurrency", "rates"]),
+    ("queue", Live, &["concurrency", "rate", "key_rate", "tries", "try_timeout", "keep"]),
     ("service", Live, &["concurrency", "queue", "priority", "allow", "allow_method"]),
     ("ward", Restarts, &["command", "env", "dir", "notify", "probe", "stop_signal", "stop_to"]),
     ("ward", Restarts, &["success_exit_status", "serve", "copies", "recycle", "stall_timeout"]),
@@ -191,6 +193,11 @@ fn service(entry: &ServiceEntry) -> Result<Entry, String> {
     Ok(with_keys(shown, "service", &values(entry)?, &unset))
 }
 
+fn queue(entry: &QueueEntry) -> Result<Entry, String> {
+    let shown = Entry::new("queue", &entry.name).notes("", "", "what it has set has the default again");
+    Ok(with_keys(shown, "queue", &values(entry)?, &Value::Null))
+}
+
 impl NodeFile {
     /// Returns all keys of the file with their values, except those in `given`.
     pub(crate) fn entries(&self, given: Given<'_>) -> Result<Vec<Entry>, String> {
@@ -234,6 +241,7 @@ impl SupervisorFile {
         let own = own.into_iter().zip(parts).map(|(entry, part)| with_keys(entry, part, &keys, &unset));
         let entries = self.group.iter().map(group).chain(self.node.iter().map(launch));
         let limits = self.tenant.iter().map(tenant).chain(self.service.iter().map(service));
+        let limits = limits.chain(self.queue.iter().map(queue));
         let entries = entries.chain(limits).chain(self.notify.iter().map(notify));
         own.map(|entry| Ok(entry.without(given))).chain(entries).collect()
     }
@@ -266,6 +274,7 @@ mod tests {
             (&["group"], values(&group)),
             (&["tenant"], values(&toml::from_str::<TenantEntry>("name = \"t\"").unwrap())),
             (&["service"], values(&toml::from_str::<ServiceEntry>("name = \"s\"").unwrap())),
+            (&["queue"], values(&toml::from_str::<QueueEntry>("name = \"q\"").unwrap())),
             (&["ward", "ward that serves"], entry(WARD)),
             (&["ward", "ward with notify"], entry(WARD)),
             (&["ward", "ward without notify"], entry(WARD)),

@@ -8,7 +8,10 @@ use wardkeep_server::config_diff::Entry;
 use wardkeep_steward::{AutoShutdown, Config, Escalate, GroupSpec, Restart, Strategy};
 
 use crate::{
-    config::values::{bytes, command, listen, texts},
+    config::{
+        queues::QueueEntry,
+        values::{bytes, command, listen, texts},
+    },
     launcher::spec::Launch,
 };
 
@@ -85,6 +88,9 @@ pub struct SupervisorFile {
     /// Programs that are told about problems.
     #[serde(skip_serializing)]
     pub notify: Vec<NotifyEntry>,
+    /// Settings of job queues.
+    #[serde(skip_serializing)]
+    pub queue: Vec<QueueEntry>,
 }
 
 /// A `[[notify]]` in a supervisor's file.
@@ -470,7 +476,7 @@ pub(crate) mod duration {
 
     use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error};
 
-    pub(super) fn serialize<S: Serializer>(
+    pub(crate) fn serialize<S: Serializer>(
         duration: &(impl Copy + Into<Option<Duration>>),
         serializer: S,
     ) -> Result<S::Ok, S::Error> {
@@ -535,7 +541,7 @@ pub struct SupervisorConfig {
     pub groups: Vec<GroupSpec>,
     /// Nodes to launch.
     pub launches: Vec<Launch>,
-    /// How many calls nodes take on.
+    /// How many calls nodes take on, and the settings of job queues.
     pub limits: v1::CallLimits,
     /// Programs that are told about problems.
     pub notify: Vec<NotifyEntry>,

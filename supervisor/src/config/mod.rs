@@ -5,6 +5,7 @@ pub mod convert;
 pub(crate) mod entries;
 pub mod file;
 pub mod proxy;
+pub mod queues;
 mod values;
 
 pub use file::{NodeFile, SupervisorFile};

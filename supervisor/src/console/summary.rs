@@ -226,6 +226,7 @@ impl Explained {
         if self.finding.kind.starts_with("ward_") {
             self.since = self.error.as_ref().and_then(|error| error.occurred_at);
         }
+        let name = crate::report::format::quoted(name);
         let (next, action) = match (self.finding.kind, ward.state()) {
             ("ward_gave_up", _) if ward.retry.is_some() => (
                 format!("It is tried again by itself. To try it now: wardkeep ward start {name}"),

@@ -185,7 +185,8 @@ impl Fleet {
                 self.outbox.intend(self.intent(CommandKind::RestartNode, &node, &cause));
                 // The steward waits only so long for the node.
                 let drain_timeout = Some(duration(Duration::from_secs(10)));
-                let kind = command::Kind::RestartNode(v1::RestartNode { drain_timeout });
+                let kind =
+                    command::Kind::RestartNode(v1::RestartNode { drain_timeout, ..Default::default() });
                 self.command(&node, kind, &cause);
             }
             Action::Launch { node, cause } => {
@@ -362,7 +363,11 @@ impl Fleet {
         let node = order.node.clone();
         let command = if order.aim == CommandKind::RestartNode {
             let drain_timeout = order.drain_ms.map(|ms| duration(Duration::from_millis(ms.unsigned_abs())));
-            command::Kind::RestartNode(v1::RestartNode { drain_timeout })
+            let ahead = self.nodes.get(node.as_str()).map_or(0, |record| record.clock.ahead_ms());
+            let not_after =
+                Utc::now() + chrono::TimeDelta::milliseconds(ahead) + super::restarts::ANSWER_TIMEOUT;
+            let (keep_drain, not_after) = (order.incarnation == 1, Some(timestamp(not_after)));
+            command::Kind::RestartNode(v1::RestartNode { drain_timeout, keep_drain, not_after })
         } else {
             command::Kind::Drain(v1::Drain { on: order.aim == CommandKind::Drain })
         };

@@ -157,9 +157,8 @@ pub(crate) enum OperatorRequest {
     /// Something about a ward: the event for the steward.
     Ward(WardId, fn(WardId, Cause) -> Event),
     StartGroup(String),
-    /// An order for a node: to restart, to drain, or to undrain. The duration limits how long it may drain
-    /// before it restarts.
-    Order(CommandKind, String, Option<prost_types::Duration>),
+    /// An order for a node: to restart, to drain, or to undrain.
+    Order(CommandKind, v1::NodeRequest),
     ForgetNode(String),
     /// Let nodes accept the blocked requests to the services of a ward again.
     Unblock(WardId),

@@ -78,6 +78,11 @@ use crate::{
     launcher::{LauncherCommand, LauncherEvent},
 };
 
+/// How events say that an operator has a node launched, and why that has failed.
+pub(crate) const BY_LAUNCHER: &str = "restart by its launcher";
+pub(crate) const LAUNCHER_FAILED: &str = "its launcher failed";
+pub(crate) const PROCESS_ENDED: &str = "its process ended";
+
 /// Maximum number of messages handled in one turn of the loop.
 const BATCH: usize = 256;
 
@@ -313,7 +318,7 @@ impl Fleet {
     fn launcher_event(&mut self, event: LauncherEvent) {
         let event = match event {
             LauncherEvent::ProcessExited { node, how } => {
-                let cause = Cause::because(format!("its process ended: {how}"));
+                let cause = Cause::because(format!("{PROCESS_ENDED}: {how}"));
                 Event::NodeProcessExited { node: node.into(), cause }
             }
             LauncherEvent::Done { node, outcome: Ok(done) } => {
@@ -322,7 +327,7 @@ impl Fleet {
                 Event::NodeLaunched { node: node.into() }
             }
             LauncherEvent::Done { node, outcome: Err(why) } => {
-                let reason = format!("its launcher failed: {why}");
+                let reason = format!("{LAUNCHER_FAILED}: {why}");
                 self.record_event(v1::EventKind::NodeRestart, &node, reason.clone(), "");
                 Event::LaunchFailed { node: node.into(), cause: Cause::because(reason) }
             }

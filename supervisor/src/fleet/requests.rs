@@ -17,15 +17,16 @@ use crate::{
     config::file::SupervisorConfig,
     error::SupervisorError,
     fleet::{
+        BY_LAUNCHER,
         decision::Requester,
         messages::{ConfigAnswer, ConfigRequest, OperatorRequest, OutputAnswer, OutputRequest},
-        node_record::{Nodes, Session, session},
+        node_record::{Nodes, Session, is_unreachable, session},
         outbox::Effect,
         reconcile::order_name,
         state::Fleet,
     },
     history::{
-        pending::{CommandKind, PendingCommand},
+        pending::{CommandKind, Lane, PendingCommand},
         store::Retention,
     },
     launcher::LauncherCommand,
@@ -51,9 +52,7 @@ impl Fleet {
                 let group = known.ok_or(SupervisorError::NoSuchGroup(name))?;
                 Event::StartGroup { group, cause: why }
             }
-            OperatorRequest::Order(aim, node, drain) => {
-                return self.give_order(aim, &node, drain, cause, actor);
-            }
+            OperatorRequest::Order(aim, wanted) => return self.give_order(aim, &wanted, cause, actor),
             OperatorRequest::Unblock(ward) => {
                 self.check_ward(&ward)?;
                 let known = self.nodes.get(&ward.node).and_then(|record| record.ward(&ward.ward));
@@ -81,12 +80,11 @@ impl Fleet {
     fn give_order(
         &mut self,
         aim: CommandKind,
-        name: &str,
-        drain: Option<prost_types::Duration>,
+        wanted: &v1::NodeRequest,
         cause: &Cause,
         actor: String,
     ) -> Result<Option<(Arc<str>, u64)>, Error> {
-        let restarts = aim == CommandKind::RestartNode;
+        let (name, restarts) = (wanted.node.as_str(), aim == CommandKind::RestartNode);
         let is_away = self
             .steward
             .node(name)
@@ -95,8 +93,11 @@ impl Fleet {
             return Ok(None);
         }
         let node = self.reachable_node(name)?;
-        let drain_ms = wire::to_duration(drain).map(|d| i64::try_from(d.as_millis()).unwrap_or(i64::MAX));
-        let order = PendingCommand { asked: true, actor, drain_ms, ..self.intent(aim, &node, cause) };
+        let drain = wire::to_duration(wanted.drain_timeout).filter(|_| restarts);
+        let drain_ms = drain.map(|d| i64::try_from(d.as_millis()).unwrap_or(i64::MAX));
+        let incarnation = u64::from(restarts && wanted.keep_drain);
+        let order =
+            PendingCommand { asked: true, actor, drain_ms, incarnation, ..self.intent(aim, &node, cause) };
         let text = format!("{} {}", order_name(aim), cause.reason);
         if !restarts {
             self.order(order, EventKind::Operator, text, cause);
@@ -110,7 +111,7 @@ impl Fleet {
     /// Has a node's launcher start its process again. Returns false if it has none.
     fn launch(&mut self, node: &str, cause: &Cause, actor: &str) -> bool {
         let Some(how) = self.settings.launchers.of(node) else { return false };
-        let text = format!("restart by its launcher ({}): {}", how.word(), cause.reason);
+        let text = format!("{BY_LAUNCHER} ({}): {}", how.word(), cause.reason);
         self.record_event(EventKind::NodeRestart, node, text, actor);
         self.step(Event::LaunchNode { node: node.into(), cause: cause.clone() });
         true
@@ -119,13 +120,20 @@ impl Fleet {
     /// Turns to the launchers of nodes that were told to restart and have not answered in time, or cannot any
     /// more.
     pub(crate) fn launch_unresponsive_nodes(&mut self) {
-        for (node, cause) in self.pending_restarts.take_unanswered(&self.steward) {
+        let launchers = &self.settings.launchers;
+        let unanswered =
+            self.pending_restarts.take_unanswered(&self.steward, |node| launchers.of(node).is_some());
+        for (node, cause, to) in unanswered {
             let reason = format!("it does not answer; {}", cause.reason);
+            let mut accepted = Ok(());
             if !self.launch(&node, &Cause { reason, ..cause }, "") {
                 let text =
                     "not restarted: it does not answer, and it has no launcher. Restart its process yourself";
+                self.outbox.settle(&node, "", Lane::Process, "it did not answer");
                 self.record_event(EventKind::NodeRestart, &node, text.to_owned(), "");
+                accepted = Err(SupervisorError::Failed(text.to_owned()).into());
             }
+            self.outbox.effect(Effect::Answer { to, accepted });
         }
     }
 
@@ -143,10 +151,13 @@ impl Fleet {
         Err(SupervisorError::NotForgotten { node: node.to_owned(), why })
     }
 
-    /// Fails if the node is unknown or disconnected.
+    /// Fails if the node is unknown, disconnected or silent. A command would otherwise wait until it answers again.
     fn reachable_node(&self, name: &str) -> Result<Arc<str>, SupervisorError> {
         match self.nodes.get_key_value(name) {
-            Some((name, record)) if record.session.is_some() => Ok(name.clone()),
+            Some((name, record)) if record.session.is_some() => match is_unreachable(&self.steward, name) {
+                true => Err(SupervisorError::Silent(name.to_string())),
+                false => Ok(name.clone()),
+            },
             None if self.steward.node(name).is_none() => Err(SupervisorError::NoSuchNode(name.to_owned())),
             _ => Err(SupervisorError::NotAttending(name.to_owned())),
         }
@@ -209,6 +220,7 @@ impl Fleet {
         let before = std::mem::replace(&mut self.settings.config, now.clone());
         self.fatal_requests.deaths = now.block_after_deaths;
         self.settings.notify.send_replace(now.notify);
+        self.settings.queues.send_replace(now.limits.queues.clone());
         if self.fatal_requests.set_limits(now.limits) {
             self.send_rules();
         }

@@ -12,7 +12,10 @@ use crate::fleet::{
 };
 
 /// How long a node may take to answer the command to restart in place. After that its launcher restarts it.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A node without a launcher has this much longer, because its clock may differ. After that it does not restart any more.
+const CLOCK_MARGIN: Duration = Duration::from_secs(1);
 
 /// Nodes that were told to restart in place and have not answered yet.
 #[derive(Default)]
@@ -47,18 +50,19 @@ impl PendingRestarts {
         release(self.0.remove(node));
     }
 
-    /// Stops waiting for nodes that have not answered in time, or cannot any more. Returns them, and why they
-    /// were to restart.
-    pub(crate) fn take_unanswered(&mut self, steward: &Steward) -> Vec<(Arc<str>, Cause)> {
+    /// Stops waiting for nodes that have not answered in time, or cannot any more and have a launcher. Returns them, why
+    /// they were to restart, and who waits for the answer.
+    pub(crate) fn take_unanswered(
+        &mut self,
+        steward: &Steward,
+        has_launcher: impl Fn(&str) -> bool,
+    ) -> Vec<(Arc<str>, Cause, Accepted)> {
         let now = Instant::now();
-        let silent =
-            |node: &str, restart: &PendingRestart| restart.until <= now || is_unreachable(steward, node);
-        let mut unanswered = Vec::new();
-        for (node, restart) in take_where(&mut self.0, silent) {
-            unanswered.push((node, restart.cause.clone()));
-            release(Some(restart));
-        }
-        unanswered
+        let silent = |node: &str, restart: &PendingRestart| match has_launcher(node) {
+            true => restart.until <= now || is_unreachable(steward, node),
+            false => restart.until + CLOCK_MARGIN <= now,
+        };
+        take_where(&mut self.0, silent).into_iter().map(|(node, it)| (node, it.cause, it.answer)).collect()
     }
 }
 

@@ -48,6 +48,11 @@ impl Fleet {
         if let Some(old) = before.as_ref().and_then(|record| record.session.as_ref()) {
             self.sessions.remove(&old.id);
         }
+        let cut_off = hello.node.as_ref().map(|info| info.cut_off.join(", ")).unwrap_or_default();
+        if !cut_off.is_empty() && before.as_ref().is_none_or(|record| record.boot != boot) {
+            let text = format!("its time was over before it restarted, so it cut off the work of {cut_off}");
+            self.record_event(v1::EventKind::NodeRestart, &name, text, "");
+        }
         let imported =
             before.filter(|record| record.boot == boot).map_or(0, |record| record.last_history_sequence);
         self.remember(&name);

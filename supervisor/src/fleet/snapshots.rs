@@ -1,7 +1,7 @@
 //! Publishes snapshots of the fleet, and decides how often.
 
 use std::{
-    collections::{HashMap, HashSet},
+    collections::{BTreeSet, HashMap, HashSet},
     sync::Arc,
     time::Duration,
 };
@@ -84,6 +84,12 @@ fn directory_members(fleet: &v1::Fleet, before: &v1::DirectoryView) -> Vec<v1::M
     for ward in &fleet.wards {
         wards.entry(&ward.node).or_default().push(ward);
     }
+    // A node that has left does not come back with its methods.
+    let left: HashSet<_> =
+        fleet.nodes.iter().filter(|it| it.left).filter_map(|it| Some(&it.info.as_ref()?.name)).collect();
+    let specs =
+        fleet.wards.iter().filter(|ward| !left.contains(&ward.node)).filter_map(|ward| ward.spec.as_ref());
+    let methods: BTreeSet<&str> = specs.flat_map(|spec| &spec.methods).map(String::as_str).collect();
     let attended = fleet.nodes.iter().filter_map(|node| Some((node, node.info.as_ref()?)));
     attended
         .filter(|(_, info)| !info.boot_id.is_empty())
@@ -94,7 +100,7 @@ fn directory_members(fleet: &v1::Fleet, before: &v1::DirectoryView) -> Vec<v1::M
             let healthy = node.verdict() == v1::Verdict::Healthy;
             let ready = healthy && node.attending && !node.draining;
             let wards = wards.get(info.name.as_str()).into_iter().flatten();
-            let offers = wards.flat_map(|ward| offers(ward, ready)).collect();
+            let offers = wards.flat_map(|ward| offers(ward, ready, &methods)).collect();
             Some(v1::Member {
                 ready,
                 offers,
@@ -107,7 +113,8 @@ fn directory_members(fleet: &v1::Fleet, before: &v1::DirectoryView) -> Vec<v1::M
         .collect()
 }
 
-fn offers(ward: &v1::Ward, node_ready: bool) -> impl Iterator<Item = v1::Offer> + '_ {
+/// `methods` are those of all wards.
+fn offers(ward: &v1::Ward, node_ready: bool, methods: &BTreeSet<&str>) -> impl Iterator<Item = v1::Offer> {
     let up = ward.state() == v1::WardState::Running && ward.verdict() == v1::Verdict::Healthy;
     // Copies go on while their ward restarts.
     let up = ward.copies.as_ref().map_or(up, |copies| copies.ready > 0);
@@ -118,8 +125,20 @@ fn offers(ward: &v1::Ward, node_ready: bool) -> impl Iterator<Item = v1::Offer> 
             incarnation: ward.incarnation,
             ready: node_ready && up,
             suspected: ward.suspected,
+            missing_methods: missing_methods(spec, service, methods),
         })
     })
+}
+
+/// The methods of a service that only other wards have. One that does not describe the service may have them all.
+fn missing_methods(spec: &v1::WardSpec, service: &str, all: &BTreeSet<&str>) -> Vec<String> {
+    if spec.methods.is_empty() {
+        return Vec::new();
+    }
+    let prefix = format!("/{service}/");
+    let own: HashSet<_> = spec.methods.iter().filter_map(|path| path.strip_prefix(&prefix)).collect();
+    let known = all.range(prefix.as_str()..).map_while(|path| path.strip_prefix(&prefix));
+    known.filter(|method| !own.is_empty() && !own.contains(method)).map(str::to_owned).collect()
 }
 
 /// Removes the wards of nodes that left on purpose, and the groups that have no other members.

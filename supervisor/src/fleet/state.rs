@@ -38,6 +38,8 @@ pub(crate) struct Settings {
     pub(crate) error_buffer: ErrorBuffer,
     /// Passes on changes of `[[notify]]`.
     pub(crate) notify: watch::Sender<Vec<NotifyEntry>>,
+    /// Passes on changes of `[[queue]]`.
+    pub(crate) queues: watch::Sender<Vec<wardkeep_proto::v1::ChangeQueueRequest>>,
     pub(crate) jobs: watch::Receiver<JobStats>,
 }
 

@@ -5,16 +5,15 @@ use std::collections::HashSet;
 
 use uuid::Uuid;
 use wardkeep_proto::v1;
-use wardkeep_server::wire::{MOST_AFTER, MOST_WARDS, check_name as name, check_text as plain};
+use wardkeep_server::wire::{
+    MOST_AFTER, MOST_ENTRIES, MOST_LISTED_METHODS, MOST_WARDS, check_name as name, check_text as plain,
+};
 
 /// The version of the protocol that this supervisor speaks.
 const PROTOCOL: u32 = 1;
 
 /// Maximum number of wards on a node, and of groups that a node declares.
 pub(crate) const MAX_WARDS: usize = MOST_WARDS;
-
-/// Maximum number of labels of a node, and of services of a ward.
-const MAX_ENTRIES: usize = 128;
 
 /// Checks a `Hello`. Returns the node's boot ID.
 pub(crate) fn check(hello: &v1::Hello) -> Result<Uuid, String> {
@@ -71,7 +70,9 @@ fn info(info: &v1::NodeInfo) -> Result<(), String> {
     ] {
         plain(what, text)?;
     }
-    check_count("labels", info.labels.len(), MAX_ENTRIES)?;
+    check_count("wards that were cut off", info.cut_off.len(), MAX_WARDS)?;
+    info.cut_off.iter().try_for_each(|ward| name("ward", ward))?;
+    check_count("labels", info.labels.len(), MOST_ENTRIES)?;
     info.labels.iter().try_for_each(|(key, value)| {
         plain("label", key)?;
         plain("label", value)
@@ -86,7 +87,9 @@ pub(crate) fn ward(spec: &v1::WardSpec) -> Result<(), String> {
     }
     check_count("wards that one starts after", spec.after.len(), MOST_AFTER)?;
     spec.after.iter().try_for_each(|other| plain("ward", other))?;
-    check_count("services of one ward", spec.services.len(), MAX_ENTRIES)?;
+    check_count("services of one ward", spec.services.len(), MOST_ENTRIES)?;
+    check_count("methods of one ward", spec.methods.len(), MOST_LISTED_METHODS)?;
+    spec.methods.iter().try_for_each(|method| plain("method", method))?;
     spec.services.iter().try_for_each(|service| plain("service", service))
 }
 

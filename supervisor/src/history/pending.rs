@@ -79,7 +79,7 @@ pub(crate) struct PendingCommand {
     pub(crate) node: String,
     /// Empty if the command is for the node itself.
     pub(crate) ward: String,
-    /// The incarnation that ended or is to end.
+    /// The incarnation that ended or is to end. For the restart of a node: 1 if it keeps its drain.
     pub(crate) incarnation: u64,
     /// Boot ID of the node at the time of the decision.
     pub(crate) boot: String,

@@ -2,6 +2,7 @@
 //!
 //! All methods may block, and all are called from one thread.
 
+mod lists;
 mod queues;
 #[cfg(test)]
 mod simulation;
@@ -10,7 +11,7 @@ mod take;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, hash_map::Entry};
+use std::collections::{BTreeMap, HashMap, hash_map::Entry};
 
 use chrono::{DateTime, Utc};
 use wardkeep_proto::{
@@ -20,22 +21,17 @@ use wardkeep_proto::{
     v1::{self, JobState},
 };
 
+pub(crate) use self::lists::Sweep;
 use self::summary::Summary;
 use crate::{
     error::StoreError,
     failpoint,
     histogram::Histogram,
     jobs::{
-        retry::{After, after},
+        retry::{After, UNSURE, after},
         store::{Key, Store, millis, owned_key},
     },
 };
-
-/// How long jobs that were done or cancelled are kept with their replies.
-const KEEP_DONE: chrono::TimeDelta = chrono::TimeDelta::days(1);
-
-/// How long dead jobs are kept.
-const KEEP_DEAD: chrono::TimeDelta = chrono::TimeDelta::days(30);
 
 /// Most rows to change in one call of `take` or `trim`.
 const BATCH: usize = 500;
@@ -64,6 +60,10 @@ const REPLACED: &str = "a later job with its key replaces it";
 /// Why a job waits. This also tells it from one that was added for later.
 const OVER_KEY_RATE: &str = "its key has used up its rate";
 
+const NO_METHOD: &str = "no ready node has its method";
+
+const CUT_SHORT: &str = "it was cancelled while it ran, so it may have been carried out";
+
 const REPLY_LOST: &str = "it was carried out, but its node no longer had the reply";
 
 /// The process of a node: its name and its boot ID.
@@ -74,15 +74,19 @@ pub(crate) type Place = (String, String);
 pub(crate) struct Offers {
     /// Where each service is ready.
     pub(crate) ready: BTreeMap<String, Vec<Place>>,
+    /// By method: those of them that lack it, although another node has it.
+    pub(crate) lacking: BTreeMap<String, Vec<Place>>,
     /// These take no new jobs, but finish those that they have.
     pub(crate) draining: Vec<Place>,
+    /// The boot ID of each node that answers.
+    pub(crate) boots: BTreeMap<String, String>,
 }
 
 #[cfg(test)]
 impl Offers {
     /// One service that is ready in these places.
     fn of(service: &str, places: Vec<Place>) -> Self {
-        Self { ready: [(service.to_owned(), places)].into(), draining: Vec::new() }
+        Self { ready: [(service.to_owned(), places)].into(), ..Self::default() }
     }
 }
 
@@ -103,7 +107,7 @@ pub(crate) enum Outcome {
 }
 
 /// Where a job was sent last.
-pub(crate) fn place_of(job: &v1::Job) -> Place {
+fn place_of(job: &v1::Job) -> Place {
     (job.node.clone(), job.boot_id.clone())
 }
 
@@ -111,8 +115,21 @@ fn key_of(job: &v1::Job) -> Key {
     (job.method.clone(), owned_key(&job.owner, &job.key))
 }
 
+/// The states of jobs that have ended.
+pub(crate) const ENDED: [JobState; 3] = [JobState::Done, JobState::Dead, JobState::Cancelled];
+
 fn has_ended(job: &v1::Job) -> bool {
-    matches!(job.state(), JobState::Done | JobState::Dead | JobState::Cancelled)
+    ENDED.contains(&job.state())
+}
+
+/// Whether a job must not be repeated, and nobody knows whether it was carried out.
+fn has_unknown_outcome(job: &v1::Job) -> bool {
+    !job.repeatable
+        && match job.state() {
+            JobState::Held => true,
+            JobState::Running => job.missing_since.is_some(),
+            _ => [UNSURE, CUT_SHORT].contains(&job.why.as_str()),
+        }
 }
 
 /// Whether a job may still run on its node after its delivery has failed.
@@ -135,7 +152,9 @@ impl JobBook {
         book.begin()?;
         for mut job in book.summary()?.running.clone().into_values() {
             (job.may_run, job.due_at) = (true, Some(timestamp(now + CONNECTING)));
-            book.update(JobState::Running, &job, now, None)?;
+            // The time without a supervisor does not count against its node.
+            job.missing_since = job.missing_since.and(Some(timestamp(now)));
+            book.update(JobState::Running, &mut job, now, None)?;
         }
         book.commit()?;
         Ok(book)
@@ -181,16 +200,17 @@ impl JobBook {
     }
 
     /// Adds jobs, and returns them. Each replaces the waiting one with the same key. One whose ID is known is returned as it
-    /// is now, and not added again.
+    /// is now, counted, and not added again.
     pub(crate) fn add(
         &mut self,
         new: Vec<v1::NewJob>,
         now: DateTime<Utc>,
-    ) -> Result<Vec<v1::Job>, StoreError> {
+    ) -> Result<v1::JobList, StoreError> {
         let (summary, store) = self.summary_and_store()?;
         let ids: Vec<_> = new.iter().map(|job| job.id.as_str()).filter(|id| summary.may_have(id)).collect();
         let mut known: HashMap<_, _> =
             store.jobs(&ids)?.into_iter().map(|job| (job.id.clone(), job)).collect();
+        let were_known = u32::try_from(known.len()).unwrap_or(u32::MAX);
         let keys = new.iter().filter(|job| !job.key.is_empty());
         let keys = keys.map(|job| (job.method.clone(), owned_key(&job.owner, &job.key))).collect();
         let mut waiting: HashMap<_, _> =
@@ -208,7 +228,8 @@ impl JobBook {
             }
             Ok(job.clone())
         };
-        new.into_iter().map(add).collect()
+        let jobs = new.into_iter().map(add).collect::<Result<_, StoreError>>()?;
+        Ok(v1::JobList { jobs, known: were_known, ..Default::default() })
     }
 
     fn insert(&mut self, new: v1::NewJob, now: DateTime<Utc>) -> Result<v1::Job, StoreError> {
@@ -226,6 +247,8 @@ impl JobBook {
             call_id: new_id().to_string(),
             queue: new.queue,
             priority: new.priority,
+            tries: new.tries,
+            keep: new.keep,
             ..Default::default()
         };
         let ready = self.update_summary(None, &job, now);
@@ -242,10 +265,11 @@ impl JobBook {
     fn update(
         &mut self,
         before: JobState,
-        job: &v1::Job,
+        job: &mut v1::Job,
         now: DateTime<Utc>,
         reply: Option<&[u8]>,
     ) -> Result<(), StoreError> {
+        job.kept_until = self.kept_until(job)?;
         let ready = self.update_summary(Some(before), job, now);
         self.store.update(job, ready, reply)
     }
@@ -271,7 +295,7 @@ impl JobBook {
         self.changes += 1;
         let known = self.summary()?.running.get(&job.id).filter(|known| known.deliveries == job.deliveries);
         let Some(mut known) = known.cloned() else { return Ok(None) };
-        let mut kept = None;
+        let (mut kept, tries) = (None, self.tries(&known)?);
         match outcome {
             Outcome::Done { reply, served_by } => {
                 (known.served_by, known.error, known.why) = (served_by.clone(), None, String::new());
@@ -284,7 +308,9 @@ impl JobBook {
             }
             Outcome::Failed { error, begun } => {
                 let may_run = may_still_run(&known, error, *begun);
-                match after(&known, error, *begun, fastrand::f64()) {
+                // One that only asked for the reply is counted already.
+                known.not_run += u32::from(!begun && !known.may_run);
+                match after(&known, tries, error, *begun, fastrand::f64()) {
                     After::Again { .. } if !may_run && self.is_replaced(&known)? => {
                         REPLACED.clone_into(&mut known.why);
                         end(&mut known, JobState::Cancelled, now);
@@ -293,6 +319,7 @@ impl JobBook {
                         known.failures += u32::from(counts);
                         known.set_state(if may_run { JobState::Running } else { JobState::Failed });
                         known.due_at = Some(timestamp(now + pause));
+                        known.missing_since = may_run.then(|| timestamp(now));
                     }
                     After::Never(why) => {
                         known.failures += 1;
@@ -304,7 +331,7 @@ impl JobBook {
                 known.error = Some(error.as_proto().clone());
             }
         }
-        self.update(JobState::Running, &known, now, kept)?;
+        self.update(JobState::Running, &mut known, now, kept)?;
         Ok(has_ended(&known).then_some(known))
     }
 
@@ -321,29 +348,17 @@ impl JobBook {
         })
     }
 
-    /// Lists jobs, the newest first.
-    pub(crate) fn list(&mut self, wanted: &v1::ListJobsRequest) -> Result<v1::JobList, StoreError> {
-        let limit = if wanted.limit == 0 { 100 } else { wanted.limit.min(1_000) } as usize;
-        let is_wanted = |(queue, state): &(String, i32)| {
-            (wanted.queue.is_empty() || *queue == wanted.queue)
-                && (wanted.states.is_empty() || wanted.states.contains(state))
-        };
-        let all = self.summary()?.counts().map(|(queue, count)| (queue.clone(), count.state));
-        let among: BTreeSet<_> = all.filter(is_wanted).collect();
-        let jobs = self.store.newest(&Vec::from_iter(among), limit)?;
-        Ok(v1::JobList { jobs, queues: self.queues()? })
-    }
-
-    /// Makes a job ready, unless it runs. Returns it as it is now.
+    /// Makes a job ready, unless it runs. One that was held still waits for its time. Returns it as it is now.
     pub(crate) fn retry(&mut self, mut job: v1::Job, now: DateTime<Utc>) -> Result<v1::Job, StoreError> {
         let before = job.state();
         if before != JobState::Running {
             // With the old ID, its node would answer with the old reply.
             (job.may_run, job.call_id) = (false, new_id().to_string());
-            (job.failures, job.losses, job.due_at, job.ended_at) = (0, 0, None, None);
+            (job.failures, job.losses, job.ended_at) = (0, 0, None);
+            job.due_at.take_if(|due| before != JobState::Held || date(Some(*due)) <= Some(now));
             job.why.clear();
             job.set_state(JobState::Waiting);
-            self.update(before, &job, now, None)?;
+            self.update(before, &mut job, now, None)?;
         }
         Ok(job)
     }
@@ -353,10 +368,15 @@ impl JobBook {
         let before = job.state();
         if before == JobState::Running {
             self.stopping.push(job.clone());
+            if !job.repeatable {
+                CUT_SHORT.clone_into(&mut job.why);
+            }
+        } else if before == JobState::Held && job.why != REPLACED {
+            UNSURE.clone_into(&mut job.why);
         }
         if before != JobState::Done {
             end(&mut job, JobState::Cancelled, now);
-            self.update(before, &job, now, None)?;
+            self.update(before, &mut job, now, None)?;
         }
         Ok(job)
     }
@@ -365,11 +385,9 @@ impl JobBook {
     pub(crate) fn trim(&mut self, now: DateTime<Utc>) -> Result<bool, StoreError> {
         self.changes += 1;
         self.store.tidy(now.timestamp_millis())?;
-        let kept =
-            [(JobState::Done, KEEP_DONE), (JobState::Cancelled, KEEP_DONE), (JobState::Dead, KEEP_DEAD)];
         let mut more = false;
-        for (state, kept) in kept {
-            more |= self.store.remove(state, (now - kept).timestamp_millis(), BATCH)? == BATCH;
+        for state in ENDED {
+            more |= self.store.remove_old(state, now.timestamp_millis(), BATCH)? == BATCH;
         }
         match &mut self.summary {
             Some(summary) if more => summary.recount(&mut *self.store)?,
@@ -397,8 +415,8 @@ fn ready(job: &v1::Job, now: DateTime<Utc>) -> Option<i64> {
 
 fn end(job: &mut v1::Job, state: JobState, now: DateTime<Utc>) {
     job.set_state(state);
-    if job.why == OVER_KEY_RATE {
+    if [OVER_KEY_RATE, NO_METHOD].contains(&job.why.as_str()) {
         job.why.clear();
     }
-    (job.due_at, job.ended_at) = (None, Some(timestamp(now)));
+    (job.due_at, job.missing_since, job.ended_at) = (None, None, Some(timestamp(now)));
 }

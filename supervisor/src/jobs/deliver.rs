@@ -3,12 +3,7 @@
 //! A job runs as long as it needs. If its ward dies or stalls, or the steward gives up on its node, the delivery ends, and
 //! the job is tried again. If only the connection is lost, the node goes on, and is asked for the reply.
 
-use std::{
-    collections::{HashMap, HashSet},
-    pin::pin,
-    sync::Arc,
-    time::Duration,
-};
+use std::{collections::HashMap, pin::pin, sync::Arc, time::Duration};
 
 use chrono::{DateTime, TimeDelta, Utc};
 use futures_util::future::OptionFuture;
@@ -36,7 +31,7 @@ use crate::{
     election::lease::Lease,
     jobs::{
         Dispatch, Jobs, Taken,
-        book::{Offers, Outcome, Place, place_of},
+        book::{Offers, Outcome},
         codec::RawCodec,
         store::Delivery,
     },
@@ -63,8 +58,8 @@ const LAST_DELIVERIES: Duration = Duration::from_millis(500);
 const MAX_REPLY_BYTES: usize = 4 << 20;
 
 /// The way to the process of a node.
-#[derive(Clone)]
 struct Link {
+    node: v1::NodeInfo,
     channel: Replicated,
     /// Cancelled when the steward gives up on the process.
     given_up: CancellationToken,
@@ -79,7 +74,7 @@ impl Link {
         let built = with(builder, tls, |builder, tls| builder.tls(tls)).build();
         // Building fails only if the address is not valid. Then each call fails, and says so.
         let channel = built.unwrap_or_else(|_| Replicated::from_static_members(member));
-        Self { channel, given_up: CancellationToken::new() }
+        Self { node: node.clone(), channel, given_up: CancellationToken::new() }
     }
 
     /// Sends a job, and waits for its reply for as long as the node answers the steward.
@@ -135,7 +130,8 @@ impl Kind for NodeLost {
 struct Deliveries {
     tls: Option<Credentials>,
     running: JoinSet<()>,
-    links: HashMap<Place, Link>,
+    /// By the name of the node.
+    links: HashMap<String, Arc<Link>>,
     withdrawals: JoinSet<()>,
     /// Cancelled jobs whose nodes are not connected.
     unreached: Vec<v1::Job>,
@@ -146,6 +142,7 @@ pub(crate) async fn run(
     jobs: Jobs,
     dispatch: Dispatch,
     mut view: watch::Receiver<Arc<v1::DirectoryView>>,
+    mut queues: watch::Receiver<Vec<v1::ChangeQueueRequest>>,
     tls: Option<Credentials>,
     lease: Option<Lease>,
     stop: CancellationToken,
@@ -167,7 +164,17 @@ pub(crate) async fn run(
             }
         }
     };
-    stop.run_until_cancelled(async { tokio::join!(looks, sends) }).await;
+    stop.run_until_cancelled(async {
+        // No job begins before its limits apply.
+        configure(&jobs, &mut queues).await;
+        let follows_file = async {
+            while queues.changed().await.is_ok() {
+                configure(&jobs, &mut queues).await;
+            }
+        };
+        tokio::join!(looks, sends, follows_file)
+    })
+    .await;
 
     offers.send_replace(None);
     tokio::select! {
@@ -175,6 +182,16 @@ pub(crate) async fn run(
         // Another supervisor may be asking for these jobs already.
         Some(_) = OptionFuture::from(lease.as_ref().map(Lease::ended)) => {}
         _ = timeout(LAST_DELIVERIES, deliveries.finish(&jobs, taken)) => {}
+    }
+}
+
+/// Applies the settings of queues in the supervisor's file.
+async fn configure(jobs: &Jobs, queues: &mut watch::Receiver<Vec<v1::ChangeQueueRequest>>) {
+    loop {
+        let file = queues.borrow_and_update().clone();
+        let Err(error) = jobs.store(move |book| book.configure(&file, Utc::now())).await else { return };
+        tracing::warn!("{error}");
+        sleep(RETRY_INTERVAL).await;
     }
 }
 
@@ -212,18 +229,26 @@ async fn look(
 impl Deliveries {
     /// Where jobs can be sent. Ends the deliveries to nodes that are unresponsive or gone.
     fn offers(&mut self, view: &v1::DirectoryView) -> Offers {
-        let (mut offers, mut known) = (Offers::default(), HashSet::new());
+        let mut offers = Offers::default();
         for member in view.members.iter().filter(|member| !member.unresponsive) {
             let Some(node) = &member.node else { continue };
             let place = (node.name.clone(), node.boot_id.clone());
             for offer in member.offers.iter().filter(|offer| member.ready && offer.ready) {
                 offers.ready.entry(offer.service.clone()).or_default().push(place.clone());
+                for method in &offer.missing_methods {
+                    offers
+                        .lacking
+                        .entry(format!("{}/{method}", offer.service))
+                        .or_default()
+                        .push(place.clone());
+                }
             }
             offers.draining.extend(member.draining.then(|| place.clone()));
-            self.links.entry(place.clone()).or_insert_with(|| Link::to(node, self.tls.clone()));
-            known.insert(place);
+            offers.boots.insert(place.0, place.1);
+            self.connect(node);
         }
-        self.links.extract_if(|place, _| !known.contains(place)).for_each(|(_, link)| link.given_up.cancel());
+        let gone = self.links.extract_if(|name, _| !offers.boots.contains_key(name));
+        gone.for_each(|(_, link)| link.given_up.cancel());
         let now = Utc::now();
         for job in std::mem::take(&mut self.unreached) {
             // After that, the node has given up by itself.
@@ -234,9 +259,33 @@ impl Deliveries {
         offers
     }
 
+    /// Makes sure that there is a link to this process of a node.
+    fn connect(&mut self, node: &v1::NodeInfo) {
+        let old = self.links.get(&node.name);
+        if old.is_some_and(|old| old.node.boot_id == node.boot_id) {
+            return;
+        }
+        let mut link = Link::to(node, self.tls.clone());
+        match old {
+            // It has restarted in place. A reply may be on its way, and a call that waited at its socket reaches the
+            // new image. Either ends by itself with a known outcome.
+            Some(old) if (old.node.pid, &old.node.uri) == (node.pid, &node.uri) => {
+                link.given_up = old.given_up.clone();
+            }
+            Some(old) => old.given_up.cancel(),
+            None => {}
+        }
+        self.links.insert(node.name.clone(), Arc::new(link));
+    }
+
+    /// The link to the process that has got a job.
+    fn link(&self, job: &v1::Job) -> Option<&Arc<Link>> {
+        self.links.get(&job.node).filter(|link| link.node.boot_id == job.boot_id)
+    }
+
     fn begin(&mut self, jobs: &Jobs, taken: Taken) {
         for (delivery, cancelled) in taken {
-            let link = self.links.get(&place_of(&delivery.job)).cloned();
+            let link = self.link(&delivery.job).cloned();
             self.running.spawn(deliver(jobs.clone(), link, delivery, cancelled));
         }
         while self.running.try_join_next().is_some() {}
@@ -262,7 +311,7 @@ impl Deliveries {
 
     /// Cancels a job that may still run although the connection to its node was lost.
     fn withdraw(&mut self, job: v1::Job) {
-        match self.links.get(&place_of(&job)) {
+        match self.link(&job) {
             Some(link) => {
                 let channel = link.channel.clone();
                 self.withdrawals.spawn(async move { withdraw(channel, &job).await });
@@ -277,7 +326,7 @@ impl Deliveries {
 /// Sends a job to a node, and stores how it ended. There is no link if the node has gone since the job was taken.
 async fn deliver(
     jobs: Jobs,
-    link: Option<Link>,
+    link: Option<Arc<Link>>,
     Delivery { job, request }: Delivery,
     cancelled: CancellationToken,
 ) {
@@ -290,11 +339,10 @@ async fn deliver(
         }
         outcome
     } else {
-        let gone = Outcome::Failed { error: NodeLost::BeforeSending(job.node.clone()).into(), begun: false };
-        Some(gone).filter(|_| !cancelled.is_cancelled())
+        Some(Outcome::Failed { error: NodeLost::BeforeSending(job.node.clone()).into(), begun: false })
     };
     jobs.running().remove(&job.call_id);
-    let Some(outcome) = outcome else {
+    let Some(outcome) = outcome.filter(|_| !cancelled.is_cancelled()) else {
         // Whoever has cancelled it waits for this.
         let _ = jobs.ends.send(job.id.as_str().into());
         // Another job can have its place. If this fails, there is another look soon.

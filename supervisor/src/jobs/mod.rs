@@ -66,6 +66,7 @@ const TAKE_AGAIN: TimeDelta = TimeDelta::seconds(1);
 /// Does its work in a transaction, or gets the reason why there is none. What it returns is called after the commit.
 type Request = Box<dyn FnOnce(Result<&mut JobBook, StoreError>) -> Reply + Send>;
 
+/// Gets the result of the commit.
 type Reply = Box<dyn FnOnce(Result<(), StoreError>)>;
 
 /// What metrics and `status` say about jobs.
@@ -117,7 +118,7 @@ pub(crate) struct Jobs {
     pub(crate) ends: broadcast::Sender<Arc<str>>,
     pub(crate) stats: watch::Receiver<JobStats>,
     /// Jobs that were cancelled, and that may still run although they are not being delivered.
-    pub(crate) lost: mpsc::Sender<v1::Job>,
+    lost: mpsc::Sender<v1::Job>,
     running: Cancels,
 }
 
@@ -164,20 +165,49 @@ impl Jobs {
     /// Does work in a transaction. When this returns `Ok`, it is on disk.
     ///
     /// # Errors
-    /// Fails if it cannot be written. Then nothing of it is stored.
+    /// Fails if it cannot be written. Then nothing of it is stored, unless the error is
+    /// [`InDoubt`](SupervisorError::InDoubt).
     pub(crate) async fn store<T: Send + 'static>(
         &self,
         work: impl FnOnce(&mut JobBook) -> Result<T, StoreError> + Send + 'static,
     ) -> Result<T, Error> {
+        self.store_and(work, |_| {}).await
+    }
+
+    /// Like [`store`](Self::store). Once the work is on disk, calls `then`, even if nobody waits any more.
+    ///
+    /// # Errors
+    /// The same.
+    pub(crate) async fn store_and<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&mut JobBook) -> Result<T, StoreError> + Send + 'static,
+        then: impl FnOnce(&T) + Send + 'static,
+    ) -> Result<T, Error> {
         let (answer, answered) = oneshot::channel();
         let request = move |store: Result<&mut JobBook, StoreError>| -> Reply {
             let done = store.and_then(|store| store.atomically(work));
-            Box::new(move |committed| drop(answer.send(committed.and(done))))
+            let done =
+                done.map_err(|e| SupervisorError::Jobs { what: format!("jobs cannot be stored: {e}") });
+            Box::new(move |committed| {
+                let committed = committed.map_err(|e| SupervisorError::InDoubt(e.0));
+                drop(answer.send(done.and_then(|done| committed.map(|()| done)).inspect(then)));
+            })
         };
         let ended = || SupervisorError::ShuttingDown;
         self.requests.send(Box::new(request)).await.map_err(|_| ended())?;
-        let done = answered.await.map_err(|_| ended())?;
-        Ok(done.map_err(|e| SupervisorError::Jobs { what: format!("jobs cannot be stored: {e}") })?)
+        Ok(answered.await.map_err(|_| ended())??)
+    }
+
+    /// Stops the run of a job that is stored as cancelled, and tells those who wait for it.
+    pub(crate) fn stop_run(&self, job: &v1::Job) {
+        match self.running().get(&job.call_id) {
+            // Its delivery tells them when the node has heard of it.
+            Some(delivery) => return delivery.cancel(),
+            // If there are very many, some of them go on for a while.
+            None if job.may_run => drop(self.lost.try_send(job.clone())),
+            None => {}
+        }
+        let _ = self.ends.send(job.id.as_str().into());
     }
 
     /// Takes the jobs that can run, although no job has changed.

@@ -23,9 +23,6 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(600);
 /// A handler may ask for a longer pause, up to this.
 const LONGEST_HINT: Duration = Duration::from_secs(30 * 86_400);
 
-/// A job that has failed so often is dead.
-pub(crate) const MOST_FAILURES: u32 = 10;
-
 /// Errors that depend only on the request, and their reasons: processes have died of it.
 const DEADLY: [&str; 2] = ["NODES_DIED", "REQUEST_BLOCKED"];
 
@@ -52,16 +49,16 @@ pub(crate) enum After {
 
 /// Decides about a job whose delivery has failed. `begun`: a handler may have worked on it. `random` is between 0 and 1
 /// and spreads the pauses, so that many jobs that failed together are not tried again together.
-pub(crate) fn after(job: &v1::Job, error: &Error, begun: bool, random: f64) -> After {
+pub(crate) fn after(job: &v1::Job, tries: u32, error: &Error, begun: bool, random: f64) -> After {
     let ours = error.domain().starts_with("wardkeep.");
     let hint = error.retry_after();
     let may_run = ours && error.reason() == OUTCOME_UNKNOWN;
     if ours && error.reason() == "NOTHING_TO_JOIN" {
         return match (job.repeatable, job.failures) {
             (false, _) => After::Never(UNSURE.to_owned()),
-            (true, 0) => After::Again { pause: Duration::ZERO, counts: true },
+            (true, 0) if tries > 1 => After::Again { pause: Duration::ZERO, counts: true },
             // Each try of a job that exceeds its timeout ends like this.
-            (true, _) => back_off(job, true, None, random),
+            (true, _) => back_off(job, tries, true, None, random),
         };
     }
     if ours && DEADLY.contains(&error.reason()) {
@@ -82,16 +79,25 @@ pub(crate) fn after(job: &v1::Job, error: &Error, begun: bool, random: f64) -> A
             return After::Never("trying again would not help".into());
         }
     }
-    back_off(job, begun, hint, random)
+    back_off(job, tries, begun, hint, random)
+}
+
+/// Why a job is dead that has no try left.
+pub(crate) fn too_often(failures: u32) -> String {
+    if failures == 1 {
+        "its only try has failed".to_owned()
+    } else {
+        format!("it has failed {failures} times")
+    }
 }
 
 /// Tries a job again after a growing pause, unless it has failed too often. `hint`: the least pause.
-fn back_off(job: &v1::Job, counts: bool, hint: Option<Duration>, random: f64) -> After {
+fn back_off(job: &v1::Job, tries: u32, counts: bool, hint: Option<Duration>, random: f64) -> After {
     let failures = job.failures + u32::from(counts);
-    if failures >= MOST_FAILURES {
-        return After::Never(format!("it has failed {failures} times"));
+    if failures >= tries {
+        return After::Never(too_often(failures));
     }
-    let doubled = FIRST_PAUSE.saturating_mul(1 << failures.saturating_sub(1));
+    let doubled = FIRST_PAUSE.saturating_mul(2_u32.saturating_pow(failures.saturating_sub(1)));
     let least = hint.unwrap_or_default().min(LONGEST_HINT).max(doubled.min(LONGEST_PAUSE));
     After::Again { pause: least + least.min(LONGEST_PAUSE).mul_f64(random / 2.0), counts }
 }
@@ -104,7 +110,7 @@ mod tests {
 
     fn decided(status: Status, failures: u32, repeatable: bool) -> After {
         let job = v1::Job { failures, repeatable, ..Default::default() };
-        after(&job, &Error::from_status(&status), true, 0.0)
+        after(&job, 10, &Error::from_status(&status), true, 0.0)
     }
 
     #[test]
@@ -119,7 +125,7 @@ mod tests {
 
     #[test]
     fn a_handler_gets_the_pause_that_it_asks_for() {
-        let pause = |hint, random| back_off(&v1::Job::default(), true, Some(hint), random);
+        let pause = |hint, random| back_off(&v1::Job::default(), 10, true, Some(hint), random);
         let again = |pause| After::Again { pause, counts: true };
         let hour = Duration::from_secs(3_600);
         assert_eq!([pause(hour, 0.0), pause(hour, 1.0)], [again(hour), again(hour + LONGEST_PAUSE / 2)]);
@@ -133,7 +139,7 @@ mod tests {
         assert!(is_dead(Status::internal("half done"), false));
         assert!(!is_dead(Status::internal("half done"), true));
         let refused =
-            after(&v1::Job::default(), &Error::from_status(&Status::unavailable("full")), false, 0.0);
+            after(&v1::Job::default(), 10, &Error::from_status(&Status::unavailable("full")), false, 0.0);
         assert_eq!(refused, After::Again { pause: FIRST_PAUSE, counts: false }, "no handler has seen it");
     }
 

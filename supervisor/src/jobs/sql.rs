@@ -2,20 +2,21 @@
 
 mod writes;
 
-use std::path::Path;
+use std::{ops::Range, path::Path};
 
 use prost::Message as _;
 use rusqlite::{params, types::Type};
 use wardkeep_proto::v1::{self, JobState};
 
 use self::writes::Writes;
+pub(crate) use self::writes::hold_unrepeatable;
 use crate::{
     database::{
         Bulk, Database, Row, Values, body, number,
         sqlite::{Schema, Sqlite},
     },
     error::StoreError,
-    jobs::store::{Delivery, Key, Line, Millis, Store},
+    jobs::store::{Among, Delivery, First, Key, Line, Millis, Number, Store, kept_by_default},
 };
 
 /// "wdkj".
@@ -47,9 +48,6 @@ const FIRST: &str = runnable!("ready");
 
 const DUE: &str = "SELECT body FROM job WHERE due <= ?1 ORDER BY due, number LIMIT ?2";
 
-const DELAYED: &str = "SELECT body, number FROM job WHERE queue = ?1 AND state = ?2 AND number > ?3
-    AND due IS NOT NULL AND key IS NOT NULL ORDER BY number LIMIT ?4";
-
 const OLDEST: &str =
     "SELECT min(ready) FROM job WHERE queue = ?1 AND service = ?2 AND priority = ?3 AND ready IS NOT NULL";
 
@@ -64,7 +62,20 @@ const WITH_KEY: Bulk = Bulk {
 
 const HIGHEST: &str = "SELECT id FROM job ORDER BY id DESC LIMIT ?1";
 
-const NEWEST: &str = "SELECT number FROM job WHERE queue = ?1 AND state = ?2 ORDER BY number DESC LIMIT ?3";
+/// The numbers of the jobs in a queue and a state.
+macro_rules! numbers {
+    ($order:literal) => {
+        concat!(
+            "SELECT number FROM job WHERE queue = ?1 AND state = ?2 AND number >= ?3 AND number < ?4 ORDER BY number ",
+            $order,
+            " LIMIT ?5"
+        )
+    };
+}
+
+const OLDEST_FIRST: &str = numbers!("ASC");
+
+const NEWEST_FIRST: &str = numbers!("DESC");
 
 const WITH_ID: Bulk = Bulk {
     one: "SELECT body FROM job WHERE id = ?1",
@@ -73,8 +84,14 @@ const WITH_ID: Bulk = Bulk {
 };
 
 const WITH_NUMBER: Bulk = Bulk {
-    one: "SELECT body FROM job WHERE number = ?1",
-    all: "SELECT body FROM job WHERE number = ANY($1) ORDER BY number DESC",
+    one: "SELECT body, number FROM job WHERE number = ?1",
+    all: "SELECT body, number FROM job WHERE number = ANY($1)",
+    types: &[Type::Integer],
+};
+
+const REMOVE: Bulk = Bulk {
+    one: "DELETE FROM job WHERE number = ?1",
+    all: "DELETE FROM job WHERE number = ANY($1)",
     types: &[Type::Integer],
 };
 
@@ -173,17 +190,29 @@ impl Store for SqlJobs {
         )
     }
 
-    fn newest(&mut self, among: &[(String, i32)], limit: usize) -> Result<Vec<v1::Job>, StoreError> {
-        let mut numbers: Vec<i64> = Vec::new();
+    fn page(
+        &mut self,
+        among: &[Among],
+        numbers: Range<Number>,
+        first: First,
+        limit: usize,
+    ) -> Result<Vec<(Number, v1::Job)>, StoreError> {
+        let (sql, sign) = if first == First::Oldest { (OLDEST_FIRST, 1) } else { (NEWEST_FIRST, -1) };
+        let mut found: Vec<Number> = Vec::new();
         for (queue, state) in among {
-            numbers.append(&mut self.db.read()?.rows(
-                NEWEST,
-                params![queue, state, number(limit)],
-                |row| row.get(0),
-            )?);
+            let wanted = params![queue, state, numbers.start, numbers.end, number(limit)];
+            found.append(&mut self.db.read()?.rows(sql, wanted, |row| row.get(0))?);
         }
-        numbers.sort_unstable();
-        self.jobs_with(&WITH_NUMBER, numbers.into_iter().rev().take(limit).map(|number| vec![number.into()]))
+        if found.is_empty() {
+            return Ok(Vec::new());
+        }
+        found.sort_unstable_by_key(|number| sign * number);
+        let wanted = found.into_iter().take(limit).map(|number| vec![number.into()]).collect();
+        let rows = self.db.read()?.query_all(&WITH_NUMBER, wanted)?;
+        let mut jobs =
+            rows.iter().map(|row| Ok((row.get(1)?, body(row)?))).collect::<Result<Vec<_>, StoreError>>()?;
+        jobs.sort_by_key(|(number, _): &(Number, _)| sign * number);
+        Ok(jobs)
     }
 
     fn runnable(&mut self, line: &Line, limit: usize) -> Result<Vec<(Millis, Delivery)>, StoreError> {
@@ -211,22 +240,13 @@ impl Store for SqlJobs {
         self.db.read()?.value(NEXT, &[])
     }
 
-    fn delayed_with_key(
-        &mut self,
-        queue: &str,
-        after: i64,
-        limit: usize,
-    ) -> Result<Vec<(i64, v1::Job)>, StoreError> {
-        let numbered = |row: &Row| Ok((row.get(1)?, body(row)?));
-        self.db.read()?.rows(
-            DELAYED,
-            params![queue, JobState::Waiting as i32, after, number(limit)],
-            numbered,
-        )
+    fn remove_old(&mut self, state: JobState, now: Millis, limit: usize) -> Result<usize, StoreError> {
+        let before = now - kept_by_default(state).num_milliseconds();
+        Ok(self.db.write()?.query(OLD, params![state as i32, before, number(limit)])?.len())
     }
 
-    fn remove(&mut self, state: JobState, before: Millis, limit: usize) -> Result<usize, StoreError> {
-        Ok(self.db.write()?.query(OLD, params![state as i32, before, number(limit)])?.len())
+    fn remove(&mut self, jobs: Vec<Number>) -> Result<(), StoreError> {
+        self.db.write()?.execute_all(&REMOVE, jobs.into_iter().map(|number| vec![number.into()]).collect())
     }
 
     fn counts(&mut self) -> Result<Vec<(String, v1::JobCount)>, StoreError> {
@@ -274,7 +294,7 @@ mod tests {
     #[test]
     fn an_index_serves_each_query() {
         let store = Sqlite::in_memory(&SCHEMA).unwrap();
-        for sql in [READY, FIRST, OLDEST, DUE, DELAYED, NEXT, WITH_KEY.one, HIGHEST, NEWEST, OLD] {
+        for sql in [READY, FIRST, OLDEST, DUE, NEXT, WITH_KEY.one, HIGHEST, OLDEST_FIRST, NEWEST_FIRST, OLD] {
             let mut plan = store.db.prepare(&format!("EXPLAIN QUERY PLAN {sql}")).unwrap();
             let nothing = vec![None::<i64>; plan.parameter_count()];
             let steps =

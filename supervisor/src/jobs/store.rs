@@ -2,6 +2,8 @@
 //!
 //! The tests of the rules and their simulation use nothing else of an engine, so they are its conformance suite.
 
+use std::ops::Range;
+
 use wardkeep_proto::{
     date,
     v1::{self, JobState},
@@ -12,6 +14,19 @@ use crate::error::StoreError;
 /// Milliseconds since 1970, UTC.
 pub(crate) type Millis = i64;
 
+/// Jobs are numbered in the order of their arrival.
+pub(crate) type Number = i64;
+
+/// A queue and a state.
+pub(crate) type Among = (String, i32);
+
+/// Which end of a list to begin with.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum First {
+    Oldest,
+    Newest,
+}
+
 /// A method and an [`owned_key`].
 pub(crate) type Key = (String, String);
 
@@ -21,7 +36,7 @@ pub(crate) trait Store: Send {
     /// Begins a transaction.
     fn begin(&mut self);
 
-    /// When this returns `Ok`, the transaction is durable. After an error, nothing of it is stored.
+    /// When this returns `Ok`, the transaction is durable. After an error, all of it is stored or nothing.
     fn commit(&mut self) -> Result<(), StoreError>;
 
     /// Begins a part of the transaction that can be undone.
@@ -33,7 +48,7 @@ pub(crate) trait Store: Send {
     /// Stores a new job. `ready`: since when it can be sent to a node. In a transaction, a later call may get its error.
     fn insert(&mut self, job: &v1::Job, ready: Option<Millis>, request: Vec<u8>) -> Result<(), StoreError>;
 
-    /// Stores a changed job.
+    /// Stores a changed job. One that is done keeps its reply, unless there is a new one.
     fn update(
         &mut self,
         job: &v1::Job,
@@ -53,8 +68,14 @@ pub(crate) trait Store: Send {
     /// The jobs with one of these keys that neither run nor have ended, in any order.
     fn waiting(&mut self, keys: Vec<Key>) -> Result<Vec<v1::Job>, StoreError>;
 
-    /// The jobs that are in one of these queues and states, the newest first.
-    fn newest(&mut self, among: &[(String, i32)], limit: usize) -> Result<Vec<v1::Job>, StoreError>;
+    /// The jobs that are in one of these queues and states, and have one of these numbers.
+    fn page(
+        &mut self,
+        among: &[Among],
+        numbers: Range<Number>,
+        first: First,
+        limit: usize,
+    ) -> Result<Vec<(Number, v1::Job)>, StoreError>;
 
     /// The ready jobs of a line that no job with their key holds up, the oldest first, and since when they are ready.
     fn runnable(&mut self, line: &Line, limit: usize) -> Result<Vec<(Millis, Delivery)>, StoreError>;
@@ -70,17 +91,10 @@ pub(crate) trait Store: Send {
 
     fn next_due(&mut self) -> Result<Option<Millis>, StoreError>;
 
-    /// The waiting jobs of a queue that have a key and a `due_at`, each with its number, in the order of their numbers.
-    /// Unlike the other methods, this looks at all that wait.
-    fn delayed_with_key(
-        &mut self,
-        queue: &str,
-        after: i64,
-        limit: usize,
-    ) -> Result<Vec<(i64, v1::Job)>, StoreError>;
+    /// Removes jobs in this state whose time to be kept is over. Returns how many.
+    fn remove_old(&mut self, state: JobState, now: Millis, limit: usize) -> Result<usize, StoreError>;
 
-    /// Removes jobs in this state that ended before a time. Returns how many.
-    fn remove(&mut self, state: JobState, before: Millis, limit: usize) -> Result<usize, StoreError>;
+    fn remove(&mut self, jobs: Vec<Number>) -> Result<(), StoreError>;
 
     /// How many jobs there are, by the name of their queue. No count is 0.
     fn counts(&mut self) -> Result<Vec<(String, v1::JobCount)>, StoreError>;
@@ -113,6 +127,11 @@ pub(crate) struct Line {
 pub(crate) struct Delivery {
     pub(crate) job: v1::Job,
     pub(crate) request: Vec<u8>,
+}
+
+/// How long jobs that have ended in this state are kept by default.
+pub(super) fn kept_by_default(state: JobState) -> chrono::TimeDelta {
+    chrono::TimeDelta::days(if state == JobState::Dead { 30 } else { 1 })
 }
 
 /// Largest request that is stored, in bytes.

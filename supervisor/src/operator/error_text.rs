@@ -77,7 +77,13 @@ pub(crate) fn facts(error: &Error) -> Table {
         row(if n == 0 { "output" } else { "" }, line);
     }
     if !error.output.is_empty() {
-        row("full output", &format!("wardkeep ward logs {}/{}", error.node, error.ward));
+        row(
+            "full output",
+            &format!(
+                "wardkeep ward logs {}",
+                crate::report::format::quoted(&format!("{}/{}", error.node, error.ward))
+            ),
+        );
     }
     let bug = if error.malformed { " (probably a bug)" } else { "" };
     row("kind", &format!("{}/{}, {}{bug}", error.domain, error.kind, code_name(error.code)));

@@ -150,6 +150,11 @@ impl Failure {
         Self::new(Exit::Timeout, format!("no answer from {address} in time"))
     }
 
+    /// The same failure with another message, which `tell` makes of the cause. A server's advice is left out.
+    pub(crate) fn because(self, tell: impl FnOnce(&str) -> String) -> Self {
+        Self { message: tell(self.what.as_ref().unwrap_or(&self.message)), what: None, ..self }
+    }
+
     /// The line for stderr, without a newline.
     pub fn line(&self) -> String {
         let mut line = format!("wardkeep: {}", self.message);

@@ -112,7 +112,10 @@ fn running(path: &str, ward: &Ward, now: DateTime<Utc>) -> String {
         text.push_str(&format!("{}\n", one_line(problem)));
     }
     if ward.spec.as_ref().is_some_and(|spec| spec.kind() == WardKind::Process) {
-        text.push_str(&format!("for its output: wardkeep ward logs {path}\n"));
+        text.push_str(&format!(
+            "for its output: wardkeep ward logs {}\n",
+            crate::report::format::quoted(path)
+        ));
     }
     text
 }

@@ -23,6 +23,9 @@ pub struct Global {
     /// How long to wait for an answer, or for a change to take effect (500ms, 30s, 2m)
     #[arg(long, global = true, value_name = "DURATION", default_value = "30s", value_parser = duration)]
     pub timeout: Duration,
+    /// Whether the user has typed `--timeout`.
+    #[arg(skip)]
+    pub timeout_is_given: bool,
 }
 
 pub(crate) fn duration(text: &str) -> Result<Duration, String> {

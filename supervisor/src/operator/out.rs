@@ -134,6 +134,12 @@ impl Out {
             stderr_line(line);
         }
     }
+
+    /// Writes to stderr that a result is not complete. With JSON output, that is a JSON document, too.
+    pub(crate) fn note(&self, text: &str) {
+        let document = serde_json::json!({ "schema": "wardkeep.note/v1", "note": text });
+        stderr_line(&if self.format.is_json() { document.to_string() } else { text.to_owned() });
+    }
 }
 
 /// Reports on stderr why the command failed.

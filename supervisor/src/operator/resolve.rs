@@ -88,7 +88,7 @@ pub(crate) fn subject<'a>(fleet: &'a Fleet, name: &str) -> Result<Subject<'a>, F
         (Err(_), Err(ward)) if ward.exit == Exit::Usage => Err(ward),
         (Err(node), Err(_)) if node.exit == Exit::Usage => Err(node),
         (Err(_), Err(_)) if fleet.groups.iter().any(|group| group_name(group) == name) => {
-            let hint = format!("{name:?} is a group; see: wardkeep group show {name}");
+            let hint = format!("{name:?} is a group; see: wardkeep group show {}", format::quoted(name));
             Err(Failure::new(Exit::NotFound, hint))
         }
         (Err(_), Err(_)) => {

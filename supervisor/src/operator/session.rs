@@ -57,6 +57,8 @@ pub(crate) struct Session {
     pub(crate) supervisor: String,
     /// How long to wait for an answer, or for a change to take effect.
     pub(crate) timeout: Duration,
+    /// The user has chosen it.
+    pub(crate) timeout_is_given: bool,
     /// Where the certificate of this user is, if there is one.
     pub(crate) tls_dir: PathBuf,
     /// The nodes of the directory by their addresses, once it was read. With TLS, each has to prove its name.
@@ -78,9 +80,17 @@ impl Session {
             out: Out::new(global.output),
             supervisor,
             timeout: global.timeout,
+            timeout_is_given: global.timeout_is_given,
             tls_dir,
             node_names: OnceLock::new(),
         })
+    }
+
+    /// The session for a change that grants work so much time to finish. The default timeout comes on top of that.
+    pub(crate) fn granting(&self, time: Duration) -> Self {
+        let more =
+            if self.timeout_is_given { Duration::ZERO } else { time.min(Duration::from_secs(366 * 86_400)) };
+        Self { timeout: self.timeout + more, ..self.clone() }
     }
 
     /// Completes and checks an address that the user has typed.

@@ -49,6 +49,11 @@ pub(crate) fn short_duration(millis: Option<u64>) -> String {
     }
 }
 
+/// A duration in full, as people can type it.
+pub(crate) fn exact(duration: Option<prost_types::Duration>) -> Option<String> {
+    to_duration(duration).map(|time| humantime::format_duration(time).to_string())
+}
+
 /// A number with two digits or more: `0.21`, `3.5`, `850`.
 pub(crate) fn rough(number: f64) -> String {
     match number {
@@ -149,9 +154,19 @@ pub(crate) fn bytes(bytes: u64) -> String {
 }
 
 /// `1 node`, `2 nodes`.
-pub(crate) fn count(n: usize, noun: &str) -> String {
+pub(crate) fn count(n: impl std::fmt::Display, noun: &str) -> String {
+    let n = n.to_string();
     let ending = if noun.ends_with('s') { "es" } else { "s" };
-    if n == 1 { format!("1 {noun}") } else { format!("{n} {noun}{ending}") }
+    if n == "1" { format!("1 {noun}") } else { format!("{n} {noun}{ending}") }
+}
+
+/// A name as one word of a command that people can paste into a shell.
+pub(crate) fn quoted(name: &str) -> String {
+    let name = clean(name);
+    if !name.is_empty() && name.chars().all(|c| c.is_alphanumeric() || "-_./:@+,".contains(c)) {
+        return name.into_owned();
+    }
+    format!("'{}'", name.replace('\'', r"'\''"))
 }
 
 /// The first 13 characters of a UUIDv7, which hold its time in milliseconds.
@@ -232,6 +247,15 @@ mod tests {
         );
         assert_eq!([count(1, "process"), count(2, "process")], ["1 process", "2 processes"]);
         assert_eq!(short_id("0198f3a2-1b4c-7aaa-8bbb-cccccccccccc"), "0198f3a2-1b4c…");
+    }
+
+    #[test]
+    fn a_shell_reads_a_quoted_name_as_that_name() {
+        assert_eq!(quoted("n-1/api.v2"), "n-1/api.v2");
+        for name in ["my queue", "it's", "$(reboot)", "a;b", "*", "~", "#", "\"", "a\\b", ""] {
+            assert_eq!(shlex::split(&quoted(name)).unwrap(), [name]);
+            assert!(quoted(name).starts_with('\''), "{name}");
+        }
     }
 
     fn millis(millis: u64) -> Option<prost_types::Duration> {

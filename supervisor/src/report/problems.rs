@@ -12,8 +12,8 @@ use wardkeep_steward::{INTENSITY, PERIOD};
 
 use crate::report::{
     format::{
-        age, blocked_request, bytes, count, job_rate, millis, next_try, now, one_line, refusal, rfc3339,
-        short_duration, some,
+        age, blocked_request, bytes, count, job_rate, millis, next_try, now, one_line, quoted, refusal,
+        rfc3339, short_duration, some,
     },
     names::{group_name, name_of, path, short_name},
     services::services,
@@ -131,7 +131,7 @@ pub(crate) fn findings(fleet: &Fleet) -> Findings {
             .extend(ward.blocked_requests.iter().map(|blocked| (&blocked.error_id, (blocked, path(ward)))));
     }
     for (blocked, ward) in blocked.values() {
-        let what = blocked_request(blocked, now(fleet));
+        let (what, ward) = (blocked_request(blocked, now(fleet)), quoted(ward));
         found.problems.push(
             About::Request(blocked.error_id.clone())
                 .is("request_blocked", format!("{what}; to accept it again: wardkeep ward unblock {ward}")),
@@ -142,8 +142,8 @@ pub(crate) fn findings(fleet: &Fleet) -> Findings {
         let (name, restarts) = (group_name(group), count(most as usize, "restart"));
         let then = match group.retry.map(|retry| (retry.next_at, next_try(&retry, now(fleet)))) {
             Some((None, trying)) => trying,
-            Some((_, next)) => format!("{next}, or now: wardkeep group start {name}"),
-            None => format!("to start its wards again: wardkeep group start {name}"),
+            Some((_, next)) => format!("{next}, or now: wardkeep group start {}", quoted(name)),
+            None => format!("to start its wards again: wardkeep group start {}", quoted(name)),
         };
         let text = format!("group {name} gave up after {restarts}; {then}");
         found.problems.push(About::Group(name.to_owned()).is("group_gave_up", text));
@@ -185,7 +185,7 @@ impl Findings {
     }
 
     fn jobs(&mut self, fleet: &Fleet, now: DateTime<Utc>) {
-        let jobs = |number: u64, noun| count(usize::try_from(number).unwrap_or(usize::MAX), noun);
+        let jobs = |number: u64, noun| count(number, noun);
         for queue in fleet.supervisor.iter().flat_map(|supervisor| &supervisor.job_queues) {
             let (name, it) = (&queue.name, About::Queue(queue.name.clone()));
             let of = |state| queue.counts.iter().filter(move |count| count.state() == state);
@@ -198,11 +198,18 @@ impl Findings {
                     jobs(dead, "dead job")
                 )));
             }
+            if sum(JobState::Held) > 0 {
+                let held = jobs(sum(JobState::Held), "held job");
+                let text = format!(
+                    "{held} in queue {name}: see `wardkeep job ls --state held`, then retry or cancel"
+                );
+                self.problems.push(it.is("held_jobs", text));
+            }
             if queue.paused && waiting > 0 {
                 let waiting = jobs(waiting, "waiting job");
                 self.notices.push(it.is(
                     "paused",
-                    format!("queue {name} is paused, with {waiting}: wardkeep job resume {name}"),
+                    format!("queue {name} is paused, with {waiting}: wardkeep job resume {}", quoted(name)),
                 ));
                 continue;
             }
@@ -264,7 +271,7 @@ impl Findings {
             "left" => return false,
             "missing" => self.problems.push(it.is("node_down", missing(node, now))),
             "runtime_stalled" => self.problems.push(it.is("node_down", format!(
-                "the async runtime of node {name} is stuck, none of its services answers; if this lasts: wardkeep node restart {name}"
+                "the async runtime of node {name} is stuck, none of its services answers; if this lasts: wardkeep node restart {}", quoted(name)
             ))),
             state if tone == Tone::Bad => {
                 self.problems.push(it.is("node_down", format!("node {name} is {}", state.replace('_', "-"))));
@@ -272,7 +279,7 @@ impl Findings {
             _ if node.leaked_threads > 0 => {
                 let threads = count(node.leaked_threads as usize, "thread");
                 self.problems.push(it.is("leaked_threads", format!(
-                    "node {name} has leaked {threads}; to free them: wardkeep node restart {name}"
+                    "node {name} has leaked {threads}; to free them: wardkeep node restart {}", quoted(name)
                 )));
             }
             _ => {}
@@ -390,7 +397,7 @@ pub(crate) fn missing(node: &Node, now: DateTime<Utc>) -> String {
         return format!("node {name} is missing: it has not connected yet{output}");
     };
     let hint = if node.launcher.is_empty() {
-        format!("; if it will not come back: wardkeep node forget {name}")
+        format!("; if it will not come back: wardkeep node forget {}", quoted(name))
     } else {
         String::new()
     };

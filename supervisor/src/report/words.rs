@@ -85,7 +85,22 @@ pub(crate) fn job_state(state: v1::JobState) -> &'static str {
         v1::JobState::Done => "done",
         v1::JobState::Dead => "dead",
         v1::JobState::Cancelled => "cancelled",
+        v1::JobState::Held => "held",
     }
+}
+
+/// A change of many jobs, before and after it is made.
+pub(crate) fn job_action(action: v1::JobAction) -> (&'static str, &'static str) {
+    match action {
+        v1::JobAction::Retry => ("retry", "retried"),
+        v1::JobAction::Cancel => ("cancel", "cancelled"),
+        v1::JobAction::Purge | v1::JobAction::Unspecified => ("purge", "purged"),
+    }
+}
+
+/// How often a job has begun to run.
+pub(crate) fn runs(job: &v1::Job) -> u32 {
+    job.deliveries.saturating_sub(job.not_run)
 }
 
 /// How many jobs these queues have in each state, with its name.

@@ -23,6 +23,7 @@ pub fn wardkeep() -> Command {
     }
     // The machine that runs the tests may have joined a fleet.
     command.env("WARDKEEP_TLS_DIR", "/nonexistent");
+    command.env("XDG_STATE_HOME", concat!(env!("CARGO_TARGET_TMPDIR"), "/state"));
     command.env("WARDKEEP_HTTP_LISTEN", "off").stdin(Stdio::null()).kill_on_drop(true);
     command
 }

@@ -201,7 +201,7 @@ fn member(name: &str, uri: &str, ready: bool) -> Member {
         ward: "w".into(),
         incarnation: 1,
         ready,
-        suspected: false,
+        ..Default::default()
     };
     Member {
         node: node(name, 1, uri).info,

@@ -137,8 +137,11 @@ async fn a_change_without_a_noun_finds_the_kind_by_the_name() {
 #[tokio::test]
 async fn nodes_are_drained_and_taken_back() {
     let cluster = Cluster::well().await;
-    let ran = cluster.run(&["node", "drain", "scan", "-y", "--drain-timeout", "5s"]).await;
-    assert!(ran.ends_with(0).stdout.starts_with("scan: drained, "), "{ran:?}");
+    let ran = cluster.run(&["node", "drain", "scan", "-y", "--drain-timeout", "1s"]).await;
+    assert!(
+        ran.ends_with(0).stdout.starts_with("scan: drained, but still has 1 call in progress"),
+        "{ran:?}"
+    );
     let ran = cluster.run(&["node", "undrain", "scan", "-y", "-o", "json"]).await;
     let document = ran.ends_with(0).json();
     assert_eq!(
@@ -146,9 +149,11 @@ async fn nodes_are_drained_and_taken_back() {
         (&json!("undrain_node"), &json!("done"))
     );
     let [Asked::Node("drain", request), _] = &cluster.asked()[..] else { panic!("{:?}", cluster.asked()) };
-    assert_eq!(request.drain_timeout.map(|d| d.seconds), Some(5));
-    let ran = cluster.run(&["node", "drain", "scan", "-y", "--drain-timeout", "1m"]).await;
+    assert_eq!(request.drain_timeout.map(|d| d.seconds), Some(1));
+    let ran =
+        cluster.run(&["node", "drain", "scan", "-y", "--drain-timeout", "1m", "--timeout", "30s"]).await;
     assert!(ran.ends_with(2).complaint().contains("--drain-timeout must be shorter than --timeout"));
+    cluster.run(&["node", "restart", "scan", "-y", "--drain-timeout", "1m"]).await.ends_with(0);
 }
 
 #[tokio::test]

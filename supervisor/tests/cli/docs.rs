@@ -35,3 +35,11 @@ fn the_examples_of_a_program_that_serves_and_of_a_proxy_are_valid() {
     toml::from_str::<NodeFile>(&example("serving.md")).unwrap().ward[0].ward().unwrap();
     toml::from_str::<ProxyFile>(&example("proxy.md")).unwrap().channel().unwrap().into_layer().unwrap();
 }
+
+#[test]
+fn the_example_of_a_queue_is_valid() {
+    let text = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/jobs.md")).unwrap();
+    let example = text.split("```toml\n").nth(1).unwrap().split("```").next().unwrap();
+    let queues = toml::from_str::<SupervisorFile>(example).unwrap().configuration(&[]).unwrap().limits.queues;
+    assert_eq!(queues[0].tries, Some(5));
+}

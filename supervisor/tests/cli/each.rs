@@ -1,4 +1,4 @@
-//! `wardkeep call --each`, interrupted.
+//! `wardkeep call --each` accounts for every line.
 
 use std::{fs, process::Stdio};
 
@@ -74,7 +74,27 @@ async fn a_pipe_that_stays_open_holds_up_neither_requests_nor_ctrl_c() {
         pipe.write_all(b"{}\n").await.unwrap();
         each.out.says("supervisor").await;
         each.signal(Signal::SIGINT);
+        each.err.says("stopped after line 1; to go on, repeat the command with --skip 1").await;
         assert_eq!(each.ended().await.code(), Some(130), "{:?}", each.err.seen);
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn every_request_of_an_array_on_one_line_is_answered_skipped_or_named_in_any_format() {
+    within(async {
+        let site = Site::empty();
+        site.write_supervisor("");
+        let _supervisor = site.supervisor(&[]).await;
+        site.write("requests", &format!("[{}{{\"no\": 1}}]", "{},".repeat(50)));
+        let (requests, uri) = (site.path("requests"), site.uri());
+        let method = "wardkeep.v1.Operator/ListErrors";
+        let (code, out, err) = site
+            .run(&["call", method, "--each", &requests, "--skip", "10", "--address", &uri, "-o", "json"])
+            .await;
+        assert_eq!((code, out.lines().count()), (6, 40), "{err}");
+        let note: serde_json::Value = serde_json::from_str(&err).unwrap();
+        assert!(note["note"].as_str().unwrap().starts_with("line 1: the JSON is not a valid"), "{note}");
     })
     .await;
 }

@@ -15,6 +15,7 @@ mod each;
 mod error;
 mod exit;
 mod follow;
+mod jobs;
 mod look;
 mod restarts;
 mod serve;

@@ -17,13 +17,16 @@ async fn a_command_that_was_lost_with_its_session_is_sent_again_until_its_effect
         let request = || v1::NodeRequest { detach: true, ..of_node("n") };
         let first = hello("n", &["w"]);
         let (mut fake, _) = FakeNode::attend(&sup, first.clone()).await.unwrap();
-        operator.restart_node(request()).await.unwrap();
+        let (mut restarter, restart) = (operator.clone(), request());
+        let requested = tokio::spawn(async move { restarter.restart_node(restart).await });
         let command = fake.command().await;
         assert!(matches!(command.kind, Some(Kind::RestartNode(_))), "{command:?}");
 
         fake = reconnect(&sup, fake, &first).await;
+        requested.await.unwrap().unwrap();
         let repeated = fake.command().await;
-        assert_eq!((&repeated.kind, &repeated.reason), (&command.kind, &command.reason));
+        assert!(matches!(repeated.kind, Some(Kind::RestartNode(_))), "{repeated:?}");
+        assert_eq!(repeated.reason, command.reason);
         let event = events.says("repeated the restart in place").await;
         assert_eq!(event.actor, "ana@ops");
 

@@ -231,7 +231,7 @@ async fn carry_out(ask: &Ask, book: &Book) -> String {
         reason: "a simulation".into(),
         detach: true,
         actor: "ana@ops".into(),
-        drain_timeout: None,
+        ..Default::default()
     };
     let outcome = match ask {
         Ask::Start(place) => operator.start_ward(ward(place)).await.map(drop),

@@ -18,7 +18,7 @@ from google.rpc import error_details_pb2, status_pb2
 from grpc_reflection.v1alpha import reflection, reflection_pb2_grpc
 from grpc_status import rpc_status
 
-pb, stubs = grpc.protos_and_services("work.proto")
+pb, stubs = grpc.protos_and_services(os.environ.get("PROTO", "work.proto"))
 VERSION = os.environ.get("VERSION", "1")
 mirror = reflection.ReflectionServicer(["test.Work"])
 ballast = []
@@ -85,7 +85,7 @@ class Work(stubs.WorkServicer):
     def Do(self, request, context):
         return pb.Text(text=f"{os.getpid()} {VERSION} {obey(request.text.split(), context)}")
 
-    Once = Do
+    Once = New = Do
 
     def Watch(self, request, context):
         yield self.Do(pb.Text(), context)

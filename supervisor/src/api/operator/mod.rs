@@ -29,6 +29,7 @@ use crate::{
     config::file,
     error::{self, SupervisorError},
     fleet::{
+        BY_LAUNCHER, LAUNCHER_FAILED, PROCESS_ENDED,
         messages::{FleetMessage, OperatorRequest},
         node_record::ward_name,
         view,
@@ -191,7 +192,7 @@ impl Api {
                 None => Err("its node has reconnected without it".to_owned()),
             }
         });
-        let after = Some(after.await?);
+        let after = Some(after.await.map_err(|late| self.explained(late, &request.node, &request.ward))?);
         Ok(Response::new(v1::WardOutcome { before: Some(before), after }))
     }
 
@@ -212,8 +213,40 @@ impl Api {
         let after = self.wait(format!("{verb} of {}", request.node), |fleet| {
             Ok(find_node(fleet, &request.node).filter(|now| seen(&before, now)))
         });
-        let after = Some(after.await?);
+        let after = Some(after.await.map_err(|late| self.explained(late, &request.node, ""))?);
         Ok(Response::new(v1::NodeOutcome { before: Some(before), after }))
+    }
+
+    /// Adds to a timeout what the node or the ward is waiting for.
+    fn explained(&self, error: Error, node: &str, ward: &str) -> Error {
+        let fleet = self.snapshot.borrow();
+        let is_away = find_node(&fleet, node)
+            .is_some_and(|it| !it.attending || it.verdict() == v1::Verdict::Unreachable);
+        let why = match find_ward(&fleet, node, ward) {
+            _ if is_away => "the node does not answer".to_owned(),
+            ward => ward.map(|ward| ward.status).unwrap_or_default(),
+        };
+        if error.reason() != "NOT_SEEN" || why.is_empty() {
+            return error;
+        }
+        SupervisorError::StillPending(format!("{} ({why}); it goes on", error.what())).into()
+    }
+
+    /// Waits until the history says that a node could not be launched.
+    async fn launch_failure(&self, node: &str) -> Option<Error> {
+        let (mut events, mut is_launched) = (self.followers.upgrade()?.subscribe(), false);
+        loop {
+            let event = events.recv().await.ok()?;
+            if event.node != node {
+                continue;
+            }
+            is_launched |= event.text.starts_with(BY_LAUNCHER);
+            let at = [LAUNCHER_FAILED, PROCESS_ENDED].iter().find_map(|why| event.text.find(why));
+            if let Some(at) = at.filter(|_| is_launched) {
+                let what = format!("restart of {node}: {}; the supervisor keeps trying", &event.text[at..]);
+                return Some(SupervisorError::Failed(what).into());
+            }
+        }
     }
 }
 
@@ -380,11 +413,14 @@ impl Operator for Api {
 
     async fn restart_node(&self, request: Request<v1::NodeRequest>) -> Answer<v1::NodeOutcome> {
         let request = request.into_inner();
-        let drain = request.drain_timeout;
-        let restart = OperatorRequest::Order(CommandKind::RestartNode, request.node.clone(), drain);
+        let restart = OperatorRequest::Order(CommandKind::RestartNode, request.clone());
         let seen = |before: &v1::Node, now: &v1::Node| now.attending && boot(now) != boot(before);
         let (node, before) = (request.node.clone(), self.fleet_now().await?);
-        let outcome = self.change_node(request, restart, "restart", seen).await?;
+        let outcome = tokio::select! {
+            biased;
+            Some(failed) = self.launch_failure(&node) => return Err(failed.into()),
+            outcome = self.change_node(request, restart, "restart", seen) => outcome?,
+        };
         // The caller may go on to the next node, so what ran on this one has to run again.
         let ran = |it: &v1::Ward| {
             it.copies.as_ref().map_or(it.state() == v1::WardState::Running, |it| it.ready > 0)
@@ -410,13 +446,13 @@ impl Operator for Api {
 
     async fn drain_node(&self, request: Request<v1::NodeRequest>) -> Answer<v1::NodeOutcome> {
         let request = request.into_inner();
-        let drain = OperatorRequest::Order(CommandKind::Drain, request.node.clone(), None);
+        let drain = OperatorRequest::Order(CommandKind::Drain, request.clone());
         self.change_node(request, drain, "drain", |_, now| now.draining).await
     }
 
     async fn undrain_node(&self, request: Request<v1::NodeRequest>) -> Answer<v1::NodeOutcome> {
         let request = request.into_inner();
-        let undrain = OperatorRequest::Order(CommandKind::Undrain, request.node.clone(), None);
+        let undrain = OperatorRequest::Order(CommandKind::Undrain, request.clone());
         self.change_node(request, undrain, "undrain", |_, now| !now.draining).await
     }
 

@@ -21,6 +21,9 @@ pub struct CallArgs {
     /// With --each: how many requests to have in progress at a time
     #[arg(short = 'j', long, value_name = "N", default_value_t = 16, value_parser = clap::value_parser!(u16).range(1..=1024))]
     pub jobs: u16,
+    /// With --each: leave out the first N requests
+    #[arg(long, value_name = "N", requires = "each")]
+    pub skip: Option<usize>,
     /// With --each: print replies as they come, so that a slow request holds up no others
     #[arg(long, requires = "each")]
     pub unordered: bool,

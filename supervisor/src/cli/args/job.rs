@@ -5,7 +5,9 @@ use std::time::Duration;
 use clap::{Args, Subcommand, ValueEnum};
 use wardkeep_proto::v1::JobRate;
 
-use crate::{cli::args::NO_REQUEST, operator::options::duration, report::format::capital_m};
+use crate::{
+    cli::args::NO_REQUEST, config::queues::rate, operator::options::duration, report::format::capital_m,
+};
 
 /// Subcommands of `job`.
 #[derive(Debug, Subcommand)]
@@ -25,20 +27,21 @@ pub enum JobCommand {
         id: String,
     },
     /// Run jobs again, even those that are done; running ones are left alone
-    Retry {
-        /// IDs of jobs, or their beginnings
-        #[arg(required = true, value_name = "ID")]
-        ids: Vec<String>,
-    },
+    #[command(
+        after_help = "With --queue and without --state, these are the failed, dead and held jobs.\n\nExample:\n  \
+        wardkeep job retry --queue import --state dead"
+    )]
+    Retry(JobTargets),
     /// End jobs; what is running is cancelled
-    Cancel {
-        /// IDs of jobs, or their beginnings
-        #[arg(required = true, value_name = "ID")]
-        ids: Vec<String>,
-    },
+    #[command(after_help = "Example:\n  wardkeep job cancel --queue import")]
+    Cancel(JobTargets),
+    /// Remove jobs that are done, dead or cancelled, with their requests and replies
+    #[command(after_help = "Example:\n  wardkeep job purge --queue import --state done,cancelled")]
+    Purge(JobMatchArgs),
     /// List queues, their limits, and how many jobs they have
     Queues,
     /// Let no more jobs of a queue begin
+    #[command(alias = "p")]
     Pause {
         /// Name of the queue; without --queue, it is the service of the method
         queue: String,
@@ -48,13 +51,14 @@ pub enum JobCommand {
         /// Name of the queue
         queue: String,
     },
-    /// Limit how many jobs of a queue run at the same time, or begin in a period
-    #[command(after_help = "Example:\n  wardkeep job limit import --concurrency 4 --rate 100/m")]
+    /// Limit how many jobs of a queue run at the same time or begin in a period, and set their tries and times
+    #[command(after_help = "Examples:\n  wardkeep job limit import --concurrency 4 --rate 100/m\n  \
+        wardkeep job limit mail --tries 5 --try-timeout 30s --keep 7d")]
     Limit(JobLimitArgs),
 }
 
 /// Arguments of `job limit`.
-#[derive(Args, Debug)]
+#[derive(Args, Clone, Debug)]
 pub struct JobLimitArgs {
     /// Name of the queue
     pub queue: String,
@@ -67,17 +71,19 @@ pub struct JobLimitArgs {
     /// The same for jobs with the same key
     #[arg(long, value_name = "N/PERIOD", value_parser = rate)]
     pub key_rate: Option<JobRate>,
+    /// How often each of its jobs may fail before it is dead [default: 25]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    pub tries: Option<u32>,
+    /// How long each try may take, or `off` [default: off]
+    #[arg(long, value_name = "DURATION", value_parser = time_or_off)]
+    pub try_timeout: Option<Duration>,
+    /// How long its jobs are kept after their end; dead ones at least 30 days [default: 1d]
+    #[arg(long, value_name = "DURATION", value_parser = delay)]
+    pub keep: Option<Duration>,
 }
 
-/// Reads `100/s`, `20/5m` or `off`.
-fn rate(text: &str) -> Result<JobRate, String> {
-    if text == "off" {
-        return Ok(JobRate::default());
-    }
-    let (jobs, per) = text.split_once('/').ok_or("write it like 100/s or 20/5m")?;
-    let jobs = jobs.parse().ok().filter(|jobs| *jobs > 0).ok_or("it must begin with a number above 0")?;
-    let per = if per.starts_with(|c: char| c.is_ascii_digit()) { per.to_owned() } else { format!("1{per}") };
-    Ok(JobRate { jobs, per: Some(wardkeep_proto::duration(duration(&per)?)) })
+fn time_or_off(text: &str) -> Result<Duration, String> {
+    if text == "off" { Ok(Duration::ZERO) } else { delay(text) }
 }
 
 fn delay(text: &str) -> Result<Duration, String> {
@@ -95,6 +101,12 @@ pub struct JobAddArgs {
     /// Add one job for each line of this file; `-` reads standard input
     #[arg(long, value_name = "FILE", conflicts_with_all = ["json", "key", "wait"])]
     pub each: Option<std::path::PathBuf>,
+    /// With --each: leave out the first N requests
+    #[arg(long, value_name = "N", requires = "each")]
+    pub skip: Option<usize>,
+    /// A UUID or any text; if you repeat the command with it, nothing is added twice
+    #[arg(long, value_name = "TEXT", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    pub id: Option<String>,
     /// Do not begin before this time has passed
     #[arg(long = "in", value_name = "DURATION", value_parser = delay)]
     pub delay: Option<Duration>,
@@ -110,23 +122,68 @@ pub struct JobAddArgs {
     /// The method may be carried out more than once, although it is not declared idempotent
     #[arg(long)]
     pub repeatable: bool,
+    /// How often it may fail before it is dead [default: as its queue says]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    pub tries: Option<u32>,
+    /// How long each try may take [default: as its queue says]
+    #[arg(long, value_name = "DURATION", value_parser = delay)]
+    pub try_timeout: Option<Duration>,
+    /// How long it is kept after its end [default: as its queue says]
+    #[arg(long, value_name = "DURATION", value_parser = delay)]
+    pub keep: Option<Duration>,
     /// Wait for the reply, at most for --timeout, and print it
     #[arg(long)]
     pub wait: bool,
 }
 
-/// Arguments of `job ls`.
+/// Chooses jobs.
 #[derive(Args, Debug)]
-pub struct JobListArgs {
+pub struct JobFilter {
     /// Only jobs in this state; can be repeated
     #[arg(long, value_enum, value_name = "STATE", value_delimiter = ',')]
     pub state: Vec<JobStateArg>,
     /// Only jobs of this queue
     #[arg(long, value_name = "NAME", default_value = "", hide_default_value = true)]
     pub queue: String,
+}
+
+/// Arguments of `job ls`.
+#[derive(Args, Debug)]
+pub struct JobListArgs {
+    /// Which jobs to list.
+    #[command(flatten)]
+    pub filter: JobFilter,
     /// Most jobs to list
-    #[arg(short = 'n', long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=1000))]
+    #[arg(short = 'n', long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..))]
     pub limit: u32,
+    /// List all of them
+    #[arg(long, conflicts_with = "limit")]
+    pub all: bool,
+}
+
+/// All jobs that match a filter, for a change.
+#[derive(Args, Debug)]
+pub struct JobMatchArgs {
+    /// Which jobs to change.
+    #[command(flatten)]
+    pub filter: JobFilter,
+    /// Also jobs that must not be repeated, and of which nobody knows whether they were carried out
+    #[arg(long)]
+    pub include_unknown: bool,
+    /// Skip the confirmation prompt
+    #[arg(short = 'y', long)]
+    pub yes: bool,
+}
+
+/// Jobs to change: by their IDs, or by a filter.
+#[derive(Args, Debug)]
+pub struct JobTargets {
+    /// IDs of jobs, or their beginnings
+    #[arg(value_name = "ID", required_unless_present_any = ["state", "queue"], conflicts_with_all = ["state", "queue"])]
+    pub ids: Vec<String>,
+    /// Otherwise.
+    #[command(flatten)]
+    pub matching: JobMatchArgs,
 }
 
 /// Priorities of jobs.
@@ -155,4 +212,26 @@ pub enum JobStateArg {
     Dead,
     /// It was cancelled.
     Cancelled,
+    /// It is from a backup, may have run since, and must not be repeated.
+    Held,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_time_is_read_as_it_is_shown_and_months_are_never_taken_for_minutes() {
+        assert_eq!(delay("5M").unwrap_err(), "M means months; write 5m for minutes, or 5months for months");
+        let mut dice = fastrand::Rng::with_seed(1);
+        for _ in 0..2_000 {
+            let time = Duration::from_nanos(dice.u64(1..3_000) * 10_u64.pow(dice.u32(..14)));
+            assert_eq!(delay(&humantime::format_duration(time).to_string()), Ok(time));
+            let parts = ["0", "5", "18446744073709551615", "M", "m", "s", "y", "ms", "-", ".", " ", "ü"];
+            let text: String = (0..dice.u8(..6)).filter_map(|_| dice.choice(parts)).collect();
+            if let Ok(time) = delay(&text) {
+                assert!(!text.contains('M') && !time.is_zero() && time.as_secs() <= 366 * 86_400, "{text:?}");
+            }
+        }
+    }
 }

@@ -25,7 +25,10 @@ pub use crate::cli::args::{
     error::ErrorCommand,
     events::{EventsArgs, ExplainArgs, Since},
     group::GroupCommand,
-    job::{JobAddArgs, JobCommand, JobLimitArgs, JobListArgs, JobPriorityArg, JobStateArg},
+    job::{
+        JobAddArgs, JobCommand, JobFilter, JobLimitArgs, JobListArgs, JobMatchArgs, JobPriorityArg,
+        JobStateArg, JobTargets,
+    },
     list::{ErrorListArgs, ErrorSort, GroupListArgs, GroupSort, ListArgs, OfNodes, Sort},
     node::{DrainLimit, NodeCommand},
     serve::{LogArgs, LogFormat, ProxyArgs, Serve, ServeNode, ServeSupervisor},

@@ -42,6 +42,9 @@ pub enum NodeCommand {
         /// Pause between batches
         #[arg(long, value_name = "DURATION", value_parser = duration)]
         pause: Option<Duration>,
+        /// A node that is drained stays drained
+        #[arg(long)]
+        keep_drain: bool,
         /// Options of every change.
         #[command(flatten)]
         change: Change,

@@ -42,9 +42,19 @@ pub enum StoreCommand {
     )]
     Export(TransferArgs),
     /// Fill an empty store from standard input: with all of an export, or nothing
-    #[command(after_help = "No supervisor may use the store meanwhile.\n\n\
-        Example:\n  wardkeep store export --data-dir data |\n    wardkeep store import --store postgres://wardkeep@db/fleet")]
-    Import(TransferArgs),
+    #[command(
+        after_help = "No supervisor may use the store meanwhile. Waiting jobs that must not be repeated are held, \
+        unless you move a stopped data directory of this machine.\n\n\
+        Example:\n  wardkeep store export --data-dir data |\n    wardkeep store import --store postgres://wardkeep@db/fleet"
+    )]
+    Import {
+        /// The store.
+        #[command(flatten)]
+        to: TransferArgs,
+        /// Hold no jobs: no supervisor has used the exported store since, and none will
+        #[arg(long)]
+        no_hold: bool,
+    },
 }
 
 /// The store of an export or an import.

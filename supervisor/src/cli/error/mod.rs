@@ -58,8 +58,8 @@ async fn ls(session: &Session, args: &ErrorListArgs) -> Result<Exit, Failure> {
         groups.sort_by_key(|group| Reverse(group.count));
     }
     let out = &session.out;
-    if dropped > 0 {
-        out.progress(&format!("({dropped} more errors were dropped by nodes)"));
+    if dropped > 0 && out.format != Format::Json {
+        out.note(&format!("({dropped} more errors were dropped by nodes)"));
     }
     out.list(
         groups.iter().map(|group| (group.last_id.clone(), documents::error_group(group))),

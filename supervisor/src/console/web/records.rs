@@ -22,11 +22,12 @@ use crate::{
     report::{
         format::{age, count, now},
         names::{name_of, path},
-        words::{Tone, word},
+        words::{Tone, runs, word},
     },
 };
 
-const STATES: [JobState; 4] = [JobState::Dead, JobState::Failed, JobState::Running, JobState::Waiting];
+const STATES: [JobState; 5] =
+    [JobState::Held, JobState::Dead, JobState::Failed, JobState::Running, JobState::Waiting];
 
 /// The page of the one thing that a search finds.
 pub(super) async fn find(source: &Source, wanted: &str) -> Option<String> {
@@ -121,7 +122,7 @@ pub(super) fn queues(fleet: &v1::Fleet) -> Markup {
     let row = |queue: &v1::JobQueue| {
         let jobs =
             |state| text(queue.counts.iter().filter(|it| it.state() == state).map(|it| it.jobs).sum::<u64>());
-        let [dead, failed, running, waiting] = STATES.map(jobs);
+        let [_, dead, failed, running, waiting] = STATES.map(jobs);
         let name = html! { (text(&queue.name)) " " @if queue.paused { (state(("paused", Tone::Warn))) } };
         [
             name,
@@ -149,9 +150,9 @@ pub(super) async fn jobs(source: &Source) -> Result<Page, Failure> {
         [
             html! { (text(&job.method)) " " (text(&job.key)) br; small { (job.id) } },
             text(time(job.added_at, now(&fleet))),
-            text(job.deliveries),
+            text(runs(job)),
             html! { (text(&job.why)) @if let Some(error) = &job.error { br; samp { (text(&error.what)) } } },
-            html! { @if matches!(job.state(), JobState::Dead | JobState::Failed) { (button(Action::RetryJob, &job.id)) } },
+            html! { @if matches!(job.state(), JobState::Held | JobState::Dead | JobState::Failed) { (button(Action::RetryJob, &job.id)) } },
         ]
     };
     for state in STATES {

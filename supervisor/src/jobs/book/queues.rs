@@ -4,15 +4,20 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use chrono::{DateTime, Utc};
 use wardkeep_proto::{
-    timestamp,
+    date, timestamp,
     v1::{self, JobState},
 };
+use wardkeep_server::wire::to_duration;
 
-use super::{BATCH, JobBook, OVER_KEY_RATE, summary::default_queue};
-use crate::{error::StoreError, jobs::rate::Used};
-
-/// Most queues. Their names are values of a label in metrics.
-const MOST_QUEUES: usize = 200;
+use super::{BATCH, ENDED, JobBook, OVER_KEY_RATE, summary::default_queue};
+use crate::{
+    config::queues::{MOST_QUEUES, TRIES, differences},
+    error::StoreError,
+    jobs::{
+        rate::Used,
+        store::{First, Number, kept_by_default},
+    },
+};
 
 impl JobBook {
     /// Says why these queues cannot all be used, if there would be too many.
@@ -80,20 +85,37 @@ impl JobBook {
         Ok(later)
     }
 
-    /// Makes the jobs ready that wait for the rate of their key, so that a new rate decides about them.
-    fn release_keys(&mut self, queue: &str, now: DateTime<Utc>) -> Result<(), StoreError> {
-        let mut last = 0;
+    /// How often a job may fail.
+    pub(super) fn tries(&mut self, job: &v1::Job) -> Result<u32, StoreError> {
+        let of_queue = self.summary()?.own(&job.queue).map_or(0, |queue| queue.tries);
+        Ok([job.tries, of_queue].into_iter().find(|tries| *tries > 0).unwrap_or(TRIES))
+    }
+
+    /// When a job is removed. A dead one waits for a decision, so no setting shortens its time.
+    pub(super) fn kept_until(&mut self, job: &v1::Job) -> Result<Option<prost_types::Timestamp>, StoreError> {
+        let Some(ended) = date(job.ended_at) else { return Ok(None) };
+        let keep = job.keep.or(self.summary()?.own(&job.queue).and_then(|queue| queue.keep));
+        let usual = ended + kept_by_default(job.state());
+        let until = to_duration(keep).map_or(usual, |keep| ended + keep);
+        Ok(Some(timestamp(if job.state() == JobState::Dead { until.max(usual) } else { until })))
+    }
+
+    /// Stores those jobs of a queue again that are in these states, and that `change` returns.
+    fn rewrite(
+        &mut self,
+        queue: &str,
+        states: &[JobState],
+        now: DateTime<Utc>,
+        change: impl Fn(v1::Job) -> Option<v1::Job>,
+    ) -> Result<(), StoreError> {
+        let among = self.among(queue, &Vec::from_iter(states.iter().map(|state| *state as i32)))?;
+        let mut from = 0;
         loop {
-            let delayed = self.store.delayed_with_key(queue, last, BATCH)?;
-            let Some((number, _)) = delayed.last() else { return Ok(()) };
-            last = *number;
-            for (_, job) in delayed.into_iter().filter(|(_, job)| job.why == OVER_KEY_RATE) {
-                self.update(
-                    JobState::Waiting,
-                    &v1::Job { due_at: None, why: String::new(), ..job },
-                    now,
-                    None,
-                )?;
+            let page = self.store.page(&among, from..Number::MAX, First::Oldest, BATCH)?;
+            let Some((last, _)) = page.last() else { return Ok(()) };
+            from = last + 1;
+            for mut job in page.into_iter().filter_map(|(_, job)| change(job)) {
+                self.update(job.state(), &mut job, now, None)?;
             }
         }
     }
@@ -105,23 +127,44 @@ impl JobBook {
         now: DateTime<Utc>,
     ) -> Result<v1::JobQueue, StoreError> {
         let old = self.summary()?.queue(&change.name);
-        if change.key_rate.is_some() && change.key_rate != old.key_rate {
-            self.release_keys(&old.name, now)?;
-        }
-        let rate =
-            |new: Option<v1::JobRate>, old| new.map_or(old, |new| Some(new).filter(|new| new.jobs > 0));
-        let queue = v1::JobQueue {
-            paused: change.paused.unwrap_or(old.paused),
-            concurrency: change.concurrency.unwrap_or(old.concurrency),
-            rate: rate(change.rate, old.rate),
-            key_rate: rate(change.key_rate, old.key_rate),
-            ..old
-        };
-        let is_default = queue == default_queue(&queue.name);
-        self.changes += 1;
-        self.store.set_queue(&queue.name, (!is_default).then_some(&queue))?;
-        self.summary()?.settings = self.store.queues()?;
+        let queue = changed(old, &change);
+        self.set_queue(&queue, now)?;
         Ok(self.queues()?.into_iter().find(|known| known.name == queue.name).unwrap_or(queue))
+    }
+
+    /// Applies what has changed in the supervisor's file since the last time. So what an operator has set stays
+    /// until somebody edits the same key.
+    pub(crate) fn configure(
+        &mut self,
+        file: &[v1::ChangeQueueRequest],
+        now: DateTime<Utc>,
+    ) -> Result<(), StoreError> {
+        let known = self.summary()?.settings.iter().map(|queue| queue.name.clone());
+        for name in known.chain(file.iter().map(|entry| entry.name.clone())).collect::<BTreeSet<_>>() {
+            let (old, entry) = (self.summary()?.queue(&name), file.iter().find(|entry| entry.name == name));
+            if old.from_file.as_ref() != entry {
+                let change = differences(old.from_file.as_ref(), entry);
+                self.set_queue(&v1::JobQueue { from_file: entry.cloned(), ..changed(old, &change) }, now)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Stores the settings of a queue, and applies them to the jobs that it has.
+    fn set_queue(&mut self, queue: &v1::JobQueue, now: DateTime<Utc>) -> Result<(), StoreError> {
+        let (name, old) = (&queue.name, self.summary()?.queue(&queue.name));
+        self.changes += 1;
+        self.store.set_queue(name, (*queue != default_queue(name)).then_some(queue))?;
+        self.summary()?.settings = self.store.queues()?;
+        if old.key_rate.is_some() && queue.key_rate != old.key_rate {
+            self.rewrite(name, &[JobState::Waiting], now, |job| {
+                (job.why == OVER_KEY_RATE).then(|| v1::Job { due_at: None, why: String::new(), ..job })
+            })?;
+        }
+        if queue.keep != old.keep {
+            self.rewrite(name, &ENDED, now, |job| job.keep.is_none().then_some(job))?;
+        }
+        Ok(())
     }
 
     /// All queues, and how many jobs they have.
@@ -139,5 +182,22 @@ impl JobBook {
             queue.waiting_since = oldest.and_then(DateTime::from_timestamp_millis).map(timestamp);
         }
         Ok(queues.into_values().collect())
+    }
+}
+
+/// The settings after a change. A rate or a time of 0 is none.
+fn changed(old: v1::JobQueue, change: &v1::ChangeQueueRequest) -> v1::JobQueue {
+    let rate = |new: Option<v1::JobRate>, old| new.or(old).filter(|rate| rate.jobs > 0);
+    let time =
+        |new: Option<prost_types::Duration>, old| new.or(old).filter(|time| *time != Default::default());
+    v1::JobQueue {
+        paused: change.paused.unwrap_or(old.paused),
+        concurrency: change.concurrency.unwrap_or(old.concurrency),
+        rate: rate(change.rate, old.rate),
+        key_rate: rate(change.key_rate, old.key_rate),
+        tries: change.tries.unwrap_or(old.tries),
+        timeout: time(change.timeout, old.timeout),
+        keep: time(change.keep, old.keep),
+        ..old
     }
 }

@@ -1,5 +1,6 @@
-//! Jobs in a small world in which everything fails: nodes, connections, the disk and the supervisor. It runs in virtual
-//! time, and each seed is another world. `WARDKEEP_SEEDS=10000 cargo test -p wardkeep --release simulated` runs more.
+//! Jobs in a small world in which everything fails: nodes, connections, the disk, the answers of commits and the
+//! supervisor. Operators change limits, and drain and restart nodes. It runs in virtual time, and each seed is another
+//! world. `WARDKEEP_SEEDS=10000 cargo test --workspace --lib simulated_jobs` runs more.
 
 use std::collections::HashSet;
 
@@ -7,17 +8,23 @@ use fastrand::Rng;
 use wardkeep_proto::error::Code;
 
 use super::{take::MOST_LOSSES, *};
-use crate::jobs::{retry::MOST_FAILURES, sql::SqlJobs, store::Delivery};
+use crate::{
+    jobs::{sql::SqlJobs, store::Delivery},
+    report::words::runs,
+};
 
 const SERVICE: &str = "a.B";
 
-const CONCURRENCY: u32 = 5;
+/// The fewest tries that a queue or a job has.
+const FEWEST_TRIES: u32 = 2;
 
 /// A process of a node. A new one takes its place when it dies.
 #[derive(Default)]
 struct Node {
     boot: u32,
     is_cut_off: bool,
+    /// It drains, and restarts when its jobs have ended, or at this time.
+    restarts_by: Option<DateTime<Utc>>,
     /// By the ID of the call.
     runs: HashMap<String, Run>,
 }
@@ -45,6 +52,11 @@ struct World {
     sent: Vec<Sent>,
     /// The jobs that the supervisor has confirmed.
     stored: HashSet<String>,
+    /// Those that it has not. Their callers add them again.
+    in_doubt: Vec<v1::NewJob>,
+    /// Jobs that ran while something broke.
+    disturbed: HashSet<String>,
+    concurrency: u32,
     /// How often each job has begun.
     begun: HashMap<String, u32>,
     deaths: u32,
@@ -65,7 +77,7 @@ impl World {
     fn new(seed: u64, store: Box<dyn Store>) -> Self {
         let now = DateTime::UNIX_EPOCH + chrono::TimeDelta::days(20_000);
         let mut store = JobBook::open(store, now).unwrap();
-        let (name, concurrency) = ("q".into(), Some(CONCURRENCY));
+        let (name, concurrency) = ("q".into(), Some(5));
         store
             .change_queue(
                 v1::ChangeQueueRequest { name, concurrency, ..Default::default() },
@@ -79,6 +91,9 @@ impl World {
             nodes: Default::default(),
             sent: Vec::new(),
             stored: HashSet::new(),
+            in_doubt: Vec::new(),
+            disturbed: HashSet::new(),
+            concurrency: 5,
             begun: HashMap::new(),
             deaths: 0,
             is_peaceful: false,
@@ -96,7 +111,9 @@ impl World {
     /// Does work in a transaction. `None` if it was not written, or if nobody knows that it was.
     fn write<T>(&mut self, work: impl FnOnce(&mut JobBook) -> Result<T, StoreError>) -> Option<T> {
         self.store().begin().unwrap();
+        // A supervisor that loses the answer of a commit gives up its lease, whether the commit was stored or not.
         let (is_full, dies) = (self.chance(3), self.chance(3));
+        let is_full = is_full || dies && self.chance(30);
         let done = self.store().atomically(|book| {
             let done = work(book).unwrap();
             if is_full { Err(StoreError::of("the disk is full")) } else { Ok(done) }
@@ -117,6 +134,8 @@ impl World {
         self.sent.clear();
         let store = self.store.take().unwrap().store;
         self.store = Some(JobBook::open(store, self.now).unwrap());
+        let running = Vec::from_iter(self.store().summary().unwrap().running.keys().cloned());
+        self.disturbed.extend(running);
     }
 
     fn add(&mut self) {
@@ -131,11 +150,50 @@ impl World {
             priority: self.random.i32(1..=3),
             repeatable: self.random.bool(),
             not_before: self.random.bool().then(|| timestamp(self.now + wait)),
+            tries: if self.chance(20) { FEWEST_TRIES } else { 0 },
             ..Default::default()
         };
-        let now = self.now;
-        if self.write(|store| store.add(vec![new], now)).is_some() {
-            self.stored.insert(id);
+        self.in_doubt.push(new);
+    }
+
+    fn add_again(&mut self) {
+        let (new, now) = (self.in_doubt.clone(), self.now);
+        if !new.is_empty() && self.write(|store| store.add(new, now)).is_some() {
+            self.stored.extend(self.in_doubt.drain(..).map(|job| job.id));
+        }
+    }
+
+    /// Sets limits, of which some would keep jobs waiting for days.
+    fn limit(&mut self, is_generous: bool) {
+        let mut rate = || {
+            let rates = [(0, 1), (50, 1), (2, 10), (1, 36_000)];
+            let (jobs, seconds) = rates[self.random.usize(..if is_generous { 2 } else { 4 })];
+            Some(v1::JobRate { jobs, per: Some(prost_types::Duration { seconds, nanos: 0 }) })
+        };
+        let (rate, key_rate, now) = (rate(), rate(), self.now);
+        let (concurrency, tries) = (Some(self.random.u32(1..8)), Some(self.random.u32(FEWEST_TRIES..12)));
+        let paused = Some(self.chance(10));
+        let change = v1::ChangeQueueRequest {
+            name: "q".into(),
+            paused,
+            concurrency,
+            rate,
+            key_rate,
+            tries,
+            ..Default::default()
+        };
+        self.write(|store| store.change_queue(change, now));
+        self.concurrency = self.store().summary().unwrap().queue("q").concurrency;
+    }
+
+    /// Restarts the nodes whose drain is over.
+    fn restart(&mut self) {
+        for number in 0..self.nodes.len() {
+            let node = &self.nodes[number];
+            let is_idle = node.runs.values().all(|run| run.ends <= self.now);
+            if node.restarts_by.is_some_and(|by| is_idle || by <= self.now) {
+                self.breaks(number, true);
+            }
         }
     }
 
@@ -149,17 +207,25 @@ impl World {
             broken.runs.values_mut().for_each(|run| run.is_lost = true);
         }
         for sent in self.sent.iter_mut().filter(|sent| sent.job.node == node.to_string()) {
-            sent.outcome.get_or_insert_with(lost);
+            if sent.outcome.is_none() {
+                self.disturbed.insert(sent.job.id.clone());
+                sent.outcome = Some(lost());
+            }
         }
     }
 
     fn deliver(&mut self) {
-        let here = |(number, node): (usize, &Node)| {
-            (!node.is_cut_off).then(|| (number.to_string(), node.boot.to_string()))
-        };
-        let places = self.nodes.iter().enumerate().filter_map(here).collect();
-        let (offers, now) = (Offers::of(SERVICE, places), self.now);
+        let (mut offers, now) = (Offers::default(), self.now);
+        for (number, node) in self.nodes.iter().enumerate().filter(|(_, node)| !node.is_cut_off) {
+            let place = (number.to_string(), node.boot.to_string());
+            offers.boots.insert(place.0.clone(), place.1.clone());
+            match node.restarts_by {
+                Some(_) => offers.draining.push(place),
+                None => offers.ready.entry(SERVICE.to_owned()).or_default().push(place),
+            }
+        }
         let Some((taken, _)) = self.write(|store| store.take(&offers, now)) else { return };
+        let has_begun = taken.iter().any(|delivery| !delivery.job.may_run);
         for Delivery { job, .. } in taken {
             let node = job.node.parse::<usize>().unwrap();
             let outcome = self.arrives(node, &job);
@@ -167,7 +233,10 @@ impl World {
         }
         let queue = self.store().queues().unwrap().into_iter().find(|queue| queue.name == "q").unwrap();
         let running = queue.counts.iter().filter(|count| count.state() == JobState::Running);
-        assert!(running.map(|count| count.jobs).sum::<u64>() <= CONCURRENCY.into(), "too many run");
+        assert!(
+            !has_begun || running.map(|count| count.jobs).sum::<u64>() <= self.concurrency.into(),
+            "too many run"
+        );
     }
 
     /// A job arrives at its node. Returns how the call ends if it does so at once.
@@ -188,7 +257,8 @@ impl World {
         let begun = self.begun.entry(job.id.clone()).or_default();
         *begun += 1;
         assert!(job.repeatable || *begun == 1, "it must not be repeated");
-        let takes = chrono::TimeDelta::milliseconds(self.random.i64(1..30_000));
+        let longest = if self.random.u32(..10) == 0 { 200_000 } else { 30_000 };
+        let takes = chrono::TimeDelta::milliseconds(self.random.i64(1..longest));
         let succeeds = self.random.u32(..100) < 80;
         let run = Run { job: job.clone(), ends: self.now + takes, succeeds, is_lost: false };
         self.nodes[node].runs.insert(job.call_id.clone(), run);
@@ -229,8 +299,17 @@ impl World {
     fn step(&mut self) {
         self.now += chrono::TimeDelta::milliseconds(self.random.i64(1..3_000));
         self.end_runs();
+        self.restart();
         if self.chance(60) {
             self.add();
+        }
+        self.add_again();
+        if self.chance(5) {
+            self.limit(false);
+        }
+        if self.chance(4) {
+            let by = self.now + chrono::TimeDelta::seconds(self.random.i64(1..240));
+            self.nodes[self.random.usize(..3)].restarts_by.get_or_insert(by);
         }
         let node = self.random.usize(..3);
         if self.is_peaceful || self.chance(30) {
@@ -257,22 +336,34 @@ fn run(seed: u64, store: Box<dyn Store>) {
         world.step();
     }
     world.is_peaceful = true;
+    world.add_again();
+    world.limit(true);
     let latest = world.now + chrono::TimeDelta::hours(3);
     while world.waiting() > 0 {
         if world.now > latest {
             let goes_on = [JobState::Waiting, JobState::Running, JobState::Failed].map(i32::from).into();
             let stuck = v1::ListJobsRequest { states: goes_on, ..Default::default() };
-            panic!("stuck: {:#?}", world.store().list(&stuck).unwrap().jobs);
+            panic!("stuck: {:#?}", world.store().list(&stuck, None).unwrap().jobs);
         }
         world.step();
     }
+    let counts = world.store().store.counts().unwrap();
+    assert_eq!(
+        counts.iter().map(|(_, count)| count.jobs as usize).sum::<usize>(),
+        world.stored.len(),
+        "doubles"
+    );
     for id in std::mem::take(&mut world.stored) {
         let job = world.store().store.jobs(&[&id]).unwrap().pop().expect("no job is lost");
+        if !world.disturbed.contains(&id) {
+            assert!(!has_unknown_outcome(&job), "nothing has hidden its outcome: {job:?}");
+            assert_eq!(runs(&job), world.begun.get(&id).copied().unwrap_or_default(), "{job:?}");
+        }
         match job.state() {
             JobState::Done => assert!(world.begun.contains_key(&id), "it has never begun"),
             JobState::Cancelled => assert_eq!(job.why, REPLACED),
             JobState::Dead => {
-                let is_given_up = job.failures >= MOST_FAILURES || job.losses >= MOST_LOSSES;
+                let is_given_up = job.failures >= FEWEST_TRIES || job.losses >= MOST_LOSSES;
                 assert!(!job.repeatable || is_given_up, "{job:?}");
             }
             state => panic!("{state:?}"),

@@ -6,12 +6,10 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use wardkeep_proto::v1::{self, JobPriority, JobState};
 
 use crate::{
+    config::queues::CONCURRENCY,
     error::StoreError,
-    jobs::store::{Line, Millis, Store, millis, service_of},
+    jobs::store::{First, Line, Millis, Number, Store, millis, service_of},
 };
-
-/// How many jobs of a queue run at the same time, unless it has a limit of its own.
-const MOST_RUNNING: u32 = 64;
 
 /// How many of the highest IDs are kept.
 pub(super) const HIGHEST_IDS: usize = 2_000;
@@ -49,9 +47,10 @@ impl Summary {
                 busy.push((queue.clone(), *state));
             }
         }
+        busy.sort();
         busy.dedup();
-        summary.running =
-            store.newest(&busy, usize::MAX)?.into_iter().map(|job| (job.id.clone(), job)).collect();
+        let running = store.page(&busy, 0..Number::MAX, First::Newest, usize::MAX)?;
+        summary.running = running.into_iter().map(|(_, job)| (job.id.clone(), job)).collect();
         summary.find_oldest(store)?;
         Ok(summary)
     }
@@ -85,9 +84,14 @@ impl Summary {
         self.highest_ids.contains(id) || self.highest_ids.len() == HIGHEST_IDS && is_lower()
     }
 
+    /// The settings of a queue, unless they are the defaults.
+    pub(super) fn own(&self, name: &str) -> Option<&v1::JobQueue> {
+        self.settings.iter().find(|queue| queue.name == name)
+    }
+
     /// The settings of a queue.
     pub(super) fn queue(&self, name: &str) -> v1::JobQueue {
-        self.settings.iter().find(|queue| queue.name == name).cloned().unwrap_or_else(|| default_queue(name))
+        self.own(name).cloned().unwrap_or_else(|| default_queue(name))
     }
 
     /// How many more jobs of a queue may run now.
@@ -154,7 +158,7 @@ impl Summary {
 }
 
 pub(super) fn default_queue(name: &str) -> v1::JobQueue {
-    v1::JobQueue { name: name.to_owned(), concurrency: MOST_RUNNING, ..Default::default() }
+    v1::JobQueue { name: name.to_owned(), concurrency: CONCURRENCY, ..Default::default() }
 }
 
 /// One line for each priority.

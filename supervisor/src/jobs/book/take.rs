@@ -4,15 +4,15 @@ use std::{collections::HashMap, time::Duration};
 
 use chrono::{DateTime, Utc};
 use wardkeep_proto::{
-    timestamp,
+    date, timestamp,
     v1::{self, JobState},
 };
 
-use super::{BATCH, JobBook, OVER_KEY_RATE, Offers, Place, end, key_of, place_of};
+use super::{BATCH, JobBook, NO_METHOD, OVER_KEY_RATE, Offers, Place, end, key_of, place_of};
 use crate::{
     error::StoreError,
     jobs::{
-        retry::{MOST_FAILURES, UNSURE},
+        retry::{UNSURE, too_often},
         store::{Delivery, Line, owned_key, service_of},
     },
 };
@@ -25,7 +25,13 @@ pub(super) const MOST_LOSSES: u32 = 3;
 pub(super) const SHORT_PAUSE: chrono::TimeDelta = chrono::TimeDelta::milliseconds(250);
 
 /// Pause before the next look for the node on which a job may still run.
-pub(super) const ABSENT: chrono::TimeDelta = chrono::TimeDelta::seconds(3);
+pub(super) const ABSENT: chrono::TimeDelta = chrono::TimeDelta::seconds(1);
+
+/// How long a job that must not be repeated waits for that node.
+pub(super) const MOST_ABSENT: chrono::TimeDelta = chrono::TimeDelta::seconds(30);
+
+/// Pause of a job while only nodes without its method are ready.
+const METHOD_PAUSE: chrono::TimeDelta = chrono::TimeDelta::seconds(3);
 
 /// Whether a job is dead if one more node is lost while it runs. A node gets only one such job at a time. Otherwise the
 /// job that kills would take those that ran beside it with it.
@@ -38,6 +44,11 @@ impl Offers {
     fn can_ask_for(&self, job: &v1::Job) -> bool {
         let ready = self.ready.get(service_of(&job.method)).into_iter().flatten();
         ready.chain(&self.draining).any(|(node, boot)| (node, boot) == (&job.node, &job.boot_id))
+    }
+
+    /// Whether another process has taken the place of the one that got this job last.
+    fn has_replaced(&self, job: &v1::Job) -> bool {
+        self.boots.get(&job.node).is_some_and(|boot| *boot != job.boot_id)
     }
 }
 
@@ -87,7 +98,9 @@ impl JobBook {
             for (since, mut delivery) in runnable {
                 let job = &mut delivery.job;
                 let avoided = self.places_to_avoid(job)?;
-                let free = places.clone().filter(|place| !avoided.contains(place));
+                let lacking = offers.lacking.get(&job.method).map(Vec::as_slice).unwrap_or_default();
+                let able = places.clone().filter(|place| !lacking.contains(place));
+                let free = able.clone().filter(|place| !avoided.contains(place));
                 let least = free.min_by_key(|place| load.get(place).copied().unwrap_or_default());
                 let is_same = |other: &v1::Job| {
                     other.id == job.id || !job.key.is_empty() && key_of(other) == key_of(job)
@@ -97,6 +110,10 @@ impl JobBook {
                         let later =
                             self.key_is_over_its_rate(&queue, &owned_key(&job.owner, &job.key), now)?;
                         later.inspect(|_| OVER_KEY_RATE.clone_into(&mut job.why))
+                    }
+                    None if able.count() == 0 => {
+                        NO_METHOD.clone_into(&mut job.why);
+                        Some(now + METHOD_PAUSE)
                     }
                     _ => Some(now + SHORT_PAUSE),
                 };
@@ -127,15 +144,20 @@ impl JobBook {
         Ok((taken, [next, due.and_then(DateTime::from_timestamp_millis)].into_iter().flatten().min()))
     }
 
+    /// Stores that a job is sent. Then gives it the timeout of its queue, which is not stored with it.
     fn send(&mut self, job: &mut v1::Job, now: DateTime<Utc>) -> Result<(), StoreError> {
         let before = job.state();
         job.set_state(JobState::Running);
         job.deliveries += 1;
-        job.due_at = None;
-        if !job.may_run {
+        (job.due_at, job.missing_since) = (None, None);
+        if job.may_run {
+            job.not_run += 1;
+        } else {
             job.began_at = Some(timestamp(now));
         }
-        self.update(before, job, now, None)
+        self.update(before, job, now, None)?;
+        job.timeout = job.timeout.or(self.summary()?.own(&job.queue).and_then(|queue| queue.timeout));
+        Ok(())
     }
 
     /// Makes the jobs ready whose time has come. If the connection to a running one was lost, returns it, so that its node
@@ -148,21 +170,21 @@ impl JobBook {
         for mut job in self.store.due(now.timestamp_millis(), BATCH)? {
             let before = job.state();
             job.due_at = None;
-            if !job.may_run {
+            if before == JobState::Failed && job.failures >= self.tries(&job)? {
+                // Its queue allows fewer tries than before.
+                job.why = too_often(job.failures);
+                end(&mut job, JobState::Dead, now);
+            } else if !job.may_run {
                 job.why.clear();
                 job.set_state(JobState::Waiting);
             } else if offers.can_ask_for(&job) {
-                if !job.repeatable {
-                    // It was only missing.
-                    job.failures = 0;
-                }
                 self.send(&mut job, now)?;
                 let request = self.store.records(&job.id)?.pop().unwrap_or_default().request;
                 lost.push(Delivery { job, request });
                 continue;
             } else if job.repeatable {
                 job.losses += 1;
-                job.may_run = false;
+                (job.may_run, job.missing_since) = (false, None);
                 job.set_state(JobState::Waiting);
                 if job.losses >= MOST_LOSSES {
                     job.why = format!("its node has died or vanished {MOST_LOSSES} times while it ran");
@@ -170,14 +192,14 @@ impl JobBook {
                 }
             } else {
                 // Its node may come back.
-                job.failures += 1;
-                job.due_at = Some(timestamp(now + ABSENT));
-                if job.failures >= MOST_FAILURES {
+                let since = date(job.missing_since).unwrap_or(now);
+                (job.missing_since, job.due_at) = (Some(timestamp(since)), Some(timestamp(now + ABSENT)));
+                if offers.has_replaced(&job) || now - since >= MOST_ABSENT {
                     job.why = UNSURE.to_owned();
                     end(&mut job, JobState::Dead, now);
                 }
             }
-            self.update(before, &job, now, None)?;
+            self.update(before, &mut job, now, None)?;
         }
         self.summary()?.next_due = self.store.next_due()?;
         Ok(lost)

@@ -4,10 +4,13 @@ use chrono::TimeDelta;
 use wardkeep_proto::{error::Bug, v1::JobPriority};
 
 use super::{
-    take::{ABSENT, SHORT_PAUSE},
+    take::{ABSENT, MOST_ABSENT, SHORT_PAUSE},
     *,
 };
-use crate::jobs::{sql::SqlJobs, store::service_of};
+use crate::{
+    jobs::{sql::SqlJobs, store::service_of},
+    report::words::runs,
+};
 
 const METHOD: &str = "acme.Thumbs/Render";
 
@@ -23,7 +26,7 @@ fn now() -> DateTime<Utc> {
 }
 
 fn add(book: &mut JobBook, job: v1::NewJob) -> v1::Job {
-    book.add(vec![job], now()).unwrap().remove(0)
+    book.add(vec![job], now()).unwrap().jobs.remove(0)
 }
 
 fn taken(book: &mut JobBook, at: DateTime<Utc>) -> Vec<v1::Job> {
@@ -88,7 +91,7 @@ fn after_a_crash_jobs_go_on_where_they_run(store: Box<dyn Store>) {
     let elsewhere = on("other", &mut book, later + CONNECTING);
     assert_eq!(ids(&elsewhere), ["a"]);
     assert_eq!(state(&mut book, "b"), JobState::Running, "its node may come back");
-    for look in 1..20 {
+    for look in 1..=MOST_ABSENT.num_seconds() as i32 {
         on("other", &mut book, later + CONNECTING + ABSENT * look);
     }
     assert_eq!(state(&mut book, "b"), JobState::Dead);
@@ -238,18 +241,18 @@ fn many_jobs_are_written_together_and_a_part_that_fails_leaves_nothing(store: Bo
     let jobs = |ids: &str| ids.chars().map(|id| new(&id.to_string(), "")).collect::<Vec<_>>();
     let fail = || Err::<(), _>(StoreError::of("no"));
     book.begin().unwrap();
-    let added = book.atomically(|book| book.add(jobs("cbab"), now())).unwrap();
+    let added = book.atomically(|book| book.add(jobs("cbab"), now())).unwrap().jobs;
     assert_eq!((ids(&added), &added[1]), (vec!["c", "b", "a", "b"], &added[3]));
     // One part fails before anything of it is sent, the other one after that.
     book.atomically(|book| book.add(jobs("xy"), now()).and(fail())).unwrap_err();
     let large = v1::NewJob { request: vec![0; 1 << 20], ..new("z", "") };
     book.atomically(|book| book.add([vec![large], jobs("v")].concat(), now()).and(fail())).unwrap_err();
-    assert_eq!(book.atomically(|book| book.add(jobs("ad"), now())).unwrap()[0], added[2]);
+    assert_eq!(book.atomically(|book| book.add(jobs("ad"), now())).unwrap().jobs[0], added[2]);
     let cancelled = book.cancel(added[0].clone(), now()).unwrap();
     book.retry(cancelled, now()).unwrap();
     book.cancel(added[1].clone(), now()).unwrap();
     book.commit().unwrap();
-    assert_eq!(ids(&book.list(&Default::default()).unwrap().jobs), ["d", "a", "b", "c"]);
+    assert_eq!(ids(&book.list(&Default::default(), None).unwrap().jobs), ["d", "a", "b", "c"]);
     assert_eq!(ids(&taken(&mut book, now())), ["c", "a", "d"]);
     let (summary, store) = book.summary_and_store().unwrap();
     summary.assert_matches(store);
@@ -309,6 +312,160 @@ fn a_cancelled_job_holds_its_key_and_its_place_until_it_has_stopped(store: Box<d
     assert_eq!(ids(&taken(&mut book, now() + SHORT_PAUSE)), ["d", "b"]);
 }
 
+fn job(book: &mut JobBook, id: &str) -> v1::Job {
+    book.store.jobs(&[id]).unwrap().remove(0)
+}
+
+fn broken() -> Outcome {
+    Outcome::Failed { error: Bug::because("the database is away"), begun: true }
+}
+
+fn seconds(seconds: i64) -> Option<prost_types::Duration> {
+    Some(prost_types::Duration { seconds, nanos: 0 })
+}
+
+fn a_job_outlasts_an_outage_of_two_hours_unless_it_or_its_queue_has_fewer_tries(store: Box<dyn Store>) {
+    let mut book = JobBook::open(store, now()).unwrap();
+    add(&mut book, new("default", ""));
+    add(&mut book, v1::NewJob { tries: 3, ..new("own", "") });
+    let mut at = now();
+    while at < now() + TimeDelta::hours(2) {
+        taken(&mut book, at).iter().for_each(|job| drop(book.ended(job, &broken(), at).unwrap()));
+        at = book.take(&Offers::default(), at).unwrap().1.unwrap();
+    }
+    let own = job(&mut book, "own");
+    assert_eq!((own.state(), runs(&own), state(&mut book, "default")), (JobState::Dead, 3, JobState::Failed));
+    limit(&mut book, v1::ChangeQueueRequest { tries: Some(5), ..Default::default() });
+    assert!(taken(&mut book, at + TimeDelta::hours(1)).is_empty());
+    assert_eq!(state(&mut book, "default"), JobState::Dead);
+}
+
+fn timeout_and_keep_are_those_of_the_job_or_else_of_its_queue(store: Box<dyn Store>) {
+    let mut book = JobBook::open(store, now()).unwrap();
+    add(&mut book, new("a", ""));
+    add(&mut book, v1::NewJob { timeout: seconds(1), keep: seconds(60), ..new("own", "") });
+    add(&mut book, v1::NewJob { repeatable: false, keep: seconds(60), ..new("dead", "") });
+    limit(&mut book, v1::ChangeQueueRequest { timeout: seconds(5), ..Default::default() });
+    let sent = taken(&mut book, now());
+    assert_eq!(
+        [sent[0].timeout, sent[1].timeout, job(&mut book, "a").timeout],
+        [seconds(5), seconds(1), None]
+    );
+    let done = Outcome::Done { reply: b"reply".into(), served_by: String::new() };
+    for (job, outcome) in sent.iter().zip([&done, &done, &broken()]) {
+        book.ended(job, outcome, now()).unwrap();
+    }
+    limit(&mut book, v1::ChangeQueueRequest { keep: seconds(7 * 86_400), ..Default::default() });
+    let Found::One(record) = book.find("a").unwrap() else { panic!("it is there") };
+    assert_eq!(record.reply, b"reply");
+    for (hours, left) in [(0, "dead own a"), (1, "dead a"), (167, "dead a"), (169, "dead"), (721, "")] {
+        book.trim(now() + TimeDelta::hours(hours)).unwrap();
+        assert_eq!(ids(&book.list(&Default::default(), None).unwrap().jobs).join(" "), left);
+    }
+}
+
+fn a_queue_has_what_was_set_last_in_the_file_or_by_an_operator(store: Box<dyn Store>) {
+    let mut book = JobBook::open(store, now()).unwrap();
+    let file = |concurrency, tries| {
+        [v1::ChangeQueueRequest { name: "thumbs".into(), concurrency, tries, ..Default::default() }]
+    };
+    let after = |book: &mut JobBook, file: &[_]| {
+        book.configure(file, now()).unwrap();
+        let queue = book.summary().unwrap().queue("thumbs");
+        (queue.concurrency, queue.tries)
+    };
+    assert_eq!(after(&mut book, &file(Some(4), Some(3))), (4, 3));
+    limit(&mut book, v1::ChangeQueueRequest { concurrency: Some(9), ..Default::default() });
+    let mut book = JobBook::open(book.store, now()).unwrap();
+    assert_eq!(after(&mut book, &file(Some(4), Some(3))), (9, 3));
+    assert_eq!(after(&mut book, &file(Some(4), None)), (9, 0));
+    assert_eq!(after(&mut book, &file(Some(5), None)), (5, 0));
+    assert_eq!(after(&mut book, &[]), (64, 0));
+    assert_eq!(book.queues().unwrap(), []);
+}
+
+fn a_job_is_not_said_to_run_on_a_node_that_has_a_new_boot_and_only_runs_count(store: Box<dyn Store>) {
+    let mut book = JobBook::open(store, now()).unwrap();
+    add(&mut book, v1::NewJob { repeatable: false, ..new("a", "") });
+    let (mut sent, mut at) = (taken(&mut book, now()).remove(0), now());
+    let failed = |kind: &str, begun| {
+        let error = v1::Error { kind: kind.into(), domain: "wardkeep.node".into(), ..Default::default() };
+        Outcome::Failed { error: wardkeep_proto::Error::from_proto(error), begun }
+    };
+    for outcome in [failed("DRAINING", false), failed(OUTCOME_UNKNOWN, true), failed(OUTCOME_UNKNOWN, true)] {
+        book.ended(&sent, &outcome, at).unwrap();
+        at += TimeDelta::seconds(2);
+        sent = taken(&mut book, at).remove(0);
+    }
+    assert_eq!((sent.deliveries, runs(&sent), sent.missing_since), (4, 1, None));
+    book.ended(&sent, &failed(OUTCOME_UNKNOWN, true), at).unwrap();
+    book.take(&Offers::default(), at + ABSENT).unwrap();
+    assert_eq!(job(&mut book, "a").missing_since, Some(timestamp(at)));
+    let back = Offers { boots: [("n".into(), "new".into())].into(), ..Offers::default() };
+    book.take(&back, at + ABSENT * 2).unwrap();
+    let dead = job(&mut book, "a");
+    assert_eq!((dead.state(), runs(&dead), dead.failures, &*dead.why), (JobState::Dead, 1, 0, UNSURE));
+}
+
+fn a_job_goes_to_a_node_that_has_its_method_or_waits_for_one(store: Box<dyn Store>) {
+    let mut book = JobBook::open(store, now()).unwrap();
+    book.add(vec![new("a", ""), new("b", "")], now()).unwrap();
+    let place = |node: &str| (node.to_owned(), "boot".to_owned());
+    let offers = |nodes: &[&str]| Offers {
+        lacking: [(METHOD.to_owned(), vec![place("old")])].into(),
+        ..Offers::of(service_of(METHOD), nodes.iter().map(|node| place(node)).collect())
+    };
+    assert!(book.take(&offers(&["old"]), now()).unwrap().0.is_empty());
+    assert_eq!(job(&mut book, "a").why, NO_METHOD);
+    let sent = book.take(&offers(&["old", "new"]), now() + TimeDelta::seconds(5)).unwrap().0;
+    assert_eq!(Vec::from_iter(sent.iter().map(|it| (&*it.job.node, &*it.job.why))), [("new", ""); 2]);
+}
+
+fn a_filter_changes_every_page_but_skips_unknown_outcomes(store: Box<dyn Store>) {
+    use v1::JobAction::{Cancel, Purge, Retry};
+    let mut book = JobBook::open(store, now()).unwrap();
+    add(&mut book, v1::NewJob { repeatable: false, ..new("cut short", "") });
+    taken(&mut book, now());
+    add(&mut book, v1::NewJob { queue: "other".into(), ..new("other", "") });
+    book.begin().unwrap();
+    book.add((0..1_100).map(|n| new(&n.to_string(), "")).collect(), now()).unwrap();
+    book.commit().unwrap();
+    let all = v1::ListJobsRequest { limit: u32::MAX, ..Default::default() };
+    let first = book.list(&all, None).unwrap();
+    let second = book.list(&all, first.next_page_token.parse().ok()).unwrap();
+    assert_eq!(
+        (first.jobs.len(), second.jobs.len(), &*second.jobs[0].id, &*second.next_page_token),
+        (1_000, 102, "99", "")
+    );
+    let mut sweep = |action: v1::JobAction, include_unknown| {
+        let (action, states, queue) = (action.into(), (1..=7).collect(), "thumbs".into());
+        let mut sweep = Sweep::new(v1::ChangeJobsRequest {
+            action,
+            states,
+            queue,
+            include_unknown,
+            ..Default::default()
+        });
+        while !sweep.is_over() {
+            book.begin().unwrap();
+            book.sweep(&mut sweep, now()).unwrap();
+            book.commit().unwrap();
+        }
+        let (summary, store) = book.summary_and_store().unwrap();
+        summary.assert_matches(store);
+        (sweep.so_far.changed, sweep.so_far.skipped)
+    };
+    assert_eq!(
+        [sweep(Purge, true), sweep(Cancel, false), sweep(Retry, false)],
+        [(0, 0), (1_101, 0), (1_100, 1)]
+    );
+    assert_eq!(
+        [sweep(Cancel, false), sweep(Purge, false), sweep(Purge, true)],
+        [(1_100, 0), (1_100, 1), (1, 0)]
+    );
+    assert_eq!(ids(&book.list(&all, None).unwrap().jobs), ["other"]);
+}
+
 /// Makes a test of each function, for each engine.
 macro_rules! on_every_engine {
     ($($check:ident),* $(,)?) => {$(
@@ -351,4 +508,10 @@ on_every_engine!(
     a_job_is_added_once_however_old_or_odd_its_id_is,
     keys_replace_each_other_within_a_batch,
     a_cancelled_job_holds_its_key_and_its_place_until_it_has_stopped,
+    a_job_outlasts_an_outage_of_two_hours_unless_it_or_its_queue_has_fewer_tries,
+    timeout_and_keep_are_those_of_the_job_or_else_of_its_queue,
+    a_queue_has_what_was_set_last_in_the_file_or_by_an_operator,
+    a_job_is_not_said_to_run_on_a_node_that_has_a_new_boot_and_only_runs_count,
+    a_job_goes_to_a_node_that_has_its_method_or_waits_for_one,
+    a_filter_changes_every_page_but_skips_unknown_outcomes,
 );

@@ -6,13 +6,16 @@
 use std::collections::BTreeMap;
 
 use prost::Message as _;
-use rusqlite::types::Type::{Blob, Integer, Text};
-use wardkeep_proto::v1;
+use rusqlite::{
+    params,
+    types::Type::{Blob, Integer, Text},
+};
+use wardkeep_proto::v1::{self, JobState};
 
 use crate::{
-    database::{Bulk, Database, Values},
+    database::{Bulk, Database, Values, body},
     error::StoreError,
-    jobs::store::{Millis, millis, owned_key, service_of},
+    jobs::store::{Millis, Number, kept_by_default, millis, owned_key, service_of},
 };
 
 const INSERT: Bulk = Bulk {
@@ -23,9 +26,12 @@ const INSERT: Bulk = Bulk {
     types: &[Text, Text, Text, Text, Text, Integer, Integer, Integer, Integer, Blob, Blob],
 };
 
+/// The state 4 is `JOB_STATE_DONE`.
 const UPDATE: Bulk = Bulk {
-    one: "UPDATE job SET state = ?2, ready = ?3, due = ?4, ended = ?5, body = ?6, reply = ?7 WHERE id = ?1",
-    all: "UPDATE job SET (state, ready, due, ended, body, reply) = (n.state, n.ready, n.due, n.ended, n.body, n.reply)
+    one: "UPDATE job SET state = ?2, ready = ?3, due = ?4, ended = ?5, body = ?6,
+        reply = CASE WHEN ?2 = 4 THEN coalesce(?7, reply) END WHERE id = ?1",
+    all: "UPDATE job SET (state, ready, due, ended, body) = (n.state, n.ready, n.due, n.ended, n.body),
+        reply = CASE WHEN n.state = 4 THEN coalesce(n.reply, job.reply) END
         FROM unnest($1, $2, $3, $4, $5, $6, $7) AS n (id, state, ready, due, ended, body, reply) WHERE job.id = n.id",
     types: &[Text, Integer, Integer, Integer, Integer, Blob, Blob],
 };
@@ -152,17 +158,7 @@ impl Writes {
         ready: Option<Millis>,
         reply: Option<&[u8]>,
     ) -> Result<(), StoreError> {
-        let body = job.encode_to_vec();
-        let bytes = body.len() + reply.map_or(0, <[u8]>::len);
-        let row = vec![
-            job.id.clone().into(),
-            job.state.into(),
-            ready.into(),
-            millis(job.due_at).into(),
-            millis(job.ended_at).into(),
-            body.into(),
-            reply.map(<[u8]>::to_vec).into(),
-        ];
+        let (row, bytes) = (changed(job, ready, reply), job.encoded_len() + reply.map_or(0, <[u8]>::len));
         self.push(Write::Update(job.id.clone(), row), bytes)
     }
 
@@ -201,6 +197,47 @@ impl Transaction {
             }
         }
         execute(db, waiting)
+    }
+}
+
+/// The parameters of [`UPDATE`].
+fn changed(job: &v1::Job, ready: Option<Millis>, reply: Option<&[u8]>) -> Values {
+    // The column is moved by as much as the job is kept longer than the default. So one index finds all old jobs.
+    let moved = millis(job.kept_until).map(|until| until - kept_by_default(job.state()).num_milliseconds());
+    vec![
+        job.id.clone().into(),
+        job.state.into(),
+        ready.into(),
+        millis(job.due_at).filter(|_| job.state() != JobState::Held).into(),
+        moved.or(millis(job.ended_at)).into(),
+        job.encode_to_vec().into(),
+        reply.map(<[u8]>::to_vec).into(),
+    ]
+}
+
+/// Holds all jobs that wait and must not be repeated. Returns how many. Nothing else may use the database meanwhile.
+pub(crate) fn hold_unrepeatable(db: &mut dyn Database) -> Result<usize, StoreError> {
+    let sql =
+        "SELECT body, number FROM job WHERE number > ?1 AND state IN (?2, ?3) ORDER BY number LIMIT 1000";
+    let (mut last, mut held): (Number, _) = (0, 0);
+    loop {
+        let page = db.query(sql, params![last, JobState::Waiting as i32, JobState::Failed as i32])?;
+        let Some(end) = page.last() else { return Ok(held) };
+        last = end.get(1)?;
+        let mut rows = Vec::new();
+        for row in &page {
+            let job: v1::Job = body(row)?;
+            let why = "it may have been carried out since the backup was made, and it must not be repeated";
+            if !job.repeatable {
+                rows.push(changed(
+                    &v1::Job { state: JobState::Held.into(), why: why.into(), ..job },
+                    None,
+                    None,
+                ));
+            }
+        }
+        held += rows.len();
+        db.execute_all(&UPDATE, rows)?;
     }
 }
 

@@ -5,6 +5,7 @@ mod copies;
 mod load;
 mod proxy;
 mod results;
+mod rollout;
 
 use std::{process::Stdio, time::Duration};
 

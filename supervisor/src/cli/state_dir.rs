@@ -1,0 +1,35 @@
+//! Small files that one run of the command leaves for a later one, in `$XDG_STATE_HOME/wardkeep` or
+//! `~/.local/state/wardkeep`. Commands work without them, so failures are not reported.
+
+use std::{
+    env,
+    fs::{self, DirBuilder, File},
+    os::unix::fs::DirBuilderExt as _,
+    path::PathBuf,
+    time::Duration,
+};
+
+use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
+use sha2::{Digest as _, Sha256};
+
+/// Older files are removed.
+const KEPT: Duration = Duration::from_secs(30 * 86_400);
+
+/// Opens the file of this kind for a key, or creates it.
+pub(crate) fn open(kind: &str, key: &str) -> Option<(PathBuf, File)> {
+    let state = env::var_os("XDG_STATE_HOME").map(PathBuf::from).filter(|dir| dir.is_absolute());
+    let dir = state.or_else(|| Some(env::home_dir()?.join(".local/state")))?.join("wardkeep");
+    DirBuilder::new().recursive(true).mode(0o700).create(&dir).ok()?;
+    for entry in fs::read_dir(&dir).ok()?.flatten() {
+        if entry
+            .metadata()
+            .and_then(|it| it.modified())
+            .is_ok_and(|at| at.elapsed().is_ok_and(|age| age > KEPT))
+        {
+            let _ = fs::remove_file(entry.path());
+        }
+    }
+    let path = dir.join(format!("{kind}-{}", BASE64_URL_SAFE_NO_PAD.encode(&Sha256::digest(key)[..18])));
+    let file = File::options().read(true).write(true).create(true).truncate(false).open(&path).ok()?;
+    Some((path, file))
+}
