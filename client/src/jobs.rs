@@ -235,7 +235,9 @@ impl Jobs {
             // The jobs have IDs, so none is stored twice.
             let Err(status) = self.client.clone().add_jobs(request.clone()).await else { return Ok(()) };
             let error = Error::from_status(&status);
-            let has_broken = status.source().is_some() && status.code() != tonic::Code::Unavailable;
+            let mut causes = std::iter::successors(status.source(), |&cause| cause.source());
+            let has_broken =
+                status.source().is_some() && !causes.any(|cause| cause.is::<tonic::ConnectError>());
             is_in_doubt |= has_broken || ["IN_DOUBT", "NO_LEADER", "SHUTTING_DOWN"].contains(&error.reason());
             if is_passing(&status) && begun.elapsed() < ADD_TIMEOUT {
                 sleep(RETRY_INTERVAL).await;

@@ -46,6 +46,9 @@ const HEIR_FOR: Duration = Duration::from_secs(600);
 const MAX_TRIAL_CALLS: f64 = 300.0;
 const MAX_TRIAL: Duration = Duration::from_secs(15 * 60);
 
+/// The calls of siblings may be reported this much later than those of a suspect.
+const REPORT_LAG: Duration = Duration::from_secs(2);
+
 /// What is wrong with a member's calls.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -285,7 +288,11 @@ impl<K: Clone + Ord> Siblings<K> {
                 trial.good_since += count.calls;
             }
         }
-        if count.bad > 0.0 && !self.trials.contains_key(member) {
+        // Calls that fail have no time, so they would never end a suspicion of slowness.
+        let gives_way = |trial: &Trial<K>| {
+            symptom == Symptom::Failures && trial.evidence.symptom != symptom && !trial.is_convicted
+        };
+        if count.bad > 0.0 && self.trials.get(member).is_none_or(gives_way) {
             self.suspect(now, member, symptom);
         }
     }
@@ -304,7 +311,9 @@ impl<K: Clone + Ord> Siblings<K> {
         match self.compare(symptom, methods) {
             Finding::Shared => self.shared_at = Some(now),
             Finding::Worse(evidence, g) if evidence.own.0 as f64 >= SUSPICION.0 && g >= SUSPICION.1 => {
-                if self.trials.len() < (self.members.len() / 2).min(MAX_SUSPECTS) {
+                if self.trials.contains_key(member)
+                    || self.trials.len() < (self.members.len() / 2).min(MAX_SUSPECTS)
+                {
                     self.trials.insert(member.clone(), Trial::new(now, evidence, false));
                 }
             }
@@ -365,12 +374,13 @@ impl<K: Clone + Ord> Siblings<K> {
         let own = methods().fold(Count::default(), |sum, (own, _): (_, Vec<_>)| sum.plus(own));
         let accused = trial.evidence.own.0 as f64 / trial.evidence.own.1.max(1) as f64;
         let finding = self.compare(symptom, methods());
+        let is_complete = now.saturating_sub(trial.since) >= REPORT_LAG;
         // It has had far fewer bad calls than it was accused of, lately or in all.
         let is_cleared = match finding {
             _ if trial.good_since * accused >= 5.0 => true,
             Finding::Worse(..) => false,
             Finding::Shared => true,
-            Finding::Nothing => own.calls * accused >= 16.0,
+            Finding::Nothing => is_complete && own.calls * accused >= 16.0,
         };
         let is_proven = matches!(finding, Finding::Worse(evidence, g) if evidence.own.0 as f64 >= CONVICTION.0 && g >= CONVICTION.1);
         match finding {
@@ -378,7 +388,7 @@ impl<K: Clone + Ord> Siblings<K> {
                 self.trials.insert(suspect.clone(), Trial::new(now, evidence, true));
             }
             _ if is_cleared
-                || own.calls >= MAX_TRIAL_CALLS && !is_proven
+                || is_complete && own.calls >= MAX_TRIAL_CALLS && !is_proven
                 || now.saturating_sub(trial.last_bad) > MAX_TRIAL =>
             {
                 if matches!(finding, Finding::Shared) {

@@ -55,13 +55,18 @@ pub(crate) fn next(data_dir: Option<&Path>) -> Result<Epoch, Error> {
     Ok(Epoch { number, _lock: Some(lock) })
 }
 
-/// The last epoch of a data directory, unless a supervisor uses it.
+/// The last epoch of a data directory, unless a supervisor uses it, or it was moved since.
 pub(crate) fn if_stopped(dir: &Path) -> Option<u64> {
     let lock =
         fs::File::open(dir.join("lock")).ok().filter(|file| file.try_lock_shared().is_ok()).map(Lock)?;
     let epoch = fs::read_to_string(dir.join("epoch")).ok()?.trim().parse().ok();
     drop(lock);
-    epoch
+    epoch.filter(|epoch: &u64| fs::read_to_string(dir.join("moved")).ok() != Some(epoch.to_string()))
+}
+
+/// Notes that the jobs of a data directory go on in another store.
+pub(crate) fn mark_moved(dir: &Path, epoch: u64) -> io::Result<()> {
+    fs::write(dir.join("moved"), epoch.to_string())
 }
 
 /// Locks the data directory, because two supervisors on the same data would take each other's nodes away.

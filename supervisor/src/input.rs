@@ -49,12 +49,13 @@ pub(crate) fn text(input: impl Read, limit: usize) -> io::Result<String> {
     String::from_utf8(bytes).map_err(io::Error::other)
 }
 
-/// Reads a file with settings.
+/// Reads a file with settings. Windows line ends become plain ones, also inside of texts.
 ///
 /// # Errors
 /// Fails with one line that names the file.
 pub(crate) fn file(path: &Path) -> Result<String, String> {
-    let read = File::open(path).and_then(|file| text(file, MAX_FILE_BYTES));
+    let read =
+        File::open(path).and_then(|file| text(file, MAX_FILE_BYTES)).map(|text| text.replace("\r\n", "\n"));
     read.map_err(|why| format!("cannot read {}: {why}", path.display()))
 }
 

@@ -66,11 +66,12 @@ pub(crate) async fn call_each(
     let (mut progress, mut answered, mut failed) = (Progress::of(file), 0, 0);
     let (mut read, mut last_line, skip) = (0, 0, args.skip.unwrap_or_default());
     // Set if it ends before its input does.
-    let (mut reads, mut stopped) = (true, None);
+    let (mut reads, mut stopped, mut is_by_hand) = (true, None, false);
     while reads || !sent.is_empty() {
         let (place, answer) = tokio::select! {
             biased;
             is_ctrl_c = signals.next() => {
+                is_by_hand = is_ctrl_c;
                 if stopped.replace(Ok(Exit::Interrupted)).is_some() || !is_ctrl_c || sent.is_empty() {
                     break;
                 }
@@ -153,9 +154,14 @@ pub(crate) async fn call_each(
             if unanswered.0.is_some() { "" } else { &how }
         ));
         sent.into_values().try_for_each(|(_, line)| unanswered.add(&line))?;
-        tokio::select! {
-            kept = unanswered.add_rest(session, file, lines, skip.saturating_sub(read)) => kept?,
-            _ = signals.next() => session.out.note("the rest of the input is not kept"),
+        // A pipe may never end, and only after Ctrl-C is somebody there to say stop.
+        let is_kept = (file.is_file() || is_by_hand)
+            && tokio::select! {
+                kept = unanswered.add_rest(session, file, lines, skip.saturating_sub(read)) => kept.map(|()| true)?,
+                _ = signals.next() => false,
+            };
+        if !is_kept && unanswered.0.is_some() {
+            session.out.note("the rest of the input is not kept");
         }
     }
     unanswered.end(session, args.idempotent || is_idempotent(method))?;

@@ -109,11 +109,11 @@ impl Stopped {
         }
     }
 
-    /// Whether nothing of this export can have run since. That holds for one import only.
-    fn is_move(export: &str) -> bool {
-        let Some((path, file)) = state_dir::open("export", export) else { return false };
+    /// Where this export is from, if nothing has run there since.
+    fn source(export: &str) -> Option<Self> {
+        let (path, file) = state_dir::open("export", export)?;
         let then = serde_json::from_reader::<_, Self>(file).ok();
-        fs::remove_file(path).is_ok() && then.is_some_and(|then| Self::at(&then.dir) == Some(then))
+        fs::remove_file(path).ok().and(then).filter(|then| Self::at(&then.dir).as_ref() == Some(then))
     }
 }
 
@@ -156,11 +156,22 @@ impl Transfer<'_> {
             }
             Err(StoreError::of("it has another certificate authority; import without a `tls init` before"))
         };
-        let holds = |hash: &str| !Stopped::is_move(hash) && !no_hold;
+        let mut moved = None;
+        let holds = |hash: &str| {
+            moved = Stopped::source(hash);
+            moved.is_none() && !no_hold
+        };
         let (rows, held) =
             stores.import(crate::input::decoded(io::stdin()), restore, holds, self.progress)?;
         let document = json!({ "schema": "wardkeep.store-import/v1", "rows": rows, "held": held });
         let mut text = format!("imported {}\n", count(rows, "row"));
+        if let Some(Stopped { dir, epoch }) = moved {
+            // Another export from there is a backup. If it is read-only, the next import cannot know that.
+            let _ = epoch::mark_moved(&dir, epoch);
+            self.session
+                .out
+                .progress(&format!("(no job is held, because this moves the stopped {})", dir.display()));
+        }
         if held > 0 {
             let what = "that must not be repeated, and may have run since the export; see: wardkeep job ls --state held";
             text += &self.session.out.paragraph(&format!("held {} {what}", count(held, "job")), 0);

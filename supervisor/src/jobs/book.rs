@@ -128,6 +128,7 @@ fn has_unknown_outcome(job: &v1::Job) -> bool {
         && match job.state() {
             JobState::Held => true,
             JobState::Running => job.missing_since.is_some(),
+            JobState::Dead | JobState::Cancelled if job.may_run => true,
             _ => [UNSURE, CUT_SHORT].contains(&job.why.as_str()),
         }
 }
@@ -371,7 +372,7 @@ impl JobBook {
             if !job.repeatable {
                 CUT_SHORT.clone_into(&mut job.why);
             }
-        } else if before == JobState::Held && job.why != REPLACED {
+        } else if before == JobState::Held {
             UNSURE.clone_into(&mut job.why);
         }
         if before != JobState::Done {

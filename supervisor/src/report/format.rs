@@ -113,11 +113,13 @@ pub(crate) fn list(names: impl IntoIterator<Item = impl Into<String>>, most: usi
     if more > 0 { format!("{shown} and {more} more") } else { shown }
 }
 
-/// If a duration has the unit `M`, which is easily taken for minutes: what it means, and what to write instead.
+/// If a duration or the period of a rate has the unit `M`, which is easily taken for minutes: what it means, and what to write instead.
 pub(crate) fn capital_m(duration: &str) -> Option<String> {
     let has_it = duration.split(|c: char| !c.is_alphabetic()).any(|unit| unit == "M");
     let with = |unit| duration.replace('M', unit);
-    (has_it && humantime::parse_duration(duration).is_ok())
+    let time =
+        duration.split_once('/').map_or(duration.to_owned(), |(_, period)| format!("1{}", period.trim()));
+    (has_it && humantime::parse_duration(&time).is_ok())
         .then(|| format!("M means months; write {} for minutes, or {} for months", with("m"), with("months")))
 }
 

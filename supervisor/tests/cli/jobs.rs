@@ -110,6 +110,9 @@ async fn however_each_ends_the_same_command_goes_on_without_doubles_and_filters_
         let (code, said) = run(site, &add).await;
         let account = "500 jobs stored, up to line 500; to go on without doubles, repeat the command\n";
         assert!(code == 2 && said.contains("line 701 of") && said.ends_with(account), "{said}");
+        site.write("in", &format!("{{ }}\n{}", lines("{}")));
+        let (code, said) = run(site, &add).await;
+        assert!(code == 2 && said.contains("their lines have changed since"), "{said}");
         site.write("in", &lines("{}"));
         for signal in [Signal::SIGINT, Signal::SIGKILL] {
             // It cannot end, because nobody reads its other IDs.
@@ -201,6 +204,9 @@ async fn a_restore_holds_jobs_that_must_not_be_repeated_and_a_move_does_not() {
         assert_eq!([import("hot", "restored", &[]).await, import("hot", "a", &["--no-hold"]).await], [2, 0]);
         export("cold").await;
         assert_eq!([import("cold", "moved", &[]).await, import("cold", "b", &[]).await], [0, 2]);
+        export("cold").await;
+        assert_eq!(import("cold", "again", &[]).await, 2, "it was moved already");
+        site.supervisor(&[]).await.killed().await;
         export("cold").await;
         site.supervisor(&[]).await.killed().await;
         assert_eq!(import("cold", "c", &[]).await, 2, "its store has run since");

@@ -244,6 +244,8 @@ async fn a_node_that_does_not_read_its_commands_loses_its_session() {
     let test = async {
         let good = witness().await;
         let (stuck, _) = FakeNode::attend(&good.sup, hello("stuck", &[])).await.unwrap();
+        // A node that is silent gets no commands.
+        let reporter = stuck.keep_reporting();
         let mut operator = OperatorClient::new(channel(&good.sup.uri).await);
         let drain = v1::NodeRequest { detach: true, reason: "x".repeat(2_000), ..of_node("stuck") };
         let refused = loop {
@@ -254,7 +256,7 @@ async fn a_node_that_does_not_read_its_commands_loses_its_session() {
         assert_eq!(error(&refused).reason(), "NOT_ATTENDING");
         good.sup.node("stuck", |n| !n.attending).await;
         good.noticed_nothing().await;
-        drop(stuck);
+        drop((reporter, stuck));
         // The node may connect again.
         let _back = FakeNode::attend(&good.sup, hello("stuck", &[])).await.unwrap();
         good.sup.node("stuck", |n| n.attending).await;

@@ -5,9 +5,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand, ValueEnum};
 use wardkeep_proto::v1::JobRate;
 
-use crate::{
-    cli::args::NO_REQUEST, config::queues::rate, operator::options::duration, report::format::capital_m,
-};
+use crate::{cli::args::NO_REQUEST, config::queues, operator::options::duration, report::format::capital_m};
 
 /// Subcommands of `job`.
 #[derive(Debug, Subcommand)]
@@ -80,6 +78,10 @@ pub struct JobLimitArgs {
     /// How long its jobs are kept after their end; dead ones at least 30 days [default: 1d]
     #[arg(long, value_name = "DURATION", value_parser = delay)]
     pub keep: Option<Duration>,
+}
+
+fn rate(text: &str) -> Result<JobRate, String> {
+    capital_m(text).map_or_else(|| queues::rate(text), Err)
 }
 
 fn time_or_off(text: &str) -> Result<Duration, String> {
@@ -223,6 +225,7 @@ mod tests {
     #[test]
     fn a_time_is_read_as_it_is_shown_and_months_are_never_taken_for_minutes() {
         assert_eq!(delay("5M").unwrap_err(), "M means months; write 5m for minutes, or 5months for months");
+        assert_eq!(rate("9/M").unwrap_err(), "M means months; write 9/m for minutes, or 9/months for months");
         let mut dice = fastrand::Rng::with_seed(1);
         for _ in 0..2_000 {
             let time = Duration::from_nanos(dice.u64(1..3_000) * 10_u64.pow(dice.u32(..14)));

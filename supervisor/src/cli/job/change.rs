@@ -126,11 +126,13 @@ pub(super) async fn matching(
         _ = tokio::signal::ctrl_c() => Err(Failure::new(Exit::Interrupted, "interrupted")),
     };
     let v1::JobsChanged { changed, skipped } = so_far;
+    let again = match action {
+        JobAction::Retry => "if you repeat the command, it also takes those of them that have ended again",
+        _ => "for the others, repeat the command",
+    };
     ended.map_err(|failure| match failure.exit {
         Exit::Usage | Exit::Denied => failure,
-        _ => failure.because(|why| {
-            format!("{why}; {done} at least {}; for the others, repeat the command", count(changed, "job"))
-        }),
+        _ => failure.because(|why| format!("{why}; {done} at least {}; {again}", count(changed, "job"))),
     })?;
     let document = json!({ "schema": "wardkeep.jobs-changed/v1", "action": verb, "changed": changed, "skipped": skipped });
     session.out.result(&document, None::<&str>, &format!("{done} {}\n", count(changed, "job")))?;

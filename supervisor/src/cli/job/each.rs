@@ -1,6 +1,6 @@
 //! `job add --each`: one job for each request of a file. However it ends, it can go on without doubles.
 //!
-//! The ID of a job follows from the ID of the run, the place of its request, and its text. So a run that is repeated
+//! The ID of a job follows from the ID of the run, the place of its request, its text, its method and its queue. So a run that is repeated
 //! adds nothing twice. [`super::resume`] remembers the run until it is complete.
 
 use std::{path::Path, pin::pin, time::Duration};
@@ -126,7 +126,12 @@ impl Adding<'_> {
             }
             let line = line.map_err(|error| wrong(error.to_string()))?;
             let request = types.request(method, &line).await.map_err(|failure| wrong(failure.message))?;
-            let job = job_of(args, job_id(self.run.id, place, &line), method, &request);
+            let job = job_of(
+                args,
+                job_id(self.run.id, place, &format!("{:?}{line}", (method.full_name(), &args.queue))),
+                method,
+                &request,
+            );
             check_request(&job.request).map_err(wrong)?;
             self.bytes += job.request.len();
             self.batch.push(job);
@@ -160,12 +165,11 @@ impl Adding<'_> {
         self.run.advance(&self.read, last);
         if self.session.out.format == Format::Name {
             let ids: String = batch.iter().map(|job| format!("{}\n", job.id)).collect();
-            // Unlike elsewhere, a reader that has gone ends work that is not complete.
-            let closed = |failure: Failure| match failure.exit {
-                Exit::Ok => Failure::new(Exit::Failed, "stdout was closed"),
-                _ => failure,
-            };
-            self.session.out.text(&ids).map_err(closed)?;
+            match self.session.out.text(&ids) {
+                // The jobs are wanted even if nobody reads their IDs.
+                Err(failure) if failure.exit != Exit::Ok => return Err(failure),
+                _ => {}
+            }
         }
         if is_stopped { Err(Failure::new(Exit::Interrupted, "interrupted")) } else { Ok(()) }
     }
@@ -173,7 +177,7 @@ impl Adding<'_> {
     /// Adds to a failure what is stored, and how to go on.
     fn account(self, failure: Failure) -> Failure {
         let Self { run, batch, line, stored_line, is_in_doubt, .. } = self;
-        if run.done == 0 && !is_in_doubt {
+        if run.done == 0 && !is_in_doubt && !run.is_resumed {
             run.forget();
             return failure.because(|why| format!("{why}; nothing was added"));
         }

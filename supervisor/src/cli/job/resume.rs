@@ -57,6 +57,8 @@ pub(super) struct Run {
     pub(super) id: Uuid,
     /// How many requests at the beginning of the input are stored, or are to be skipped.
     pub(super) done: usize,
+    /// An earlier command may have stored jobs of it.
+    pub(super) is_resumed: bool,
     saved: Saved,
     /// `None` for a pipe, or if the user says where to go on.
     file: Option<(PathBuf, File)>,
@@ -77,7 +79,7 @@ impl Run {
         // If the same command runs at this moment, this one is meant to add the jobs again.
         let file =
             key.and_then(|key| state_dir::open("each", &key)).filter(|(_, file)| file.try_lock().is_ok());
-        let mut run = Self { id, done, saved: Saved::default(), file };
+        let mut run = Self { id, done, is_resumed: false, saved: Saved::default(), file };
         if args.id.is_some() || args.skip.is_some() {
             run.forget_file();
         }
@@ -96,24 +98,27 @@ impl Run {
                 Err(failure) if failure.exit == Exit::NotFound => true,
                 Err(failure) => return Err(failure),
             };
-        let (id, done) = (id_of(&saved.id), saved.done);
-        match (is_gone, is_same) {
-            (true, false) => Ok(run),
-            (true, true) => Err(Failure::usage(format!(
-                "this command has stopped after {} before, and the last of them is cancelled or gone; to go on, add \
-                 --id {id} --skip {done}; to add all of them again, add --skip 0",
-                count(done, "job")
-            ))),
-            // The IDs show which of its jobs are stored.
-            (false, false) => Ok(Self { id, ..run }),
+        let (id, done, jobs) = (id_of(&saved.id), saved.done, count(saved.done, "job"));
+        let why = match (is_gone, is_same) {
             (false, true) => {
-                let jobs = count(done, "job");
                 session.out.progress(&format!(
                     "(this command has stopped after {jobs} before; going on from there)"
                 ));
-                Ok(Self { id, done, saved, ..run })
+                return Ok(Self { id, done, is_resumed: true, saved, ..run });
             }
-        }
+            (true, false) => {
+                session.out.note(&format!(
+                    "(this command has stopped after {jobs} of another input; this is a new run)"
+                ));
+                return Ok(run);
+            }
+            (true, true) => "the last of them is cancelled or gone",
+            (false, false) => "their lines have changed since",
+        };
+        Err(Failure::usage(format!(
+            "this command has stopped after {jobs} before, and {why}; to go on, add --id {id} --skip {done}; \
+             to add all lines again, add --skip 0"
+        )))
     }
 
     /// Writes the run down. If that fails, the user is told to name it.

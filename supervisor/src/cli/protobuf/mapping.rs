@@ -111,7 +111,10 @@ fn whole_number(text: &str) -> Option<String> {
     let zeros = i64::from(exponent.parse::<i16>().ok()?) + whole.len() as i64 - digits.len() as i64;
     match digits.trim_start_matches('0') {
         "" => Some("0".to_owned()),
-        digits => Some(format!("{sign}{digits}{}", "0".repeat(usize::try_from(zeros).ok()?))),
+        digits => Some(format!(
+            "{sign}{digits}{}",
+            "0".repeat(usize::try_from(zeros).ok().filter(|zeros| *zeros < 20)?)
+        )),
     }
 }
 
@@ -128,7 +131,7 @@ mod tests {
                 assert_eq!(whole_number(&form), Some(number.to_string()), "{form}");
             }
         }
-        for text in ["1.5", "15e-1", "", "e3", "-", "0x10", "1e", "1e99999", " 1", "NaN"] {
+        for text in ["1.5", "15e-1", "", "e3", "-", "0x10", "1e", "1e32767", " 1", "NaN"] {
             assert_eq!(whole_number(text), None, "{text}");
         }
     }

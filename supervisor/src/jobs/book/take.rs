@@ -30,8 +30,9 @@ pub(super) const ABSENT: chrono::TimeDelta = chrono::TimeDelta::seconds(1);
 /// How long a job that must not be repeated waits for that node.
 pub(super) const MOST_ABSENT: chrono::TimeDelta = chrono::TimeDelta::seconds(30);
 
-/// Pause of a job while only nodes without its method are ready.
-const METHOD_PAUSE: chrono::TimeDelta = chrono::TimeDelta::seconds(3);
+/// Shortest and longest pause of a job while only nodes without its method are ready. It grows with the job's age.
+const METHOD_PAUSE: (chrono::TimeDelta, chrono::TimeDelta) =
+    (chrono::TimeDelta::seconds(3), chrono::TimeDelta::seconds(60));
 
 /// Whether a job is dead if one more node is lost while it runs. A node gets only one such job at a time. Otherwise the
 /// job that kills would take those that ran beside it with it.
@@ -113,7 +114,8 @@ impl JobBook {
                     }
                     None if able.count() == 0 => {
                         NO_METHOD.clone_into(&mut job.why);
-                        Some(now + METHOD_PAUSE)
+                        let age = now - date(job.added_at).unwrap_or(now);
+                        Some(now + (age / 4).clamp(METHOD_PAUSE.0, METHOD_PAUSE.1))
                     }
                     _ => Some(now + SHORT_PAUSE),
                 };

@@ -34,6 +34,9 @@ async fn everything_moves_from_sqlite_to_postgresql_and_back() {
         );
         fleet.fails("me", "store import", Some("export"), "import into an empty store").await;
         assert_eq!(fleet.ok("me", "store export").await, export);
+        let restore = format!("store import --store {}", fleet.postgres.database("restored"));
+        let (_, said, why) = fleet.run_with("me", &restore, Some("export")).await;
+        assert!(said.contains("held 450 jobs"), "{said}{why}");
         let back = format!("--data-dir {}", site.path("back"));
         assert_eq!(
             fleet.run_with("me", &format!("store import {back} --no-hold"), Some("export")).await.0,
@@ -50,9 +53,6 @@ async fn everything_moves_from_sqlite_to_postgresql_and_back() {
         assert_eq!(fleet.status("me", at, is_whole).await["wards"][0]["state"], "stopped");
         assert!(fleet.ok("me", &format!("explain n/w --supervisor {at}")).await.contains("holiday"));
         fleet.fails("me", "store import", Some("export"), "uses it").await;
-        let restore = format!("store import --store {}", fleet.postgres.database("restored"));
-        let (_, said, why) = fleet.run_with("me", &restore, Some("export")).await;
-        assert!(said.contains("held 450 jobs"), "{said}{why}");
     })
     .await;
 }
