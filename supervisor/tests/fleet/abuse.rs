@@ -242,10 +242,11 @@ async fn a_flood_of_changes_delays_nobody_and_does_not_fill_memory() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_does_not_read_its_commands_loses_its_session() {
     let test = async {
-        let good = witness().await;
+        // A node that counts as unreachable gets no commands, so its queue would never be full.
+        let (silence_floor, silence_ceiling) = (8 * PATIENCE, 8 * PATIENCE);
+        let patient = wardkeep_steward::Config { silence_floor, silence_ceiling, ..Default::default() };
+        let good = witness_of(quick().steward(patient)).await;
         let (stuck, _) = FakeNode::attend(&good.sup, hello("stuck", &[])).await.unwrap();
-        // A node that is silent gets no commands.
-        let reporter = stuck.keep_reporting();
         let mut operator = OperatorClient::new(channel(&good.sup.uri).await);
         let drain = v1::NodeRequest { detach: true, reason: "x".repeat(2_000), ..of_node("stuck") };
         let refused = loop {
@@ -256,7 +257,7 @@ async fn a_node_that_does_not_read_its_commands_loses_its_session() {
         assert_eq!(error(&refused).reason(), "NOT_ATTENDING");
         good.sup.node("stuck", |n| !n.attending).await;
         good.noticed_nothing().await;
-        drop((reporter, stuck));
+        drop(stuck);
         // The node may connect again.
         let _back = FakeNode::attend(&good.sup, hello("stuck", &[])).await.unwrap();
         good.sup.node("stuck", |n| n.attending).await;
