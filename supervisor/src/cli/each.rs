@@ -121,6 +121,9 @@ pub(crate) async fn request(session: &Session, given: &str) -> Result<String, Fa
     Ok(given.trim_start_matches('\u{feff}').to_owned())
 }
 
+/// How long a command may take to end after SIGTERM.
+const AFTER_SIGTERM: Duration = Duration::from_secs(10);
+
 /// The signals that ask a command to end.
 pub(crate) struct Signals {
     interrupt: Signal,
@@ -130,8 +133,16 @@ pub(crate) struct Signals {
 }
 
 impl Signals {
-    /// From now on, they do not end the process.
+    /// From now on, they do not end the process at once.
     pub(crate) fn catch() -> Result<Self, Failure> {
+        // The command sees no signal while it writes to a full pipe.
+        let last_resort = || {
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build().ok()?;
+            runtime.block_on(async { signal(SignalKind::terminate()).ok()?.recv().await })?;
+            thread::sleep(AFTER_SIGTERM);
+            std::process::exit(Exit::Interrupted.number().into())
+        };
+        drop(thread::Builder::new().name("wardkeep-signal".into()).spawn::<_, Option<()>>(last_resort));
         let catch =
             |kind| signal(kind).map_err(|e| Failure::new(Exit::Failed, format!("cannot catch signals: {e}")));
         let ignored = Process::myself().and_then(|us| us.status()).map_or(u64::MAX, |status| status.sigign);
