@@ -46,6 +46,9 @@ const HEIR_FOR: Duration = Duration::from_secs(600);
 const MAX_TRIAL_CALLS: f64 = 300.0;
 const MAX_TRIAL: Duration = Duration::from_secs(15 * 60);
 
+/// After so many good calls in a row, the bad calls of a suspect have to go on for the whole time again.
+const BREAK_CALLS: f64 = 10.0;
+
 /// The calls of siblings may be reported this much later than those of a suspect.
 const REPORT_LAG: Duration = Duration::from_secs(2);
 
@@ -183,6 +186,7 @@ struct Member {
 struct Trial<K> {
     evidence: Evidence,
     is_convicted: bool,
+    /// When the trial began, or the bad calls began again.
     since: Time,
     /// When the suspect last had a bad call, and its good calls since then to methods that have had bad ones.
     last_bad: Time,
@@ -283,6 +287,7 @@ impl<K: Clone + Ord> Siblings<K> {
                 *sum = sum.plus(count);
             }
             if suspect == member && count.bad > 0.0 {
+                trial.since = if trial.good_since >= BREAK_CALLS { now } else { trial.since };
                 (trial.last_bad, trial.good_since) = (now, 0.0);
             } else if suspect == member && was_bad {
                 trial.good_since += count.calls;
