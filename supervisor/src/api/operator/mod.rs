@@ -415,10 +415,10 @@ impl Operator for Api {
         let request = request.into_inner();
         let restart = OperatorRequest::Order(CommandKind::RestartNode, request.clone());
         let seen = |before: &v1::Node, now: &v1::Node| now.attending && boot(now) != boot(before);
-        let (node, before) = (request.node.clone(), self.fleet_now().await?);
+        let (node, before, waits) = (request.node.clone(), self.fleet_now().await?, !request.detach);
         let outcome = tokio::select! {
             biased;
-            Some(failed) = self.launch_failure(&node) => return Err(failed.into()),
+            Some(failed) = self.launch_failure(&node), if waits => return Err(failed.into()),
             outcome = self.change_node(request, restart, "restart", seen) => outcome?,
         };
         // The caller may go on to the next node, so what ran on this one has to run again.
