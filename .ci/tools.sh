@@ -8,7 +8,7 @@ readonly PACKAGES=(
   minisat:minisat picosat:picosat cadical:cadical cryptominisat5:cryptominisat clasp:clasp
   ip:iproute2 nft:nftables curl:curl openssl:openssl
   promtool:prometheus
-  chromium:chromium tmux:tmux
+  chromium:chromium tmux:tmux systemd-analyze:systemd
   /usr/lib/postgresql:postgresql /usr/sbin/pgbouncer:pgbouncer
   go:golang-go /usr/share/gocode/src/google.golang.org/grpc:golang-google-grpc-dev
 )

@@ -28,8 +28,8 @@
 //!   once, and its bodies are streamed in both directions. It moves on to another member only if the first
 //!   one has certainly not begun the work.
 //! * **When a reply wins.** A unary reply wins when its trailers say OK after exactly one complete message. A
-//!   server-streaming reply wins when its first message is complete, or when it ends with OK and no message.
-//!   The rest of the stream is passed on as it arrives. If the method is not in the descriptors, the reply
+//!   server-streaming reply wins with its headers, as in gRFC A6, unless they have an error.
+//!   The stream is passed on as it arrives. If the method is not in the descriptors, the reply
 //!   wins at its trailers, or when a second message begins.
 //! * **When an error wins.** A [fatal](ReplicatedBuilder::fatal_codes) error wins at once. An error about
 //!   state (`NOT_FOUND` and similar codes) wins if all members that were asked agree on it. The error of a

@@ -12,7 +12,7 @@ use crate::Attempt;
 pub struct CallSummary<'a> {
     /// `/package.Service/Method`. This is the label `grpc.method` of gRFC A66 with a slash in front.
     pub method: &'a str,
-    /// How the call ended. For a streaming reply this is `Ok` once its first message is there, even if the
+    /// How the call ended. For a streaming reply this is `Ok` once its headers are there, even if the
     /// stream fails later.
     pub code: Code,
     /// Time from the start of the call until then: `grpc.client.call.duration`.

@@ -11,7 +11,7 @@ use tokio::{sync::watch, time::Instant};
 use tokio_util::sync::DropGuard;
 use tonic::{Status, body::Body};
 use tower::Service;
-use wardkeep_proto::{context::NEVER, descriptors::Methods};
+use wardkeep_proto::{context::NEVER, descriptors::Methods, fields::Types};
 
 use crate::{
     Member, StatsSnapshot,
@@ -49,6 +49,12 @@ impl Replicated {
             known.declared.shapes = methods;
             known.called.clear();
         }
+    }
+
+    /// Like [`describe`](Self::describe), for the types by which a quorum compares replies. It compares the bytes of
+    /// replies whose type it does not know.
+    pub fn describe_replies(&self, types: Types) {
+        self.shared.methods.write().unwrap_or_else(PoisonError::into_inner).declared.types = Arc::new(types);
     }
 
     /// The paths of the methods of a service (`package.Service`) that may be sent more than once, because descriptors,

@@ -3622,7 +3622,7 @@ _wardkeep() {
             return 0
             ;;
         wardkeep__subcmd__proxy)
-            opts="-n -v -o -h --config --listen --directory --service --policy --attempts --service-config --http-listen --web-listen --allow-origin --token-file --insecure --check --log-format --verbose --supervisor --output --tls-dir --timeout --help"
+            opts="-n -v -o -h --config --listen --directory --service --policy --attempts --service-config --http-listen --web-listen --allow-origin --allow-credentials --token-file --insecure --check --log-format --verbose --supervisor --output --tls-dir --timeout --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0

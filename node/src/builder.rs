@@ -14,8 +14,6 @@ use http::{Request, Response};
 use tokio::{net::TcpListener, runtime::Handle, sync::mpsc, task::JoinSet, time::Instant};
 use tokio_util::sync::CancellationToken;
 use tonic::body::Body;
-#[cfg(feature = "gzip")]
-use tonic::codec::CompressionEncoding::Gzip;
 use tower::{BoxError, Layer, Service, util::BoxCloneSyncService};
 use wardkeep_proto::{
     Error,
@@ -27,10 +25,14 @@ use wardkeep_proto::{
     v1::{self, replica_server::ReplicaServer},
 };
 use wardkeep_server::{
+    accepting_compressed,
     error::ServerError,
     error_buffer::ErrorBuffer,
-    http2::{Ending, Limits, SMALL_REQUEST_BYTES, open, resolve},
+    health::Health,
+    http2::{Ending, Limits, open, resolve},
+    process_state::raise_file_limit,
     services::Services,
+    systemd::Systemd,
     well_formed::Place,
     wire,
 };
@@ -64,6 +66,7 @@ pub struct NodeBuilder {
     limits: Limits,
     insecure: bool,
     restartable: bool,
+    notifies_systemd: bool,
     check_flag: Option<&'static str>,
     audience: Audience,
     tenants: Option<Tenants>,
@@ -265,6 +268,13 @@ impl NodeBuilder {
         self.listen_on(StdListener::bind("127.0.0.1:0").map_err(cannot)?).map(drop)
     }
 
+    /// Tells systemd when the node is ready and when it stops, and feeds its watchdog, for a unit with `Type=notify` and
+    /// `WatchdogSec`. Without systemd, this changes nothing.
+    pub fn notifies_systemd(mut self) -> Self {
+        self.notifies_systemd = true;
+        self
+    }
+
     /// Allows the node to listen on a non-loopback address, although the traffic is not encrypted.
     pub fn insecure(mut self) -> Self {
         self.insecure = true;
@@ -273,7 +283,7 @@ impl NodeBuilder {
 
     /// Listens on `address` (`host:port`; port 0 lets the system choose a port). If this process has
     /// inherited a socket, from systemd or from its own previous image, the node uses that socket and ignores
-    /// `address`.
+    /// `address`. Raises the soft limit of open files of this process to the hard one.
     ///
     /// # Errors
     /// Fails if two wards have the same name or service, if the address is invalid or in use, or if it is not
@@ -299,6 +309,7 @@ impl NodeBuilder {
     /// # Errors
     /// Fails for the same reasons as [`NodeBuilder::bind`].
     pub fn listen_on(self, listener: StdListener) -> Result<Node, Error> {
+        raise_file_limit();
         let cannot = |source| ServerError::CannotListen { address: "the given listener".to_owned(), source };
         let address = listener.local_addr().map_err(cannot)?;
         let plan = reexec::Plan::new(listener.try_clone().map_err(cannot)?, self.check_flag);
@@ -335,15 +346,11 @@ impl NodeBuilder {
         };
         let wards: Result<Vec<_>, _> = self.wards.into_iter().map(with_route).collect();
         let wards = wards.map_err(NodeError::Misconfigured)?;
-        let (health, health_server) = tonic_health::server::health_reporter();
+        let health = Health::default();
         let calls = Arc::new(AttemptRegistry::default());
         let attempts = calls.clone();
-        let replica = ReplicaServer::new(Replica(calls.clone()));
-        #[cfg(feature = "gzip")]
-        let (health_server, replica) =
-            (health_server.accept_compressed(Gzip), replica.accept_compressed(Gzip));
-        let built_in =
-            Services::new().with(health_server.max_decoding_message_size(SMALL_REQUEST_BYTES)).with(replica);
+        let replica = accepting_compressed!(ReplicaServer::new(Replica(calls.clone())));
+        let built_in = Services::new().with(health.clone()).with(replica);
         let routes = RouteTable::new(self.info.name.clone(), built_in, self.descriptors.clone());
         routes.lead_to(wards.iter().map(|(ward, route)| (ward, route.as_ref())))?;
 
@@ -388,6 +395,7 @@ impl NodeBuilder {
             runtime: RuntimeWatch::start(),
             reexec: Arc::new(plan),
             restartable: self.restartable,
+            systemd: self.notifies_systemd.then(Systemd::of_this_process).flatten(),
             ending: Ending::default(),
             server: JoinSet::new(),
             shutdown: CancellationToken::new(),
@@ -505,6 +513,7 @@ impl Node {
             limits: Limits::default(),
             insecure: false,
             restartable: false,
+            notifies_systemd: false,
             check_flag: None,
             audience: Audience::Trusted,
             tenants: None,

@@ -159,6 +159,16 @@ pub enum NodeError {
         /// What it did instead.
         what: String,
     },
+    /// A program that serves has answered a call, but not with a gRPC status.
+    #[error("copy {copy} {what}")]
+    BadAnswer {
+        /// The number of its process.
+        copy: u64,
+        /// What it did.
+        what: String,
+        /// The code that a direct caller would get.
+        code: Code,
+    },
     /// A process of a program that serves was stopped, because it hangs or cannot be reached.
     #[error("{program} {what}")]
     NotServing {
@@ -287,6 +297,7 @@ impl NodeError {
             Self::WorkDropped { .. } => ("WORK_DROPPED", Code::Aborted),
             Self::ProgramEnded { .. } => ("PROGRAM_ENDED", Code::Unavailable),
             Self::NoAnswer { .. } => ("NO_ANSWER", Code::Unavailable),
+            Self::BadAnswer { code, .. } => ("NO_ANSWER", *code),
             Self::NotServing { .. } => ("NOT_SERVING", Code::Unavailable),
             Self::Stalled(_) => ("STALLED", Code::Unavailable),
             Self::RestartWanted { .. } => ("RESTART_WANTED", Code::Unavailable),
@@ -333,7 +344,7 @@ impl Kind for NodeError {
             Self::RequestBlocked { .. } => {
                 "The service had problems with this request and does not accept it for now. Please report this ID."
             }
-            Self::Stalled(_) | Self::NoAnswer { .. } => "The service did not answer. Please try again in a moment.",
+            Self::Stalled(_) | Self::NoAnswer { .. } | Self::BadAnswer { .. } => "The service did not answer. Please try again in a moment.",
 Self::OutcomeUnknown { .. } => OUTCOME_UNKNOWN_LINE,
             Self::DeadlineExceeded { .. } => "It took too long. Please try again.",
             Self::Unfit(_) => "The configuration was not applied.",
@@ -360,6 +371,7 @@ Self::OutcomeUnknown { .. } => OUTCOME_UNKNOWN_LINE,
             | Self::Draining(_)
             | Self::Stalled(_)
             | Self::Stopped(_)
+            | Self::BadAnswer { .. }
             | Self::NoAnswer { .. } => Some(Duration::from_millis(200)),
             Self::DeadlineExceeded { .. } => Some(Duration::ZERO),
             Self::QueueFull { pushback, .. } | Self::OverLimit { pushback, .. } => Some(*pushback),

@@ -17,7 +17,10 @@ use nix::{
 };
 use tokio::time::timeout;
 use wardkeep_proto::{Error, text::clean};
-use wardkeep_server::log_queue;
+use wardkeep_server::{
+    log_queue,
+    process_state::{raise_file_limit, restore_file_limit},
+};
 
 use crate::error::NodeError;
 
@@ -170,6 +173,8 @@ impl Plan {
         if let Err(errno) = fcntl(listener, FcntlArg::F_SETFD(FdFlag::empty())) {
             return failed(errno.into());
         }
+        // The next image passes the limit that it finds on to its programs.
+        restore_file_limit();
         // The protocol of systemd's socket activation, as `listenfd` reads it: LISTEN_FDS sockets, starting
         // with the file descriptor LISTEN_FDS_FIRST_FD, for the process LISTEN_PID.
         let source = Command::new(&self.program)
@@ -181,6 +186,7 @@ impl Plan {
             .exec();
         // exec failed and this process goes on: programs that it starts must not inherit the socket.
         let _ = fcntl(listener, FcntlArg::F_SETFD(FdFlag::FD_CLOEXEC));
+        raise_file_limit();
         failed(source)
     }
 }

@@ -65,6 +65,16 @@ impl Framing {
     }
 }
 
+/// The messages in a whole body, without their headers.
+pub fn messages(mut body: &[u8]) -> impl Iterator<Item = &[u8]> {
+    std::iter::from_fn(move || {
+        let ([_, length @ ..], rest) = body.split_first_chunk::<5>()?;
+        let (message, rest) = rest.split_at_checked(u32::from_be_bytes(*length) as usize)?;
+        body = rest;
+        Some(message)
+    })
+}
+
 /// The compression that these headers announce. `None` if messages are not compressed.
 pub fn encoding(headers: &HeaderMap) -> Option<&http::HeaderValue> {
     find_header(headers, &GRPC_ENCODING).filter(|encoding| *encoding != "identity")

@@ -72,6 +72,9 @@ pub const REFUSED: HeaderName = HeaderName::from_static("wardkeep-refused");
 /// The hops that the request has passed: an encoded `v1::Path`.
 pub const HOPS: HeaderName = HeaderName::from_static("wardkeep-hops-bin");
 
+/// Why a daemon is not serving, in UTF-8. Sent in the head of the reply to a health check.
+pub const HEALTH_REASON: &str = "wardkeep-reason-bin";
+
 /// The status code of a call.
 pub const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
 

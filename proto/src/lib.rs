@@ -9,6 +9,7 @@
 //! * [`endpoint`], [`checked`]: the settings of connections, and replies that cannot panic tonic;
 //! * [`identity`], [`tls`]: who a peer is, and what servers and clients need of TLS;
 //! * [`descriptors`]: which methods stream, and which are idempotent;
+//! * [`fields`]: compares two replies by their fields;
 //! * [`text`]: makes text from elsewhere safe to display.
 //!
 //! This crate opens no connections on its own and starts no tasks.
@@ -31,6 +32,7 @@ pub mod descriptors;
 pub mod early_headers;
 pub mod endpoint;
 pub mod error;
+pub mod fields;
 pub mod framing;
 pub mod headers;
 pub mod http2;

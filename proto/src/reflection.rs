@@ -109,23 +109,33 @@ impl<S: GrpcService<Body, ResponseBody = Body>> Reflection<S> {
     }
 
     async fn ask(&mut self, question: Question) -> Result<Answer, Status> {
-        match self.ask_once(question.clone()).await {
-            Err(status) if status.code() == Code::Unimplemented && self.path == V1 => {
-                self.path = V1ALPHA;
-                self.ask_once(question).await
-            }
-            answered => answered,
+        match self.exchange(question).await? {
+            Answer { error: Some(error), .. } => Err(Status::new(error.code.into(), error.message)),
+            answer => Ok(answer),
         }
     }
 
-    async fn ask_once(&mut self, question: Question) -> Result<Answer, Status> {
-        self.grpc.ready().await.map_err(|error| Status::from_error(error.into()))?;
-        let (request, path) =
-            (Request::new(stream::once(ready(question))), PathAndQuery::from_static(self.path));
-        let answers = self.grpc.streaming(request, path, ProstCodec::<Question, Answer>::default()).await?;
-        match answers.into_inner().message().await?.ok_or_else(unexpected)? {
-            Answer { error: Some(error), .. } => Err(Status::new(error.code.into(), error.message)),
-            answer => Ok(answer),
+    /// Sends a `ServerReflectionRequest`, and returns the `ServerReflectionResponse`.
+    ///
+    /// # Errors
+    /// Fails like [`services`](Self::services).
+    pub async fn exchange<Q, A>(&mut self, question: Q) -> Result<A, Status>
+    where
+        Q: Message + Clone + 'static,
+        A: Message + Default + 'static,
+    {
+        loop {
+            self.grpc.ready().await.map_err(|error| Status::from_error(error.into()))?;
+            let (request, path) =
+                (Request::new(stream::once(ready(question.clone()))), PathAndQuery::from_static(self.path));
+            let answer = match self.grpc.streaming(request, path, ProstCodec::<Q, A>::default()).await {
+                Ok(answers) => answers.into_inner().message().await,
+                Err(status) => Err(status),
+            };
+            match answer {
+                Err(status) if status.code() == Code::Unimplemented && self.path == V1 => self.path = V1ALPHA,
+                answer => return answer?.ok_or_else(unexpected),
+            }
         }
     }
 }

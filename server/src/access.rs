@@ -44,6 +44,7 @@ pub const TABLE: &[(&str, Allowed)] = &[
     (WARDS, CHANGE),
     (HTTP_PORT, LOOK),
     ("/grpc.health.v1.Health/Check", Allowed::Anyone),
+    ("/grpc.health.v1.Health/List", ALL),
     ("/grpc.health.v1.Health/Watch", ALL),
     ("/grpc.reflection.v1.ServerReflection/ServerReflectionInfo", ALL),
     ("/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo", ALL),

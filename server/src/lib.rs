@@ -3,6 +3,8 @@
 //! * [`http2`]: accepts connections, with limits for each peer, and serves a tower service on them;
 //! * `handshake`, `access`: who is calling, and what it may call;
 //! * [`services`], [`well_formed`]: tonic services whose errors always have an ID, a place and a reason;
+//! * `health`, `reflection`: gRPC's standard services;
+//! * `process_state`, `systemd`: what programs inherit, and what a daemon tells its service manager;
 //! * [`error_buffer`]: errors that wait to be sent to the supervisor;
 //! * [`telemetry`]: log lines, and spans for OpenTelemetry;
 //! * `log_queue`: writes to stderr, and never waits for its reader;
@@ -26,6 +28,8 @@ pub mod error_buffer;
 pub mod event_text;
 #[doc(hidden)]
 pub mod handshake;
+#[doc(hidden)]
+pub mod health;
 pub mod http2;
 #[doc(hidden)]
 pub mod latency;
@@ -42,11 +46,17 @@ pub mod peer;
 #[doc(hidden)]
 pub mod preface;
 #[doc(hidden)]
+pub mod process_state;
+#[doc(hidden)]
 pub mod rapid_reset;
 #[doc(hidden)]
 pub mod redact;
+#[cfg(feature = "reflection")]
+mod reflection;
 pub mod services;
 mod streams;
+#[doc(hidden)]
+pub mod systemd;
 #[cfg(feature = "logs")]
 pub mod telemetry;
 #[doc(hidden)]
@@ -57,3 +67,25 @@ pub mod wire;
 
 pub use streams::GoAway;
 pub use well_formed::WellFormedLayer;
+
+/// Lets a generated client or server read messages that are compressed with gzip or deflate, as grpcio sends them.
+#[cfg(feature = "gzip")]
+#[doc(hidden)]
+#[macro_export]
+macro_rules! accepting_compressed {
+    ($grpc:expr) => {
+        $grpc
+            .accept_compressed(::tonic::codec::CompressionEncoding::Gzip)
+            .accept_compressed(::tonic::codec::CompressionEncoding::Deflate)
+    };
+}
+
+/// Changes nothing: compression needs the feature `gzip`.
+#[cfg(not(feature = "gzip"))]
+#[doc(hidden)]
+#[macro_export]
+macro_rules! accepting_compressed {
+    ($grpc:expr) => {
+        $grpc
+    };
+}

@@ -7,8 +7,7 @@ use http_body_util::BodyExt as _;
 use tonic::{Status, body::Body};
 use wardkeep_proto::{Error, error::read_headers, headers};
 
-/// The only headers and trailers that a failed reply to an untrusted caller keeps. The redacted error is
-/// added to them.
+/// The headers and trailers that every failed reply keeps. The redacted error is added to them.
 const ALLOWED: [HeaderName; 4] = [
     header::CONTENT_TYPE,
     HeaderName::from_static("grpc-status"),
@@ -21,14 +20,26 @@ const INTERNAL: [HeaderName; 2] = [headers::LOAD, headers::FATE];
 
 /// Redacts a reply to an untrusted caller.
 pub fn hide_details(response: Response<Body>, node: Arc<str>) -> Response<Body> {
+    redact(response, node, false)
+}
+
+/// Like [`hide_details`], but the metadata that a handler on this node has added to its error stays.
+pub fn hide_details_but_metadata(response: Response<Body>, node: Arc<str>) -> Response<Body> {
+    redact(response, node, true)
+}
+
+fn redact(response: Response<Body>, node: Arc<str>, keeps_metadata: bool) -> Response<Body> {
     let (mut head, body) = response.into_parts();
-    hide_failure(&mut head.headers, &node);
+    hide_failure(&mut head.headers, &node, keeps_metadata);
     // Successful replies must not name the node or the ward either.
     head.headers.remove(headers::SERVED_BY);
     let node_of_error = node.clone();
     let body = body
         .map_frame(move |mut frame| {
-            frame.trailers_mut().into_iter().for_each(|trailers| hide_failure(trailers, &node));
+            frame
+                .trailers_mut()
+                .into_iter()
+                .for_each(|trailers| hide_failure(trailers, &node, keeps_metadata));
             frame
         })
         .map_err(move |status: Status| Error::from_status(&status).to_untrusted_status(&node_of_error));
@@ -37,10 +48,14 @@ pub fn hide_details(response: Response<Body>, node: Arc<str>) -> Response<Body> 
 
 /// Removes internal headers. If the headers (or trailers) report a failure, replaces the error by its
 /// redacted form.
-fn hide_failure(headers: &mut HeaderMap, node: &str) {
+fn hide_failure(headers: &mut HeaderMap, node: &str, keeps_metadata: bool) {
     INTERNAL.iter().for_each(|key| _ = headers.remove(key));
     let Some((error, _)) = read_headers(headers) else { return };
-    let removed: Vec<_> = headers.keys().filter(|key| !ALLOWED.contains(key)).cloned().collect();
+    let keeps_metadata =
+        keeps_metadata && error.as_proto().node == node && error.as_proto().said_by.is_empty();
+    let is_metadata = |key: &str| !key.starts_with("grpc-") && !key.starts_with("wardkeep-");
+    let stays = |key: &HeaderName| ALLOWED.contains(key) || (keeps_metadata && is_metadata(key.as_str()));
+    let removed: Vec<_> = headers.keys().filter(|key| !stays(key)).cloned().collect();
     for key in removed {
         headers.remove(key);
     }

@@ -6,8 +6,6 @@ use std::{collections::HashMap, convert::Infallible, sync::Arc};
 use bytes::Bytes;
 use futures_util::{FutureExt as _, future::ready};
 use http::{Request, Response};
-#[cfg(all(feature = "reflection", feature = "gzip"))]
-use tonic::codec::CompressionEncoding::Gzip;
 use tonic::{body::Body, server::NamedService};
 use tower::{BoxError, Service, service_fn};
 use wardkeep_proto::{Error, context::ServedBy};
@@ -17,6 +15,10 @@ use crate::{
     error_buffer::ErrorBuffer,
     well_formed::{self, Place, service_of},
 };
+
+/// Returns the servers that reflection asks about what it does not know.
+#[doc(hidden)]
+pub type Others = Arc<dyn Fn() -> Vec<BoxedService> + Send + Sync>;
 
 /// A set of services behind one listener. Calls get their context and trace, panics are contained, and calls
 /// to unknown services get a well-formed error.
@@ -49,36 +51,33 @@ impl Services {
         self
     }
 
-    /// Adds server reflection, in both versions that clients use.
+    /// Adds server reflection, in both versions that clients use. It lists all services in the descriptors. Without the
+    /// feature `reflection`, this adds nothing.
     ///
     /// # Errors
     /// Fails if a descriptor set cannot be read.
-    #[cfg(feature = "reflection")]
     pub fn reflecting(self, descriptors: &[&[u8]]) -> Result<Self, Error> {
-        use crate::error::ServerError;
-
-        let builder = || {
-            descriptors
-                .iter()
-                .chain([&tonic_health::pb::FILE_DESCRIPTOR_SET])
-                .fold(tonic_reflection::server::Builder::configure(), |builder, encoded| {
-                    builder.register_encoded_file_descriptor_set(encoded)
-                })
-        };
-        let unreadable = |e: tonic_reflection::server::Error| ServerError::Descriptors(e.to_string());
-        let v1 = builder().build_v1().map_err(unreadable)?;
-        let v1alpha = builder().build_v1alpha().map_err(unreadable)?;
-        #[cfg(feature = "gzip")]
-        let (v1, v1alpha) = (v1.accept_compressed(Gzip), v1alpha.accept_compressed(Gzip));
-        Ok(self.with(v1).with(v1alpha))
+        self.reflecting_for(descriptors, |_| true, Arc::new(Vec::new))
     }
 
-    /// Adds nothing: server reflection needs the feature `reflection`.
+    /// Like [`reflecting`](Self::reflecting), but lists only the services that are served, and asks `others` about what
+    /// is not in the descriptors.
     ///
     /// # Errors
-    /// Never fails.
-    #[cfg(not(feature = "reflection"))]
-    pub fn reflecting(self, _: &[&[u8]]) -> Result<Self, Error> {
+    /// Fails if a descriptor set cannot be read.
+    #[doc(hidden)]
+    #[cfg_attr(not(feature = "reflection"), expect(unused, reason = "it adds nothing then"))]
+    pub fn reflecting_for(
+        mut self,
+        descriptors: &[&[u8]],
+        is_served: impl Fn(&str) -> bool,
+        others: Others,
+    ) -> Result<Self, Error> {
+        #[cfg(feature = "reflection")]
+        self.by_name.extend(
+            crate::reflection::services(descriptors, is_served, others)
+                .map_err(crate::error::ServerError::from)?,
+        );
         Ok(self)
     }
 

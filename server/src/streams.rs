@@ -47,6 +47,19 @@ const UNKNOWN_CALLER_STREAMS: u32 = 16;
 /// After twice the time, its connection is closed.
 const UNKNOWN_CALLER_AGE: Duration = Duration::from_secs(5);
 
+/// How much of a request may arrive before its handler reads it.
+const STREAM_WINDOW: u32 = 1 << 20;
+
+/// The same for a whole connection, at first. It grows with the number of calls, so that those whose handlers do not
+/// read leave room for the others: a proxy sends the calls of all its callers over one connection.
+const CONNECTION_WINDOW: u32 = 16 << 20;
+
+/// The largest window of HTTP/2.
+const MAX_WINDOW: u32 = (1 << 31) - 1;
+
+/// h2 closes a connection when this much memory may be in small frames that nobody has read: a million frames.
+const SMALL_FRAME_BYTES: usize = 256 << 20;
+
 /// An extension of a response. The client finishes its calls, and sends new ones over another connection.
 #[derive(Clone, Copy, Debug)]
 pub struct GoAway;
@@ -124,13 +137,17 @@ impl Streams {
         let limits = &self.limits;
         let io = BatchedWrites::new(io);
         let received = io.received();
-        let greeting = builder(limits).handshake(io);
+        let is_unknown = matches!(self.caller, Some(Caller::Unknown(_)));
+        let mut builder = builder(limits);
+        if !is_unknown {
+            builder.data_frame_budget(SMALL_FRAME_BYTES);
+        }
+        let greeting = builder.handshake(io);
         // The client has sent its part already.
         let Ok(greeted) = timeout(limits.handshake_timeout, greeting).await else { return Ok(()) };
         let mut connection = greeted?;
         let times = (limits.keepalive_interval, limits.keepalive_timeout);
         let silent = until_silent(connection.ping_pong(), times, &received, || true);
-        let is_unknown = matches!(self.caller, Some(Caller::Unknown(_)));
         let goaway = async {
             select! {
                 biased;
@@ -152,12 +169,13 @@ impl Streams {
         };
         // This task runs for each request and each reply. The set polls these two only when they are woken.
         let mut events = FuturesUnordered::from_iter([goaway.left_future(), close.right_future()]);
+        let mut window = CONNECTION_WINDOW;
         loop {
             select! {
                 // Polled first, so that a client that has just connected gets a GOAWAY when the server ends, and
                 // not only a closed connection.
                 biased;
-                ended = poll_fn(|cx| self.accept(&mut connection, &mut service, cx)) => return ended,
+                ended = poll_fn(|cx| self.accept(&mut connection, &mut window, &mut service, cx)) => return ended,
                 // A client that never stops sending uses up tokio's budget for each poll.
                 event = unconstrained(events.next()) => match event {
                     Some(ControlFlow::Continue(())) => connection.graceful_shutdown(),
@@ -188,6 +206,7 @@ impl Streams {
     fn accept<I, S>(
         self: &Arc<Self>,
         connection: &mut H2Connection<BatchedWrites<I>, Bytes>,
+        window: &mut u32,
         service: &mut S,
         cx: &mut Context<'_>,
     ) -> Poll<Result<(), h2::Error>>
@@ -202,6 +221,10 @@ impl Streams {
                 self.resets.abandoned(Instant::now());
             } else {
                 self.calls.spawn(self.answer(service, request, respond));
+                if self.calls.len() >= (*window / STREAM_WINDOW) as usize && *window < MAX_WINDOW {
+                    *window = window.saturating_mul(2).min(MAX_WINDOW);
+                    connection.set_target_window_size(*window);
+                }
             }
         }
         Poll::Ready(Ok(()))
@@ -283,8 +306,8 @@ fn builder(limits: &Limits) -> h2::server::Builder {
         .max_pending_accept_reset_streams(limits.pending_resets)
         .max_local_error_reset_streams(Some(limits.pending_resets))
         .max_header_list_size(limits.header_bytes)
-        .initial_window_size(1024 * 1024)
-        .initial_connection_window_size(16 * 1024 * 1024);
+        .initial_window_size(STREAM_WINDOW)
+        .initial_connection_window_size(CONNECTION_WINDOW);
     builder
 }
 

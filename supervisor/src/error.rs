@@ -314,7 +314,19 @@ pub(crate) const NAME: &str = "supervisor";
 pub(crate) struct StoreError(pub(crate) String);
 
 impl StoreError {
+    const OF_ROW: &str = "the database refuses a row: ";
+
     pub(crate) fn of(why: impl ToString) -> Self {
         Self(why.to_string())
+    }
+
+    /// The database works, but will never take this row.
+    #[cfg(feature = "postgres")]
+    pub(crate) fn of_row(why: &str) -> Self {
+        Self(format!("{}{why}", Self::OF_ROW))
+    }
+
+    pub(crate) fn is_of_row(&self) -> bool {
+        self.0.starts_with(Self::OF_ROW)
     }
 }

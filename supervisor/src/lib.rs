@@ -32,6 +32,7 @@ mod jobs;
 mod launcher;
 mod notify;
 mod operator;
+mod orphans;
 mod proxy;
 mod report;
 #[doc(hidden)]
@@ -42,6 +43,7 @@ mod term;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 mod transfer;
+mod waiting;
 
 #[doc(hidden)]
 pub use crate::deprecated::*;

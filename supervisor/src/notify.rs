@@ -15,7 +15,6 @@ use futures_util::{FutureExt as _, StreamExt as _, stream::FuturesUnordered};
 use serde_json::{Value as Json, json};
 use tokio::{
     fs,
-    process::Command,
     sync::watch,
     time::{Instant, sleep},
 };
@@ -171,7 +170,7 @@ pub(crate) async fn run(
             if let Some((program, args)) = entry.command.split_first()
                 && let Some(message) = recipient.step(&entry, &wrong, Instant::now(), now(&fleet))
             {
-                let mut command = Command::new(program);
+                let mut command = crate::launcher::command::detached(program);
                 command.args(args);
                 running.push(
                     run_to_end(command, format!("{message}\n"), entry.timeout).map(|ran| (entry.name, ran)),

@@ -4,6 +4,8 @@
 use std::{
     io::{self, IsTerminal as _},
     path::Path,
+    pin::pin,
+    sync::Arc,
 };
 
 use futures_util::{
@@ -12,8 +14,8 @@ use futures_util::{
 };
 use tokio::signal::unix::SignalKind;
 use wardkeep_node::{Node, NodeBuilder, signalled, telemetry::LogFormat};
-use wardkeep_proto::{Error, identity::Role, machine_name};
-use wardkeep_server::{panics, telemetry};
+use wardkeep_proto::{Error, identity::Role, machine_name, tls::Tls};
+use wardkeep_server::{panics, process_state::raise_file_limit, telemetry};
 use wardkeep_tls::{
     Credentials, authority::AuthorityFile, has_certificate, join_if_needed, joined_supervisor,
 };
@@ -26,8 +28,9 @@ use crate::{
         exit::{Exit, Failure},
         options::{DEFAULT_SUPERVISOR, Global},
     },
-    proxy,
+    orphans, proxy,
     supervisor::{SharedStore, Supervisor, SupervisorBuilder},
+    waiting,
 };
 
 #[doc(hidden)]
@@ -130,8 +133,11 @@ pub fn supervisor(args: ServeSupervisor, log_args: &LogArgs) -> LocalBoxFuture<'
             return Ok(());
         }
         let telemetry = log("wardkeep-supervisor", log_args)?;
-        let shutdown = shutdown_signal();
+        let (mut shutdown, _reaping) = (pin!(shutdown_signal()), orphans::reap());
+        raise_file_limit();
         let mut builder = Supervisor::builder().seed(u64::from(std::process::id()));
+        builder.notifies_systemd = true;
+        let listen = args.listen.or(file.listen);
         if let Some(path) = args.config {
             // The file is found again if the working directory changes.
             let read = std::path::absolute(&path).unwrap_or(path);
@@ -144,7 +150,21 @@ pub fn supervisor(args: ServeSupervisor, log_args: &LogArgs) -> LocalBoxFuture<'
             (AuthorityFile::of(&args.tls_dir), config::file::SUPERVISOR_ADDRESS.to_owned());
         if let Some(url) = args.store.store.or(file.store) {
             let password_file = args.store.store_password_file.or(file.store_password_file);
-            let mut store = SharedStore::open(&url, password_file.as_deref()).await?;
+            let mut store = SharedStore::at(&url, password_file.as_deref())?;
+            let meanwhile = || {
+                let own = Credentials::open(&args.tls_dir)
+                    .ok()
+                    .filter(|it| it.identity().role() == Role::Supervisor);
+                let own =
+                    own.filter(|_| !args.insecure && !file.insecure).map(|it| Arc::new(it) as Arc<dyn Tls>);
+                let default = if own.is_some() { all_addresses(&default) } else { default.clone() };
+                (listen.clone().unwrap_or(default), own)
+            };
+            tokio::select! {
+                biased;
+                () = &mut shutdown => return Ok(()),
+                ready = run_with_reload(waiting::for_store(&store, meanwhile), async || {}) => ready?,
+            }
             store = with(store, file.lease, SharedStore::lease);
             store = with(store, args.advertise.or(file.advertise), SharedStore::advertise);
             let secret_file = args.store.store_secret_file.or(file.store_secret_file);
@@ -175,8 +195,7 @@ pub fn supervisor(args: ServeSupervisor, log_args: &LogArgs) -> LocalBoxFuture<'
             Some(off) if off == "off" => builder,
             Some(address) => builder.http(address),
         };
-        let listen = args.listen.or(file.listen).unwrap_or(default);
-        let supervisor = builder.bind(&listen).await?;
+        let supervisor = builder.bind(&listen.unwrap_or(default)).await?;
         let reload = supervisor.reload();
         let result = run_with_reload(supervisor.run_until(shutdown), async || reload.notify_one()).await;
         drop(telemetry);
@@ -251,7 +270,7 @@ pub fn node(args: ServeNode, log_args: &LogArgs) -> LocalBoxFuture<'_, Result<()
             |host| all_addresses(&format!("{host}:7500")),
         );
         let name = name.or(certified).unwrap_or_else(|| machine_name().to_owned());
-        let mut builder = Node::builder(name).restartable().check_flag("--check");
+        let mut builder = Node::builder(name).restartable().check_flag("--check").notifies_systemd();
         let supervisors =
             args.supervisor.or(file.supervisor).or(joined).map(|text| addresses(&text, tls.is_some()));
         let supervisors = supervisors.transpose().map_err(|wrong| ServeError::Usage(wrong.message))?;
@@ -317,11 +336,14 @@ pub fn proxy(
             args.directory.or(global.supervisor).or(file.directory).map(|text| addresses(&text, joins));
         file.directory = directory.transpose().map_err(|wrong| ServeError::Usage(wrong.message))?;
         file.insecure |= args.insecure;
+        file.allow_credentials |= args.allow_credentials;
         let channel = proxy::check(&file).map_err(ServeError::Usage)?;
         if args.check {
             return Ok(());
         }
         let telemetry = log("wardkeep-proxy", log_args)?;
+        let _reaping = orphans::reap();
+        raise_file_limit();
         let tls = match &args.token_file {
             Some(token) => Some(join_if_needed(token, machine_name(), &tls_dir).await?),
             None => has_certificate(&tls_dir)

@@ -19,13 +19,13 @@ use wardkeep_server::{error_buffer::ErrorBuffer, peer::supervisor_connector};
 use wardkeep_tls::authority::{AuthorityFile, Secret};
 
 use crate::{
-    api::relay::{Role, why_no_leader},
+    api::relay::{Leader, Role, why_no_leader},
     config::file::{LEASE, LEASES},
     database::postgres::{
         authority::PostgresAuthority,
         driver::Address,
         lease::PostgresLease,
-        schema,
+        schema::{self, Unusable},
         transactions::{Postgres, User},
     },
     election::{Election, lease::Lease},
@@ -69,12 +69,23 @@ impl SharedStore {
     /// Fails if the URL is not valid, the database cannot be reached, or its tables are from a later version.
     pub fn open<'a>(url: &'a str, password_file: Option<&'a Path>) -> BoxFuture<'a, Result<Self, Error>> {
         Box::pin(async move {
-            let address =
-                Address::parse(url, password_file).map_err(|why| SupervisorError::BadStore(why.0))?;
-            let store = Self { address, lease: LEASE, advertise: None };
-            schema::migrate(&store.address).await.map_err(|why| store.unusable(why))?;
+            let store = Self::at(url, password_file)?;
+            store
+                .migrate()
+                .await
+                .map_err(|(Unusable::ForNow(why) | Unusable::ForGood(why))| store.unusable(why))?;
             Ok(store)
         })
+    }
+
+    /// Reads the URL, and does not connect.
+    pub(crate) fn at(url: &str, password_file: Option<&Path>) -> Result<Self, Error> {
+        let address = Address::parse(url, password_file).map_err(|why| SupervisorError::BadStore(why.0))?;
+        Ok(Self { address, lease: LEASE, advertise: None })
+    }
+
+    pub(crate) async fn migrate(&self) -> Result<(), Unusable> {
+        schema::migrate(&self.address).await
     }
 
     /// Sets how long a lease lasts, from 1 s to 10 min (default: 3 s). If the leader dies, another takes over after this
@@ -101,7 +112,7 @@ impl SharedStore {
         Ok(AuthorityFile::shared(dir, Box::new(row), secret_file.map(Secret::read).transpose()?))
     }
 
-    fn unusable(&self, why: StoreError) -> Error {
+    pub(crate) fn unusable(&self, why: StoreError) -> Error {
         SupervisorError::Store { store: self.address.to_string(), what: why.0 }.into()
     }
 
@@ -225,15 +236,11 @@ async fn follow(lasting: &Lasting, own: &str) -> Infallible {
 /// Connects to the leader, and keeps a copy of its directory for as long as it answers.
 async fn stand_by(lasting: &Lasting, leader: &str) -> Result<Infallible, Error> {
     // The address comes from the database. With TLS, only a certificate shows that a supervisor is there.
-    let connect = || -> Result<_, Error> {
-        Ok(match lasting.tls() {
-            Some(tls) => {
-                tls_endpoint(leader)?.connect_with_connector_lazy(connector(tls, Server::Supervisor))
-            }
-            None => node_endpoint(leader)?.connect_with_connector_lazy(supervisor_connector()),
-        })
+    let (endpoint, dial) = match lasting.tls() {
+        Some(tls) => (tls_endpoint(leader)?, connector(tls, Server::Supervisor)),
+        None => (node_endpoint(leader)?, supervisor_connector()),
     };
-    let channel = connect()?;
+    let channel = endpoint.connect_with_connector_lazy(dial.clone());
     let failed = |status: tonic::Status| Error::from_status(&status);
     // Only the leader answers a watch that is marked like this.
     let mut headers = http::HeaderMap::new();
@@ -244,7 +251,7 @@ async fn stand_by(lasting: &Lasting, leader: &str) -> Result<Infallible, Error> 
         DirectoryClient::new(Checked(channel.clone())).max_decoding_message_size(MAX_DIRECTORY_BYTES);
     let mut views = directory.watch(request).await.map_err(failed)?.into_inner();
     tracing::info!(leader, "this supervisor stands by");
-    lasting.set_role(Role::Follows([connect()?, channel.clone(), connect()?, connect()?].into()));
+    lasting.set_role(Role::Follows(Arc::new(Leader::new(endpoint, dial))));
     let copying = async {
         while let Some(view) = views.message().await.map_err(failed)? {
             lasting.view.send_replace(Arc::new(view));

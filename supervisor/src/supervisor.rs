@@ -19,35 +19,36 @@ use futures_util::{
 };
 use tokio::{
     net::TcpListener,
-    sync::{Notify, watch},
+    sync::{Notify, mpsc, oneshot, watch},
     task::JoinSet,
 };
 use tokio_util::sync::CancellationToken;
 use tonic::codec::CompressionEncoding::Gzip;
-use tonic_health::{ServingStatus, server::HealthReporter};
 use tower::service_fn;
 use wardkeep_proto::{
     Error, machine_name,
     supervisors::LEADERSHIP,
-    v1::{certificates_server::CertificatesServer, directory_server::DirectoryServer},
+    v1::{self, certificates_server::CertificatesServer, directory_server::DirectoryServer},
 };
 use wardkeep_server::{
     error_buffer::ErrorBuffer,
+    health::{Health, ServingStatus},
     http2::{self, Listener},
     peer::Peer,
     services::Services,
+    systemd,
 };
 use wardkeep_tls::authority::AuthorityFile;
 
 use crate::{
     api::{
         self, access, directory, metrics,
-        relay::{Relay, Role},
+        relay::{Relay, Role, why_no_leader},
     },
     certificates::Certificates,
     console, epoch,
     error::NAME,
-    fleet::fatal_requests,
+    fleet::{fatal_requests, messages::FleetMessage},
     history, http1,
     jobs::{self, Jobs},
     launcher::spec::check_shared,
@@ -267,16 +268,23 @@ impl<L: Listener> Supervisor<L> {
         }
 
         let certificates = lasting.certificates.clone().map(|it| it.follow(lasting.fleet.subscribe()));
-        let showing = show_role(health, lasting.role.subscribe());
+        let leadership = matches!(engine, Engine::Shared(_)).then(|| lasting.leadership.subscribe());
+        let showing = show_role(health.clone(), lasting.role.subscribe(), leadership);
+        let fleet = lasting.fleet.subscribe();
+        let notifying =
+            builder.notifies_systemd.then(|| systemd::report::<Infallible, _>("", || answers(&fleet)));
         let watching = async {
             let died = tokio::select! {
                 () = shutdown => None,
                 () = stop.cancelled() => None,
                 died = serving.join_next() => died,
                 never = showing => match never {},
+                Some(never) = OptionFuture::from(notifying) => match never {},
                 Some(never) = OptionFuture::from(certificates) => match never {},
             };
             tracing::info!("supervisor shutting down");
+            builder.notifies_systemd.then(systemd::stopping);
+            health.close();
             stop.cancel();
             while serving.join_next().await.is_some() {}
             died.map_or(Ok(()), |died| Err(task_failed(died)))
@@ -297,18 +305,39 @@ impl<L: Listener> Supervisor<L> {
     }
 }
 
-/// Tells those who choose between supervisors what this one does.
-async fn show_role(health: HealthReporter, mut role: watch::Receiver<Role>) -> Infallible {
+/// Tells those who choose between supervisors what this one does. One with a shared store, and so with a `leadership`, is
+/// not serving while it reaches no leader.
+async fn show_role(
+    health: Health,
+    mut role: watch::Receiver<Role>,
+    mut leadership: Option<watch::Receiver<v1::Leadership>>,
+) -> Infallible {
     loop {
         let status = match *role.borrow_and_update() {
             Role::Leads(_) => ServingStatus::Serving,
             Role::Follows(_) => ServingStatus::NotServing,
             Role::Waits => ServingStatus::Unknown,
         };
-        health.set_service_status(LEADERSHIP, status).await;
-        if role.changed().await.is_err() {
-            return std::future::pending().await;
+        let why = leadership
+            .as_mut()
+            .map(|seen| format!("no supervisor leads: {}", why_no_leader(&seen.borrow_and_update())));
+        health.set(LEADERSHIP, status);
+        health.set_problem(why.as_deref().filter(|_| status == ServingStatus::Unknown));
+        tokio::select! {
+            Ok(()) = role.changed() => {}
+            Some(Ok(())) = OptionFuture::from(leadership.as_mut().map(watch::Receiver::changed)) => {}
+            else => return std::future::pending().await,
         }
+    }
+}
+
+/// Completes when the task that makes the decisions has had a turn, or at once if this supervisor does not lead.
+async fn answers(fleet: &watch::Receiver<Option<mpsc::Sender<FleetMessage>>>) {
+    let (inbox, (answer, answered)) = (fleet.borrow().clone(), oneshot::channel());
+    if let Some(inbox) = inbox
+        && inbox.send(FleetMessage::Ping { answer }).await.is_ok()
+    {
+        let _ = answered.await;
     }
 }
 
@@ -333,15 +362,19 @@ fn local_uri(mut address: SocketAddr) -> String {
 }
 
 /// The gRPC services of the supervisor, and what sets its health.
-fn services(lasting: &Lasting, stop: &CancellationToken) -> Result<(HealthReporter, Relay), Error> {
-    let (reporter, health) = tonic_health::server::health_reporter();
+fn services(lasting: &Lasting, stop: &CancellationToken) -> Result<(Health, Relay), Error> {
+    let health = Health::default();
     let certificates =
         api::certificates::Api { certificates: lasting.certificates.clone(), stop: stop.clone() };
     let own = Services::new()
-        .with(health.accept_compressed(Gzip).max_decoding_message_size(http2::SMALL_REQUEST_BYTES))
+        .with(health.clone())
         .with(DirectoryServer::new(directory::Watch(lasting.view.subscribe())).accept_compressed(Gzip))
         .with(CertificatesServer::new(certificates))
-        .reflecting(&[wardkeep_proto::FILE_DESCRIPTOR_SET])?
+        .reflecting_for(
+            &[wardkeep_proto::FILE_DESCRIPTOR_SET],
+            |name| name != v1::replica_server::SERVICE_NAME,
+            Arc::new(Vec::new),
+        )?
         .recording(lasting.error_buffer.clone());
     let relay = Relay {
         own: Arc::new(own.into_service(NAME)),
@@ -349,5 +382,5 @@ fn services(lasting: &Lasting, stop: &CancellationToken) -> Result<(HealthReport
         leadership: lasting.leadership.subscribe(),
         error_buffer: lasting.error_buffer.clone(),
     };
-    Ok((reporter, relay))
+    Ok((health, relay))
 }

@@ -15,6 +15,7 @@ import build
 import fleet
 from lab import Failure, Lab, releases, wait_for
 from load import Load
+from postgres import Postgres
 
 NODES = ("n1", "n2", "n3")
 
@@ -155,6 +156,46 @@ def old_node(old: Path, new: Path) -> str:
         return "healed, operated and upgraded in place"
 
 
+def three_supervisors(old: Path, new: Path) -> str:
+    """Replaces supervisors that share a store one by one, the leader last. Afterwards their tables can be published."""
+    with Lab(new) as lab:
+        database, addresses = Postgres(lab), {f"s{number}": lab.address() for number in range(3)}
+        lab.env["WARDKEEP_SUPERVISOR"] = "http://" + ",".join(addresses.values())
+        lab.write("supervisor.toml", f'lease = "10s"\n{SUPERVISOR}')
+        line, jobs = f"serve supervisor --http-listen off --config supervisor.toml --store {database.url}", []
+
+        def start(name: str, binary: Path) -> None:
+            lab.write(f"{name}.log", "")
+            lab.serve(name, line, addresses[name], binary)
+            wait_for(f"{name} to lead or stand by", lambda: "this supervisor " in lab.read(f"{name}.log"))
+
+        def add_job_at_each() -> None:
+            for address in addresses.values():
+                wait_for(f"{address} to answer", lambda: lab.attempt(f"node ls --supervisor {address}").returncode == 0)  # noqa: B023
+                jobs.append(lab.run(f"job add a.B/C {{}} --supervisor {address}").strip())
+
+        for name in addresses:
+            start(name, old)
+        cluster = Cluster(lab, old, ("n1",), PLAIN)
+        cluster.start_nodes()
+        before, epoch = cluster.runs(), lab.json("status")["supervisor"]["epoch"]
+        # One that is not upgraded yet must be able to restart, too.
+        for name, binary in (("s2", new), ("s1", old), ("s1", new), ("s0", new)):
+            expect("the leader's epoch while it runs", lab.json("status")["supervisor"]["epoch"], epoch)
+            lab.stop(name)
+            start(name, binary)
+            add_job_at_each()
+        database.run("psql", "-Xq", "-d", database.url, "-c", "CREATE PUBLICATION everything FOR ALL TABLES")
+        for name in addresses:
+            lab.stop(name)
+            start(name, new)
+            add_job_at_each()
+        lab.await_wards({"n1/plain": "running"})
+        cluster.expect_same(before, "three supervisors")
+        expect("the jobs", sorted(lab.run("job ls -o name").split()), sorted(jobs))
+        return f"{len(jobs)} jobs"
+
+
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("binary", type=Path, help="the `wardkeep` to upgrade to")
@@ -167,6 +208,7 @@ def main() -> int:
     cases: dict[str, Callable[[], str]] = {
         f"from {last}, supervisor first": partial(under_load, last, old, new, supervisor_first=True),
         f"from {last}, nodes first": partial(under_load, last, old, new, supervisor_first=False),
+        f"from {last}, three supervisors": partial(three_supervisors, old, new),
     }
     cases |= {f"a node of {release}": partial(old_node, build.binary_of(release), new) for release in earlier}
     failed = 0

@@ -58,13 +58,37 @@ pub(crate) fn read(path: &Path) -> Result<String, TlsError> {
     fs::read_to_string(path).map_err(|why| TlsError::file(path, why))
 }
 
-/// Reads a file that only its owner may have access to.
-pub(crate) fn read_secret(path: &Path) -> Result<String, TlsError> {
-    if fs::metadata(path).is_ok_and(|file| file.mode() & 0o077 != 0) {
-        let why = format!("other users have access to this key; run `chmod 600 {}`", path.display());
+/// Set it to `1` to use a key that other users can read.
+const ALLOW_READABLE_KEY: &str = "WARDKEEP_ALLOW_READABLE_KEY";
+
+/// Reads a private key. Like PostgreSQL, it refuses one that other users have access to, unless it is root's and only its
+/// group may read it: Kubernetes mounts secrets like that. With `WARDKEEP_ALLOW_READABLE_KEY=1`, anyone may read it.
+///
+/// # Errors
+/// Fails if the key cannot be read, or is not private.
+pub fn read_secret(path: &Path) -> Result<String, TlsError> {
+    let may_be_read =
+        std::env::var_os(ALLOW_READABLE_KEY).is_some_and(|value| value == "1" || value == "true");
+    if let Some(file) =
+        fs::metadata(path).ok().filter(|file| !is_private(file.uid(), file.mode(), may_be_read))
+    {
+        let why = format!(
+            "other users have access to this key (mode {:04o}); run `chmod 600` on it, mount it as root's with mode \
+             0440, or set {ALLOW_READABLE_KEY}=1 if they can only read it",
+            file.mode() & 0o777
+        );
         return Err(TlsError::file(path, why));
     }
     read(path)
+}
+
+fn is_private(owner: u32, mode: u32, may_be_read: bool) -> bool {
+    let forbidden = match (may_be_read, owner) {
+        (true, _) => 0o022,
+        (false, 0) => 0o037,
+        (false, _) => 0o077,
+    };
+    mode & forbidden == 0
 }
 
 /// Reads everything but the key.
@@ -131,4 +155,20 @@ pub(crate) fn write(path: &Path, text: &str, mode: u32) -> Result<(), TlsError> 
         let _ = fs::remove_file(&new);
         TlsError::file(path, why)
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_roots_key_may_be_read_by_its_group_and_no_key_written_by_others() {
+        let accepted = |owner, may_be_read| {
+            [0o600, 0o440, 0o640, 0o644, 0o660, 0o666]
+                .map(|mode| u8::from(is_private(owner, mode, may_be_read)))
+        };
+        assert_eq!(accepted(1000, false), [1, 0, 0, 0, 0, 0]);
+        assert_eq!(accepted(0, false), [1, 1, 1, 0, 0, 0]);
+        assert_eq!(accepted(1000, true), [1, 1, 1, 1, 0, 0]);
+    }
 }

@@ -34,7 +34,7 @@ pub use crate::{
     certificate::{Details, utc},
     credentials::Credentials,
     error::TlsError,
-    files::{default_dir, has_certificate, joined_supervisor},
+    files::{default_dir, has_certificate, joined_supervisor, read_secret},
     join::{join, join_if_needed},
     token::Token,
     verify::HANDSHAKE_FAILED,

@@ -174,7 +174,7 @@ impl RunningAttempts {
         begun.attempt.record_end(&outcome, now);
         let (ending, answer) = match &outcome {
             AttemptOutcome::Good(_, bytes) if self.call.rules.equal > 1 => {
-                let known = self.answers.iter().position(|known| known == bytes);
+                let known = self.answers.iter().position(|known| self.call.is_same_answer(known, bytes));
                 if known.is_none() {
                     self.answers.push(bytes.clone());
                 }

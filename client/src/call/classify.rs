@@ -20,7 +20,7 @@ use wardkeep_proto::{
 use crate::{
     AttemptError, Cost,
     balance::InFlight,
-    call::{AttemptOutcome, PassThrough, Pushback, attempt::RunningAttempt, loss},
+    call::{AttemptOutcome, PassThrough, Pushback, attempt::RunningAttempt, decompress::Compression, loss},
     connection::{BAD_FLAG, NOT_ONE, Peer, end, is_timeout, unended},
     policy::{Reading, service_config},
 };
@@ -47,16 +47,20 @@ impl RunningAttempt {
         }
         let accepted = find_header(&call.template.parts.headers, &GRPC_ACCEPT_ENCODING);
         let accepted = accepted.and_then(|text| text.to_str().ok()).filter(|_| call.rules.equal == 1);
-        peer.check_head(&mut head, accepted)?;
-        let mut next = None;
+        let (mut next, limit) = (None, call.shared.settings.max_reply_bytes);
         if call.rules.tied.is_some() && peer.trusted && head.headers.remove(BEGAN).is_some() {
+            peer.check_head(&mut head, accepted)?;
             self.progress.begun.store(true, Relaxed);
             call.began.notify_one();
             next = Some(Box::pin(late_metadata(peer, &mut head.headers, &mut body)).await?);
-            peer.check_head(&mut head, accepted)?;
         }
+        if let Some(compression) = Compression::take_unwanted(&mut head.headers, accepted) {
+            let first = next.take_if(|frame| frame.is_data()).and_then(|frame| frame.into_data().ok());
+            body = compression.decode(&first.unwrap_or_default(), body, limit);
+        }
+        peer.check_head(&mut head, accepted)?;
         let mut framing = Framing::of(&head.headers);
-        let (mut read, mut size, limit) = (VecDeque::new(), 0, call.shared.settings.max_reply_bytes);
+        let (mut read, mut size) = (VecDeque::new(), 0);
         while !framing.bad_flag && (next.is_some() || !commits(call.method.plan.reading, &framing)) {
             if size > limit {
                 return Err(AttemptError::ReplyTooLarge { uri: peer.uri.clone(), limit }.into());
@@ -186,9 +190,8 @@ async fn late_metadata(
 /// Whether the reply has come far enough to be given to the caller before it has ended.
 fn commits(reading: Reading, seen: &Framing) -> bool {
     match reading {
-        Reading::Pass => true,
+        Reading::Pass | Reading::Headers => true,
         Reading::Whole => false,
-        Reading::FirstMessage => seen.complete > 0,
         Reading::Unknown => seen.begun > 1,
     }
 }

@@ -8,6 +8,7 @@ pub(crate) mod attempts;
 pub(crate) mod cancel;
 pub(crate) mod channel_state;
 pub(crate) mod classify;
+mod decompress;
 pub(crate) mod identify;
 pub(crate) mod latency;
 pub(crate) mod outcome;

@@ -1,6 +1,10 @@
 //! The outcome of an attempt, and what all attempts of a call share.
 
-use std::{error::Error as StdError, sync::Arc, time::Duration};
+use std::{
+    error::Error as StdError,
+    sync::{Arc, PoisonError},
+    time::Duration,
+};
 
 use bytes::Bytes;
 use http::Response;
@@ -11,6 +15,7 @@ use wardkeep_proto::error::Code;
 use wardkeep_proto::{
     Error,
     context::RequestContext,
+    framing::messages,
     headers::{GRPC_STATUS, REFUSED},
 };
 
@@ -38,6 +43,18 @@ pub(crate) struct Call {
     pub(crate) allowed: Duration,
     /// Notified when a member says that it has begun the work.
     pub(crate) began: Notify,
+}
+
+impl Call {
+    /// Whether the bodies of two replies have equal messages.
+    pub(crate) fn is_same_answer(&self, one: &[u8], other: &[u8]) -> bool {
+        if one == other {
+            return true;
+        }
+        let types = self.shared.methods.read().unwrap_or_else(PoisonError::into_inner).declared.types.clone();
+        let is_same = |(one, other)| types.differences(&self.method.path, one, other).is_empty();
+        messages(one).count() == messages(other).count() && messages(one).zip(messages(other)).all(is_same)
+    }
 }
 
 /// What cancelled attempts are compared with, to see whether their members are to blame.

@@ -79,8 +79,7 @@ impl Peer {
             return Err(AttemptError::NotGrpc { uri: uri(), status: head.status });
         }
         let encoding = encoding(&head.headers).map(|text| text.to_str().unwrap_or_default());
-        let wanted = |encoding| accepted.unwrap_or_default().split(',').any(|a| a.trim() == encoding);
-        if encoding.is_some_and(|encoding| !wanted(encoding)) {
+        if encoding.is_some_and(|encoding| !accepts(accepted, encoding)) {
             return Err(self.malformed("its grpc-encoding is not one that the request accepts"));
         }
         if TRAILERS_ONLY.iter().any(|key| find_header(&head.headers, key).is_some()) {
@@ -106,6 +105,11 @@ impl Peer {
             "the connection to an untrusted server failed: {}", chain(error));
         "see the log of the calling process".to_owned()
     }
+}
+
+/// Whether a request's `grpc-accept-encoding` names this encoding.
+pub(crate) fn accepts(accepted: Option<&str>, encoding: &str) -> bool {
+    accepted.unwrap_or_default().split(',').any(|name| name.trim() == encoding)
 }
 
 // What `malformed` says of a reply.

@@ -3,10 +3,11 @@
 
 use std::{
     collections::{BTreeSet, HashMap, HashSet},
+    sync::Arc,
     time::Duration,
 };
 
-use wardkeep_proto::descriptors;
+use wardkeep_proto::{descriptors, fields::Types};
 
 use crate::{
     Codes, ConfigError, SentOnce,
@@ -20,8 +21,8 @@ pub(crate) enum Reading {
     Pass,
     /// To its trailers. For unary methods.
     Whole,
-    /// To the end of its first message. For server-streaming methods.
-    FirstMessage,
+    /// To the end of its headers, as in gRFC A6. For server-streaming methods, whose first message may never come.
+    Headers,
     /// To its trailers, or to the start of a second message. For methods that are not in the descriptors.
     Unknown,
 }
@@ -65,6 +66,8 @@ impl Plan {
 pub(crate) struct Methods {
     /// From the descriptors: which methods stream, and which are idempotent.
     pub(crate) shapes: descriptors::Methods,
+    /// From the descriptors, for a quorum: the fields of the replies.
+    pub(crate) types: Arc<Types>,
     /// Methods with a policy of their own.
     pub(crate) policies: HashMap<String, ReplicationPolicy>,
     /// Methods that were declared idempotent.
@@ -79,7 +82,8 @@ pub(crate) struct Methods {
 impl Methods {
     /// Adds the methods of an encoded `FileDescriptorSet`.
     pub(crate) fn read(&mut self, descriptors: &[u8]) -> Result<(), ConfigError> {
-        self.shapes.add(descriptors).map_err(ConfigError::Descriptors)
+        self.shapes.add(descriptors).map_err(ConfigError::Descriptors)?;
+        Arc::make_mut(&mut self.types).add(descriptors).map_err(ConfigError::Descriptors)
     }
 
     /// Checks the policies that were set in code, and the methods that were named: the paths must be
@@ -161,7 +165,7 @@ impl Methods {
         let once = |why| Plan { unary, timeout: wider.timeout, ..Plan::once(why) };
         let reading = match shape {
             Some(shape) if shape.client_streaming => return once(SentOnce::ClientStreaming),
-            Some(shape) if shape.server_streaming => Reading::FirstMessage,
+            Some(shape) if shape.server_streaming => Reading::Headers,
             Some(_) => Reading::Whole,
             None => Reading::Unknown,
         };
@@ -211,7 +215,7 @@ mod tests {
         assert!(unary.repeatable() && unary.unary);
         assert_eq!((unary.policy, unary.reading), (ReplicationPolicy::All(2), Reading::Whole));
         let stream = methods.plan("/wardkeep.v1.Directory/Watch");
-        assert_eq!(stream.reading, Reading::FirstMessage);
+        assert_eq!(stream.reading, Reading::Headers);
         assert_eq!(methods.plan(UNSAFE), unsafe_unary());
     }
 

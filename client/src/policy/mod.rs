@@ -55,7 +55,8 @@ pub enum ReplicationPolicy {
         /// The most copies, including the first. Withdrawn copies do not count.
         max_attempts: u32,
     },
-    /// Sends `of` copies at once. The reply is the one that `equal` members give, byte for byte.
+    /// Sends `of` copies at once. The reply is the one that `equal` members give. Replies are compared by their fields
+    /// if the descriptors have their type, and otherwise byte for byte.
     ///
     /// Replies are read to their end before they are compared, also those of server-streaming methods. If too
     /// few are equal, the call fails with `NO_QUORUM`.

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use crate::{
     Codes, SentOnce,
-    policy::{HedgeDelay, LoadLevel, Plan, ReplicationPolicy},
+    policy::{HedgeDelay, LoadLevel, Plan, Reading, ReplicationPolicy},
 };
 
 /// The delay with which [`ReplicationPolicy::All`] hedges while the members are busy.
@@ -15,6 +15,8 @@ const ALL_HEDGE_DELAY: HedgeDelay = HedgeDelay::Percentile(95.0);
 /// Once a tied copy has begun, the next is sent only if it takes longer than this percentile of the method's
 /// attempts.
 const TIED_PERCENTILE: f64 = 99.0;
+/// A stream whose headers usually take longer is a subscription: it is silent until something happens.
+const PROMPT: Duration = Duration::from_secs(1);
 
 /// Why a call is sent once; `None` if it may get copies.
 pub(crate) fn sent_once(plan: &Plan, rules: &Rules) -> Option<SentOnce> {
@@ -59,6 +61,12 @@ pub(crate) fn of(
         ReplicationPolicy::All(_) => {
             let delay = Some(delay(ALL_HEDGE_DELAY));
             Rules { first: 1, targets: first, delay, eager: true, ..repeatable }
+        }
+        // A copy of a subscription would stay open beside the first.
+        ReplicationPolicy::Hedged { delay: HedgeDelay::Percentile(p), .. }
+            if plan.reading == Reading::Headers && percentile(p).is_none_or(|usual| usual > PROMPT) =>
+        {
+            Rules { eager: true, ..repeatable }
         }
         ReplicationPolicy::Hedged { delay: after, .. } => {
             Rules { delay: Some(sparing(after)), eager: true, ..repeatable }

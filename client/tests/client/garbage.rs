@@ -50,7 +50,7 @@ enum Way {
     Unary,
     /// Unary, and known not to be idempotent. The reply is passed on as it arrives.
     Once,
-    /// Server-streaming, and known to be idempotent. The reply is passed on from its first message.
+    /// Server-streaming, and known to be idempotent. The reply is passed on from its headers.
     Stream,
     /// Unary, and not in the descriptors. The reply is passed on as it arrives.
     Unknown,
@@ -243,8 +243,6 @@ fn garbled() -> Vec<(&'static str, Pairs)> {
         ("details padded in vain", plus(bare(b"5", message), DETAILS, b"AAAA=")),
         ("details joined by a comma", plus(bare(b"5", message), DETAILS, b"AAAA,AAAA")),
         ("details twice", plus(with_details(vec![any(&theirs())]), DETAILS, b"AAAA")),
-        ("a message that is not UTF-8", bare(b"5", b"SECRET caf\xe9")),
-        ("a message that is not UTF-8 once decoded", bare(b"5", b"SECRET%ff%fe")),
         ("two messages", plus(bare(b"5", message), "grpc-message", message)),
         ("code 99", bare(b"99", message)),
         ("code -1", bare(b"-1", message)),

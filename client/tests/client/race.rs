@@ -456,7 +456,7 @@ async fn a_call_that_may_not_be_repeated_moves_on_from_an_unreachable_member() {
 }
 
 #[tokio::test]
-async fn a_stream_wins_at_its_first_message_and_is_then_passed_on() {
+async fn a_stream_wins_with_its_headers_and_is_then_passed_on() {
     let event = |n| Frame::data(framed(&Event { sequence: n, ..Default::default() }));
     let (slow, begun, dropped) = Puppet::hanging().await;
     let (feed, rest) = mpsc::channel(4);

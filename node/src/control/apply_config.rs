@@ -50,11 +50,11 @@ impl ControlLoop {
     }
 
     /// Applies the file that was read, or answers what it would change.
-    pub(crate) async fn apply(&mut self, asked: ConfigRead) {
+    pub(crate) fn apply(&mut self, asked: ConfigRead) {
         let ConfigRead { command, dry_run, read } = asked;
         let made = match read {
             Ok(now) if dry_run => self.preview(command, &now),
-            Ok(now) => self.apply_changes(command, now).await,
+            Ok(now) => self.apply_changes(command, now),
             Err(what) => Err(NodeError::Unfit(what).into()),
         };
         if let Err(error) = made {
@@ -122,7 +122,7 @@ impl ControlLoop {
 
     /// Makes all changes except removals. [`Self::continue_applying`] removes wards and then answers the
     /// command.
-    async fn apply_changes(&mut self, command: u64, after: NodeConfig) -> Result<(), Error> {
+    fn apply_changes(&mut self, command: u64, after: NodeConfig) -> Result<(), Error> {
         let changes = self.changes_to(&after);
         if let Some(why) = config_diff::refusal(&changes) {
             return Err(NodeError::Unfit(why).into());
@@ -137,13 +137,13 @@ impl ControlLoop {
         for ward in &after.wards {
             let name = ward.name().to_owned();
             if added.contains(&ward.name()) {
-                self.add_ward(ward.clone()).await?;
+                self.add_ward(ward.clone())?;
             } else if changed.contains(&ward.name())
                 && let Some(slot) = self.setup.host.slot(&name)
             {
                 let before = self.setup.host.services(slot).to_vec();
                 self.setup.host.describe(slot, ward.clone(), self.setup.routes.route(ward)?, restarts(&name));
-                self.reroute(slot, &before).await?;
+                self.reroute(slot, &before)?;
                 self.announce_ward(slot);
             }
         }

@@ -12,7 +12,7 @@ use crate::{control::ControlLoop, error::NodeError, ward::NextTry};
 impl ControlLoop {
     /// Carries out a command. Refuses it if it comes from an old epoch, or from a supervisor that has not
     /// welcomed the node.
-    pub(crate) async fn handle_command(&mut self, command: v1::Command) {
+    pub(crate) fn handle_command(&mut self, command: v1::Command) {
         let span = tracing::info_span!("node.command", node = %self.name(), reason = %command.reason, id = command.id);
         if !command.traceparent.is_empty() {
             trace::follow_parent(&span, &command.traceparent);
@@ -29,7 +29,7 @@ impl ControlLoop {
             });
             #[cfg(any(test, feature = "testing"))]
             self.setup.hooks.obeyed(command.epoch);
-            self.execute(id, command.kind).await
+            self.execute(id, command.kind)
         };
         if let Some(outcome) = outcome {
             span.in_scope(|| self.answer_command(id, outcome));
@@ -49,7 +49,7 @@ impl ControlLoop {
     }
 
     /// Returns `None` if the command is answered later.
-    async fn execute(&mut self, id: u64, kind: Option<v1::command::Kind>) -> Option<Result<(), Error>> {
+    fn execute(&mut self, id: u64, kind: Option<v1::command::Kind>) -> Option<Result<(), Error>> {
         use v1::command::Kind;
         let host = &mut self.setup.host;
         Some(match kind {
@@ -74,7 +74,7 @@ impl ControlLoop {
                 held
             }
             Some(Kind::Drain(drain)) => {
-                self.drain(drain.on).await;
+                self.drain(drain.on);
                 Ok(())
             }
             Some(Kind::ApplyConfig(apply)) => self.begin_apply(id, apply.dry_run),

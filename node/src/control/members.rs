@@ -5,7 +5,6 @@
 
 use std::sync::Arc;
 
-use tokio::time::timeout;
 use wardkeep_proto::{
     Error,
     v1::{self, node_message::Kind as Up},
@@ -14,7 +13,7 @@ use wardkeep_server::wire;
 use wardkeep_steward::{Event, GroupSpec, WardId};
 
 use crate::{
-    control::{Answer, ControlLoop, HEALTH_TIMEOUT},
+    control::{Answer, ControlLoop},
     error::NodeError,
     serving::Offer,
     ward::{Ward, rules},
@@ -31,15 +30,15 @@ pub(crate) fn check_ward(ward: &Ward) -> Result<(), String> {
 
 impl ControlLoop {
     /// Adds a single ward, if it fits into the start order. `config apply` checks the order of its whole file instead.
-    pub(crate) async fn add_in_order(&mut self, ward: Ward) -> Result<(), Error> {
+    pub(crate) fn add_in_order(&mut self, ward: Ward) -> Result<(), Error> {
         if !ward.rules.after.is_empty() {
             self.check_order(std::slice::from_ref(&ward), &[], &self.setup.leadership.groups)?;
         }
-        self.add_ward(ward).await
+        self.add_ward(ward)
     }
 
     /// Adds a ward and tells the steward in charge, which starts it.
-    pub(crate) async fn add_ward(&mut self, ward: Ward) -> Result<(), Error> {
+    pub(crate) fn add_ward(&mut self, ward: Ward) -> Result<(), Error> {
         self.check(&ward)?;
         let (serves, route) = (ward.answers_calls(), self.setup.routes.route(&ward)?);
         let slot = self.setup.host.add(ward, route);
@@ -47,7 +46,7 @@ impl ControlLoop {
             self.setup.host.forget(slot);
             return Err(error);
         }
-        self.show_health(slot, v1::WardState::Stopped).await;
+        self.show_health(slot, v1::WardState::Stopped);
         self.announce_ward(slot);
         Ok(())
     }
@@ -94,9 +93,9 @@ impl ControlLoop {
     }
 
     /// Leads calls to the services that a program has turned out to offer.
-    pub(crate) async fn offer(&mut self, slot: u32, offer: Arc<Offer>) {
+    pub(crate) fn offer(&mut self, slot: u32, offer: Arc<Offer>) {
         let Some(before) = self.setup.host.replace_offer(slot, offer.clone()) else { return };
-        let routed = if offer == before { Ok(()) } else { self.reroute(slot, &before.services).await };
+        let routed = if offer == before { Ok(()) } else { self.reroute(slot, &before.services) };
         if routed.is_err() {
             self.setup.host.replace_offer(slot, before);
         } else if offer.services != before.services || offer.methods != before.methods {
@@ -112,7 +111,7 @@ impl ControlLoop {
 
     /// Updates the routes after a ward's services have changed. Those that it had `before`, and has no more, lose their
     /// health status.
-    pub(crate) async fn reroute(&mut self, slot: u32, before: &[String]) -> Result<(), Error> {
+    pub(crate) fn reroute(&mut self, slot: u32, before: &[String]) -> Result<(), Error> {
         self.setup.routes.lead_to(self.setup.host.routes())?;
         // Another ward may have waited for one of these services.
         let host = &mut self.setup.host;
@@ -122,8 +121,7 @@ impl ControlLoop {
         );
         for service in before {
             if !self.setup.host.services(slot).contains(service) {
-                // With a timeout, as in `set_health`: the lock of the health service may never become free.
-                let _ = timeout(HEALTH_TIMEOUT, self.setup.health.clear_service_status(service)).await;
+                self.setup.health.remove(service);
             }
         }
         Ok(())
@@ -157,12 +155,12 @@ impl ControlLoop {
     }
 
     /// Forgets removed wards that have ended. Returns whether there were any.
-    pub(crate) async fn finish_removals(&mut self) -> bool {
+    pub(crate) fn finish_removals(&mut self) -> bool {
         let departed = self.setup.host.departed();
         for slot in &departed {
             let Some(ward) = self.setup.host.forget(*slot) else { continue };
             if ward.answers_calls()
-                && let Err(error) = self.reroute(*slot, ward.services()).await
+                && let Err(error) = self.reroute(*slot, ward.services())
             {
                 tracing::warn!(node = %self.name(), %error, "cannot update the routes after the removal of a ward");
             }

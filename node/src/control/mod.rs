@@ -42,13 +42,12 @@ use tokio::{
     task::JoinSet,
     time::{Instant, Interval, MissedTickBehavior, timeout},
 };
-use tonic_health::ServingStatus;
 use uuid::Uuid;
 use wardkeep_proto::{
     Error,
     v1::{self, node_message::Kind as Up, steward_message::Kind as Down},
 };
-use wardkeep_server::wire;
+use wardkeep_server::{systemd::Systemd, wire};
 use wardkeep_steward::{Event, WardId};
 
 use crate::{reexec::Handover, ward::Ward};
@@ -65,9 +64,6 @@ const SERVER_STOP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long the node waits for its own tasks to end, after everything else has ended.
 const OWN_TASKS_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// How long an update of the gRPC health service may take.
-const HEALTH_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// How long a leaving node waits for the supervisor to confirm its goodbye.
 const GOODBYE_TIMEOUT: Duration = Duration::from_millis(500);
@@ -88,6 +84,7 @@ pub(crate) async fn run(setup: Box<Setup>) -> Result<(), Error> {
         report_sequence: 0,
         report_interval: OWN_REPORT_INTERVAL,
         next_report: Duration::ZERO,
+        next_pulse: Duration::ZERO,
         pending_actions: Vec::new(),
         maintenance: Maintenance::default(),
         output_requests: OutputRequests::default(),
@@ -116,7 +113,7 @@ impl ControlLoop {
         let shutdown = self.setup.shutdown.clone();
         let mut is_answered = false;
         if self.setup.draining.load(Relaxed) {
-            self.drain(true).await;
+            self.drain(true);
         }
         if let Some(supervisor) = self.setup.supervisor.clone() {
             // Before any ward starts: two nodes with the same name would both run the same wards.
@@ -143,16 +140,17 @@ impl ControlLoop {
         } else {
             self.take_over();
         }
-        self.settle().await;
+        self.settle();
+        self.setup.systemd.iter().for_each(|systemd| systemd.ready(""));
         let mut sweep = sweep_timer();
         // `None` for a shutdown.
         let restart = loop {
             tokio::select! {
                 () = shutdown.cancelled() => break None,
-                Some(request) = self.setup.owner_requests.recv() => self.on_request(request).await,
-                Some(event) = self.session_events.recv() => self.on_event(event).await,
+                Some(request) = self.setup.owner_requests.recv() => self.on_request(request),
+                Some(event) = self.session_events.recv() => self.on_event(event),
                 noticed = self.setup.host.noticed() => self.setup.host.settle(noticed),
-                Some(Ok(asked)) = self.config_reads.join_next() => self.apply(asked).await,
+                Some(Ok(asked)) = self.config_reads.join_next() => self.apply(asked),
                 Some(Ok(tried)) = self.restart_checks.join_next() => {
                     if let Some(restart) = self.finish_restart_check(tried) {
                         break Some(restart);
@@ -160,11 +158,12 @@ impl ControlLoop {
                 }
                 _ = sweep.tick() => self.sweep(),
             }
-            self.settle().await;
+            self.settle();
         };
         let draining = restart.is_some_and(|it| it.keep_drain) && self.setup.draining.load(Relaxed);
         let grace =
             restart.map(|it| wire::to_duration(it.drain_timeout).unwrap_or_else(|| self.time_to_stop()));
+        self.setup.systemd.iter().filter(|_| grace.is_none()).for_each(Systemd::stopping);
         let cut_off = self.leave(grace).await;
         // A shutdown that was requested in the meantime takes precedence over the restart.
         if grace.is_none() || shutdown.is_cancelled() {
@@ -181,14 +180,14 @@ impl ControlLoop {
         &self.setup.info.name
     }
 
-    async fn on_request(&mut self, request: OwnerRequest) {
+    fn on_request(&mut self, request: OwnerRequest) {
         match request {
             OwnerRequest::Drain(on, answer) => {
-                self.drain(on).await;
+                self.drain(on);
                 let _ = answer.send(Ok(()));
             }
             OwnerRequest::Add(ward, answer) => {
-                let _ = answer.send(self.add_in_order(*ward).await);
+                let _ = answer.send(self.add_in_order(*ward));
             }
             OwnerRequest::Remove(ward, answer) => self.remove(&ward, answer),
             OwnerRequest::Reload => self.reload(),
@@ -197,7 +196,7 @@ impl ControlLoop {
         }
     }
 
-    async fn on_event(&mut self, event: SessionEvent) {
+    fn on_event(&mut self, event: SessionEvent) {
         match event {
             SessionEvent::Connected(link) => {
                 self.link = Some(link);
@@ -219,7 +218,7 @@ impl ControlLoop {
             }
             SessionEvent::Down(message) => match message.kind {
                 Some(Down::Welcome(welcome)) => self.welcome(&welcome),
-                Some(Down::Command(command)) => self.handle_command(command).await,
+                Some(Down::Command(command)) => self.handle_command(command),
                 Some(Down::ReadOutput(asked)) => self.output_requests.add(asked, self.now()),
                 Some(Down::FindAttempts(v1::FindAttempts { id, call_ids })) => {
                     self.send(Up::Attempts(v1::FoundAttempts {
@@ -291,6 +290,12 @@ impl ControlLoop {
         wardkeep_proto::error::tell_kept_back(Instant::now());
         let active_time = self.setup.runtime.sweep(now);
         self.setup.host.sweep(active_time);
+        if let Some(systemd @ Systemd { interval: Some(interval), .. }) = &self.setup.systemd
+            && now >= self.next_pulse
+        {
+            self.next_pulse = now + *interval;
+            systemd.pulse();
+        }
         // What is measured between Hello and Welcome would reach nobody, and is not measured again if nothing
         // changes.
         if (self.welcomed || self.link.is_none())
@@ -322,37 +327,24 @@ impl ControlLoop {
         }
     }
 
-    /// Updates the gRPC health service. That service runs on the runtime of the wards. If the runtime is
-    /// blocked, it may hold the lock of the health service forever, so the control loop must not wait for it
-    /// without a timeout.
-    async fn set_health(&self, service: &str, status: ServingStatus) {
-        if timeout(HEALTH_TIMEOUT, self.setup.health.set_service_status(service, status)).await.is_err() {
-            tracing::warn!(node = %self.name(), service, "cannot update the gRPC health: its lock is held");
-        }
-    }
-
-    async fn show_health(&self, slot: u32, state: v1::WardState) {
+    fn show_health(&self, slot: u32, state: v1::WardState) {
         let copies = self.setup.host.at(slot).and_then(|hosted| hosted.copies());
         let is_up = copies.map_or(state == v1::WardState::Running, |copies| copies.ready > 0);
-        let serving = serving(is_up && !self.setup.draining.load(Relaxed));
+        let is_serving = is_up && !self.setup.draining.load(Relaxed);
         for service in self.setup.host.services(slot) {
-            self.set_health(service, serving).await;
+            self.setup.health.set_serving(service, is_serving);
         }
     }
 
-    async fn drain(&mut self, on: bool) {
+    fn drain(&mut self, on: bool) {
         self.setup.draining.store(on, Relaxed);
-        self.set_health("", serving(!on)).await;
+        self.setup.health.set_problem(on.then_some("the node is drained or stopping"));
         for slot in self.setup.host.slots() {
             if let Some(hosted) = self.setup.host.at(slot) {
-                self.show_health(slot, wire::state(hosted.phase)).await;
+                self.show_health(slot, wire::state(hosted.phase));
             }
         }
         self.send(Up::DrainChange(v1::DrainChange { draining: on }));
         self.publish();
     }
-}
-
-fn serving(yes: bool) -> ServingStatus {
-    if yes { ServingStatus::Serving } else { ServingStatus::NotServing }
 }

@@ -49,10 +49,10 @@ impl ControlLoop {
     }
 
     /// Reports a change of one ward to the steward in charge, and updates its gRPC health.
-    pub(crate) async fn report_change(&mut self, change: v1::WardChange) {
+    pub(crate) fn report_change(&mut self, change: v1::WardChange) {
         let slot = change.slot;
         let Some(ward) = self.setup.host.name(slot) else { return };
-        self.show_health(slot, change.state()).await;
+        self.show_health(slot, change.state());
         if self.setup.host.is_leaving(slot) {
             return;
         }

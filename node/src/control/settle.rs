@@ -15,15 +15,15 @@ impl ControlLoop {
     /// Reports all changes to the steward in charge and carries out what the node's own steward decides,
     /// until there is nothing left to do. Starts and stops come first. Writing logs and the history comes
     /// after them.
-    pub(crate) async fn settle(&mut self) {
+    pub(crate) fn settle(&mut self) {
         for (slot, offer) in std::mem::take(&mut self.setup.host.offers) {
-            self.offer(slot, offer).await;
+            self.offer(slot, offer);
         }
         let mut touched = false;
         loop {
             for change in std::mem::take(&mut self.setup.host.changes) {
                 touched = true;
-                self.report_change(change).await;
+                self.report_change(change);
             }
             let actions = std::mem::take(&mut self.pending_actions);
             let quiet = actions.is_empty();
@@ -54,7 +54,7 @@ impl ControlLoop {
                 break;
             }
         }
-        touched |= self.finish_removals().await;
+        touched |= self.finish_removals();
         self.continue_applying();
         self.continue_rolling_restart();
         for output in self.output_requests.take_answers(&self.setup.host, self.now()) {

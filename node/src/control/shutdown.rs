@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until, timeout};
 use wardkeep_proto::v1::{self, node_message::Kind as Up, steward_message::Kind as Down};
-use wardkeep_server::wire::EXTRA_STOP_TIME;
+use wardkeep_server::{systemd::Systemd, wire::EXTRA_STOP_TIME};
 
 use crate::control::{ControlLoop, GOODBYE_TIMEOUT, SERVER_STOP_TIMEOUT, SessionEvent, sweep_timer};
 
@@ -18,7 +18,7 @@ impl ControlLoop {
     /// reverse order and ends the server. Before a restart in place, `grace` is the time for all wards
     /// together. Returns the wards that had not finished when the time was over.
     pub(crate) async fn leave(&mut self, grace: Option<Duration>) -> Vec<String> {
-        self.drain(true).await;
+        self.drain(true);
         self.setup.ending.leave();
         self.setup.leadership.resign();
         // The wards share one budget: each gets what is left of it. If the node shuts down for good, a ward
@@ -51,9 +51,9 @@ impl ControlLoop {
                     noticed = self.setup.host.noticed() => self.setup.host.settle(noticed),
                     // The supervisor still gets reports and answers.
                     _ = sweep.tick() => self.sweep(),
-                    Some(event) = self.session_events.recv() => self.on_event_while_leaving(event).await,
+                    Some(event) = self.session_events.recv() => self.on_event_while_leaving(event),
                 }
-                self.settle().await;
+                self.settle();
                 is_busy = if is_over() { is_busy } else { self.setup.host.is_busy(slot) };
             }
             if let Some(ward) = self.setup.host.name(slot).filter(|_| is_busy && is_over()) {
@@ -62,6 +62,8 @@ impl ControlLoop {
             }
         }
         let left = by.map_or(patience, |by| by.saturating_duration_since(Instant::now()));
+        // No sweep feeds the watchdog from here on.
+        self.setup.systemd.iter().for_each(Systemd::pulse);
         let _ = timeout(left, self.setup.host.close_pools()).await;
         // The last snapshot does not wait.
         self.setup.snapshots.next = Instant::now();
@@ -69,6 +71,7 @@ impl ControlLoop {
         // All programs have ended. The guard must end, too, or the next image of this process would inherit
         // it as a zombie.
         self.setup.host.home.guard.dismiss().await;
+        self.setup.health.close();
         self.setup.ending.stop();
         let _ = timeout(SERVER_STOP_TIMEOUT, self.setup.server.join_next()).await;
         self.setup.host.home.fatal_requests.close();
@@ -86,7 +89,7 @@ impl ControlLoop {
 
     /// Handles events of the session while the node shuts down. Commands are refused, and output can still be
     /// read.
-    async fn on_event_while_leaving(&mut self, event: SessionEvent) {
+    fn on_event_while_leaving(&mut self, event: SessionEvent) {
         match &event {
             SessionEvent::Down(message) => match message.kind {
                 Some(Down::Command(_)) => self.welcomed = false,
@@ -97,6 +100,6 @@ impl ControlLoop {
             SessionEvent::Lost(_) => self.session.abort_all(),
             SessionEvent::Connected(_) => return,
         }
-        self.on_event(event).await;
+        self.on_event(event);
     }
 }

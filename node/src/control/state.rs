@@ -12,9 +12,8 @@ use tokio::{
     time::Instant,
 };
 use tokio_util::sync::CancellationToken;
-use tonic_health::server::HealthReporter;
 use wardkeep_proto::{Error, v1};
-use wardkeep_server::{error_buffer::ErrorBuffer, http2::Ending};
+use wardkeep_server::{error_buffer::ErrorBuffer, health::Health, http2::Ending, systemd::Systemd};
 use wardkeep_steward::Action;
 
 use crate::{
@@ -113,7 +112,8 @@ pub(crate) struct Setup {
     pub(crate) leadership: Leadership,
     pub(crate) supervisor: Option<session::Supervisor>,
     pub(crate) draining: Arc<AtomicBool>,
-    pub(crate) health: HealthReporter,
+    pub(crate) health: Health,
+    pub(crate) systemd: Option<Systemd>,
     pub(crate) snapshots: Snapshots,
     pub(crate) owner_requests: mpsc::Receiver<OwnerRequest>,
     pub(crate) runtime: RuntimeWatch,
@@ -149,6 +149,8 @@ pub(crate) struct ControlLoop {
     pub(crate) report_sequence: u64,
     pub(crate) report_interval: Duration,
     pub(crate) next_report: Duration,
+    /// When systemd's watchdog is fed next.
+    pub(crate) next_pulse: Duration,
     /// Actions of the node's own steward that have not been carried out yet.
     pub(crate) pending_actions: Vec<Action>,
     pub(crate) maintenance: Maintenance,

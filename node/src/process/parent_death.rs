@@ -1,11 +1,8 @@
-//! Settings of a program that only code between fork and exec can make, which needs `unsafe`: the program
-//! must not outlive its node, even if the node is killed, and must not ignore its stop signal.
+//! A program must not outlive its node, even if the node is killed. Only code between fork and exec can see to that, which
+//! needs `unsafe`.
 #![allow(unsafe_code)]
 
-use nix::sys::{
-    prctl,
-    signal::{SigHandler, Signal, signal},
-};
+use nix::sys::{prctl, signal::Signal};
 use tokio::process::Command;
 
 /// Makes the kernel kill the program when the thread that starts it ends.
@@ -18,20 +15,5 @@ pub(crate) fn kill_with_parent(command: &mut Command) {
     // call prctl(2).
     unsafe {
         command.pre_exec(|| prctl::set_pdeathsig(Signal::SIGKILL).map_err(std::io::Error::from));
-    }
-}
-
-/// Starts the program with the default action for its stop signal.
-///
-/// If a shell starts the node in the background, the node ignores SIGINT, and its programs inherit that. A
-/// program that is a shell script could not even undo it.
-pub(crate) fn reset_signal(command: &mut Command, stop_signal: Signal) {
-    // SAFETY: as above. `SigDfl` installs no handler.
-    unsafe {
-        command.pre_exec(move || {
-            // Fails for SIGKILL, which no process can ignore anyway.
-            let _ = signal(stop_signal, SigHandler::SigDfl);
-            Ok(())
-        });
     }
 }

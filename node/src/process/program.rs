@@ -12,6 +12,7 @@ use std::{
 use nix::sys::signal::Signal;
 use tokio::process::Command;
 use wardkeep_proto::Error;
+use wardkeep_server::process_state::start_clean;
 
 use crate::{
     error::NodeError,
@@ -325,7 +326,6 @@ impl Program {
             command.env("NOTIFY_SOCKET", socket.path());
         }
         parent_death::kill_with_parent(&mut command);
-        parent_death::reset_signal(&mut command, self.stop_signal);
         command
     }
 
@@ -340,7 +340,7 @@ impl Program {
         if let Some(dir) = &self.dir {
             command.current_dir(dir);
         }
-        command.process_group(0);
+        start_clean(command.as_std_mut());
         command
     }
 

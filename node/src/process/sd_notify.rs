@@ -7,8 +7,12 @@
 
 use std::{
     env,
+    fs::{self, Permissions},
     io::{self, IoSliceMut},
-    os::fd::AsRawFd as _,
+    os::{
+        fd::{AsRawFd as _, RawFd},
+        unix::fs::PermissionsExt as _,
+    },
     path::{Path, PathBuf},
     sync::Once,
     time::Duration,
@@ -17,10 +21,11 @@ use std::{
 use nix::{
     cmsg_space,
     sys::socket::{
-        ControlMessageOwned::ScmCredentials, MsgFlags, UnixCredentials, recvmsg, setsockopt,
+        ControlMessageOwned::{ScmCredentials, ScmRights},
+        MsgFlags, UnixCredentials, recvmsg, setsockopt,
         sockopt::PassCred,
     },
-    unistd::{Pid, mkdtemp},
+    unistd::{Pid, close, geteuid, mkdtemp},
 };
 use tokio::{
     io::Interest,
@@ -44,6 +49,9 @@ const FOLDER: &str = "wardkeep-XXXXXX";
 
 const SOCKET: &str = "notify";
 
+/// Most file descriptors that Linux passes in one message.
+const MAX_FILES: usize = 253;
+
 /// A message from a program.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Message {
@@ -63,19 +71,19 @@ pub(crate) enum Message {
     Extend(Duration),
 }
 
-/// A folder that only this user can enter. It is removed when this is dropped.
+/// A folder that only this user can read. It is removed when this is dropped.
 struct PrivateFolder(PathBuf);
 
 impl Drop for PrivateFolder {
     fn drop(&mut self) {
         // If this fails, an empty folder and a dead socket stay behind.
-        let _ = std::fs::remove_dir_all(&self.0);
+        let _ = fs::remove_dir_all(&self.0);
     }
 }
 
 /// Removes the folders of nodes that were killed: nobody reads from their sockets any more.
 fn remove_leftovers(folder: &Path) {
-    for entry in std::fs::read_dir(folder).into_iter().flatten().flatten() {
+    for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
         let (name, prefix) = (entry.file_name(), FOLDER.trim_end_matches('X'));
         if name.len() == FOLDER.len() && name.as_encoded_bytes().starts_with(prefix.as_bytes()) {
             let socket = entry.path().join(SOCKET);
@@ -99,8 +107,9 @@ pub(crate) struct Socket {
 }
 
 impl Socket {
-    /// Opens a socket in a directory that only this user can enter. The directory is created in `TMPDIR`, or
-    /// in `/tmp`, `/run` or `/dev/shm` if `TMPDIR` is missing or its path is too long for a socket.
+    /// Opens a socket in a new directory. That is created in `TMPDIR`, or in `/tmp`, `/run` or `/dev/shm` if `TMPDIR` is
+    /// missing or its path is too long for a socket. Programs of root may drop their privileges, so there all users can
+    /// reach the socket, as under systemd. Otherwise only this user can.
     ///
     /// # Errors
     /// Fails if none of these places can be used. The error is that of the first one.
@@ -108,16 +117,25 @@ impl Socket {
         static FIRST: Once = Once::new();
         // The folder may be large, and the caller must not wait.
         FIRST.call_once(|| drop(spawn_blocking(|| remove_leftovers(&env::temp_dir()))));
-        let others = ["/tmp", "/run", "/dev/shm"].map(PathBuf::from);
-        let first = Self::open_in(&env::temp_dir());
-        others
-            .iter()
-            .fold(first, |opened, folder| opened.or_else(|failed| Self::open_in(folder).map_err(|_| failed)))
+        let mut folders = [env::temp_dir(), "/tmp".into(), "/run".into(), "/dev/shm".into()];
+        if geteuid().is_root() {
+            let is_closed =
+                |folder: &Path| fs::metadata(folder).is_ok_and(|it| it.permissions().mode() & 0o001 == 0);
+            folders.sort_by_key(|folder| folder.ancestors().any(is_closed));
+        }
+        let [first, others @ ..] = folders;
+        others.iter().fold(Self::open_in(&first), |opened, folder| {
+            opened.or_else(|failed| Self::open_in(folder).map_err(|_| failed))
+        })
     }
 
     fn open_in(folder: &Path) -> io::Result<Self> {
         let folder = PrivateFolder(mkdtemp(&std::path::absolute(folder)?.join(FOLDER))?);
         let socket = UnixDatagram::bind(folder.0.join(SOCKET))?;
+        if geteuid().is_root() {
+            fs::set_permissions(folder.0.join(SOCKET), Permissions::from_mode(0o666))?;
+            fs::set_permissions(&folder.0, Permissions::from_mode(0o711))?;
+        }
         setsockopt(&socket, PassCred, &true)?;
         let buffer = Box::new([0; 4096]);
         Ok(Self {
@@ -149,7 +167,8 @@ impl Socket {
         let (length, sender) =
             self.socket.async_io(Interest::READABLE, || receive(&self.socket, buffer)).await?;
         self.received += 1;
-        if !sender.is_some_and(|pid| stats::is_within(pid, group.as_raw())) {
+        let messages = parse(&String::from_utf8_lossy(&self.buffer[..length]));
+        if !messages.is_empty() && !sender.is_some_and(|pid| stats::is_within(pid, group.as_raw())) {
             if !std::mem::replace(&mut self.stranger_logged, true) {
                 tracing::warn!(
                     pid = sender,
@@ -158,24 +177,25 @@ impl Socket {
             }
             return Ok(Vec::new());
         }
-        Ok(parse(&String::from_utf8_lossy(&self.buffer[..length])))
+        Ok(messages)
     }
 }
 
 /// Reads a datagram. Returns its length and the PID of its sender.
 fn receive(socket: &UnixDatagram, buffer: &mut [u8]) -> io::Result<(usize, Option<i32>)> {
-    // The buffer has no room for file descriptors, so the kernel closes those that are sent. A sender of
-    // `BARRIER=1` waits for exactly that.
-    let mut room = cmsg_space!(UnixCredentials);
+    let mut room = cmsg_space!(UnixCredentials, [RawFd; MAX_FILES]);
     let mut parts = [IoSliceMut::new(buffer)];
     let flags = MsgFlags::MSG_DONTWAIT | MsgFlags::MSG_CMSG_CLOEXEC;
     let read = recvmsg::<()>(socket.as_raw_fd(), &mut parts, Some(&mut room), flags)?;
-    let sender = read.cmsgs().ok().and_then(|mut all| {
-        all.find_map(|message| match message {
-            ScmCredentials(sender) => Some(sender.pid()),
-            _ => None,
-        })
-    });
+    let mut sender = None;
+    for message in read.cmsgs().into_iter().flatten() {
+        match message {
+            ScmCredentials(credentials) => sender = Some(credentials.pid()),
+            // There is no store for them. A sender of `BARRIER=1` waits until they are closed.
+            ScmRights(files) => files.into_iter().for_each(|file| _ = close(file)),
+            _ => {}
+        }
+    }
     Ok((read.bytes, sender))
 }
 

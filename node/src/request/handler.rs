@@ -21,6 +21,7 @@ use crate::{
     error::NodeError,
     overload::{CallPermit, turns::Turn},
     request::{Call, CallBody, CallGuard, Inbound, Interruption, Registration, isolated},
+    serving::CallersFault,
     stall::{Code, Tracked},
     ward::{CallProgress, EndOnDrop, WardContext},
 };
@@ -97,6 +98,9 @@ impl Call {
                 // Most replies have a `content-type` and nothing to check.
                 if head.headers.len() > 1 {
                     if head.headers.contains_key(headers::GRPC_STATUS) {
+                        if head.extensions.remove::<CallersFault>().is_some() {
+                            self.timing.discard();
+                        }
                         self.scope().run(|| self.check_end(&mut head.headers));
                         self.add_fate_and_load(&mut head.headers);
                     }

@@ -3,7 +3,10 @@
 //! When wards are added or removed, the whole table is replaced at once. A call sees either the old table or
 //! the new one.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use arc_swap::ArcSwap;
 use tonic::server::NamedService as _;
@@ -91,7 +94,15 @@ impl RouteTable {
     ) -> Result<Targets, Error> {
         let mut descriptors = self.descriptors.clone();
         descriptors.extend(wards.clone().flat_map(|(ward, _)| ward.described()));
-        let mut table = built_in_targets(Services::new().reflecting(&descriptors)?);
+        let served =
+            BTreeSet::from_iter(wards.clone().flat_map(|(ward, _)| ward.services()).map(String::as_str));
+        let is_served = |name: &str| served.contains(name) || self.built_in.contains_key(name);
+        let programs = wards.clone().filter(|(ward, _)| ward.serve().is_some());
+        let programs = Vec::from_iter(programs.filter_map(|(_, route)| route.cloned()));
+        let running =
+            move || programs.iter().filter_map(|it| Some(it.current.load_full()?.service.clone())).collect();
+        let mut table =
+            built_in_targets(Services::new().reflecting_for(&descriptors, is_served, Arc::new(running))?);
         table.extend(self.built_in.clone());
         for (ward, route) in wards {
             let Some(route) = route else { continue };

@@ -212,6 +212,11 @@ impl Copies {
         self.ready.send_replace(ready);
     }
 
+    /// The newest copy that takes calls.
+    pub(super) fn newest(&self) -> Option<Arc<Worker>> {
+        self.ready.borrow().as_ref()?.last().cloned()
+    }
+
     /// Waits until a copy is ready, or it is clear that none will be.
     pub(super) async fn wait(&self) {
         let is_settled = |ready: &Option<Vec<_>>| ready.as_ref().is_none_or(|ready| !ready.is_empty());

@@ -15,7 +15,7 @@ use std::{
 use bytes::Bytes;
 use futures_util::{StreamExt as _, future::BoxFuture, stream};
 use h2::Reason;
-use http::{HeaderMap, Request, Response, StatusCode, header::CONTENT_TYPE, request::Parts};
+use http::{HeaderMap, HeaderValue, Request, Response, StatusCode, header::CONTENT_TYPE, request::Parts};
 use http_body::{Body as _, Frame};
 use http_body_util::{BodyExt as _, Full, StreamBody};
 use tonic::{Status, body::Body};
@@ -23,10 +23,9 @@ use wardkeep_proto::{
     Error,
     context::format_timeout,
     descriptors::Method,
-    error::read_headers,
+    error::Code,
     framing::Framing,
     headers::{self, GRPC_STATUS, find_header},
-    trace,
 };
 use wardkeep_server::{
     boxed_service::Serve,
@@ -35,6 +34,7 @@ use wardkeep_server::{
 
 use super::{
     copies::{CallInProgress, Copies, Lease},
+    headers::{are_refusable, prepare, remove_odd_details},
     upstream::{Fault, ReplyBody},
 };
 use crate::{
@@ -54,6 +54,10 @@ const MAX_HELD: usize = 64 << 20;
 /// A program keeps the deadline with its own timer, which may run out a little before ours.
 const TIMER_SKEW: Duration = Duration::from_millis(50);
 
+/// An extension of a failed reply: the request was at fault, so it does not count for the ward's results.
+#[derive(Clone, Copy)]
+pub(crate) struct CallersFault;
+
 /// The service of a program ward.
 pub(super) struct Forward {
     pub(super) copies: Arc<Copies>,
@@ -67,8 +71,10 @@ impl Serve for Forward {
         let mut extensions = std::mem::take(&mut head.extensions);
         let parts = extensions.remove().zip(extensions.remove());
         Box::pin(async move {
-            // The request path has added both.
-            let Some((context, progress)) = parts else { return refuse(NodeError::Cancelled.into()) };
+            // The request path adds both. Without them, it is a question of the node's own reflection.
+            let Some((context, progress)) = parts else {
+                return ask_newest(&copies, Request::from_parts(head, body)).await;
+            };
             prepare(&mut head.headers, &context);
             let call = Arc::new(Call {
                 head,
@@ -78,22 +84,24 @@ impl Serve for Forward {
                 bad_request: OnceLock::new(),
                 is_open: false.into(),
             });
-            match call.read_request(body).await {
-                Ok(payload) => call.run(&copies, payload).await,
+            let mut reply = match call.read_request(body).await {
+                Ok(payload) => call.clone().run(&copies, payload).await,
                 Err(status) => status.into_http(),
+            };
+            if call.is_callers_fault(reply.headers()) {
+                reply.extensions_mut().insert(CallersFault);
             }
+            reply
         })
     }
 }
 
-/// Tells the program who calls, and removes what was meant for the node.
-fn prepare(sent: &mut HeaderMap, context: &WardContext) {
-    for name in [headers::CALLER, headers::CALL_ID, headers::DETACHED, headers::TIED] {
-        sent.remove(name);
-    }
-    let caller = context.caller().and_then(|caller| caller.to_string().parse().ok());
-    sent.extend(caller.map(|caller| (headers::CALLER, caller)));
-    trace::inject(&tracing::Span::current(), sent);
+/// Sends a call to the newest copy, and counts nothing.
+async fn ask_newest(copies: &Copies, request: Request<Body>) -> Response<Body> {
+    let ask = async { copies.newest()?.upstream.connection().await.ok()?.send(request).await.ok() };
+    Box::pin(ask)
+        .await
+        .map_or_else(|| Status::unavailable("no copy answers").into_http(), |reply| reply.map(Body::new))
 }
 
 /// The body of a request.
@@ -118,6 +126,11 @@ struct Call {
 impl Call {
     fn may_repeat(&self) -> bool {
         self.method.is_some_and(|method| method.idempotent)
+    }
+
+    /// Whether the call has failed with these headers, and its own headers may be why.
+    fn is_callers_fault(&self, head: &HeaderMap) -> bool {
+        find_header(head, &GRPC_STATUS).is_some_and(|status| status != "0") && are_refusable(&self.head)
     }
 
     /// Reads a request of one message, so that it can be sent again.
@@ -174,8 +187,8 @@ impl Call {
                 worker.failed(&fault, request_id.clone().filter(|_| fault == Fault::Closed));
                 tried.push(worker.number);
             }
-            losses += usize::from(matches!(fault, Fault::Closed | Fault::Reset(_) | Fault::BadReply(_)));
-            last = Some(NodeError::NoAnswer { copy: worker.number, what: fault.to_string() });
+            losses += usize::from(fault == Fault::Closed || fault.code().is_some());
+            last = Some(no_answer(worker.number, &fault));
             if matches!(payload, Payload::Stream(None))
                 || losses >= if self.may_repeat() { MAX_LOSSES } else { 1 }
             {
@@ -197,7 +210,11 @@ impl Call {
 
     /// Sends the call to one copy, and waits for the headers of its reply.
     async fn send(&self, lease: &Lease, payload: &mut Payload) -> Result<Response<ReplyBody>, Fault> {
-        let connection = lease.worker.upstream.connection().await?;
+        let upstream = &lease.worker.upstream;
+        let connection = match self.method {
+            Some(method) if method.client_streaming => upstream.connection_for_upload().await?,
+            _ => upstream.connection().await?,
+        };
         let body = match payload {
             Payload::Whole(bytes) => Body::new(Full::new(bytes.clone())),
             Payload::Stream(body) => body.take().unwrap_or_default(),
@@ -209,13 +226,16 @@ impl Call {
         let mut reply = connection.send(request).await?;
         // A program may pass on the headers of a call that it has made itself.
         reply.headers_mut().remove(headers::REFUSED);
-        let (headers, status) = (reply.headers(), reply.status());
-        if find_header(headers, &GRPC_STATUS).is_some() {
-            return check_end(headers, &Framing::of(headers)).map(|()| reply);
+        if find_header(reply.headers(), &GRPC_STATUS).is_some() {
+            // The gRPC status counts, whatever HTTP's says.
+            *reply.status_mut() = StatusCode::OK;
+            reply.headers_mut().entry(CONTENT_TYPE).or_insert(HeaderValue::from_static("application/grpc"));
+            return check_end(reply.headers_mut(), &Framing::default()).map(|()| reply);
         }
+        let (headers, status) = (reply.headers(), reply.status());
         let kind = find_header(headers, &CONTENT_TYPE).and_then(|kind| kind.to_str().ok()).unwrap_or("none");
         if status != StatusCode::OK || !kind.starts_with("application/grpc") {
-            return Err(Fault::BadReply(format!("HTTP status {}, content type {kind:.60}", status.as_u16())));
+            return Err(Fault::NotGrpc(status, format!("{kind:.60}")));
         }
         Ok(reply)
     }
@@ -238,6 +258,9 @@ impl Call {
         let sent = self.send(&lease, payload).await;
         let (head, body) = sent.inspect_err(|fault| self.blame(&mut lease, fault))?.into_parts();
         if find_header(&head.headers, &GRPC_STATUS).is_some() {
+            if self.is_callers_fault(&head.headers) {
+                lease.count(|_| None);
+            }
             count_end(&mut lease, &head.headers);
             return Ok(Response::from_parts(head, Body::empty()));
         }
@@ -266,6 +289,13 @@ impl Call {
                     .into(),
             ),
             Fault::Reset(Reason::CANCEL) => Some(Status::cancelled("the program has cancelled the call")),
+            // A middleware of the program has refused the request.
+            Fault::NotGrpc(status, _) if status.is_client_error() => {
+                Some(Status::new(Code::of_http(*status).into(), format!("HTTP status {status}")))
+            }
+            Fault::Reset(_) | Fault::NotGrpc(..) if are_refusable(&self.head) => {
+                Some(Status::new(fault.code()?.into(), "the program has refused the headers of the request"))
+            }
             _ => None,
         })
     }
@@ -279,18 +309,23 @@ impl Call {
     }
 }
 
+fn no_answer(copy: u64, fault: &Fault) -> NodeError {
+    match fault.code() {
+        Some(code) => NodeError::BadAnswer { copy, what: fault.to_string(), code },
+        None => NodeError::NoAnswer { copy, what: fault.to_string() },
+    }
+}
+
 /// Checks the headers or trailers that end a reply.
-fn check_end(end: &HeaderMap, seen: &Framing) -> Result<(), Fault> {
-    let wrong = match find_header(end, &GRPC_STATUS) {
-        None => Some("its trailers have no grpc-status".to_owned()),
-        Some(status) if status == "0" => (!seen.is_whole()).then(|| "it ends inside a message".to_owned()),
-        Some(_) => {
-            let bad = read_headers(&mut end.clone())
-                .filter(|(error, _)| error.reason() == "BAD_DETAILS" && error.as_proto().node.is_empty());
-            bad.map(|(error, _)| format!("its trailers say {:.200}", error.what()))
+fn check_end(end: &mut HeaderMap, seen: &Framing) -> Result<(), Fault> {
+    remove_odd_details(end);
+    match find_header(end, &GRPC_STATUS) {
+        None => Err(Fault::NoStatus),
+        Some(status) if status == "0" && !seen.is_whole() => {
+            Err(Fault::BadReply("it ends inside a message".to_owned()))
         }
-    };
-    wrong.map_or(Ok(()), |what| Err(Fault::BadReply(what)))
+        Some(_) => Ok(()),
+    }
 }
 
 /// Counts a call for its copy, by the valid headers or trailers that end it.
@@ -323,15 +358,14 @@ impl Reply {
 
     fn poll_copy(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<Frame<Bytes>>, Fault>> {
         let Some((body, lease)) = &mut self.rest else { return Poll::Ready(Ok(None)) };
-        let frame = ready!(Pin::new(body).poll_frame(cx))
-            .ok_or_else(|| Fault::BadReply("it has no trailers".to_owned()))?;
+        let frame = ready!(Pin::new(body).poll_frame(cx)).ok_or(Fault::NoStatus)?;
         // The program has begun the call, whatever it says now.
-        let frame = frame
+        let mut frame = frame
             .map_err(Fault::from)
             .map_err(|fault| if fault == Fault::Refused { Fault::Closed } else { fault })?;
         if let Some(chunk) = frame.data_ref() {
             self.framing.feed(chunk);
-        } else if let Some(trailers) = frame.trailers_ref() {
+        } else if let Some(trailers) = frame.trailers_mut() {
             check_end(trailers, &self.framing)?;
             count_end(lease, trailers);
             self.rest = None;
@@ -360,12 +394,7 @@ impl http_body::Body for Reply {
             Err(fault) => self.rest.take().map(|(_, lease)| {
                 Err(self.call.other_cause(&fault).unwrap_or_else(|| {
                     lease.worker.failed(&fault, None);
-                    self.call
-                        .interrupted(NodeError::NoAnswer {
-                            copy: lease.worker.number,
-                            what: fault.to_string(),
-                        })
-                        .into()
+                    self.call.interrupted(no_answer(lease.worker.number, &fault)).into()
                 }))
             }),
         })

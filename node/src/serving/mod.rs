@@ -1,7 +1,7 @@
 //! Programs that serve gRPC. To the request path, such a program is a service like any other.
 //!
 //! * [`forward`] is that service. It takes the least busy of the [`copies`], and sends the call over an [`upstream`]
-//!   connection.
+//!   connection. [`headers`] keeps one caller's headers from harming the others.
 //! * [`pool`] starts and replaces copies, as [`plan`] says. [`process`] runs one of them.
 //! * [`offer`] asks a copy whether it is ready, and what it serves.
 //! * [`results`] finds a copy that does worse than the others, and [`frozen`] one that does nothing at all.
@@ -12,6 +12,7 @@
 mod copies;
 mod forward;
 mod frozen;
+mod headers;
 mod offer;
 mod plan;
 mod pool;
@@ -20,6 +21,7 @@ mod results;
 mod upstream;
 
 pub(crate) use self::{
+    forward::CallersFault,
     offer::Offer,
     pool::{Order, PoolHandle, start},
     process::Run,

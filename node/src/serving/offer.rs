@@ -10,6 +10,7 @@ use tonic_health::pb::{
 };
 use tower::{service_fn, util::BoxCloneSyncService};
 use wardkeep_proto::{checked::Checked, descriptors::Methods, reflection::Reflection};
+use wardkeep_server::accepting_compressed;
 
 use super::upstream::{Fault, Upstream};
 use crate::process::{Serve, is_service_name};
@@ -63,12 +64,10 @@ pub(super) async fn ask(
         })
     };
     let channel = Checked(BoxCloneSyncService::<_, Response<Body>, Status>::new(service_fn(send)));
-    let (health, grpc) = (HealthClient::new(channel.clone()), Grpc::new(channel));
-    #[cfg(feature = "gzip")]
-    let (health, grpc) = {
-        use tonic::codec::CompressionEncoding::Gzip;
-        (health.accept_compressed(Gzip), grpc.accept_compressed(Gzip))
-    };
+    let (health, grpc) = (
+        accepting_compressed!(HealthClient::new(channel.clone())),
+        accepting_compressed!(Grpc::new(channel)),
+    );
     match { health }.check(HealthCheckRequest::default()).await.map(|answer| answer.get_ref().status()) {
         Ok(ServingStatus::Serving) => {}
         Ok(other) => {

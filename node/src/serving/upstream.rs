@@ -13,7 +13,7 @@ use bytes::Bytes;
 use futures_util::FutureExt as _;
 use h2::{Ping, Reason, client::SendRequest};
 use http::{
-    Request, Response, Uri,
+    Request, Response, StatusCode, Uri,
     uri::{Authority, Scheme},
 };
 use tokio::{
@@ -25,6 +25,7 @@ use tonic::body::Body;
 use wardkeep_proto::{
     batched_writes::BatchedWrites,
     endpoint,
+    error::Code,
     http2::{ReceivedBody, send_body},
     tls::Io,
 };
@@ -80,10 +81,28 @@ pub(super) enum Fault {
     Reset(Reason),
     #[error("sent a reply that is not gRPC: {0}")]
     BadReply(String),
+    #[error("sent a reply that is not gRPC: its trailers have no grpc-status")]
+    NoStatus,
+    #[error("sent a reply that is not gRPC: HTTP status {}, content type {content_type}", .0.as_u16(), content_type = .1)]
+    NotGrpc(StatusCode, String),
     #[error("{0}")]
     NotReady(String),
     #[error("{0}")]
     Undescribed(String),
+}
+
+impl Fault {
+    /// If the process has answered, the code that a direct caller would get (gRPC's PROTOCOL-HTTP2.md).
+    pub(super) fn code(&self) -> Option<Code> {
+        Some(match self {
+            Self::Reset(Reason::ENHANCE_YOUR_CALM) => Code::ResourceExhausted,
+            Self::Reset(Reason::INADEQUATE_SECURITY) => Code::PermissionDenied,
+            Self::Reset(_) | Self::BadReply(_) => Code::Internal,
+            Self::NoStatus => Code::Unknown,
+            Self::NotGrpc(status, _) => Code::of_http(*status),
+            _ => return None,
+        })
+    }
 }
 
 impl From<h2::Error> for Fault {
@@ -106,6 +125,12 @@ pub(super) type ReplyBody = ReceivedBody<(Arc<Connection>, Option<AbortOnDropHan
 /// See the [module](self). Connections run on the runtime that first needs them.
 pub(super) struct Upstream {
     pub(super) address: Address,
+    shared: Connections,
+    uploads: Connections,
+}
+
+#[derive(Default)]
+struct Connections {
     /// With the number of calls that each has had.
     open: Mutex<Vec<(Arc<Connection>, u32)>>,
     opening: tokio::sync::Mutex<()>,
@@ -113,24 +138,18 @@ pub(super) struct Upstream {
 
 impl Upstream {
     pub(super) fn new(address: Address) -> Self {
-        Self { address, open: Mutex::default(), opening: Default::default() }
+        Self { address, shared: Connections::default(), uploads: Connections::default() }
     }
 
     /// A connection for one call.
     pub(super) async fn connection(&self) -> Result<Arc<Connection>, Fault> {
-        if let Some(free) = self.free() {
-            return Ok(free);
-        }
-        let open = async {
-            let _alone = self.opening.lock().await;
-            if let Some(free) = self.free() {
-                return Ok(free);
-            }
-            let new = Arc::new(Connection::open(&self.address).await?);
-            self.open.lock().unwrap_or_else(PoisonError::into_inner).push((new.clone(), 1));
-            Ok(new)
-        };
-        Box::pin(timeout(OPEN_TIMEOUT, open)).await.unwrap_or(Err(Fault::Silent))
+        self.shared.take(&self.address, usize::MAX).await
+    }
+
+    /// A connection that no other call uses, unless there are too many. A stream of requests that its handler does not
+    /// read fills the window of the whole connection in many servers.
+    pub(super) async fn connection_for_upload(&self) -> Result<Arc<Connection>, Fault> {
+        self.uploads.take(&self.address, 1).await
     }
 
     /// Opens a new connection and closes it again. It waits for an answer as long as it takes.
@@ -140,11 +159,32 @@ impl Upstream {
 
     /// Ends all calls in progress.
     pub(super) fn close(&self) {
-        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
-        open.drain(..).for_each(|(connection, _)| connection.driver.abort());
+        for connections in [&self.shared, &self.uploads] {
+            let mut open = connections.open.lock().unwrap_or_else(PoisonError::into_inner);
+            open.drain(..).for_each(|(connection, _)| connection.driver.abort());
+        }
+    }
+}
+
+impl Connections {
+    /// Opens another connection if each has `most` calls.
+    async fn take(&self, address: &Address, most: usize) -> Result<Arc<Connection>, Fault> {
+        if let Some(free) = self.free(most) {
+            return Ok(free);
+        }
+        let open = async {
+            let _alone = self.opening.lock().await;
+            if let Some(free) = self.free(most) {
+                return Ok(free);
+            }
+            let new = Arc::new(Connection::open(address).await?);
+            self.open.lock().unwrap_or_else(PoisonError::into_inner).push((new.clone(), 1));
+            Ok(new)
+        };
+        Box::pin(timeout(OPEN_TIMEOUT, open)).await.unwrap_or(Err(Fault::Silent))
     }
 
-    fn free(&self) -> Option<Arc<Connection>> {
+    fn free(&self, most: usize) -> Option<Arc<Connection>> {
         let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
         open.retain(|(connection, calls)| *calls < RENEW_AFTER && connection.is_open());
         let is_full = open.len() >= MAX_CONNECTIONS;
@@ -152,7 +192,8 @@ impl Upstream {
         let (connection, calls) =
             open.iter_mut().min_by_key(|(connection, _)| Arc::strong_count(connection))?;
         *calls += 1;
-        let has_stream = Arc::strong_count(connection) <= connection.requests.current_max_send_streams();
+        let has_stream =
+            Arc::strong_count(connection) <= connection.requests.current_max_send_streams().min(most);
         // Without a free stream, h2 lets the call wait for one.
         (has_stream || is_full).then(|| connection.clone())
     }

@@ -18,7 +18,7 @@ const MAX_INTERVAL_AT_START: Duration = Duration::from_millis(200);
 
 /// Probes until this future is dropped.
 pub(crate) async fn watch(probe: &Probe, incarnation: &Arc<Incarnation>) {
-    let mut client = HealthClient::new(probe.endpoint.connect_lazy());
+    let mut client = wardkeep_server::accepting_compressed!(HealthClient::new(probe.endpoint.connect_lazy()));
     let (mut ready, mut healthy, since) = (false, true, time_text());
     let show_not_ready = |why: &str| {
         let address = probe.endpoint.uri();

@@ -58,6 +58,19 @@ impl Code {
         usize::try_from(number).ok().and_then(|at| Self::ALL.get(at).copied()).unwrap_or(Self::Unknown)
     }
 
+    /// The code of a reply that has this HTTP status and no gRPC status
+    /// ([mapping](https://github.com/grpc/grpc/blob/master/doc/http-grpc-status-mapping.md)).
+    pub fn of_http(status: http::StatusCode) -> Self {
+        match status.as_u16() {
+            400 => Self::Internal,
+            401 => Self::Unauthenticated,
+            403 => Self::PermissionDenied,
+            404 => Self::Unimplemented,
+            429 | 502..=504 => Self::Unavailable,
+            _ => Self::Unknown,
+        }
+    }
+
     /// The name that gRPC's specification gives this code, such as `NOT_FOUND`.
     pub fn name(self) -> String {
         let camel = format!("{self:?}");

@@ -122,10 +122,13 @@ fn check_and_read(status: &Status, now: DateTime<Utc>) -> Result<(Error, Came), 
     }
     let inner = pb::Status::decode(status.details())
         .map_err(|e| format!("details that are not a google.rpc.Status ({e})"))?;
-    if inner.code != status.code() as i32 || inner.message != status.message() {
+    let mut ours = inner.details.iter().enumerate().filter(|(_, any)| any.type_url == encode::ERROR_TYPE_URL);
+    // gRPC's protocol only asks for the same code. Our own errors also have the same message.
+    if inner.code != status.code() as i32
+        || (inner.message != status.message() && ours.clone().next().is_some())
+    {
         return Err(format!("details that belong to another status (code {})", inner.code));
     }
-    let mut ours = inner.details.iter().enumerate().filter(|(_, any)| any.type_url == encode::ERROR_TYPE_URL);
     let Some((at, one)) = ours.next() else { return Ok((adopt(status, inner.details), Came::Adopted)) };
     if ours.next().is_some() {
         return Err("more than one wardkeep.v1.Error".to_owned());

@@ -2,7 +2,7 @@
 //! malformed error gets through.
 
 use http::{HeaderMap, HeaderValue};
-use percent_encoding::percent_decode;
+use percent_encoding::{NON_ALPHANUMERIC, percent_decode, utf8_percent_encode};
 use tonic::Status;
 
 use crate::{
@@ -25,11 +25,13 @@ pub fn read_headers(headers: &mut HeaderMap) -> Option<(Error, Came)> {
         let error = Error::from_bad_status(&readable_status(headers), why);
         return Some((error, Came::Remade));
     }
+    // tonic would replace the whole status. gRPC's protocol says that a bad message must not cost the code or the text.
+    let is_repaired = repair_message(headers);
     let status = Status::from_header_map(headers).filter(|status| status.code() != Code::Ok)?;
     let (error, came) = decode::read(&status);
     let mut ids = headers.get_all(ERROR_ID_KEY).iter();
     let is_key = ids.next().is_some_and(|id| id == error.id()) && ids.next().is_none();
-    let passes = is_key && status.details().len() <= MAX_DETAILS_BYTES;
+    let passes = is_key && !is_repaired && status.details().len() <= MAX_DETAILS_BYTES;
     Some((error, if came == Came::Whole && !passes { Came::Remade } else { came }))
 }
 
@@ -62,12 +64,19 @@ fn check(headers: &HeaderMap) -> Option<&'static str> {
     if tonic::Code::from_bytes(code) == Code::Unknown && code != b"2" {
         return Some("a grpc-status that is not a valid code");
     }
-    let mut messages = headers.get_all(GRPC_MESSAGE).iter();
-    let message = messages.next().map(|text| percent_decode(text.as_bytes()).decode_utf8().is_ok());
-    if message == Some(false) {
-        return Some("a grpc-message that is not UTF-8");
-    }
-    messages.next().map(|_| "more than one grpc-message")
+    headers.get_all(GRPC_MESSAGE).iter().nth(1).map(|_| "more than one grpc-message")
+}
+
+/// Reads bytes of the message that are not UTF-8 as Latin-1, as grpcio does. Returns whether there were any.
+fn repair_message(headers: &mut HeaderMap) -> bool {
+    let message = find_header(headers, &GRPC_MESSAGE).map(|text| percent_decode(text.as_bytes()));
+    let Some(bad) = message.filter(|text| text.clone().decode_utf8().is_err()) else { return false };
+    let bytes = Vec::from_iter(bad);
+    let chars = bytes
+        .utf8_chunks()
+        .flat_map(|it| it.valid().chars().chain(it.invalid().iter().map(|byte| char::from(*byte))));
+    let text = utf8_percent_encode(&String::from_iter(chars), NON_ALPHANUMERIC).to_string();
+    text.parse().map(|text| headers.insert(GRPC_MESSAGE, text)).is_ok()
 }
 
 /// The status, as far as it can be read.
@@ -176,8 +185,7 @@ mod tests {
 
     #[test]
     fn invalid_headers_become_one_malformed_error_with_one_friendly_line() {
-        let not_utf8: &[u8] = b"caf\xe9";
-        let cases: [&[(&'static str, &[u8])]; 12] = [
+        let cases: [&[(&'static str, &[u8])]; 11] = [
             &[(STATUS_KEY, b"99")],
             &[(STATUS_KEY, b"-1")],
             &[(STATUS_KEY, b"five")],
@@ -186,7 +194,6 @@ mod tests {
             &[(STATUS_KEY, b"")],
             &[(STATUS_KEY, b"5"), (STATUS_KEY, b"5")],
             &[(STATUS_KEY, b"5,5")],
-            &[(STATUS_KEY, b"5"), (MESSAGE_KEY, not_utf8)],
             &[(STATUS_KEY, b"5"), (DETAILS_KEY, b"not base64!")],
             &[(STATUS_KEY, b"5"), (DETAILS_KEY, b"AAAA,AAAA")],
             &[(STATUS_KEY, b"5"), (DETAILS_KEY, b"AAAA"), (DETAILS_KEY, b"AAAA")],
@@ -200,6 +207,15 @@ mod tests {
             assert_eq!(error.user_message().lines().count(), 1);
             write_headers(&mut map, error.clone());
             assert_eq!(read_headers(&mut map).unwrap().0.id(), error.id());
+        }
+    }
+
+    #[test]
+    fn a_message_that_is_not_utf8_keeps_its_code_and_its_words() {
+        for message in [&b"caf\xe9 is closed"[..], b"caf%E9%20is closed"] {
+            let (error, came) =
+                read_headers(&mut headers(&[(STATUS_KEY, b"5"), (MESSAGE_KEY, message)])).unwrap();
+            assert_eq!((error.code(), error.what(), came), (Code::NotFound, "café is closed", Came::Adopted));
         }
     }
 }

@@ -1,5 +1,5 @@
 //! Logs and traces of a process: readable lines on stderr, or JSON if you ask for it, and OTLP export of both
-//! if `OTEL_EXPORTER_OTLP_ENDPOINT` is set.
+//! if `OTEL_EXPORTER_OTLP_ENDPOINT` or the endpoint of a signal is set.
 //!
 //! The exported logs are the lines on stderr, each with its trace and span. Well-formed errors are always
 //! exported, whatever `RUST_LOG` says, as exceptions in OpenTelemetry's conventions.
@@ -14,6 +14,8 @@
 //! the line is written. Spans of calls (target `wardkeep::call`) are created only if traces are exported, so
 //! they cost nothing otherwise.
 
+#[cfg(feature = "otlp")]
+mod collector;
 #[cfg(feature = "otlp")]
 mod counted;
 mod line;
@@ -34,8 +36,6 @@ use tracing_subscriber::{
 };
 
 use crate::{log_queue, telemetry::line::Line};
-
-const ENDPOINT: &str = "OTEL_EXPORTER_OTLP_ENDPOINT";
 
 /// Keeps the export running. When this is dropped, remaining data is sent, the export ends and the log is
 /// flushed. That takes five seconds at most.
@@ -61,7 +61,7 @@ impl Drop for FlushOnDrop {
 /// once, within a tokio runtime. Further calls change nothing.
 ///
 /// # Errors
-/// Fails with one line of text if the address of the collector cannot be used.
+/// Never fails. If the export cannot start, a line in the log says why.
 pub fn init(service: &str, format: LogFormat, verbose: u8) -> Result<Telemetry, String> {
     let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| {
         EnvFilter::new(match verbose {
@@ -72,7 +72,7 @@ pub fn init(service: &str, format: LogFormat, verbose: u8) -> Result<Telemetry, 
     });
     let mut layers = Vec::new();
     #[cfg(feature = "otlp")]
-    let export = otlp::Export::start(service)?;
+    let (export, warnings) = otlp::Export::start(service);
     #[cfg(feature = "otlp")]
     layers.extend(export.layers(&filter));
     let colour = std::io::stderr().is_terminal()
@@ -81,8 +81,14 @@ pub fn init(service: &str, format: LogFormat, verbose: u8) -> Result<Telemetry, 
     log_queue::start();
     layers.push(log_layer(format, colour, || log_queue::Writer, filter));
     let _ = tracing_subscriber::registry().with(layers).try_init();
-    if cfg!(not(feature = "otlp")) && std::env::var_os(ENDPOINT).is_some_and(|it| !it.is_empty()) {
-        tracing::warn!(service, "{ENDPOINT} has no effect, because this program lacks the feature `otlp`");
+    #[cfg(not(feature = "otlp"))]
+    let warnings = ["", "TRACES_", "LOGS_"].into_iter().filter_map(|signal| {
+        let name = format!("OTEL_EXPORTER_OTLP_{signal}ENDPOINT");
+        let is_set = std::env::var_os(&name).is_some_and(|it| !it.is_empty());
+        is_set.then(|| format!("{name} has no effect, because this program lacks the feature `otlp`"))
+    });
+    for line in warnings {
+        tracing::warn!(service, "{line}");
     }
     Ok(Telemetry {
         #[cfg(feature = "otlp")]

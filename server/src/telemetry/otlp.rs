@@ -1,6 +1,6 @@
 //! Exports spans and log records over OTLP.
 
-use std::{thread, time::Duration};
+use std::{collections::BTreeSet, thread, time::Duration};
 
 use opentelemetry::{
     InstrumentationScope, TraceId,
@@ -8,7 +8,7 @@ use opentelemetry::{
     trace::{SpanId, TraceFlags, TracerProvider as _},
 };
 use opentelemetry_appender_tracing::layer::OpenTelemetryTracingBridge;
-use opentelemetry_otlp::{LogExporter, SpanExporter};
+use opentelemetry_otlp::{ExporterBuildError, LogExporter, SpanExporter, WithExportConfig, WithTonicConfig};
 use opentelemetry_sdk::{
     Resource,
     error::OTelSdkResult,
@@ -21,7 +21,14 @@ use tracing_subscriber::{
     filter::{FilterExt as _, LevelFilter, filter_fn},
 };
 
-use crate::telemetry::{BoxedLayer, ENDPOINT, counted::Counted, line};
+use crate::telemetry::{
+    BoxedLayer,
+    collector::{Collector, Variables},
+    counted::Counted,
+    line,
+};
+
+const METRICS_ENDPOINT: &str = "OTEL_EXPORTER_OTLP_METRICS_ENDPOINT";
 
 /// How long the collector may take for the remaining data when the export ends.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(3);
@@ -34,12 +41,32 @@ pub(super) struct Export {
 }
 
 impl Export {
-    /// Starts the export of the signals that the environment asks for.
-    ///
-    /// # Errors
-    /// Fails with one line of text if the address of the collector cannot be used.
-    pub(super) fn start(service: &str) -> Result<Self, String> {
-        Ok(Self { traces: span_exporter(service)?, logs: log_exporter(service)? })
+    /// Starts the export of the signals that the environment asks for. Returns a line for each thing that does not work.
+    pub(super) fn start(service: &str) -> (Self, BTreeSet<String>) {
+        let mut warnings = BTreeSet::new();
+        if env(METRICS_ENDPOINT).is_some_and(|value| !value.is_empty()) {
+            warnings
+                .insert(format!("{METRICS_ENDPOINT} is not supported; let the collector scrape /metrics"));
+        }
+        let spans =
+            exporter("TRACES", &mut warnings, |to| to.apply(SpanExporter::builder().with_tonic()).build());
+        let traces = spans.map(|exporter| {
+            let processor = BatchSpanProcessor::builder(Counted::new(exporter)).build();
+            SdkTracerProvider::builder()
+                .with_span_processor(processor)
+                .with_resource(resource(service))
+                .build()
+        });
+        let records =
+            exporter("LOGS", &mut warnings, |to| to.apply(LogExporter::builder().with_tonic()).build());
+        let logs = records.map(|exporter| {
+            SdkLoggerProvider::builder()
+                .with_log_processor(ExceptionAttributes)
+                .with_log_processor(BatchLogProcessor::builder(Counted::new(exporter)).build())
+                .with_resource(resource(service))
+                .build()
+        });
+        (Self { traces, logs }, warnings)
     }
 
     /// The layers that export. `filter` is that of the log.
@@ -90,40 +117,28 @@ fn is_transport(target: &str) -> bool {
     })
 }
 
-/// Whether a signal (`TRACES`, `LOGS`) is exported: a collector is set, and the signal is not turned off.
-fn is_exported(signal: &str, env: impl Fn(&str) -> Option<String>) -> bool {
-    let is = |name: &str, value: &str| env(name).is_some_and(|it| it.trim().eq_ignore_ascii_case(value));
-    let endpoint = env(ENDPOINT).is_some_and(|value| !value.is_empty());
-    endpoint && !is(&format!("OTEL_{signal}_EXPORTER"), "none") && !is("OTEL_SDK_DISABLED", "true")
-}
-
 fn env(name: &str) -> Option<String> {
     std::env::var(name).ok()
 }
 
-fn span_exporter(service: &str) -> Result<Option<SdkTracerProvider>, String> {
-    if !is_exported("TRACES", env) {
-        return Ok(None);
-    }
-    let exporter = SpanExporter::builder().with_tonic().build().map_err(unusable)?;
-    let processor = BatchSpanProcessor::builder(Counted::new(exporter)).build();
-    let provider = SdkTracerProvider::builder().with_span_processor(processor);
-    Ok(Some(provider.with_resource(resource(service)).build()))
+/// The exporter of a signal, if it is wanted and can be built.
+fn exporter<T>(
+    signal: &str,
+    warnings: &mut BTreeSet<String>,
+    build: impl FnOnce(Collector) -> Result<T, ExporterBuildError>,
+) -> Option<T> {
+    let collector = Variables { signal, env }.collector(|line| _ = warnings.insert(line)).transpose()?;
+    let built = collector.and_then(|collector| {
+        let variable = collector.variable.clone();
+        build(collector).map_err(|why| format!("{variable} cannot be used: {why}"))
+    });
+    built.map_err(|why| warnings.insert(format!("{} are not exported: {why}", signal.to_lowercase()))).ok()
 }
 
-fn log_exporter(service: &str) -> Result<Option<SdkLoggerProvider>, String> {
-    if !is_exported("LOGS", env) {
-        return Ok(None);
+impl Collector {
+    fn apply<B: WithExportConfig + WithTonicConfig>(self, builder: B) -> B {
+        self.tls.into_iter().fold(builder.with_endpoint(self.endpoint), B::with_tls_config)
     }
-    let exporter = LogExporter::builder().with_tonic().build().map_err(unusable)?;
-    let provider = SdkLoggerProvider::builder()
-        .with_log_processor(ExceptionAttributes)
-        .with_log_processor(BatchLogProcessor::builder(Counted::new(exporter)).build());
-    Ok(Some(provider.with_resource(resource(service)).build()))
-}
-
-fn unusable(why: impl std::fmt::Display) -> String {
-    format!("{ENDPOINT}={} cannot be used: {why}", env(ENDPOINT).unwrap_or_default())
 }
 
 fn resource(service: &str) -> Resource {
@@ -206,20 +221,6 @@ mod tests {
         let message = (opentelemetry::Key::new("exception.message"), AnyValue::from("it broke"));
         assert!(kept[0].attributes_iter().any(|it| *it == message));
         assert_eq!((kept[1].trace_context(), kept[1].attributes_iter().count()), (None, 1));
-    }
-
-    #[test]
-    fn a_signal_is_exported_if_there_is_a_collector_and_it_is_not_turned_off() {
-        let exported = |signal: &str, vars: &[(&str, &str)]| {
-            is_exported(signal, |name| vars.iter().find(|v| v.0 == name).map(|v| v.1.to_owned()))
-        };
-        let collector = (ENDPOINT, "http://localhost:4317");
-        assert!(!exported("LOGS", &[]) && !exported("LOGS", &[(ENDPOINT, "")]));
-        assert!(exported("LOGS", &[collector]) && exported("TRACES", &[collector]));
-        let off = [collector, ("OTEL_LOGS_EXPORTER", "None")];
-        assert!(!exported("LOGS", &off) && exported("TRACES", &off));
-        assert!(exported("LOGS", &[collector, ("OTEL_LOGS_EXPORTER", "otlp")]));
-        assert!(!exported("TRACES", &[collector, ("OTEL_SDK_DISABLED", "true")]));
     }
 
     #[test]

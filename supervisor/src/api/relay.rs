@@ -2,7 +2,12 @@
 //!
 //! A call is checked where it arrives. The leader trusts other supervisors to say who has made it, and checks it again.
 
-use std::{future::pending, net::SocketAddr, sync::Arc, time::Duration};
+use std::{
+    future::pending,
+    net::SocketAddr,
+    sync::{Arc, Mutex, PoisonError},
+    time::Duration,
+};
 
 use futures_util::{
     FutureExt as _, StreamExt as _,
@@ -16,13 +21,13 @@ use tokio::{sync::watch, time::timeout};
 use tonic::{
     Status,
     body::Body,
-    transport::{Channel, server::TcpConnectInfo},
+    transport::{Channel, Endpoint, server::TcpConnectInfo},
 };
 use tower::ServiceExt as _;
 use wardkeep_proto::{
     headers::{FORWARDED_FOR, ON_BEHALF_OF},
     identity::{Identity, Role as CertifiedRole},
-    tls::Caller,
+    tls::{Caller, Connector},
     v1,
 };
 use wardkeep_server::{
@@ -47,12 +52,41 @@ const OF_LEADER: [&str; 4] = [
 pub(crate) enum Role {
     /// It leads, and these are the services of its term.
     Leads(BoxedService),
-    /// It stands by, and is connected to the leader. Each service has a connection, so that clients that wait for
-    /// jobs cannot use up the streams that nodes and operators need.
-    Follows(Arc<[Channel; OF_LEADER.len()]>),
+    /// It stands by, and is connected to the leader.
+    Follows(Arc<Leader>),
     /// It cannot reach a leader.
     #[default]
     Waits,
+}
+
+/// Calls on one connection to the leader: a quarter of what it allows.
+const CALLS_PER_CONNECTION: usize = 1_024;
+
+/// A standby's connections to the leader. Each service has its own, and gets another when they are full. So clients that
+/// wait for jobs cannot use up the streams that others need.
+pub(crate) struct Leader {
+    endpoint: Endpoint,
+    connector: Connector,
+    /// Each call has a reference to its connection.
+    connections: Mutex<[Vec<Arc<Channel>>; OF_LEADER.len()]>,
+}
+
+impl Leader {
+    pub(crate) fn new(endpoint: Endpoint, connector: Connector) -> Self {
+        Self { endpoint, connector, connections: Mutex::default() }
+    }
+
+    fn connection(&self, service: usize) -> Arc<Channel> {
+        let all = &mut self.connections.lock().unwrap_or_else(PoisonError::into_inner)[service];
+        let free = all.iter().find(|it| Arc::strong_count(it) <= CALLS_PER_CONNECTION).cloned();
+        let chosen = free.unwrap_or_else(|| {
+            let new = Arc::new(self.endpoint.connect_with_connector_lazy(self.connector.clone()));
+            all.push(new.clone());
+            new
+        });
+        all.retain(|it| Arc::strong_count(it) > 1);
+        chosen
+    }
 }
 
 /// Marks a call that another supervisor has passed on. It is not passed on again.
@@ -95,12 +129,16 @@ impl Relay {
             Role::Follows(leader) => {
                 name_caller(&mut request);
                 let this = self.clone();
-                let answer = leader[service]
-                    .clone()
+                let connection = leader.connection(service);
+                let answer = Channel::clone(&connection)
                     .oneshot(request)
                     .map(move |answer| answer.unwrap_or_else(|_| this.refusal().into_http()));
                 // The leader may be frozen, and would never end the call.
-                self.clone().until(async move { self.role_changes().await }, answer).await
+                let (this, end) = (self.clone(), async move {
+                    self.role_changes().await;
+                    drop(connection);
+                });
+                this.until(end, answer).await
             }
             Role::Waits => self.refusal().into_http(),
         }

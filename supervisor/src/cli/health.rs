@@ -1,10 +1,14 @@
-//! `health`: checks a server over `grpc.health.v1`, for example as the probe of a container. Prints one word.
+//! `health`: checks a server over `grpc.health.v1`, for example as the probe of a container. Prints one word,
+//! and on stderr why a daemon is not serving.
 
 use serde_json::json;
 use tonic::Code;
 use tonic_health::pb::{
-    HealthCheckRequest, health_check_response::ServingStatus, health_client::HealthClient,
+    HealthCheckRequest, HealthCheckResponse, health_check_response::ServingStatus,
+    health_client::HealthClient,
 };
+use wardkeep_proto::{headers::HEALTH_REASON, text::clean};
+use wardkeep_server::accepting_compressed;
 
 use crate::{
     cli::args::HealthArgs,
@@ -22,16 +26,20 @@ use crate::{
 pub(crate) async fn run(session: &Session, args: &HealthArgs) -> Result<Exit, Failure> {
     let address = args.address.as_deref().map(|text| session.address(text)).transpose()?;
     let address = address.as_deref().unwrap_or(&session.supervisor);
-    let mut client = HealthClient::new(session.channel(address).await?);
+    let mut client = accepting_compressed!(HealthClient::new(session.channel(address).await?));
     let request = session.request(HealthCheckRequest { service: args.service.clone() });
     let checked = session.answer(address, async {
-        client.check(request).await.map_err(|status| match status.code() {
+        let with_reason = |reply: tonic::Response<_>| {
+            let reason = reply.metadata().get_bin(HEALTH_REASON).and_then(|text| text.to_bytes().ok());
+            reply.map(|status| (status, reason.map(|text| String::from_utf8_lossy(&text).into_owned())))
+        };
+        client.check(request).await.map(with_reason).map_err(|status| match status.code() {
             Code::Unimplemented => tonic::Status::unimplemented(format!("{address} has no health service")),
             _ => status,
         })
     });
-    let status = checked.await?.status();
-    let (word, exit) = match status {
+    let (answer, reason): (HealthCheckResponse, _) = checked.await?;
+    let (word, exit) = match answer.status() {
         ServingStatus::Serving => ("serving", Exit::Ok),
         ServingStatus::NotServing => ("not serving", Exit::Failed),
         ServingStatus::Unknown | ServingStatus::ServiceUnknown => ("unknown", Exit::Failed),
@@ -42,9 +50,11 @@ pub(crate) async fn run(session: &Session, args: &HealthArgs) -> Result<Exit, Fa
             "address": address,
             "service": args.service,
             "status": word.replace(' ', "_"),
+            "reason": reason,
         }))?;
     } else {
         session.out.line(word)?;
+        reason.inspect(|reason| session.out.note(&clean(reason)));
     }
     Ok(exit)
 }

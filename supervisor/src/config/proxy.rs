@@ -22,6 +22,7 @@ pub struct ProxyFile {
     #[serde(default, deserialize_with = "super::values::listen")]
     pub(crate) web_listen: Option<String>,
     pub(crate) allow_origins: Vec<String>,
+    pub(crate) allow_credentials: bool,
     pub(crate) insecure: bool,
     pub(crate) directory: Option<String>,
     pub(crate) services: Vec<String>,

@@ -26,6 +26,9 @@ const STATEMENTS: usize = 128;
 /// Most pages to free in one call of `shrink`.
 const SHRINK_PAGES: usize = 500;
 
+/// The write-ahead log grows for as long as somebody reads from a snapshot. Afterwards it shrinks to this size.
+const WAL_BYTES: i64 = 8 << 20;
+
 /// What a database contains.
 #[derive(Debug)]
 pub(crate) struct Schema {
@@ -46,6 +49,7 @@ pub(crate) struct Sqlite {
     /// if the database is in memory.
     file: Option<(PathBuf, FileId)>,
     in_transaction: bool,
+    has_read_snapshot: bool,
 }
 
 /// Device and inode.
@@ -69,6 +73,7 @@ impl Sqlite {
             db.pragma_update(None, "auto_vacuum", "INCREMENTAL")?;
         }
         assert_durable(&db)?;
+        db.pragma_update(None, "journal_size_limit", WAL_BYTES)?;
         if !fresh {
             check_integrity(&db)?;
         }
@@ -109,7 +114,7 @@ impl Sqlite {
             }
         }
         tx.commit()?;
-        Ok(Self { db, schema, file, in_transaction: false })
+        Ok(Self { db, schema, file, in_transaction: false, has_read_snapshot: false })
     }
 
     fn gone(&self, what: &str) -> StoreError {
@@ -135,12 +140,27 @@ impl Sqlite {
     }
 }
 
+impl Drop for Sqlite {
+    /// A supervisor that writes nothing more would keep the log that has grown during an export.
+    fn drop(&mut self) {
+        if self.has_read_snapshot {
+            self.rollback();
+            // The first copies the log without holding up writers. The second gives up if there is one.
+            let _ = self.db.busy_timeout(Duration::ZERO);
+            for mode in ["PASSIVE", "TRUNCATE"] {
+                let _ = self.query(&format!("PRAGMA wal_checkpoint({mode})"), &[]);
+            }
+        }
+    }
+}
+
 impl Database for Sqlite {
     fn begin(&mut self) -> Result<(), StoreError> {
         self.start("BEGIN IMMEDIATE")
     }
 
     fn begin_snapshot(&mut self) -> Result<(), StoreError> {
+        self.has_read_snapshot = true;
         self.start("BEGIN")
     }
 
@@ -260,5 +280,26 @@ impl From<rusqlite::Error> for StoreError {
             }
             _ => StoreError(error.to_string()),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_log_that_has_grown_during_an_export_shrinks_afterwards() {
+        static SCHEMA: Schema =
+            Schema { name: "test", application_id: 1, migrations: &["CREATE TABLE t (bytes)"] };
+        let dir = tempfile::tempdir().unwrap();
+        let [mut writer, mut export] =
+            [(); 2].map(|()| Sqlite::open(&dir.path().join("db"), &SCHEMA).unwrap());
+        let size = || fs::metadata(dir.path().join("db-wal")).unwrap().len().cast_signed();
+        export.begin_snapshot().unwrap();
+        export.query("SELECT count(*) FROM t", &[]).unwrap();
+        writer.execute("INSERT INTO t VALUES (zeroblob(?1))", &[&(2 * WAL_BYTES)]).unwrap();
+        assert!(size() > WAL_BYTES);
+        drop(export);
+        assert_eq!(size(), 0);
     }
 }

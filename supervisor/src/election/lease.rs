@@ -1,6 +1,9 @@
 //! The right to lead, as its holder sees it.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, Mutex, PoisonError},
+    time::Duration,
+};
 
 use chrono::{TimeDelta, Utc};
 use tokio::{
@@ -17,7 +20,15 @@ pub(crate) struct Lease {
     epoch: u64,
     length: Duration,
     state: Arc<watch::Sender<State>>,
+    moves: Moves,
 }
+
+/// The nodes for which this supervisor has given up a lease, and when. It outlives the leases.
+pub(super) type Moves = Arc<Mutex<Vec<(String, Instant)>>>;
+
+/// A node that is honest needs one move, after a restore. Within this time it gets no second, and only so many nodes get
+/// one. Otherwise any node could keep the leader changing.
+const MOVES: (Duration, usize) = (Duration::from_secs(24 * 3_600), 8);
 
 #[derive(Debug)]
 struct State {
@@ -38,7 +49,11 @@ impl Lease {
     /// `asked_at` is the time just before the store was asked for it.
     pub(crate) fn new(epoch: u64, length: Duration, asked_at: Instant) -> Self {
         let state = State { until: asked_at + counted(length), given_up: None, failure: None, highest: 0 };
-        Self { epoch, length, state: Arc::new(watch::Sender::new(state)) }
+        Self { epoch, length, state: Arc::new(watch::Sender::new(state)), moves: Moves::default() }
+    }
+
+    pub(super) fn after(self, moves: Moves) -> Self {
+        Self { moves, ..self }
     }
 
     pub(crate) fn epoch(&self) -> u64 {
@@ -79,12 +94,23 @@ impl Lease {
         self.state.send_modify(|state| state.given_up = Some(why));
     }
 
-    /// Ends it, so that the next one has a higher epoch than a node has seen.
-    pub(crate) fn move_above(&self, epoch: u64, node: &str) {
-        if i64::try_from(epoch).is_ok_and(|epoch| epoch < (Utc::now() + MOST_AHEAD).timestamp_millis()) {
-            self.state.send_modify(|state| state.highest = state.highest.max(epoch));
-            self.give_up(format!("node {node} has seen epoch {epoch}, so the leader needs a higher one"));
+    /// Ends it, so that the next one has a higher epoch than a node has seen. Returns false if the node is not believed.
+    pub(crate) fn move_above(&self, epoch: u64, node: &str) -> bool {
+        if !i64::try_from(epoch).is_ok_and(|epoch| epoch < (Utc::now() + MOST_AHEAD).timestamp_millis()) {
+            return false;
         }
+        // Nodes that ask while it ends anyway cost nothing.
+        if self.highest() == 0 {
+            let mut moves = self.moves.lock().unwrap_or_else(PoisonError::into_inner);
+            moves.retain(|(_, at)| at.elapsed() < MOVES.0);
+            if moves.len() >= MOVES.1 || moves.iter().any(|(name, _)| name == node) {
+                return false;
+            }
+            moves.push((node.to_owned(), Instant::now()));
+        }
+        self.state.send_modify(|state| state.highest = state.highest.max(epoch));
+        self.give_up(format!("node {node} has seen epoch {epoch}, so the leader needs a higher one"));
+        true
     }
 
     pub(super) fn highest(&self) -> u64 {
@@ -108,4 +134,23 @@ impl Lease {
 /// How much of a lease its holder counts on. The rest is for clocks that run at different speeds.
 fn counted(length: Duration) -> Duration {
     length * 9 / 10
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_node_ends_one_lease_in_a_day_and_only_a_few_nodes_do() {
+        let moves = Moves::default();
+        let ends = |node: &str| {
+            let lease = Lease::new(1, MOVES.0, Instant::now()).after(moves.clone());
+            lease.move_above(2, node);
+            lease.why_ended().is_some()
+        };
+        assert_eq!([ends("a"), ends("a"), ends("b")], [true, false, true]);
+        assert_eq!((0..100).filter(|n| ends(&n.to_string())).count(), MOVES.1 - 2);
+        tokio::time::advance(MOVES.0).await;
+        assert!(ends("a"));
+    }
 }

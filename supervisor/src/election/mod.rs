@@ -16,7 +16,10 @@ use tokio::{
 };
 use wardkeep_proto::v1;
 
-use crate::{election::lease::Lease, error::StoreError};
+use crate::{
+    election::lease::{Lease, Moves},
+    error::StoreError,
+};
 
 /// The lease in a store, as one supervisor uses it. A call that is cancelled may still take effect.
 pub(crate) trait LeaseStore: Send {
@@ -57,11 +60,19 @@ pub(crate) struct Election<S> {
     not_before: Instant,
     /// When it has last read the lease.
     seen_at: Instant,
+    moves: Moves,
 }
 
 impl<S: LeaseStore> Election<S> {
     pub(crate) fn new(store: S, length: Duration, leadership: watch::Sender<v1::Leadership>) -> Self {
-        Self { store, length, leadership, not_before: Instant::now(), seen_at: Instant::now() }
+        Self {
+            store,
+            length,
+            leadership,
+            not_before: Instant::now(),
+            seen_at: Instant::now(),
+            moves: Moves::default(),
+        }
     }
 
     /// Time between two renewals, and between two looks of those who stand by.
@@ -81,7 +92,7 @@ impl<S: LeaseStore> Election<S> {
                 if let Ok(Some(epoch)) = taken {
                     // Operators would otherwise see the last holder.
                     let _ = self.look().await;
-                    return Lease::new(epoch, self.length, asked_at);
+                    return Lease::new(epoch, self.length, asked_at).after(self.moves.clone());
                 }
                 if taken.is_ok() {
                     // Another one was faster.

@@ -279,7 +279,7 @@ async fn simulate(seed: u64, flaw: Option<Flaw>) -> Result<(), String> {
             (1 | 2, _) => world.frozen_until[one] = Instant::now() + Duration::from_millis(dice.u64(..8_000)),
             (3, _) => world.is_down ^= true,
             (4, _) => world.commit_takes = Duration::from_millis([0, 500, 2_000, 9_000][dice.usize(..4)]),
-            (5, Some(lease)) => lease.move_above(lease.epoch() + 1_000_000, "n"),
+            (5, Some(lease)) => _ = lease.move_above(lease.epoch() + 1_000_000, &lease.epoch().to_string()),
             (6, Some(lease)) => lease.give_up("it cannot write"),
             _ => world.is_cut_off[one] ^= true,
         }

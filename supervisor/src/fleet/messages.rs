@@ -70,6 +70,8 @@ pub(crate) enum FleetMessage {
     ApplyNodeConfig { node: String, wanted: ConfigRequest },
     /// Get a snapshot that includes everything handled before this message.
     GetFleet { answer: oneshot::Sender<Arc<v1::Fleet>> },
+    /// Answered at once, to show that the task runs.
+    Ping { answer: oneshot::Sender<()> },
     /// Get the data for the metrics.
     Measure { answer: oneshot::Sender<Box<Measured>> },
     /// Get the errors that are known now, by group.

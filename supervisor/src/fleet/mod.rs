@@ -291,6 +291,7 @@ impl Fleet {
                 }
                 let _ = answer.send(self.snapshots.latest());
             }
+            FleetMessage::Ping { answer } => _ = answer.send(()),
             FleetMessage::Measure { answer } => {
                 let _ = answer.send(Box::new(self.measured()));
             }

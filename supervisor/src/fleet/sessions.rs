@@ -75,7 +75,12 @@ impl Fleet {
         // The node would refuse every command of this supervisor.
         if highest > ours {
             if let Some(lease) = &self.outbox.lease {
-                lease.move_above(highest, name);
+                if !lease.move_above(highest, name) && std::mem::replace(&mut self.superseded, highest) == 0 {
+                    let text = format!(
+                        "is refused, because it claims epoch {highest} and the leader does not move for it; restart it"
+                    );
+                    self.record_event(v1::EventKind::Steward, name, text, "");
+                }
             } else if highest > self.superseded {
                 self.superseded = highest;
                 let text = format!(

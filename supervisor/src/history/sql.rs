@@ -93,7 +93,7 @@ impl Store for SqlStore {
         if failpoint::disk_is_full() {
             return Err(StoreError("the disk is full".into()));
         }
-        self.db.transaction(|db| {
+        let all = self.db.transaction(|db| {
             for write in writes {
                 write.changes.iter().try_for_each(|made| change(db, made))?;
                 write.events.iter().try_for_each(|event| insert(db, event))?;
@@ -106,7 +106,25 @@ impl Store for SqlStore {
                 db.execute(errors, params![MAX_ERRORS_IN_MEMORY])?;
             }
             Ok(())
-        })
+        });
+        if !all.as_ref().is_err_and(StoreError::is_of_row) {
+            return all;
+        }
+        // One row must not keep all later ones from being written, which would cost a leader its lease.
+        let mut alone = |row: &dyn Fn(&mut dyn Database) -> Result<(), StoreError>| {
+            self.db.transaction(|db| row(db)).or_else(|error| {
+                error
+                    .is_of_row()
+                    .then(|| tracing::error!("history: an entry is left out: {error}"))
+                    .ok_or(error)
+            })
+        };
+        for write in writes {
+            write.changes.iter().try_for_each(|made| alone(&|db| change(db, made)))?;
+            write.events.iter().try_for_each(|event| alone(&|db| insert(db, event)))?;
+            write.errors.iter().try_for_each(|(at, error)| alone(&|db| insert_error(db, *at, error)))?;
+        }
+        Ok(())
     }
 
     fn state(&mut self, since: Millis) -> Result<State, StoreError> {

@@ -1,6 +1,6 @@
 //! The launcher `command`: runs a program that starts a node somewhere else.
 
-use std::{process::Stdio, time::Duration};
+use std::{ffi::OsStr, process::Stdio, time::Duration};
 
 use futures_util::{
     FutureExt as _,
@@ -16,6 +16,7 @@ use tokio::{
     time::{Instant, timeout},
 };
 use wardkeep_proto::text::clean;
+use wardkeep_server::{process_state::start_clean, systemd};
 
 use crate::launcher::spec::Launch;
 
@@ -38,21 +39,24 @@ const MAX_LINE: usize = 512;
 /// How long to read the remaining output of a command that has ended.
 const READ_REST: Duration = Duration::from_millis(100);
 
-/// Prepares the program of a launch. It gets its own process group, so that Ctrl-C in the supervisor's
-/// terminal reaches only the supervisor, which then stops its nodes in order.
+/// Prepares a program. It leads a session of its own, so that Ctrl-C in the supervisor's terminal reaches only the
+/// supervisor, which then stops its nodes in order.
+pub(crate) fn detached(program: impl AsRef<OsStr>) -> Command {
+    let mut command = Command::new(program);
+    systemd::VARIABLES.iter().for_each(|name| _ = command.env_remove(name));
+    start_clean(command.as_std_mut());
+    command
+}
+
+/// Prepares the program of a launch.
 ///
 /// `defaults` are environment variables that the launch may replace.
 pub(crate) fn of(launch: &Launch, defaults: &[(&str, &str)]) -> Command {
-    let mut command = Command::new(&launch.program);
+    let mut command = detached(&launch.program);
     for own in OWN_ENVIRONMENT {
         command.env_remove(own);
     }
-    command
-        .envs(defaults.iter().copied())
-        .envs(&launch.env)
-        .args(&launch.args)
-        .stdin(Stdio::null())
-        .process_group(0);
+    command.envs(defaults.iter().copied()).envs(&launch.env).args(&launch.args).stdin(Stdio::null());
     command
 }
 
@@ -63,7 +67,7 @@ pub(crate) async fn run(launch: Launch, reason: String, patience: Duration) -> R
     run_to_end(command, String::new(), patience).await
 }
 
-/// Runs a program with this standard input until it ends. If the future is dropped, its whole process group is killed.
+/// Runs a [`detached`] program with this standard input until it ends. If the future is dropped, its whole process group is killed.
 pub(crate) async fn run_to_end(
     mut command: Command,
     input: String,
@@ -71,7 +75,7 @@ pub(crate) async fn run_to_end(
 ) -> Result<String, String> {
     let program = command.as_std().get_program().display().to_string();
     let begun = Instant::now();
-    command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped()).process_group(0);
+    command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped());
     let mut child = command.spawn().map_err(|error| format!("cannot run {program}: {error}"))?;
     let group = child.id().map(|id| Group(Pid::from_raw(id.cast_signed())));
     let (stdin, stderr) = (child.stdin.take(), child.stderr.take());

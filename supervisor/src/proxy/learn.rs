@@ -12,10 +12,14 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 use tonic::{Code, Status, client::Grpc};
-use tonic_health::{ServingStatus, server::HealthReporter};
+use tonic_health::pb::health_server::SERVICE_NAME as HEALTH;
 use wardkeep_client::{Member, Replicated, ReplicatedBuilder};
-use wardkeep_proto::{descriptors::Methods, reflection::Reflection};
-use wardkeep_server::{boxed_service::BoxedService, services::Services};
+use wardkeep_proto::{Error, descriptors::Methods, fields::Types, reflection::Reflection};
+use wardkeep_server::{
+    boxed_service::BoxedService,
+    health::Health,
+    services::{Others, Services},
+};
 use wardkeep_tls::Credentials;
 
 use crate::config::convert::with;
@@ -30,6 +34,9 @@ const ASK_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Most nodes that are asked at a time.
 const MAX_ASKED: usize = 16;
+
+/// Why the proxy is not serving.
+pub(super) const NO_NODE: &str = "no node is ready";
 
 /// What calls need to know.
 #[derive(Default)]
@@ -75,19 +82,10 @@ pub(super) struct Learner {
     /// The paths of methods that the configuration names.
     pub(super) methods: Vec<String>,
     pub(super) known: watch::Sender<Known>,
-    pub(super) health: HealthReporter,
+    pub(super) health: Health,
 }
 
 impl Learner {
-    /// Tells those who watch our health that we leave, and ends their calls. They would hold up the shutdown.
-    pub(super) async fn leave(mut self) {
-        let services = Vec::from_iter(self.known.borrow().services.keys().cloned().chain([String::new()]));
-        for service in services {
-            self.health.set_service_status(&service, ServingStatus::NotServing).await;
-            self.health.clear_service_status(&service).await;
-        }
-    }
-
     /// Runs until it is dropped.
     pub(super) async fn run(&self) {
         let (mut members, mut nodes, mut asked) =
@@ -98,7 +96,7 @@ impl Learner {
             tokio::select! {
                 Ok(()) = members.changed() => {
                     let now = members.borrow_and_update().clone();
-                    self.follow(&now, &mut nodes).await;
+                    self.follow(&now, &mut nodes);
                 }
                 Some((member, answer)) = asked.next() => self.learn(&member, answer, &mut nodes),
                 () = sleep(FIRST_PAUSE) => {}
@@ -114,7 +112,7 @@ impl Learner {
     }
 
     /// Takes over a new view of the directory.
-    async fn follow(&self, members: &Arc<[Member]>, nodes: &mut BTreeMap<String, Node>) {
+    fn follow(&self, members: &Arc<[Member]>, nodes: &mut BTreeMap<String, Node>) {
         let mut before = std::mem::take(nodes);
         for mut member in members.iter().cloned() {
             member.offers.retain(|offer| self.services.is_empty() || self.services.contains(&offer.service));
@@ -139,12 +137,9 @@ impl Learner {
                 (seen.is_offered, seen.is_ready) = (true, seen.is_ready || offer.ready);
             }
         });
-        let services = self.known.borrow().services.clone();
-        let status = |is_ready| if is_ready { ServingStatus::Serving } else { ServingStatus::NotServing };
-        for (name, seen) in &services {
-            self.health.set_service_status(name, status(seen.is_ready)).await;
-        }
-        self.health.set_service_status("", status(services.values().any(|seen| seen.is_ready))).await;
+        let services = &self.known.borrow().services;
+        services.iter().for_each(|(name, seen)| self.health.set_serving(name, seen.is_ready));
+        self.health.set_problem(services.values().all(|seen| !seen.is_ready).then_some(NO_NODE));
     }
 
     fn learn(&self, asked: &Member, answer: Result<Descriptors, Status>, nodes: &mut BTreeMap<String, Node>) {
@@ -190,10 +185,34 @@ impl Learner {
             }
         }
         self.channel.describe(methods);
-        match Services::new().reflecting(&Vec::from_iter(sets)) {
+        let mut types = Types::default();
+        sets.iter().for_each(|set| _ = types.add(set));
+        self.channel.describe_replies(types);
+        let is_served =
+            |name: &str| name == HEALTH || nodes.values().any(|node| node.descriptors.contains_key(name));
+        match Services::new().reflecting_for(&Vec::from_iter(sets), is_served, self.others(nodes)) {
             Ok(services) => self.known.send_modify(|known| known.reflection = services.into_map()),
             Err(error) => tracing::warn!("cannot offer the descriptors of the nodes: {error}"),
         }
+    }
+
+    /// One ready node for each service that we describe. Their programs may know more types.
+    fn others(&self, nodes: &BTreeMap<String, Node>) -> Others {
+        let services = BTreeSet::from_iter(nodes.values().flat_map(|node| node.descriptors.keys().cloned()));
+        let (members, tls) = (self.channel.members(), self.tls.clone());
+        Arc::new(move || {
+            let (members, mut left) = (members.borrow().clone(), services.clone());
+            let adds_one = |member: &&Member| {
+                member.ready
+                    && member.offers.iter().filter(|it| it.ready && left.remove(&it.service)).count() > 0
+            };
+            let channels = members
+                .iter()
+                .filter(adds_one)
+                .take(MAX_ASKED)
+                .filter_map(|it| channel(it, tls.clone()).ok());
+            channels.map(|channel| Arc::new(channel) as BoxedService).collect()
+        })
     }
 }
 
@@ -212,9 +231,12 @@ fn log_service(service: &str, idempotent: &[String]) {
     }
 }
 
+fn channel(member: &Member, tls: Option<Credentials>) -> Result<Replicated, Error> {
+    with(Replicated::builder(), tls, ReplicatedBuilder::tls).members([member.clone()]).build()
+}
+
 async fn ask(member: Member, tls: Option<Credentials>) -> Result<Descriptors, Status> {
-    let channel =
-        with(Replicated::builder(), tls, ReplicatedBuilder::tls).members([member.clone()]).build()?;
+    let channel = channel(&member, tls)?;
     let (mut reflection, mut descriptors) = (Reflection::new(Grpc::new(channel)), Descriptors::new());
     for service in member.offers.into_iter().map(|offer| offer.service) {
         let answer = timeout(ASK_TIMEOUT, reflection.defining(std::slice::from_ref(&service))).await;

@@ -13,14 +13,15 @@ use std::{convert::Infallible, future::ready, sync::Arc, time::Duration};
 use futures_util::FutureExt as _;
 use tokio::{net::TcpListener, sync::watch, task::JoinSet};
 use tokio_util::sync::CancellationToken;
-use tonic_health::ServingStatus;
 use wardkeep_client::ReplicatedBuilder;
 use wardkeep_node::NodeError;
 use wardkeep_proto::{Error, context::NEVER, identity::Role, supervisors::Supervisors, tls::Tls};
 use wardkeep_server::{
     error::ServerError,
     error_buffer::ErrorBuffer,
+    health::Health,
     http2::{self, Limits},
+    systemd,
 };
 use wardkeep_tls::Credentials;
 
@@ -48,6 +49,9 @@ pub(crate) fn check(file: &ProxyFile) -> Result<ReplicatedBuilder, String> {
         return Err(format!(
             "{origin:?} is not an origin; write one like https://app.example.com, without a path"
         ));
+    }
+    if file.allow_credentials && file.allow_origins.is_empty() {
+        return Err("credentials are allowed, but for no origin; add --allow-origin".to_owned());
     }
     file.directory.as_deref().map(Supervisors::parse).transpose().map_err(|error| error.to_string())?;
     let channel = file.channel()?;
@@ -87,11 +91,11 @@ pub(crate) async fn run(
         .directory(directory, only)
         .observer(metrics.clone())
         .build()?;
-    let (health, health_server) = tonic_health::server::health_reporter();
-    health.set_service_status("", ServingStatus::NotServing).await;
+    let health = Health::default();
+    health.set_problem(Some(learn::NO_NODE));
     let known = watch::Sender::default();
     let router =
-        Router::new(channel.clone(), health_server, known.subscribe(), file.services.clone(), is_shared);
+        Router::new(channel.clone(), health.clone(), known.subscribe(), file.services.clone(), is_shared);
     let (services, methods) = (file.services.clone(), file.methods());
     let learner = Learner { channel: channel.clone(), tls, services, methods, known, health };
 
@@ -113,8 +117,10 @@ pub(crate) async fn run(
         ));
     }
     if let Some(address) = &file.web_listen {
-        let (listener, service) =
-            (listen(WEB, address, file.insecure).await?, web::service(router.clone(), &file.allow_origins));
+        let (listener, service) = (
+            listen(WEB, address, file.insecure).await?,
+            web::service(router.clone(), &file.allow_origins, file.allow_credentials),
+        );
         servers.spawn(http1::serve(listener, service, access(None), limits, NEVER, stop.clone()));
     }
     let service = tower::service_fn(move |request| router.call(request).map(Ok::<_, Infallible>));
@@ -124,9 +130,11 @@ pub(crate) async fn run(
     tokio::select! {
         () = shutdown => {}
         () = learner.run() => {}
+        () = systemd::report("", || ready(())) => {}
     }
     tracing::info!("finishing the calls in progress");
-    learner.leave().await;
+    systemd::stopping();
+    learner.health.close();
     stop.cancel();
     while servers.join_next().await.is_some() {}
     channel.close().await;

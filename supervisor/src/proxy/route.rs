@@ -5,15 +5,15 @@ use std::{future::ready, sync::Arc, time::Duration};
 use futures_util::{FutureExt as _, future::BoxFuture};
 use http::{Request, Response};
 use tokio::{sync::watch, time::timeout};
-use tonic::{body::Body, codec::CompressionEncoding::Gzip};
-use tonic_health::pb::health_server::{Health, HealthServer, SERVICE_NAME as HEALTH};
+use tonic::body::Body;
+use tonic_health::pb::health_server::SERVICE_NAME as HEALTH;
 use wardkeep_client::{Replicated, Winner};
 use wardkeep_proto::{Kind, context::ServedBy, error::Code, headers, identity::Role, tls::Caller, v1};
 use wardkeep_server::{
     access::{Allowed, Denied},
     boxed_service::{BoxedService, Serve},
     error_buffer::ErrorBuffer,
-    http2::SMALL_REQUEST_BYTES,
+    health::Health,
     well_formed::{self, Place, refuse, service_of, unbegun},
 };
 
@@ -70,13 +70,13 @@ pub(super) struct Router {
 impl Router {
     pub(super) fn new(
         channel: Replicated,
-        health: HealthServer<impl Health>,
+        health: Health,
         known: watch::Receiver<Known>,
         services: Vec<String>,
         is_shared: bool,
     ) -> Arc<Self> {
         let place = Place::new(ServedBy::new(NAME, "", 0), ErrorBuffer::log_only());
-        let health = Arc::new(health.accept_compressed(Gzip).max_decoding_message_size(SMALL_REQUEST_BYTES));
+        let health = Arc::new(health);
         Arc::new(Self { place, channel, health, known, services, is_shared })
     }
 

@@ -27,6 +27,8 @@ pub struct SupervisorBuilder {
     pub(super) sessions: usize,
     pub(super) insecure: bool,
     pub(super) public_metrics: bool,
+    /// Only the command does. A program that has a supervisor in it knows better when it is ready.
+    pub(crate) notifies_systemd: bool,
     pub(super) certificates: Option<Arc<Certificates>>,
     pub(super) config: Option<file::ConfigFile>,
     pub(super) http: Option<Http>,
@@ -57,6 +59,7 @@ impl Supervisor {
             sessions: MAX_SESSIONS,
             insecure: false,
             public_metrics: false,
+            notifies_systemd: false,
             certificates: None,
             config: None,
             http: None,

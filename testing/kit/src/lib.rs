@@ -29,7 +29,7 @@ use tracing_subscriber::EnvFilter;
 pub use fleet::{Events, FleetView, node, ward};
 pub use isolation::{alone, assert_passed, only_test, only_this_test, own_process};
 pub use local::{LocalNode, Running, find};
-pub use peers::{python, skip};
+pub use peers::{installed, python, shell, skip};
 pub use ports::{free_address, until_free};
 pub use postgres::Postgres;
 pub use process::{FullStream, Printed, Process, lives, signal};

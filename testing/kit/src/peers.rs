@@ -30,6 +30,22 @@ pub async fn python() -> Option<OsString> {
     find_python().await.inspect_err(|why| skip(&format!("no Python peer: {why}"))).ok()
 }
 
+/// Whether a program is in `PATH`. If not, the test is [skipped](skip).
+pub fn installed(program: &str) -> bool {
+    let is_there =
+        env::split_paths(&env::var_os("PATH").unwrap_or_default()).any(|dir| dir.join(program).exists());
+    if !is_there {
+        skip(&format!("{program} is not installed"));
+    }
+    is_there
+}
+
+/// Runs a shell script in a folder. It has to succeed.
+pub fn shell(dir: &std::path::Path, script: &str) {
+    let ran = std::process::Command::new("sh").args(["-ec", script]).current_dir(dir).output().unwrap();
+    assert!(ran.status.success(), "{script}: {}", String::from_utf8_lossy(&ran.stderr));
+}
+
 /// Prints that the test is skipped, and why. With `WARDKEEP_CI=1` it panics instead. Every test that cannot run calls
 /// this before it returns.
 pub fn skip(why: &str) {

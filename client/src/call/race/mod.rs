@@ -344,12 +344,12 @@ impl<M: Clone> Race<M> {
             Outcome::Lost { never_sent: true } => self.counted = self.counted.saturating_sub(1),
             Outcome::Refused { pushback: Some(Pushback::Stop), .. } => self.no_more_copies = true,
             Outcome::Refused { pushback: Some(Pushback::After(pause)), .. } => {
-                self.next = self.rules.delay.map(|_| now + pause);
+                self.next = self.moves_on().then(|| now + pause);
             }
             Outcome::Refused { code: Code::ResourceExhausted, .. } if self.rules.ours => {
                 self.busy = true;
                 if self.running.is_empty() {
-                    self.next = self.rules.delay.map(|_| now);
+                    self.next = self.moves_on().then_some(now);
                 }
             }
             Outcome::Refused { code, .. } if UNANIMOUS.contains(code) && self.is_final(outcome) => {
@@ -379,6 +379,11 @@ impl<M: Clone> Race<M> {
             return self.schedule_round(now, pushback);
         }
         self.wait()
+    }
+
+    /// Whether the call goes to another member if one is too busy.
+    fn moves_on(&self) -> bool {
+        self.rules.eager || self.rules.delay.is_some()
     }
 
     /// Whether so many nodes have died while they worked on this call that it may be the cause.

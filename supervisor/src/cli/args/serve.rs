@@ -124,6 +124,9 @@ pub struct ProxyArgs {
     /// Let pages of this origin make calls, such as `https://app.example.com`. Can be repeated
     #[arg(long = "allow-origin", value_name = "URL")]
     pub allow_origins: Vec<String>,
+    /// Let those pages send cookies and other credentials
+    #[arg(long)]
+    pub allow_credentials: bool,
     /// Join with the token in this file, unless there is a valid certificate
     #[arg(long, value_name = "FILE", env = "WARDKEEP_TOKEN_FILE", hide_env_values = true)]
     pub token_file: Option<PathBuf>,

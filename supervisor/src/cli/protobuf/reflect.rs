@@ -5,7 +5,7 @@ use std::panic::{self, AssertUnwindSafe, catch_unwind};
 use prost_reflect::{DescriptorPool, ServiceDescriptor};
 use prost_types::FileDescriptorProto;
 use tokio::time::{error::Elapsed, timeout};
-use tonic::{Code, Status, client::Grpc, codec::CompressionEncoding};
+use tonic::{Code, Status, client::Grpc};
 use wardkeep_proto::reflection;
 
 use crate::{
@@ -30,7 +30,7 @@ impl<'a> Reflection<'a> {
     /// # Errors
     /// Fails if nothing answers at the address.
     pub(crate) async fn open(session: &'a Session, address: &'a str) -> Result<Self, Failure> {
-        let grpc = Grpc::new(session.channel(address).await?).accept_compressed(CompressionEncoding::Gzip);
+        let grpc = wardkeep_server::accepting_compressed!(Grpc::new(session.channel(address).await?));
         Ok(Self { session, address, server: reflection::Reflection::new(grpc) })
     }
 

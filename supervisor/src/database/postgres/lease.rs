@@ -24,8 +24,10 @@ const TAKE: &str = "UPDATE lease SET epoch = greatest(millis(clock_timestamp()),
     since = clock_timestamp(), ends_at = clock_timestamp() + ?2 * interval '1 ms'
     WHERE ends_at <= clock_timestamp() RETURNING epoch";
 
-/// The lease can be written on a full disk, because its row keeps its place. The history cannot. This takes 256 kB.
-const NEED_ROOM: &str = "CREATE TABLE room AS SELECT generate_series(1, 7000); DROP TABLE room";
+/// The lease can be written on a full disk, because its row keeps its place. The history cannot. This takes 256 kB, if the
+/// role may create tables. No publication has an unlogged table.
+const NEED_ROOM: &str = "DO $$ BEGIN IF has_schema_privilege('wardkeep', 'CREATE') THEN
+    CREATE UNLOGGED TABLE room AS SELECT generate_series(1, 7000); DROP TABLE room; END IF; END $$";
 
 const RENEW: &str = "UPDATE lease SET ends_at = clock_timestamp() + ?2 * interval '1 ms'
     WHERE epoch = ?1 AND ends_at > clock_timestamp() RETURNING epoch";

@@ -1,5 +1,7 @@
 //! Creates and migrates the tables.
 
+use std::time::Duration;
+
 use rusqlite::params;
 
 use super::{
@@ -7,7 +9,10 @@ use super::{
     statement::{READING, Statement, WRITING},
     transactions::PATIENCE,
 };
-use crate::{database::number, error::StoreError};
+use crate::{
+    database::{Row, number},
+    error::StoreError,
+};
 
 /// Each migration upgrades the tables from the version before.
 const MIGRATIONS: [&str; 2] = [include_str!("schema_1.sql"), include_str!("schema_2.sql")];
@@ -18,11 +23,48 @@ const FIRST: &str = "
     DO $$ BEGIN IF to_regnamespace('wardkeep') IS NULL THEN CREATE SCHEMA wardkeep; END IF; END $$;
     CREATE TABLE IF NOT EXISTS wardkeep.version AS SELECT 0::bigint AS number";
 
+/// Tables of one row that were created without a primary key, and the column for it. PostgreSQL refuses to update such a
+/// table once it is in a publication. The keys are no new version: earlier releases work with them, so they can keep
+/// running while supervisors are upgraded one by one.
+const KEYS: [(&str, &str); 4] =
+    [("version", "number"), ("lease", "epoch"), ("authority", "version"), ("request_key", "key")];
+
+/// How long adding a key may hold up a leader, and how often it is tried.
+const KEY_TRIES: (Duration, usize) = (Duration::from_millis(100), 20);
+
+/// What a role needs to know before it creates or uses the tables.
+const LOOK: &str = "SELECT current_setting('server_encoding'), current_user::text,
+    coalesce(has_schema_privilege(to_regnamespace('wardkeep'), 'CREATE'), has_database_privilege(current_database(), 'CREATE')),
+    count(tablename) FILTER (WHERE tablename = 'version'),
+    coalesce(bool_and(has_schema_privilege('wardkeep', 'USAGE') AND has_table_privilege(oid, 'SELECT')
+        AND has_table_privilege(oid, 'INSERT') AND has_table_privilege(oid, 'UPDATE') AND has_table_privilege(oid, 'DELETE')), true)
+    FROM (SELECT oid, relname AS tablename FROM pg_class
+        WHERE relnamespace = to_regnamespace('wardkeep') AND relkind = 'r' AND relname::text = ANY (string_to_array(?1, ' '))) AS ours";
+
+/// The tables whose privileges are checked.
+const TABLES: &str =
+    "version lease authority supervisor event intent hold node error job queue rate_used job_count";
+
+/// Why a database cannot be used.
+#[derive(Debug)]
+pub(crate) enum Unusable {
+    /// It may be starting, or somebody may be changing its password.
+    ForNow(StoreError),
+    /// Waiting does not help.
+    ForGood(StoreError),
+}
+
+impl From<StoreError> for Unusable {
+    fn from(why: StoreError) -> Self {
+        Self::ForNow(why)
+    }
+}
+
 /// Brings the tables up to date. Several supervisors may do that at the same time.
 ///
 /// # Errors
-/// Fails if the database cannot be reached or written, or has tables of a later version.
-pub(crate) async fn migrate(address: &Address) -> Result<(), StoreError> {
+/// Fails if the database cannot be reached or written, is not fit for a store, or has tables of a later version.
+pub(crate) async fn migrate(address: &Address) -> Result<(), Unusable> {
     let mut connection = Connection::new(address.clone());
     if !has_tables(&mut connection).await? {
         let create =
@@ -31,31 +73,84 @@ pub(crate) async fn migrate(address: &Address) -> Result<(), StoreError> {
         if let Err(error) = connection.begin(create, PATIENCE).await
             && !has_tables(&mut connection).await?
         {
-            return Err(error);
+            return Err(error.into());
         }
     }
+    // A migration updates the version, which needs its key.
+    add_keys(&mut connection, &KEYS[..1]).await;
     let locked = vec![
         Statement::begin(WRITING, PATIENCE),
         Statement::Script("LOCK TABLE version IN EXCLUSIVE MODE".into()),
         Statement::new("SELECT number FROM version", &[])?,
     ];
     let version = connection.begin(locked, PATIENCE).await?.first().map_or(Ok(0), |row| row.get(0))?;
-    check(version)?;
+    check(version).map_err(Unusable::ForGood)?;
     let mut statements = Vec::new();
     for (from, migration) in MIGRATIONS.into_iter().enumerate().filter(|(from, _)| number(*from) >= version) {
         statements.push(Statement::Script(migration.into()));
         statements.push(Statement::new("UPDATE version SET number = ?1", params![number(from + 1)])?);
     }
     statements.push(Statement::commit());
-    connection.go_on(statements, PATIENCE).await.map(drop)
+    connection.go_on(statements, PATIENCE).await?;
+    add_keys(&mut connection, &KEYS[1..]).await;
+    Ok(())
 }
 
-async fn has_tables(connection: &mut Connection) -> Result<bool, StoreError> {
-    let look = Statement::new("SELECT 1 WHERE to_regclass('wardkeep.version') IS NOT NULL", &[])?;
-    let found = connection
-        .begin(vec![Statement::begin(READING, PATIENCE), look, Statement::commit()], PATIENCE)
-        .await?;
-    Ok(!found.is_empty())
+/// Also refuses a database in which this role cannot create the tables, or cannot use them.
+async fn has_tables(connection: &mut Connection) -> Result<bool, Unusable> {
+    let look = vec![
+        Statement::begin(READING, PATIENCE),
+        Statement::new(LOOK, params![TABLES])?,
+        Statement::commit(),
+    ];
+    let row = connection.begin(look, PATIENCE).await?.pop().unwrap_or(Row(Vec::new()));
+    let (encoding, role): (String, String) = (row.get(0)?, row.get(1)?);
+    let (may_create, has_tables, may_use): (bool, bool, bool) = (row.get(2)?, row.get(3)?, row.get(4)?);
+    Err(Unusable::ForGood(StoreError(match encoding.as_str() {
+        _ if !may_use => format!(
+            "role {role} cannot use its tables; grant it USAGE on the schema wardkeep, and SELECT, INSERT, UPDATE and \
+             DELETE on all tables there"
+        ),
+        _ if has_tables => return Ok(true),
+        "UTF8" | "SQL_ASCII" if may_create => return Ok(false),
+        "UTF8" | "SQL_ASCII" => {
+            format!(
+                "role {role} cannot create its tables; make it the owner of the database, or of a schema wardkeep"
+            )
+        }
+        _ => format!(
+            "its encoding is {encoding}, not UTF8; make one with `createdb --encoding UTF8 --template template0`"
+        ),
+    })))
+}
+
+/// Each table has a short transaction of its own, so a leader at work neither waits long nor deadlocks with it.
+async fn add_keys(connection: &mut Connection, keys: &[(&str, &str)]) {
+    let (patience, tries) = KEY_TRIES;
+    for (table, column) in keys {
+        let lacks = format!(
+            "NOT EXISTS (SELECT FROM pg_index WHERE indrelid = '{table}'::regclass AND indisprimary)"
+        );
+        let add = format!(
+            "SET LOCAL lock_timeout = {}; DO $$ BEGIN IF {lacks} THEN ALTER TABLE {table} ADD PRIMARY KEY ({column});
+            END IF; END $$",
+            patience.as_millis()
+        );
+        for left in (0..tries).rev() {
+            let statements = vec![
+                Statement::begin(WRITING, PATIENCE),
+                Statement::Script(add.clone()),
+                Statement::commit(),
+            ];
+            match connection.begin(statements, PATIENCE).await {
+                Ok(_) => break,
+                Err(why) if left == 0 => tracing::warn!(
+                    "cannot add a primary key to wardkeep.{table}, so keep it out of publications: {why}"
+                ),
+                Err(_) => {}
+            }
+        }
+    }
 }
 
 /// Refuses the tables of a later version.

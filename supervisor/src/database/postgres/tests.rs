@@ -9,7 +9,7 @@ use wardkeep_kit::Postgres as Server;
 use super::{
     driver::Address,
     lease::PostgresLease,
-    schema::migrate,
+    schema::{Unusable, migrate},
     transactions::{Postgres, User},
 };
 use crate::{
@@ -93,7 +93,7 @@ async fn supervisors_migrate_at_the_same_time_and_refuse_a_later_version() {
     assert_eq!(server.sql("SELECT count(*) FROM wardkeep.lease, wardkeep.version"), "1");
     server.sql("UPDATE wardkeep.version SET number = 99");
     let newer = "it was written by a newer wardkeep (version 99, this one reads up to 2); use that one";
-    assert_eq!(migrate(&address).await.unwrap_err().0, newer);
+    assert!(matches!(migrate(&address).await, Err(Unusable::ForGood(why)) if why.0 == newer));
     assert_eq!(PostgresLease::new(&address, "a".into(), LENGTH).look().await.err().unwrap().0, newer);
 }
 
@@ -106,7 +106,7 @@ fn a_failed_statement_ends_its_transaction_and_a_lost_connection_is_opened_again
     database.execute(HOLD, params!["with\0zero"]).unwrap();
     server.crash();
     server.resume();
-    assert_eq!(database.value::<String>("SELECT ward FROM hold", &[]).unwrap().unwrap(), "with\u{fffd}zero");
+    assert_eq!(database.value::<String>("SELECT ward FROM hold", &[]).unwrap().unwrap(), "with\0zero");
 }
 
 #[tokio::test]

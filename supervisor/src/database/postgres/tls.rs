@@ -1,89 +1,104 @@
-//! TLS to PostgreSQL, with libpq's `sslmode` and `sslrootcert`.
+//! TLS to PostgreSQL, with libpq's `sslmode`, `sslrootcert`, `sslcert` and `sslkey`.
 
-use std::{path::PathBuf, sync::Arc};
+use std::{path::Path, sync::Arc};
 
 use rustls::{
-    ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
-    client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
-    crypto::{WebPkiSupportedAlgorithms, ring, verify_tls12_signature, verify_tls13_signature},
-    pki_types::{CertificateDer, ServerName, UnixTime, pem::PemObject as _},
+    ClientConfig,
+    crypto::{CryptoProvider, ring},
+    pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject as _},
+    sign::{CertifiedKey, SingleCertAndKey},
 };
 use tokio_postgres::config::SslMode;
 use tokio_postgres_rustls::MakeRustlsConnect;
 
-/// With `roots`, the server's certificate and its name are checked in every mode. Without, libpq does not check either.
-pub(super) fn connector(
-    mode: Option<&str>,
-    roots: Option<PathBuf>,
-) -> Result<(SslMode, MakeRustlsConnect), String> {
-    let mode = match mode.unwrap_or(if roots.is_some() { "verify-full" } else { "prefer" }) {
-        "disable" => SslMode::Disable,
-        "allow" | "prefer" => SslMode::Prefer,
-        "require" => SslMode::Require,
-        "verify-ca" | "verify-full" if roots.is_some() => SslMode::Require,
-        mode @ ("verify-ca" | "verify-full") => {
-            return Err(format!(
-                "sslmode={mode} needs sslrootcert=FILE, the authority of the server's certificate"
-            ));
-        }
-        other => {
-            return Err(format!("sslmode={other} is not known; use disable, prefer, require or verify-full"));
-        }
-    };
-    #[allow(deprecated, reason = "ring has no post-quantum key exchange, but builds much faster than aws-lc")]
-    let provider = Arc::new(ring::default_provider());
-    let anyone = Arc::new(AnyCertificate(provider.signature_verification_algorithms));
-    let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
-    let builder = builder.map_err(|error| error.to_string())?;
-    let builder = match roots {
-        None => builder.dangerous().with_custom_certificate_verifier(anyone),
-        Some(file) => {
-            let read = CertificateDer::pem_file_iter(&file).and_then(Iterator::collect::<Result<Vec<_>, _>>);
-            let mut roots = RootCertStore::empty();
-            roots.add_parsable_certificates(
-                read.map_err(|why| format!("cannot read {}: {why}", file.display()))?,
-            );
-            builder.with_root_certificates(roots)
-        }
-    };
-    Ok((mode, MakeRustlsConnect::new(builder.with_no_client_auth())))
+use super::{settings::Settings, trust::Trust};
+
+/// How to encrypt, with the files as they are now.
+pub(super) struct Tls {
+    pub(super) mode: SslMode,
+    /// Whether the server's certificate is checked.
+    pub(super) verifies: bool,
+    pub(super) connector: MakeRustlsConnect,
 }
 
-/// Encrypts, but does not check who the server is.
-#[derive(Debug)]
-struct AnyCertificate(WebPkiSupportedAlgorithms);
-
-impl ServerCertVerifier for AnyCertificate {
-    fn verify_server_cert(
-        &self,
-        _: &CertificateDer<'_>,
-        _: &[CertificateDer<'_>],
-        _: &ServerName<'_>,
-        _: &[u8],
-        _: UnixTime,
-    ) -> Result<ServerCertVerified, Error> {
-        Ok(ServerCertVerified::assertion())
+impl Tls {
+    /// If there are roots, the server's certificate is checked in every mode. Its name is checked with `verify-full`,
+    /// which is the default if `sslrootcert` is given.
+    pub(super) fn read(settings: &Settings) -> Result<Self, String> {
+        let default = if settings.get("sslrootcert").is_some() { "verify-full" } else { "prefer" };
+        let name = settings.get("sslmode").unwrap_or(default);
+        let mode = match name {
+            "disable" => SslMode::Disable,
+            "allow" | "prefer" => SslMode::Prefer,
+            "require" | "verify-ca" | "verify-full" => SslMode::Require,
+            _ => {
+                return Err(format!(
+                    "sslmode={name} is not known; use disable, prefer, require or verify-full"
+                ));
+            }
+        };
+        let file = |key, default| settings.file(key, default).filter(|_| mode != SslMode::Disable);
+        let roots = match file("sslrootcert", ".postgresql/root.crt") {
+            Some(file) if file == Path::new("system") => system_roots(name)?,
+            Some(file) => certificates(&file)?,
+            None if name.starts_with("verify") => {
+                return Err(format!("sslmode={name} needs sslrootcert=FILE or sslrootcert=system"));
+            }
+            None => Vec::new(),
+        };
+        #[allow(
+            deprecated,
+            reason = "ring has no post-quantum key exchange, but builds much faster than aws-lc"
+        )]
+        let provider = Arc::new(ring::default_provider());
+        let verifies = !roots.is_empty();
+        let trust = Trust {
+            roots,
+            checks_name: name == "verify-full",
+            algorithms: provider.signature_verification_algorithms,
+        };
+        let builder =
+            ClientConfig::builder_with_provider(provider.clone()).with_safe_default_protocol_versions();
+        let builder = builder.map_err(|error| error.to_string())?;
+        let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(trust));
+        let mut config = match file("sslcert", ".postgresql/postgresql.crt") {
+            Some(own) => {
+                let key = file("sslkey", ".postgresql/postgresql.key").ok_or("sslcert needs sslkey=FILE")?;
+                builder.with_client_cert_resolver(Arc::new(identity(&own, &key, &provider)?))
+            }
+            None => builder.with_no_client_auth(),
+        };
+        config.enable_sni = settings.get("sslsni") != Some("0");
+        config.alpn_protocols = vec![b"postgresql".to_vec()];
+        Ok(Self { mode, verifies, connector: MakeRustlsConnect::new(config) })
     }
+}
 
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls12_signature(message, certificate, signature, &self.0)
-    }
+fn certificates(file: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
+    let text = crate::input::file(file)?;
+    let read: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text.as_bytes()).collect();
+    read.ok()
+        .filter(|all| !all.is_empty())
+        .ok_or_else(|| format!("{} has no certificate in PEM", file.display()))
+}
 
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls13_signature(message, certificate, signature, &self.0)
+fn system_roots(mode: &str) -> Result<Vec<CertificateDer<'static>>, String> {
+    if mode != "verify-full" {
+        return Err(
+            "sslrootcert=system needs sslmode=verify-full, because anyone can get a public certificate"
+                .into(),
+        );
     }
+    let roots = Some(rustls_native_certs::load_native_certs().certs).filter(|roots| !roots.is_empty());
+    roots.ok_or_else(|| "this system has no root certificates; install them, or set SSL_CERT_FILE".to_owned())
+}
 
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.0.supported_schemes()
-    }
+/// rustls itself would refuse a certificate of version 1.
+fn identity(certificate: &Path, key: &Path, provider: &CryptoProvider) -> Result<SingleCertAndKey, String> {
+    let text = wardkeep_tls::read_secret(key).map_err(|error| error.to_string())?;
+    let read = PrivateKeyDer::from_pem_slice(text.as_bytes()).ok();
+    let signer = read.and_then(|key| provider.key_provider.load_private_key(key).ok());
+    let signer = signer
+        .ok_or_else(|| format!("{} has no key in PEM; encrypted keys are not supported", key.display()))?;
+    Ok(CertifiedKey::new(certificates(certificate)?, signer).into())
 }

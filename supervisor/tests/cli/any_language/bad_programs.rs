@@ -35,11 +35,10 @@ async fn a_copy_that_answers_wrongly_is_named_and_idempotent_calls_go_to_another
         let mut protoc = tokio::process::Command::new(&lab.python);
         protoc.args(["-m", "grpc_tools.protoc", "-I.", "work.proto", "-o", &set]).current_dir(SCRIPTS);
         assert!(protoc.status().await.unwrap().success());
-        for (fault, line) in [
-            ("closes", "closed the connection during a call"),
-            ("no-status", "its trailers have no grpc-status"),
-            ("bad-details", "details that are not base64"),
-            ("html", "HTTP status 502, content type text/html"),
+        for (fault, line, code) in [
+            ("closes", "closed the connection during a call", Code::Unavailable),
+            ("no-status", "its trailers have no grpc-status", Code::Unknown),
+            ("html", "HTTP status 502, content type text/html", Code::Unavailable),
         ] {
             let args = format!("broken.py {fault} {}.first", lab.site.path(fault));
             let node =
@@ -54,7 +53,11 @@ async fn a_copy_that_answers_wrongly_is_named_and_idempotent_calls_go_to_another
                 }
             };
             assert_eq!((failed.reason(), failed.is_malformed()), ("OUTCOME_UNKNOWN", false));
+            assert_eq!(failed.code(), code);
         }
+        let args = format!("broken.py bad-details {}", lab.site.path("details.first"));
+        let node = lab.node("details", &args, &format!("serve = {{ descriptors = {set:?} }}")).await;
+        assert_eq!(node.call("Once", "pid").await.unwrap_err().code(), Code::NotFound);
     })
     .await;
 }

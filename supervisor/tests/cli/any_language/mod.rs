@@ -6,6 +6,7 @@ mod load;
 mod proxy;
 mod results;
 mod rollout;
+mod transparent;
 
 use std::{process::Stdio, time::Duration};
 
@@ -32,6 +33,8 @@ const WORKER: &str = "worker.py unix:{socket}";
 struct Lab {
     site: Site,
     python: String,
+    /// Where the programs are.
+    dir: &'static str,
     processes: Vec<Process>,
 }
 
@@ -56,14 +59,15 @@ impl Lab {
         );
         let supervisor = daemon(&["supervisor", "--config", &site.path("supervisor.toml")]);
         within(site.view()).await;
-        Some(Self { processes: vec![supervisor], site, python })
+        Some(Self { processes: vec![supervisor], site, python, dir: SCRIPTS })
     }
 
     /// Writes the file of a node with the ward `work`.
     fn describe(&self, node: &str, args: &str, keys: &str) {
         let command: Vec<_> = [&self.python, "-B"].into_iter().chain(args.split(' ')).collect();
         let text = format!(
-            "name = {node:?}\n[[ward]]\nname = 'work'\ndir = {SCRIPTS:?}\ncommand = {command:?}\n{keys}"
+            "name = {node:?}\n[[ward]]\nname = 'work'\ndir = {:?}\ncommand = {command:?}\n{keys}",
+            self.dir
         );
         self.site.write(node, &text);
     }

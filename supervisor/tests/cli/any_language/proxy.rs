@@ -8,7 +8,7 @@ use tokio::{
 use super::*;
 
 /// Sends an HTTP/1.1 request, and returns all of the answer.
-async fn http(address: &str, line: &str, headers: &str, body: &str) -> String {
+pub(super) async fn http(address: &str, line: &str, headers: &str, body: &str) -> String {
     let mut stream = TcpStream::connect(address).await.unwrap();
     let length = body.len();
     let request = format!(

@@ -80,7 +80,7 @@ async fn both_sides_say_what_is_wrong_with_a_certificate() {
         fleet.credentials("good").renew(&connection).await.unwrap();
         give(&fleet, "good", "a/role/viewer/v", 1, [ours, ours]);
         fleet.credentials("good").renew(&connection).await.unwrap();
-        set_mode(&fleet.site.path("good/tls.key"), 0o640);
+        set_mode(&fleet.site.path("good/tls.key"), 0o644);
         fleet.fails("good", &status, 2, "chmod 600").await;
         fleet.fails("none", &status, 2, "get one with `wardkeep join`").await;
     })

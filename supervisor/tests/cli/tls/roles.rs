@@ -26,7 +26,8 @@ fn the_table_has_every_method_and_no_other() {
         tonic_reflection::pb::v1::FILE_DESCRIPTOR_SET,
         tonic_reflection::pb::v1alpha::FILE_DESCRIPTOR_SET,
     ];
-    let mut methods = vec![WARDS.to_owned(), HTTP_PORT.to_owned()];
+    // The descriptors of tonic-health are older than `List`.
+    let mut methods = [WARDS, HTTP_PORT, "/grpc.health.v1.Health/List"].map(str::to_owned).to_vec();
     for file in sets.into_iter().flat_map(|set| prost_types::FileDescriptorSet::decode(set).unwrap().file) {
         for service in &file.service {
             methods.extend(

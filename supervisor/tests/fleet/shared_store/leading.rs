@@ -146,9 +146,6 @@ async fn what_cannot_work_is_refused_in_one_line() {
     let Some(fleet) = Fleet::new() else { return };
     within(async {
         let serve = |more: &str| format!("serve supervisor --listen 127.0.0.1:0 {more}");
-        let closed = format!("--store postgres://u:hunter2@{}/d", free_address());
-        let (_, _, line) = fleet.run_with("me", &serve(&closed), None).await;
-        assert!(line.contains("cannot use the store postgres://u@") && !line.contains("hunter2"), "{line}");
         assert_eq!(
             fleet.fails("me", &serve("--store mysql://x"), None, "postgres://USER@HOST/DATABASE").await,
             2

@@ -1,8 +1,10 @@
 //! Several supervisors with one PostgreSQL, as operators use them. `cargo faults` breaks them in more ways.
 #![cfg(feature = "postgres")]
 
+mod connecting;
 mod leading;
 mod moving;
+mod running;
 mod security;
 
 use std::{fs, process::Stdio};

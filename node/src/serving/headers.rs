@@ -1,0 +1,66 @@
+//! The headers that pass between callers and a program.
+
+use http::{
+    HeaderMap, Method,
+    header::{CONTENT_TYPE, TE},
+    request::Parts,
+};
+use tonic::metadata::{KeyAndValueRef, MetadataMap};
+use wardkeep_proto::{
+    context::parse_timeout,
+    error::read_headers,
+    framing::encoding,
+    headers::{self, GRPC_DETAILS, GRPC_TIMEOUT, find_header},
+    trace,
+};
+
+use crate::ward::WardContext;
+
+/// Servers may refuse larger headers, as HTTP/2 counts them.
+const USUAL_LIMIT: usize = 8 << 10;
+
+/// Tells the program who calls, and removes what was meant for the node.
+pub(super) fn prepare(sent: &mut HeaderMap, context: &WardContext) {
+    for name in [headers::CALLER, headers::CALL_ID, headers::DETACHED, headers::TIED] {
+        sent.remove(name);
+    }
+    let caller = context.caller().and_then(|caller| caller.to_string().parse().ok());
+    sent.extend(caller.map(|caller| (headers::CALLER, caller)));
+    trace::inject(&tracing::Span::current(), sent);
+    // All callers share a connection and its table of headers. If grpcio finds a bad value in that table, it fails each
+    // later call with a header of the same name. Sensitive values stay out of the table.
+    for (name, value) in sent {
+        value.set_sensitive(
+            !(name == TE && value == "trailers" || name == CONTENT_TYPE && value == "application/grpc"),
+        );
+    }
+}
+
+/// Whether a good server may refuse a request for its headers alone. If such a call fails, the program is not to blame.
+pub(super) fn are_refusable(request: &Parts) -> bool {
+    let all = &request.headers;
+    let text = |name| find_header(all, &name).map(|value| value.to_str().unwrap_or_default());
+    let is_name =
+        |name: &str| name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_-.".contains(&byte));
+    let is_bad = |entry| match entry {
+        KeyAndValueRef::Ascii(name, value) => !is_name(name.as_str()) || value.to_str().is_err(),
+        KeyAndValueRef::Binary(name, value) => !is_name(name.as_str()) || value.to_bytes().is_err(),
+    };
+    request.method != Method::POST
+        || text(TE).is_none()
+        || text(CONTENT_TYPE).is_none_or(|kind| !kind.starts_with("application/grpc"))
+        || text(GRPC_TIMEOUT).is_some_and(|timeout| parse_timeout(timeout).is_none())
+        || encoding(all).is_some_and(|name| name != "gzip")
+        || all.iter().map(|(name, value)| name.as_str().len() + value.len() + 32).sum::<usize>() > USUAL_LIMIT
+        || MetadataMap::from_headers(all.clone()).iter().any(is_bad)
+}
+
+/// Removes details that cannot be read, or that belong to another status. The code and the message then reach the caller.
+pub(super) fn remove_odd_details(end: &mut HeaderMap) {
+    if find_header(end, &GRPC_DETAILS).is_some()
+        && read_headers(&mut end.clone())
+            .is_some_and(|(error, _)| error.reason() == "BAD_DETAILS" && error.as_proto().node.is_empty())
+    {
+        end.remove(GRPC_DETAILS);
+    }
+}

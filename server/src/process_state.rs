@@ -1,0 +1,78 @@
+//! What a program inherits from the daemon that starts it. It gets the state that systemd would give it, however the daemon
+//! was started. That takes code between fork and exec, which needs `unsafe`.
+#![allow(unsafe_code)]
+
+use std::{os::unix::process::CommandExt as _, process::Command, sync::OnceLock};
+
+use nix::{
+    sys::{
+        resource::{Resource::RLIMIT_NOFILE, getrlimit, setrlimit},
+        signal::SigSet,
+        stat::{Mode, umask},
+    },
+    unistd::setsid,
+};
+
+/// The soft and the hard limit of open files, before [`raise_file_limit`].
+static FILE_LIMIT: OnceLock<(u64, u64)> = OnceLock::new();
+
+/// Linux allows no more by default, even if the hard limit says "unlimited".
+const MOST_FILES: u64 = 1 << 20;
+
+/// Lets this process open as many files as its hard limit allows. The usual soft limit, 1,024, is there for programs that
+/// use select(2), so those that it starts keep it.
+pub fn raise_file_limit() {
+    let Ok(now) = getrlimit(RLIMIT_NOFILE) else { return };
+    let (soft, hard) = *FILE_LIMIT.get_or_init(|| now);
+    if let Err(error) = setrlimit(RLIMIT_NOFILE, hard.min(MOST_FILES).max(soft), hard) {
+        tracing::debug!(%error, "cannot raise the limit of open files");
+    }
+}
+
+/// Undoes [`raise_file_limit`], before an exec.
+pub fn restore_file_limit() {
+    if let Some((soft, hard)) = FILE_LIMIT.get() {
+        let _ = setrlimit(RLIMIT_NOFILE, *soft, *hard);
+    }
+}
+
+/// Makes the program lead a session and a process group of its own, without a terminal. No signal is ignored or blocked,
+/// only its three standard streams are open, and its umask is 022 unless systemd has chosen ours.
+pub fn start_clean(command: &mut Command) {
+    let resets_umask = std::env::var_os("INVOCATION_ID").is_none();
+    let last_signal = libc::c_long::from(libc::SIGRTMAX());
+    let clean = move || {
+        setsid()?;
+        // The kernel's `struct sigaction` with the default action, and room to spare.
+        let (default, no_answer) = ([0_u64; 8], std::ptr::null_mut::<u8>());
+        for signal in 1..=last_signal {
+            // SAFETY: this installs no handler, and fails for signals whose action cannot be changed. The C library
+            // would refuse the two signals that it uses itself, although its posix_spawn(3) leaves them ignored.
+            unsafe {
+                libc::syscall(libc::SYS_rt_sigaction, signal, default.as_ptr(), no_answer, last_signal / 8)
+            };
+        }
+        SigSet::empty().thread_set_mask()?;
+        if resets_umask {
+            umask(Mode::S_IWGRP | Mode::S_IWOTH);
+        }
+        close_files_at_exec();
+        restore_file_limit();
+        Ok(())
+    };
+    // SAFETY: between fork and exec, the closure must neither allocate nor lock. It only makes system calls.
+    unsafe { command.pre_exec(clean) };
+}
+
+/// Files that this process has opened itself are marked already. Those that it has inherited are not.
+fn close_files_at_exec() {
+    // SAFETY: both calls only set a flag, and ignore descriptors that are not open.
+    unsafe {
+        if libc::syscall(libc::SYS_close_range, 3, libc::c_uint::MAX, libc::CLOSE_RANGE_CLOEXEC) != 0 {
+            // Linux before 5.11. Shells pass on low numbers.
+            for file in 3..256 {
+                libc::fcntl(file, libc::F_SETFD, libc::FD_CLOEXEC);
+            }
+        }
+    }
+}

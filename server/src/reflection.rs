@@ -1,0 +1,233 @@
+//! gRPC server reflection, for a server that answers for others. Files are sent as they came, with their custom options.
+//! The server of tonic-reflection ends its stream at an unknown symbol, and knows no extensions.
+
+use std::{
+    collections::{BTreeMap, BTreeSet, HashMap},
+    sync::Arc,
+    time::Duration,
+};
+
+use futures_util::{
+    FutureExt as _, StreamExt as _,
+    future::join_all,
+    stream::{self, BoxStream},
+};
+use prost::{DecodeError, Message as _};
+use prost_types::{DescriptorProto, EnumDescriptorProto, FieldDescriptorProto, FileDescriptorProto};
+use tokio::time::timeout;
+use tonic::{Code, Request, Response, Status, Streaming, body::Body, client::Grpc};
+use tonic_reflection::pb::{
+    v1::{
+        self, ServerReflectionRequest, ServerReflectionResponse,
+        server_reflection_request::MessageRequest as Question,
+        server_reflection_response::MessageResponse as Answer,
+        server_reflection_server::{ServerReflection, ServerReflectionServer},
+    },
+    v1alpha,
+};
+use tower::{ServiceExt as _, service_fn};
+use wardkeep_proto::{checked::Checked, reflection};
+
+use crate::{boxed_service::BoxedService, services::Others};
+
+/// How long other servers may take to answer.
+const OTHERS_TIMEOUT: Duration = Duration::from_secs(2);
+
+const V1: &str = v1::server_reflection_server::SERVICE_NAME;
+
+const V1ALPHA: &str = v1alpha::server_reflection_server::SERVICE_NAME;
+
+/// The services for both versions, by name. Of the services in `descriptors`, they list those that are `served`.
+pub(crate) fn services(
+    descriptors: &[&[u8]],
+    is_served: impl Fn(&str) -> bool,
+    others: Others,
+) -> Result<[(String, BoxedService); 2], DecodeError> {
+    let own = [tonic_health::pb::FILE_DESCRIPTOR_SET, v1::FILE_DESCRIPTOR_SET, v1alpha::FILE_DESCRIPTOR_SET];
+    let mut index = Index::default();
+    for set in descriptors.iter().chain(&own) {
+        reflection::Files::decode(*set)?.encoded.into_iter().try_for_each(|file| index.add(file))?;
+    }
+    index.services.retain(|name| is_served(name) || name == V1 || name == V1ALPHA);
+    let server =
+        crate::accepting_compressed!(ServerReflectionServer::new(Server { index: index.into(), others }));
+    // Both versions have the same messages.
+    let older = server.clone().map_request(|mut request: http::Request<Body>| {
+        *request.uri_mut() = request.uri().path().replace(V1ALPHA, V1).parse().unwrap_or_default();
+        request
+    });
+    Ok([(V1.to_owned(), Arc::new(server)), (V1ALPHA.to_owned(), Arc::new(older))])
+}
+
+/// What is in which file. Of two files with the same name, it has the first.
+#[derive(Default)]
+struct Index {
+    /// The encoded descriptor of each file, and its imports.
+    files: HashMap<String, (Vec<u8>, Vec<String>)>,
+    symbols: HashMap<String, Arc<str>>,
+    /// By the type that they extend, and their number.
+    extensions: BTreeMap<(String, i32), Arc<str>>,
+    services: BTreeSet<String>,
+}
+
+impl Index {
+    fn add(&mut self, encoded: Vec<u8>) -> Result<(), DecodeError> {
+        let described = FileDescriptorProto::decode(&*encoded)?;
+        let (file, package) = (&described.name().into(), described.package());
+        self.services.extend(described.service.iter().map(|service| full_name(package, service.name())));
+        if self.files.contains_key(described.name()) {
+            return Ok(());
+        }
+        for service in &described.service {
+            let service_name = self.define(file, package, service.name());
+            service.method.iter().for_each(|method| drop(self.define(file, &service_name, method.name())));
+        }
+        self.add_scope(file, package, &described.message_type, &described.enum_type, &described.extension);
+        self.files.insert(file.to_string(), (encoded, described.dependency));
+        Ok(())
+    }
+
+    fn add_scope(
+        &mut self,
+        file: &Arc<str>,
+        scope: &str,
+        messages: &[DescriptorProto],
+        enums: &[EnumDescriptorProto],
+        extensions: &[FieldDescriptorProto],
+    ) {
+        for message in messages {
+            let name = self.define(file, scope, message.name());
+            let (fields, oneofs) = (message.field.iter(), message.oneof_decl.iter());
+            for member in fields.map(|it| it.name()).chain(oneofs.map(|it| it.name())) {
+                self.define(file, &name, member);
+            }
+            self.add_scope(file, &name, &message.nested_type, &message.enum_type, &message.extension);
+        }
+        for described in enums {
+            let name = self.define(file, scope, described.name());
+            // protobuf puts values beside their enum. Some clients look inside it.
+            for (scope, value) in described.value.iter().flat_map(|value| [(scope, value), (&name, value)]) {
+                self.define(file, scope, value.name());
+            }
+        }
+        for extension in extensions {
+            self.define(file, scope, extension.name());
+            let extended = extension.extendee().trim_start_matches('.').to_owned();
+            self.extensions.entry((extended, extension.number())).or_insert_with(|| file.clone());
+        }
+    }
+
+    /// Adds a symbol, and returns its full name.
+    fn define(&mut self, file: &Arc<str>, scope: &str, name: &str) -> String {
+        let name = full_name(scope, name);
+        self.symbols.entry(name.clone()).or_insert_with(|| file.clone());
+        name
+    }
+
+    /// `None` if it does not know. `sent` has the files that the client has got.
+    fn answer(&self, question: &Question, sent: &mut BTreeSet<String>) -> Option<Answer> {
+        let file = match question {
+            Question::FileByFilename(name) => name.as_str(),
+            Question::FileContainingSymbol(name) => self.symbols.get(name.trim_start_matches('.'))?,
+            Question::FileContainingExtension(wanted) => {
+                self.extensions.get(&(wanted.containing_type.clone(), wanted.extension_number))?
+            }
+            Question::AllExtensionNumbersOfType(name) => {
+                let all = self.extensions.range((name.clone(), i32::MIN)..=(name.clone(), i32::MAX));
+                let extension_number = Vec::from_iter(all.map(|((_, number), _)| *number));
+                let is_known = self.symbols.contains_key(name) || !extension_number.is_empty();
+                let numbers = v1::ExtensionNumberResponse { base_type_name: name.clone(), extension_number };
+                return is_known.then_some(Answer::AllExtensionNumbersResponse(numbers));
+            }
+            Question::ListServices(_) => {
+                let service = self.services.iter().map(|name| v1::ServiceResponse { name: name.clone() });
+                return Some(Answer::ListServicesResponse(v1::ListServiceResponse {
+                    service: service.collect(),
+                }));
+            }
+        };
+        sent.remove(self.files.get_key_value(file)?.0);
+        let (mut due, mut file_descriptor_proto) = (vec![file], Vec::new());
+        while let Some(name) = due.pop() {
+            if let Some((encoded, imports)) = self.files.get(name).filter(|_| sent.insert(name.to_owned())) {
+                file_descriptor_proto.push(encoded.clone());
+                due.extend(imports.iter().map(String::as_str));
+            }
+        }
+        Some(Answer::FileDescriptorResponse(v1::FileDescriptorResponse { file_descriptor_proto }))
+    }
+}
+
+fn full_name(scope: &str, name: &str) -> String {
+    if scope.is_empty() { name.to_owned() } else { format!("{scope}.{name}") }
+}
+
+#[derive(Clone)]
+struct Server {
+    index: Arc<Index>,
+    others: Others,
+}
+
+impl Server {
+    async fn answer(&self, request: &ServerReflectionRequest, sent: &mut BTreeSet<String>) -> Answer {
+        let error = |code: Code, text: &str| {
+            Answer::ErrorResponse(v1::ErrorResponse {
+                error_code: code.into(),
+                error_message: text.to_owned(),
+            })
+        };
+        let Some(question) = &request.message_request else {
+            return error(Code::InvalidArgument, "the request has no question");
+        };
+        let mut found = self.index.answer(question, sent);
+        // The types in an `Any`, and extensions, may be in files that no service imports.
+        if found.is_none() || matches!(question, Question::AllExtensionNumbersOfType(_)) {
+            let asked = (self.others)().into_iter().map(|other| ask(other, request.clone()).boxed());
+            found = found.into_iter().chain(join_all(asked).await.into_iter().flatten()).reduce(combined);
+        }
+        found.unwrap_or_else(|| error(Code::NotFound, "not found"))
+    }
+}
+
+/// What another server knows.
+async fn ask(other: BoxedService, request: ServerReflectionRequest) -> Option<Answer> {
+    let channel = Checked(service_fn(move |request| other.serve(request).map(Ok::<_, Status>)));
+    let mut server = reflection::Reflection::new(crate::accepting_compressed!(Grpc::new(channel)));
+    let response: ServerReflectionResponse =
+        timeout(OTHERS_TIMEOUT, server.exchange(request)).await.ok()?.ok()?;
+    response.message_response.filter(|answer| !matches!(answer, Answer::ErrorResponse(_)))
+}
+
+/// The numbers of extensions add up. Of other answers, the first counts.
+fn combined(mut first: Answer, next: Answer) -> Answer {
+    if let (Answer::AllExtensionNumbersResponse(all), Answer::AllExtensionNumbersResponse(more)) =
+        (&mut first, next)
+    {
+        all.extension_number.extend(more.extension_number);
+        all.extension_number.sort_unstable();
+        all.extension_number.dedup();
+    }
+    first
+}
+
+#[tonic::async_trait]
+impl ServerReflection for Server {
+    type ServerReflectionInfoStream = BoxStream<'static, Result<ServerReflectionResponse, Status>>;
+
+    async fn server_reflection_info(
+        &self,
+        requests: Request<Streaming<ServerReflectionRequest>>,
+    ) -> Result<Response<Self::ServerReflectionInfoStream>, Status> {
+        let first = (self.clone(), requests.into_inner(), BTreeSet::new());
+        let answers = stream::try_unfold(first, |(server, mut requests, mut sent)| async move {
+            let Some(request) = requests.message().await? else { return Ok(None) };
+            let response = ServerReflectionResponse {
+                message_response: Some(server.answer(&request, &mut sent).await),
+                valid_host: request.host.clone(),
+                original_request: Some(request),
+            };
+            Ok(Some((response, (server, requests, sent))))
+        });
+        Ok(Response::new(answers.boxed()))
+    }
+}

@@ -1,0 +1,239 @@
+//! Checks the certificate of a PostgreSQL server as libpq does. rustls refuses what the manual's own recipes make:
+//! certificates of version 1, a self-signed one that is also its own root, and a name that is only in the subject.
+
+use rustls::{
+    DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
+    client::{
+        danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
+        verify_server_cert_signed_by_trust_anchor,
+    },
+    crypto::{WebPkiSupportedAlgorithms, verify_tls13_signature_with_raw_key},
+    pki_types::{
+        CertificateDer, ServerName, SignatureVerificationAlgorithm, SubjectPublicKeyInfoDer, UnixTime,
+    },
+    server::ParsedCertificate,
+};
+use x509_cert::{
+    Certificate, Version,
+    der::{
+        Decode as _, Encode as _,
+        oid::db::{rfc4519, rfc5280},
+    },
+    ext::pkix::{BasicConstraints, KeyUsage, SubjectAltName, name::GeneralName},
+};
+
+/// Most certificates between that of the server and a root.
+const MAX_INTERMEDIATES: u8 = 4;
+
+#[derive(Debug)]
+pub(super) struct Trust {
+    /// Without any, the connection is encrypted, but nobody checks who the server is.
+    pub(super) roots: Vec<CertificateDer<'static>>,
+    pub(super) checks_name: bool,
+    pub(super) algorithms: WebPkiSupportedAlgorithms,
+}
+
+impl Trust {
+    fn check_chain(
+        &self,
+        own: &CertificateDer<'_>,
+        others: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<(), Error> {
+        let server = parse(own)?;
+        if !is_valid(&server, now) {
+            return Err(refusal("has expired, or is not valid yet; renew it"));
+        }
+        let is_trusted = if self.roots.contains(own) {
+            true
+        } else if server.tbs_certificate.version == Version::V1 {
+            let all =
+                |list: &[CertificateDer<'_>]| Vec::from_iter(list.iter().filter_map(|it| parse(it).ok()));
+            self.leads_to_root(&server, &all(others), &all(&self.roots), now)
+        } else {
+            let mut roots = RootCertStore::empty();
+            roots.add_parsable_certificates(self.roots.iter().cloned());
+            let own = ParsedCertificate::try_from(own)?;
+            match verify_server_cert_signed_by_trust_anchor(&own, &roots, others, now, self.algorithms.all) {
+                Err(Error::InvalidCertificate(rustls::CertificateError::UnknownIssuer)) => false,
+                checked => checked.map(|()| true)?,
+            }
+        };
+        is_trusted.then_some(()).ok_or_else(|| refusal("is not signed by an authority in sslrootcert"))
+    }
+
+    /// Follows the issuers of a certificate of version 1. It has no extensions to check.
+    fn leads_to_root(
+        &self,
+        server: &Certificate,
+        others: &[Certificate],
+        roots: &[Certificate],
+        now: UnixTime,
+    ) -> bool {
+        let mut last = server;
+        for below in 0..=MAX_INTERMEDIATES {
+            let issues = |issuer: &&Certificate| {
+                issuer.tbs_certificate.subject == last.tbs_certificate.issuer
+                    && is_valid(issuer, now)
+                    && extension_ids(issuer).all(|(id, _)| id != rfc5280::ID_CE_NAME_CONSTRAINTS)
+                    && last.tbs_certificate.to_der().is_ok_and(|signed| {
+                        is_signed(issuer, self.algorithms.all, &signed, last.signature.raw_bytes())
+                    })
+            };
+            if roots.iter().any(|root| issues(&root)) {
+                return true;
+            }
+            match others.iter().filter(|other| is_authority(other, below)).find(issues) {
+                Some(issuer) => last = issuer,
+                None => break,
+            }
+        }
+        false
+    }
+}
+
+fn refusal(what: &str) -> Error {
+    Error::General(format!("the server's certificate {what}"))
+}
+
+fn parse(der: &CertificateDer<'_>) -> Result<Certificate, Error> {
+    Certificate::from_der(der).map_err(|why| refusal(&format!("cannot be read: {why}")))
+}
+
+fn is_valid(certificate: &Certificate, now: UnixTime) -> bool {
+    let validity = certificate.tbs_certificate.validity;
+    let [from, to] = [validity.not_before, validity.not_after].map(|time| time.to_unix_duration().as_secs());
+    (from..=to).contains(&now.as_secs())
+}
+
+/// The IDs of its extensions, and whether each is critical.
+fn extension_ids(of: &Certificate) -> impl Iterator<Item = (x509_cert::spki::ObjectIdentifier, bool)> {
+    of.tbs_certificate.extensions.iter().flatten().map(|extension| (extension.extn_id, extension.critical))
+}
+
+/// Whether it may sign certificates, with this many authorities `below` it, and has no limits that are not checked here.
+fn is_authority(certificate: &Certificate, below: u8) -> bool {
+    let (fields, known) =
+        (&certificate.tbs_certificate, [rfc5280::ID_CE_BASIC_CONSTRAINTS, rfc5280::ID_CE_KEY_USAGE]);
+    let allows =
+        |limits: BasicConstraints| limits.ca && limits.path_len_constraint.is_none_or(|most| below <= most);
+    fields.get().is_ok_and(|found| found.is_some_and(|(_, limits)| allows(limits)))
+        && fields.get::<KeyUsage>().is_ok_and(|found| found.is_none_or(|(_, usage)| usage.key_cert_sign()))
+        && extension_ids(certificate).all(|(id, is_critical)| !is_critical || known.contains(&id))
+}
+
+fn public_key(of: &Certificate) -> SubjectPublicKeyInfoDer<'static> {
+    of.tbs_certificate.subject_public_key_info.to_der().unwrap_or_default().into()
+}
+
+fn is_signed(
+    by: &Certificate,
+    algorithms: &[&dyn SignatureVerificationAlgorithm],
+    message: &[u8],
+    signature: &[u8],
+) -> bool {
+    webpki::RawPublicKeyEntity::try_from(&public_key(by)).is_ok_and(|key| {
+        algorithms.iter().any(|algorithm| key.verify_signature(*algorithm, message, signature).is_ok())
+    })
+}
+
+/// The names that may match the host. The common name counts only if no alternative name is of the host's kind.
+fn names(certificate: &Certificate, is_ip: bool) -> Vec<String> {
+    let (fields, mut names, mut has_kind) = (&certificate.tbs_certificate, Vec::new(), false);
+    for name in fields.get::<SubjectAltName>().into_iter().flatten().flat_map(|(_, all)| all.0) {
+        match name {
+            GeneralName::DnsName(name) => {
+                has_kind |= !is_ip;
+                names.push(name.to_string());
+            }
+            GeneralName::IpAddress(bytes) => {
+                has_kind |= is_ip;
+                let v4 = <[u8; 4]>::try_from(bytes.as_bytes()).map(std::net::IpAddr::from);
+                let ip = v4.or_else(|_| <[u8; 16]>::try_from(bytes.as_bytes()).map(Into::into));
+                names.extend(ip.ok().map(|ip| ip.to_string()));
+            }
+            _ => {}
+        }
+    }
+    let common = fields.subject.0.iter().flat_map(|part| part.0.iter()).find(|part| part.oid == rfc4519::CN);
+    names.extend(
+        common.filter(|_| !has_kind).map(|name| String::from_utf8_lossy(name.value.value()).into_owned()),
+    );
+    names
+}
+
+/// A `*` at the beginning stands for one label of a host name.
+fn matches(name: &str, host: &str, is_ip: bool) -> bool {
+    let parents = name.strip_prefix("*.").zip(host.split_once('.')).filter(|_| !is_ip);
+    name.eq_ignore_ascii_case(host)
+        || parents.is_some_and(|(parent, (_, own))| parent.eq_ignore_ascii_case(own))
+}
+
+impl ServerCertVerifier for Trust {
+    fn verify_server_cert(
+        &self,
+        own: &CertificateDer<'_>,
+        others: &[CertificateDer<'_>],
+        host: &ServerName<'_>,
+        _: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        if !self.roots.is_empty() {
+            self.check_chain(own, others, now)?;
+        }
+        if self.checks_name {
+            let (is_ip, host) = (matches!(host, ServerName::IpAddress(_)), host.to_str());
+            let names = names(&parse(own)?, is_ip);
+            if !names.iter().any(|name| matches(name, &host, is_ip)) {
+                return Err(refusal(&format!(
+                    "is for {names:?}, not for {host}; use such a name, or sslmode=verify-ca"
+                )));
+            }
+        }
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        let scheme = self.algorithms.mapping.iter().find(|(scheme, _)| *scheme == signed.scheme);
+        let algorithms = scheme.map_or(&[][..], |(_, algorithms)| algorithms);
+        is_signed(&parse(certificate)?, algorithms, message, signed.signature())
+            .then(HandshakeSignatureValid::assertion)
+            .ok_or_else(|| rustls::CertificateError::BadSignature.into())
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        verify_tls13_signature_with_raw_key(
+            message,
+            &public_key(&parse(certificate)?),
+            signed,
+            &self.algorithms,
+        )
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.algorithms.supported_schemes()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_star_stands_for_one_label_of_a_name() {
+        let hosts = ["DB.example", "a.db.example", "a.b.db.example"];
+        assert_eq!(hosts.map(|host| matches("db.example", host, false)), [true, false, false]);
+        assert_eq!(hosts.map(|host| matches("*.db.example", host, false)), [false, true, false]);
+        assert!(!matches("*.0.0.1", "127.0.0.1", true));
+    }
+}
