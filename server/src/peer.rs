@@ -8,13 +8,10 @@ use std::{
 };
 
 use nix::unistd::geteuid;
-use tokio::{
-    net::TcpStream,
-    time::{sleep, timeout},
-};
-use tower::{BoxError, ServiceExt as _, service_fn};
+use tokio::{net::TcpStream, time::timeout};
+use tower::{BoxError, ServiceExt as _, retry::backoff::Backoff as _, service_fn};
 use wardkeep_proto::{
-    endpoint::tcp_connector,
+    endpoint::{reconnect_backoff, tcp_connector},
     tls::{Connector, boxed},
 };
 
@@ -25,8 +22,8 @@ const SYN_RECEIVED: u8 = 3;
 
 const LISTENING: u8 = 10;
 
-/// Interval at which to check whether a connection has been accepted.
-const POLL_INTERVAL: Duration = Duration::from_millis(2);
+/// The first and the longest pause between two checks whether a connection has been accepted.
+const POLL_PAUSES: (Duration, Duration) = (Duration::from_millis(2), Duration::from_millis(100));
 
 /// A peer, for the purpose of limits. All connections of the same peer share them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -110,9 +107,12 @@ pub(crate) fn user_of(local: &SocketAddr, remote: &SocketAddr) -> Option<u32> {
 /// Fails if the connection was closed.
 pub async fn accepted_by(stream: &TcpStream) -> io::Result<Option<u32>> {
     let (local, remote) = (stream.local_addr()?, stream.peer_addr()?);
+    let mut pauses = reconnect_backoff(POLL_PAUSES.0, POLL_PAUSES.1);
     loop {
         match socket_end(&local, &remote) {
-            Some(SocketEnd { state: ESTABLISHED | SYN_RECEIVED, inode: 0, .. }) => sleep(POLL_INTERVAL).await,
+            Some(SocketEnd { state: ESTABLISHED | SYN_RECEIVED, inode: 0, .. }) => {
+                pauses.next_backoff().await
+            }
             Some(SocketEnd { state: ESTABLISHED, user, .. }) => return Ok(Some(user)),
             // The kernel returns a listener if it does not find the connection itself.
             None | Some(SocketEnd { state: LISTENING, .. }) => return stream.peer_addr().map(|_| None),
@@ -196,8 +196,8 @@ pub fn supervisor_connector() -> Connector {
     }))
 }
 
-/// How long a supervisor on loopback may take to accept a connection.
-const ACCEPT_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a supervisor on loopback may take to accept a connection. Callers have shorter limits of their own.
+const ACCEPT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Refuses a supervisor on loopback that runs as neither the user of this process nor root. While the real
 /// supervisor is down, any user of the machine could listen on its port and send commands to this node.

@@ -4,25 +4,33 @@
 use std::{
     convert::Infallible,
     pin::Pin,
-    sync::Arc,
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    },
     task::{Context, Poll},
     time::Duration,
 };
 
 use futures_util::{Stream, future::OptionFuture};
-use tokio::{sync::mpsc, time::timeout};
+use hyper_util::rt::TokioIo;
+use tokio::{
+    sync::mpsc,
+    time::{sleep, timeout},
+};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tonic::{
     Request, Status,
     transport::{self, Channel, Endpoint},
 };
-use tower::retry::backoff::Backoff as _;
+use tower::{ServiceExt as _, retry::backoff::Backoff as _};
 use wardkeep_proto::{
     Error,
+    batched_writes::BatchedWrites,
     checked::Checked,
     endpoint::{endpoint, is_tls, reconnect_backoff, tls_endpoint},
     supervisors::Supervisors,
-    tls::{Connector, Server, Tls, connector},
+    tls::{Connector, Io, Server, Tls, connector},
     v1::{
         ClaimNameRequest, DeadProcess, NodeInfo, NodeMessage, RequestRules, StewardMessage,
         node_message::Kind as Up, stewardship_client::StewardshipClient,
@@ -39,8 +47,18 @@ const QUEUE: usize = 1_024;
 /// How long the supervisor may take to close its side, after the control loop has dropped the session.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// How long connecting may take, and then the answer to the first message.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long a supervisor may be silent: at first, and at most. The time doubles whenever it was not enough. A supervisor
+/// that lacks CPU would otherwise spend it all on nodes that have given up, and are about to connect again.
+const PATIENCE: (Duration, Duration) = (Duration::from_secs(3), Duration::from_secs(12));
+
+/// When a session has lasted this long, the first patience applies again.
+const SETTLED_AFTER: Duration = Duration::from_secs(30);
+
+/// A ping is sent after this much silence.
+const PING_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Silence is counted in these steps, so that the time in which this process does not run counts as one.
+const SILENCE_STEP: Duration = Duration::from_millis(250);
 
 /// How long a supervisor may take to say whether another node has this name. If the supervisor does not
 /// answer, the wards of the node start this much later.
@@ -89,6 +107,8 @@ pub(crate) enum SessionEvent {
     Lost(String),
 }
 
+type Received = Arc<OnceLock<Arc<AtomicUsize>>>;
+
 /// The addresses of the supervisors, and how to connect to the best of them.
 #[derive(Clone)]
 pub(crate) struct Supervisor {
@@ -116,10 +136,11 @@ impl Supervisor {
             }
             _ => (endpoint(&first)?, dial.unwrap_or_else(peer::supervisor_connector)),
         };
+        // `attend` gives up sooner.
         let endpoint = endpoint
-            .connect_timeout(CONNECT_TIMEOUT)
-            .http2_keep_alive_interval(Duration::from_secs(1))
-            .keep_alive_timeout(Duration::from_secs(2))
+            .connect_timeout(2 * PATIENCE.1)
+            .http2_keep_alive_interval(PING_INTERVAL)
+            .keep_alive_timeout(2 * PATIENCE.1)
             .keep_alive_while_idle(true);
         Ok(Self { endpoint, connector: addresses.connector(dial, looks_up), addresses, tls })
     }
@@ -129,8 +150,20 @@ impl Supervisor {
         self.addresses.first().authority().map(|authority| authority.as_str()).unwrap_or_default()
     }
 
-    async fn connect(&self) -> Result<Channel, transport::Error> {
-        self.endpoint.connect_with_connector(self.connector.clone()).await
+    /// Also returns the number of bytes that have arrived on the connection.
+    async fn connect(&self) -> Result<(Channel, Received), transport::Error> {
+        let received = Received::default();
+        let counted = {
+            let received = received.clone();
+            move |io: TokioIo<Box<dyn Io>>| {
+                let io = BatchedWrites::new(io.into_inner());
+                _ = received.set(io.received());
+                TokioIo::new(io)
+            }
+        };
+        let channel =
+            self.endpoint.connect_with_connector(self.connector.clone().map_response(counted)).await?;
+        Ok((channel, received))
     }
 }
 
@@ -146,7 +179,7 @@ pub(crate) async fn claim(
     died: Option<DeadProcess>,
 ) -> Result<Option<RequestRules>, Error> {
     let asked = async {
-        let channel = supervisor.connect().await.ok()?;
+        let (channel, _) = supervisor.connect().await.ok()?;
         let request = ClaimNameRequest { node: Some(node.clone()), died };
         Some(StewardshipClient::new(Checked(channel)).claim_name(request).await)
     };
@@ -167,13 +200,20 @@ pub(crate) async fn keep(
     events: mpsc::Sender<SessionEvent>,
 ) {
     let pauses = || reconnect_backoff(Duration::from_millis(100), Duration::from_secs(2));
-    let mut backoff = pauses();
+    let (mut backoff, mut patience) = (pauses(), PATIENCE.0);
     loop {
         let mut welcomed = false;
-        let Err(why) = attend(&supervisor, &error_buffer, &events, &mut welcomed).await;
+        let Err(end) = attend(&supervisor, &error_buffer, &events, patience, &mut welcomed).await;
         if welcomed {
             backoff = pauses();
         }
+        let why;
+        (why, patience) = match end {
+            End::Silent(time) => {
+                (format!("{}: no answer within {time:?}", supervisor.addresses), PATIENCE.1.min(2 * time))
+            }
+            End::Other(why) => (why, PATIENCE.0),
+        };
         if events.send(SessionEvent::Lost(why)).await.is_err() {
             return;
         }
@@ -181,48 +221,72 @@ pub(crate) async fn keep(
     }
 }
 
-/// Runs one session, from connecting to its end. The error says why it ended.
+/// Why a session has ended.
+enum End {
+    /// The supervisor was silent for this long.
+    Silent(Duration),
+    Other(String),
+}
+
+/// Completes when nothing has arrived for too long, not even the answer to a ping. Returns for how long.
+async fn silence(received: &Received, patience: Duration) -> Duration {
+    let (mut before, mut silent, mut lasted) = (None, Duration::ZERO, Duration::ZERO);
+    loop {
+        sleep(SILENCE_STEP).await;
+        let now = received.get().map(|bytes| bytes.load(Relaxed));
+        silent =
+            if std::mem::replace(&mut before, now) == now { silent + SILENCE_STEP } else { Duration::ZERO };
+        lasted += SILENCE_STEP;
+        let limit = if lasted < SETTLED_AFTER { patience } else { PATIENCE.0 };
+        if silent >= limit {
+            return limit;
+        }
+    }
+}
+
+/// Runs one session, from connecting to its end.
 async fn attend(
     supervisor: &Supervisor,
     error_buffer: &ErrorBuffer,
     events: &mpsc::Sender<SessionEvent>,
+    patience: Duration,
     welcomed: &mut bool,
-) -> Result<Infallible, String> {
+) -> Result<Infallible, End> {
     let uri = &supervisor.addresses;
-    let channel = supervisor.connect().await.map_err(|error| format!("{uri}: {}", root_cause(&error)))?;
+    let connected = timeout(patience, supervisor.connect()).await.map_err(|_| End::Silent(patience))?;
+    let (channel, received) =
+        connected.map_err(|error| End::Other(format!("{uri}: {}", root_cause(&error))))?;
     let (up, messages) = mpsc::channel(QUEUE);
     let queue = Outgoing { messages, error_buffer: error_buffer.clone() };
     let given_up = CancellationToken::new();
     let link = SessionLink { up, _given_up: given_up.clone().drop_guard() };
-    let node_has_ended = |_| "the node has ended".to_owned();
+    let node_has_ended = |_| End::Other("the node has ended".to_owned());
     events.send(SessionEvent::Connected(link)).await.map_err(node_has_ended)?;
-    let describe = |status: Status| Error::from_status(&status).to_string();
+    let describe = |status: Status| End::Other(Error::from_status(&status).to_string());
     let encrypted = is_tls(uri.first()).then(|| channel.clone());
     let renewing = OptionFuture::from(supervisor.tls.as_ref().map(|tls| tls.keep_renewed(encrypted)));
     let session = async {
         let mut client = StewardshipClient::new(Checked(channel));
-        let opening = timeout(CONNECT_TIMEOUT, client.attend(Request::new(queue))).await;
-        let opened = opening.map_err(|_| format!("{uri}: no answer within {CONNECT_TIMEOUT:?}"))?;
-        let mut down = opened.map_err(describe)?.into_inner();
+        let opening = timeout(patience, client.attend(Request::new(queue))).await;
+        let mut down = opening.map_err(|_| End::Silent(patience))?.map_err(describe)?.into_inner();
         loop {
-            // The first message, the welcome, is due soon. Later the supervisor may be silent for any time:
-            // HTTP/2 keepalive finds out whether the connection is still alive.
-            let patience = if *welcomed { Duration::MAX } else { CONNECT_TIMEOUT };
-            let message = timeout(patience, down.message()).await;
-            let message = message.map_err(|_| format!("{uri}: no welcome within {patience:?}"))?;
-            let message = message.map_err(describe)?.ok_or("the supervisor ended the session")?;
+            // The first message, the welcome, is due soon. Later the supervisor may send none for any time.
+            let message = timeout(if *welcomed { Duration::MAX } else { patience }, down.message()).await;
+            let message = message.map_err(|_| End::Silent(patience))?.map_err(describe)?;
+            let message = message.ok_or_else(|| End::Other("the supervisor ended the session".to_owned()))?;
             *welcomed = true;
             events.send(SessionEvent::Down(message)).await.map_err(node_has_ended)?;
         }
     };
     let left = async {
         given_up.cancelled().await;
-        tokio::time::sleep(CLOSE_TIMEOUT).await;
+        sleep(CLOSE_TIMEOUT).await;
     };
     tokio::select! {
         ended = session => ended,
         Some(never) = renewing => match never {},
-        () = left => Err("the node dropped the session".to_owned()),
+        time = silence(&received, patience) => Err(End::Silent(time)),
+        () = left => Err(End::Other("the node dropped the session".to_owned())),
     }
 }
 
@@ -294,5 +358,27 @@ mod tests {
             link.up.try_send(message(Up::Errors(again))).is_err(),
             "the session has ended, so the message is returned"
         );
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_supervisor_gets_more_time_after_each_try_and_a_settled_session_none() {
+        let never =
+            tower::service_fn(|_| std::future::pending::<Result<TokioIo<Box<dyn Io>>, tower::BoxError>>());
+        let supervisor = Supervisor::new("http://slow:1", Some(Connector::new(never)), None).unwrap();
+        let (events, mut lost) = mpsc::channel(1);
+        let _session = tokio::task::JoinSet::from_iter([keep(supervisor, ErrorBuffer::new(), events)]);
+        for seconds in [3, 6, 12, 12] {
+            let Some(SessionEvent::Lost(why)) = lost.recv().await else { panic!() };
+            assert!(why.ends_with(&format!("no answer within {seconds}s")), "{why}");
+        }
+        let received = Received::default();
+        assert_eq!(silence(&received, PATIENCE.1).await, PATIENCE.1);
+        let talks = async {
+            for _ in 0..SETTLED_AFTER.as_secs() {
+                received.get_or_init(Arc::default).fetch_add(1, Relaxed);
+                sleep(PING_INTERVAL).await;
+            }
+        };
+        assert_eq!(tokio::join!(silence(&received, PATIENCE.1), talks).0, PATIENCE.0);
     }
 }
