@@ -113,6 +113,13 @@ impl Lease {
         true
     }
 
+    /// The higher epoch was not stored, so the node may ask again.
+    pub(super) fn has_not_moved(&self) {
+        if self.highest() > 0 {
+            self.moves.lock().unwrap_or_else(PoisonError::into_inner).pop();
+        }
+    }
+
     pub(super) fn highest(&self) -> u64 {
         self.state.borrow().highest
     }

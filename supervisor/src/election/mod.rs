@@ -139,7 +139,9 @@ impl<S: LeaseStore> Election<S> {
         let why = lease.why_ended().unwrap_or_default();
         self.leadership.send_modify(|seen| seen.problem = format!("this one has stopped leading: {why}"));
         // If this fails, the lease ends by itself.
-        let _ = in_time(self.length, self.store.release(lease.epoch(), lease.highest())).await;
+        if in_time(self.length, self.store.release(lease.epoch(), lease.highest())).await.is_err() {
+            lease.has_not_moved();
+        }
         self.not_before =
             Instant::now() + if lease.highest() > 0 { Duration::ZERO } else { 2 * self.interval() };
     }

@@ -135,6 +135,7 @@ impl Fleet {
             started_at: timestamp(began),
             outdated_legacies: BTreeSet::new(),
             superseded: 0,
+            refused: Default::default(),
             suspicions: 0,
             orders_checked_at: Instant::now(),
         }

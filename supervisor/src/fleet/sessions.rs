@@ -75,7 +75,10 @@ impl Fleet {
         // The node would refuse every command of this supervisor.
         if highest > ours {
             if let Some(lease) = &self.outbox.lease {
-                if !lease.move_above(highest, name) && std::mem::replace(&mut self.superseded, highest) == 0 {
+                if !lease.move_above(highest, name)
+                    && self.refused.len() < MAX_NODES
+                    && self.refused.insert(name.clone())
+                {
                     let text = format!(
                         "is refused, because it claims epoch {highest} and the leader does not move for it; restart it"
                     );

@@ -72,6 +72,8 @@ pub(crate) struct Fleet {
     pub(crate) outdated_legacies: BTreeSet<Arc<str>>,
     /// The highest epoch of another supervisor that nodes have reported. 0 if there is none.
     pub(crate) superseded: u64,
+    /// Nodes whose refusal for their epoch has been recorded.
+    pub(crate) refused: BTreeSet<Arc<str>>,
     /// The steward's suspicion counter at the last turn. It changes when a node becomes suspected, and when
     /// it no longer is.
     pub(crate) suspicions: u64,

@@ -4,7 +4,7 @@ use std::{
     env, fmt, fs,
     os::unix::fs::MetadataExt as _,
     path::{Path, PathBuf},
-    sync::Arc,
+    sync::{Arc, Once},
 };
 
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
@@ -38,6 +38,7 @@ struct Parts {
     /// All but the host, the password and the mode of TLS.
     common: Config,
     shown: String,
+    warning: Once,
 }
 
 impl Address {
@@ -78,8 +79,14 @@ impl Address {
         }
         let places = Vec::from_iter(hosts.iter().map(|host| format!("{}:{}", host.name, host.port)));
         let shown = format!("postgres://{user}@{}/{database}", places.join(","));
-        let parts =
-            Parts { settings, password_file: password_file.map(Path::to_owned), hosts, common, shown };
+        let parts = Parts {
+            settings,
+            password_file: password_file.map(Path::to_owned),
+            hosts,
+            common,
+            shown,
+            warning: Once::new(),
+        };
         // A file that is wrong from the start is a mistake, and no reason to wait.
         Tls::read(&parts.settings)?;
         parts.hosts.iter().try_for_each(|host| parts.password(host).map(drop))?;
@@ -88,7 +95,11 @@ impl Address {
 
     /// Connects to the host that takes writes. All are asked at once, because one may be frozen.
     pub(super) async fn connect(&self) -> Result<Connected, StoreError> {
-        let Parts { settings, hosts, .. } = &*self.0;
+        let Parts { settings, hosts, warning, .. } = &*self.0;
+        if !settings.unheeded.is_empty() {
+            let unheeded = settings.unheeded.join(", ");
+            warning.call_once(|| tracing::warn!("store: not supported, and without effect: {unheeded}"));
+        }
         let tls = Tls::read(settings).map_err(StoreError)?;
         let is_named = settings.get("host").or(settings.get("hostaddr")).is_some();
         let socket = hosts
@@ -112,7 +123,9 @@ impl Address {
 impl Parts {
     fn password(&self, host: &Host) -> Result<Option<String>, String> {
         if let Some(file) = &self.password_file {
-            return Ok(Some(input::file(file)?.trim_end_matches(['\r', '\n']).to_owned()));
+            return Ok(Some(
+                self.settings.text(file, input::file)?.trim_end_matches(['\r', '\n']).to_owned(),
+            ));
         }
         let listed = || {
             // libpq ignores a file that others can read.
@@ -120,7 +133,7 @@ impl Parts {
             let file = file.filter(|file| fs::metadata(file).is_ok_and(|it| it.mode() & 0o077 == 0))?;
             let name = if host.name == SOCKETS { "localhost" } else { &host.name };
             let wanted = [name, &host.port.to_string(), self.common.get_dbname()?, self.common.get_user()?];
-            password_in(&input::file(&file).ok()?, wanted)
+            password_in(&self.settings.text(&file, input::file).ok()?, wanted)
         };
         Ok(self.settings.get("password").map(str::to_owned).or_else(listed))
     }
@@ -134,11 +147,13 @@ impl Parts {
         self.password(host)?.map(|password| config.password(password));
         match config.connect(tls.connector.clone()).await {
             // The server may want this user without TLS, or have a kind of TLS that we do not speak.
-            Err(error) if mode == SslMode::Prefer && !tls.verifies => config
-                .ssl_mode(SslMode::Disable)
-                .connect(tls.connector.clone())
-                .await
-                .map_err(|_| line(&error)),
+            Err(first) if mode == SslMode::Prefer && !tls.verifies => {
+                let connected = config.ssl_mode(SslMode::Disable).connect(tls.connector.clone()).await;
+                connected.map_err(|second| match (line(&first), line(&second)) {
+                    (first, second) if first == second => first,
+                    (first, second) => format!("{first}; without TLS: {second}"),
+                })
+            }
             connected => connected.map_err(|error| line(&error)),
         }
     }
@@ -200,12 +215,34 @@ mod tests {
             ("ana@db:9/x", "ana@db:9/x"),
             ("a,b", "u@a:7,b:7/d"),
             ("[::1]:9", "u@::1:9/d"),
+            ("a:1/x?host=b&port=2", "u@a:1,b:2/x"),
+            ("/x?host=a&host=b", "u@a:7,b:7/x"),
+            ("a:1/x?port=2", "u@a:2/x"),
             ("%2Ftmp/x", "u@/tmp:7/x"),
             ("db/x?host=a,b&port=1,2&user=a+b@c&gssencmode=disable", "a+b@c@a:1,b:2/x"),
         ] {
             let address = parse(&format!("postgresql://{url}"), &variables).unwrap();
             assert_eq!(address.to_string(), format!("postgres://{shown}"));
         }
+    }
+
+    #[test]
+    fn a_password_in_a_pipe_serves_all_connections() {
+        use std::{io::Write as _, os::fd::AsRawFd as _};
+        let (pipe, mut writer) = std::io::pipe().unwrap();
+        writeln!(writer, "secret").unwrap();
+        drop(writer);
+        let file = PathBuf::from(format!("/dev/fd/{}", pipe.as_raw_fd()));
+        let address = Address::with("postgres://u@h/d", Some(&file), |_| None).unwrap();
+        assert_eq!([password(&address), password(&address)], ["secret"; 2]);
+    }
+
+    #[test]
+    fn variables_that_ask_for_what_is_not_supported_are_named() {
+        let variables =
+            [("PGSSLCRL", "x"), ("PGGSSENCMODE", "disable"), ("PGSSLMINPROTOCOLVERSION", "TLSv1.3")];
+        let address = parse("postgres://u@h/d", &variables).unwrap();
+        assert_eq!(address.0.settings.unheeded, ["PGSSLMINPROTOCOLVERSION", "PGSSLCRL"]);
     }
 
     #[test]

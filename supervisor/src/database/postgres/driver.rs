@@ -22,7 +22,7 @@ use tokio_postgres::{
 pub(crate) use super::address::Address;
 use super::{
     address::line,
-    escape::{escape, last_character, unescape},
+    escape::{Alphabet, escape, unescape},
     statement::Statement,
 };
 use crate::{database::Row, error::StoreError};
@@ -42,15 +42,14 @@ pub(crate) struct Connection {
 
 struct Open {
     client: Client,
-    /// See [`last_character`].
-    last: char,
+    alphabet: Alphabet,
     _driver: JoinSet<()>,
 }
 
 impl Open {
     async fn to(address: &Address, notified: Arc<Notify>) -> Result<Self, StoreError> {
         let (client, mut connection) = Box::pin(address.connect()).await?;
-        let last = last_character(connection.parameter("server_encoding").unwrap_or("UTF8"));
+        let encoding = connection.parameter("server_encoding").unwrap_or("UTF8").to_owned();
         let drive = async move {
             while let Some(Ok(message)) = poll_fn(|cx| connection.poll_message(cx)).await {
                 if let AsyncMessage::Notification(_) = message {
@@ -58,7 +57,9 @@ impl Open {
                 }
             }
         };
-        Ok(Self { client, last, _driver: JoinSet::from_iter([drive]) })
+        let _driver = JoinSet::from_iter([drive]);
+        let alphabet = Alphabet::of(&client, &encoding).await.map_err(|error| explain(&error))?;
+        Ok(Self { client, alphabet, _driver })
     }
 }
 
@@ -142,12 +143,14 @@ impl Connection {
 }
 
 async fn run(open: &Open, statement: &Statement) -> Result<Option<Vec<Row>>, tokio_postgres::Error> {
-    let (client, last) = (&open.client, open.last);
+    let Open { client, alphabet, .. } = open;
     let (sql, params): (_, Vec<_>) = match statement {
         Statement::Script(sql) => return client.batch_execute(sql).await.map(|()| None),
-        Statement::One(sql, values) => (sql, values.iter().map(|value| Param::One(value, last)).collect()),
+        Statement::One(sql, values) => {
+            (sql, values.iter().map(|value| Param::One(value, alphabet)).collect())
+        }
         Statement::Arrays(sql, arrays) => {
-            (sql, arrays.iter().map(|(kind, values)| Param::Array(*kind, values, last)).collect())
+            (sql, arrays.iter().map(|(kind, values)| Param::Array(*kind, values, alphabet)).collect())
         }
     };
     let typed: Vec<_> = params.iter().map(|param| (param as &(dyn ToSql + Sync), param.kind())).collect();
@@ -170,11 +173,11 @@ fn values_of(row: &tokio_postgres::Row) -> Result<Row, tokio_postgres::Error> {
     row.columns().iter().enumerate().map(value).collect::<Result<_, _>>().map(Row)
 }
 
-/// Values, with the last character that the database takes.
+/// Values, with the characters that the database takes.
 #[derive(Debug)]
 enum Param<'a> {
-    One(&'a Value, char),
-    Array(ValueType, &'a [Value], char),
+    One(&'a Value, &'a Alphabet),
+    Array(ValueType, &'a [Value], &'a Alphabet),
 }
 
 impl Param<'_> {
@@ -199,10 +202,10 @@ impl ToSql for Param<'_> {
             Self::One(Value::Null, _) => Ok(IsNull::Yes),
             Self::One(Value::Integer(number), _) => number.to_sql(kind, out),
             Self::One(Value::Real(number), _) => number.to_sql(kind, out),
-            Self::One(Value::Text(text), last) => escape(text, *last).to_sql(kind, out),
+            Self::One(Value::Text(text), alphabet) => escape(text, alphabet).to_sql(kind, out),
             Self::One(Value::Blob(bytes), _) => bytes.to_sql(kind, out),
-            Self::Array(_, values, last) => {
-                Vec::from_iter(values.iter().map(|value| Param::One(value, *last))).to_sql(kind, out)
+            Self::Array(_, values, alphabet) => {
+                Vec::from_iter(values.iter().map(|value| Param::One(value, alphabet))).to_sql(kind, out)
             }
         }
     }

@@ -1,22 +1,53 @@
 //! Stores text that a database would refuse: NUL, and characters that its encoding lacks. Each becomes the control
 //! character SUB, its code in hex, and a semicolon. Text is read back as it was written.
 
-use std::{borrow::Cow, fmt::Write as _};
+use std::{borrow::Cow, collections::BTreeSet, fmt::Write as _};
+
+use futures_util::future::join_all;
+use tokio_postgres::{Client, error::SqlState};
 
 const MARK: char = '\u{1a}';
 
-/// The last character that a database with this `server_encoding` surely takes, with all before it.
-pub(super) fn last_character(encoding: &str) -> char {
-    match encoding {
+/// The characters beyond ASCII that a database takes.
+#[derive(Debug)]
+pub(super) enum Alphabet {
+    All,
+    Only(BTreeSet<char>),
+}
+
+impl Alphabet {
+    /// Asks the server what each byte stands for, if its `server_encoding` has one byte for a character.
+    pub(super) async fn of(client: &Client, encoding: &str) -> Result<Self, tokio_postgres::Error> {
         // SQL_ASCII takes any bytes.
-        "UTF8" | "SQL_ASCII" => char::MAX,
-        "LATIN1" => '\u{ff}',
-        _ => '\u{7f}',
+        if ["UTF8", "SQL_ASCII"].contains(&encoding) {
+            return Ok(Self::All);
+        }
+        let ask = async |byte: u8| client.query_typed(&format!("SELECT chr({byte})"), &[]).await;
+        let has_longer = encoding.starts_with("EUC") || encoding.starts_with("MULE");
+        let mut letters = BTreeSet::new();
+        for answer in join_all((0x80..=0xff).filter(|_| !has_longer).map(ask)).await {
+            match answer {
+                Err(error) if error.code() == Some(&SqlState::UNTRANSLATABLE_CHARACTER) => {}
+                answer => {
+                    for row in answer? {
+                        letters.extend(row.try_get::<_, &str>(0)?.chars());
+                    }
+                }
+            }
+        }
+        Ok(Self::Only(letters))
+    }
+
+    fn has(&self, letter: char) -> bool {
+        match self {
+            Self::All => true,
+            Self::Only(letters) => letter.is_ascii() || letters.contains(&letter),
+        }
     }
 }
 
-pub(super) fn escape(text: &str, last: char) -> Cow<'_, str> {
-    let is_refused = |next: char| next == '\0' || next == MARK || next > last;
+pub(super) fn escape<'a>(text: &'a str, alphabet: &Alphabet) -> Cow<'a, str> {
+    let is_refused = |next: char| next == '\0' || next == MARK || !alphabet.has(next);
     if !text.contains(is_refused) {
         return text.into();
     }
@@ -54,14 +85,15 @@ mod tests {
     fn any_text_comes_back_and_only_what_is_refused_changes() {
         let (mut random, letters) =
             (fastrand::Rng::with_seed(1), ['\0', MARK, ';', '0', 'a', 'é', '→', '😀']);
-        for encoding in ["UTF8", "LATIN1", "WIN1251"].repeat(500) {
+        let latin = Alphabet::Only(['é'].into());
+        for alphabet in [&Alphabet::All, &latin].repeat(500) {
             let text: String =
                 (0..random.usize(..8)).map(|_| letters[random.usize(..letters.len())]).collect();
-            let stored = escape(&text, last_character(encoding)).into_owned();
-            assert!(stored.chars().all(|next| next != '\0' && next <= last_character(encoding)));
+            let stored = escape(&text, alphabet).into_owned();
+            assert!(stored.chars().all(|next| next != '\0' && alphabet.has(next)));
             assert_eq!(unescape(stored), text);
         }
-        assert_eq!(escape("é→", last_character("LATIN1")), "é\u{1a}2192;");
+        assert_eq!(escape("é→", &latin), "é\u{1a}2192;");
         assert_eq!(unescape("older\u{1a}text".into()), "older\u{1a}text");
     }
 }

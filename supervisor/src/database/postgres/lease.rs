@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use chrono::DateTime;
 use rusqlite::params;
+use tokio::task::JoinSet;
 use wardkeep_proto::{timestamp, v1};
 
 use super::{
@@ -47,6 +48,8 @@ pub(crate) struct PostgresLease {
     /// Where other supervisors reach this one.
     own: String,
     length: Duration,
+    /// The lease cannot be written while it is in a publication and lacks its key.
+    _keys: JoinSet<()>,
 }
 
 impl PostgresLease {
@@ -56,6 +59,7 @@ impl PostgresLease {
             store: address.to_string(),
             own,
             length,
+            _keys: JoinSet::from_iter([schema::complete_keys(address.clone())]),
         }
     }
 

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use rusqlite::params;
+use tokio::time::sleep;
 
 use super::{
     driver::{Address, Connection},
@@ -29,8 +30,16 @@ const FIRST: &str = "
 const KEYS: [(&str, &str); 4] =
     [("version", "number"), ("lease", "epoch"), ("authority", "version"), ("request_key", "key")];
 
-/// How long adding a key may hold up a leader, and how often it is tried.
-const KEY_TRIES: (Duration, usize) = (Duration::from_millis(100), 20);
+/// How long adding a key may hold up a leader, and the pause before the next try.
+const KEY_PATIENCE: Duration = Duration::from_millis(100);
+const KEY_PAUSE: Duration = Duration::from_secs(3);
+
+/// The tables without a key, and whether this role may change them.
+const WITHOUT_KEY: &str = "SELECT relname::text, pg_has_role(relowner, 'USAGE') FROM pg_class AS ours
+    WHERE relnamespace = to_regnamespace('wardkeep') AND relkind = 'r'
+    AND NOT EXISTS (SELECT FROM pg_index WHERE indrelid = ours.oid AND indisprimary)";
+
+const VERSION: &str = "SELECT number, (SELECT pg_has_role(relowner, 'USAGE') FROM pg_class WHERE oid = 'version'::regclass) FROM version";
 
 /// What a role needs to know before it creates or uses the tables.
 const LOOK: &str = "SELECT current_setting('server_encoding'), current_user::text,
@@ -77,14 +86,22 @@ pub(crate) async fn migrate(address: &Address) -> Result<(), Unusable> {
         }
     }
     // A migration updates the version, which needs its key.
-    add_keys(&mut connection, &KEYS[..1]).await;
+    let _ = add_keys(&mut connection).await;
     let locked = vec![
         Statement::begin(WRITING, PATIENCE),
         Statement::Script("LOCK TABLE version IN EXCLUSIVE MODE".into()),
-        Statement::new("SELECT number FROM version", &[])?,
+        Statement::new(VERSION, &[])?,
     ];
-    let version = connection.begin(locked, PATIENCE).await?.first().map_or(Ok(0), |row| row.get(0))?;
+    let rows = connection.begin(locked, PATIENCE).await?;
+    let (version, is_owner) = match rows.first() {
+        Some(row) => (row.get(0)?, row.get(1)?),
+        None => (0, true),
+    };
     check(version).map_err(Unusable::ForGood)?;
+    if version < number(MIGRATIONS.len()) && !is_owner {
+        let why = "its tables need a migration; start once with the role that owns them";
+        return Err(Unusable::ForGood(StoreError(why.into())));
+    }
     let mut statements = Vec::new();
     for (from, migration) in MIGRATIONS.into_iter().enumerate().filter(|(from, _)| number(*from) >= version) {
         statements.push(Statement::Script(migration.into()));
@@ -92,7 +109,8 @@ pub(crate) async fn migrate(address: &Address) -> Result<(), Unusable> {
     }
     statements.push(Statement::commit());
     connection.go_on(statements, PATIENCE).await?;
-    add_keys(&mut connection, &KEYS[1..]).await;
+    // If this fails, `complete_keys` goes on.
+    let _ = add_keys(&mut connection).await;
     Ok(())
 }
 
@@ -124,33 +142,47 @@ async fn has_tables(connection: &mut Connection) -> Result<bool, Unusable> {
     })))
 }
 
-/// Each table has a short transaction of its own, so a leader at work neither waits long nor deadlocks with it.
-async fn add_keys(connection: &mut Connection, keys: &[(&str, &str)]) {
-    let (patience, tries) = KEY_TRIES;
-    for (table, column) in keys {
-        let lacks = format!(
-            "NOT EXISTS (SELECT FROM pg_index WHERE indrelid = '{table}'::regclass AND indisprimary)"
-        );
-        let add = format!(
-            "SET LOCAL lock_timeout = {}; DO $$ BEGIN IF {lacks} THEN ALTER TABLE {table} ADD PRIMARY KEY ({column});
-            END IF; END $$",
-            patience.as_millis()
-        );
-        for left in (0..tries).rev() {
-            let statements = vec![
-                Statement::begin(WRITING, PATIENCE),
-                Statement::Script(add.clone()),
-                Statement::commit(),
-            ];
-            match connection.begin(statements, PATIENCE).await {
-                Ok(_) => break,
-                Err(why) if left == 0 => tracing::warn!(
-                    "cannot add a primary key to wardkeep.{table}, so keep it out of publications: {why}"
-                ),
-                Err(_) => {}
+/// Tries until all keys are there that this role may add. A long reader, such as `pg_dump`, keeps them from being added.
+pub(super) async fn complete_keys(address: Address) {
+    loop {
+        sleep(KEY_PAUSE).await;
+        match add_keys(&mut Connection::new(address.clone())).await {
+            Ok(left) if left.is_empty() => return,
+            Ok(left) => {
+                return tracing::warn!(
+                    "store: {} have no primary key, so keep them out of publications, or start once with the role that \
+                     owns them",
+                    left.join(", ")
+                );
             }
+            Err(why) => tracing::debug!("store: cannot add primary keys yet: {why}"),
         }
     }
+}
+
+/// Returns the tables that this role may not change. Each table has a short transaction of its own, so a leader at work
+/// neither waits long nor deadlocks with it.
+async fn add_keys(connection: &mut Connection) -> Result<Vec<String>, StoreError> {
+    let transaction =
+        |mode, statement| vec![Statement::begin(mode, PATIENCE), statement, Statement::commit()];
+    let mut left = Vec::new();
+    for row in connection.begin(transaction(READING, Statement::new(WITHOUT_KEY, &[])?), PATIENCE).await? {
+        let (table, is_owner): (String, bool) = (row.get(0)?, row.get(1)?);
+        match KEYS.iter().find(|(name, _)| *name == table) {
+            Some((_, column)) if is_owner => {
+                let add = format!(
+                    "SET LOCAL lock_timeout = {}; LOCK TABLE {table}; DO $$ BEGIN
+                    IF NOT EXISTS (SELECT FROM pg_index WHERE indrelid = '{table}'::regclass AND indisprimary)
+                    THEN ALTER TABLE {table} ADD PRIMARY KEY ({column}); END IF; END $$",
+                    KEY_PATIENCE.as_millis()
+                );
+                connection.begin(transaction(WRITING, Statement::Script(add)), PATIENCE).await?;
+            }
+            Some(_) => left.push(format!("wardkeep.{table}")),
+            None => {}
+        }
+    }
+    Ok(left)
 }
 
 /// Refuses the tables of a later version.

@@ -1,7 +1,12 @@
 //! Reads a connection URL as libpq does ("Connection Strings" in PostgreSQL's manual). The driver's own parser knows fewer
 //! keys and forms.
 
-use std::{collections::BTreeMap, net::IpAddr, path::PathBuf};
+use std::{
+    collections::BTreeMap,
+    net::IpAddr,
+    path::{Path, PathBuf},
+    sync::{Mutex, PoisonError},
+};
 
 use percent_encoding::percent_decode_str;
 
@@ -52,12 +57,28 @@ const AS_WE_DO: [(&str, &[&str]); 4] = [
     ("sslcertmode", &["allow"]),
 ];
 
+/// Variables of libpq that ask for what is not supported, unless they have a value in [`AS_WE_DO`].
+const UNSUPPORTED: [(&str, &str); 8] = [
+    ("gssencmode", "PGGSSENCMODE"),
+    ("require_auth", "PGREQUIREAUTH"),
+    ("requirepeer", "PGREQUIREPEER"),
+    ("service", "PGSERVICE"),
+    ("ssl_min_protocol_version", "PGSSLMINPROTOCOLVERSION"),
+    ("sslcertmode", "PGSSLCERTMODE"),
+    ("sslcrl", "PGSSLCRL"),
+    ("sslcrldir", "PGSSLCRLDIR"),
+];
+
 const DEFAULT_PORT: u16 = 5432;
 
 /// What a URL and the environment say.
 pub(super) struct Settings {
     values: BTreeMap<String, String>,
     home: Option<PathBuf>,
+    /// What psql would obey, and has no effect here. It may be meant for other programs, so it is no error.
+    pub(super) unheeded: Vec<String>,
+    /// What was read from pipes.
+    piped: Mutex<BTreeMap<PathBuf, String>>,
 }
 
 /// One server.
@@ -74,11 +95,17 @@ impl Settings {
     /// # Errors
     /// Says in one line what is wrong or not supported. That never has the password.
     pub(super) fn read(url: &str, variable: impl Fn(&str) -> Option<String>) -> Result<Self, String> {
-        let mut values = BTreeMap::new();
-        for (key, value) in pairs(url)? {
+        let (mut values, pairs) = (BTreeMap::<String, String>::new(), pairs(url)?);
+        let usual = |key: &str| AS_WE_DO.iter().find(|(name, _)| *name == key).map(|(_, usual)| *usual);
+        // libpq takes only the last. URLs for `da87370` name standbys like this, because it knows no lists there.
+        let further = Vec::from_iter(pairs.iter().filter(|(key, _)| key == "host").skip(1));
+        let repeats_host = !further.is_empty() && further.iter().all(|(_, host)| !host.contains(','));
+        for (key, value) in pairs {
             let (key, value) = (decode(&key)?, decode(&value)?);
-            let usual = AS_WE_DO.iter().find(|(name, _)| *name == key).map(|(_, usual)| *usual);
-            match usual {
+            match usual(&key) {
+                _ if repeats_host && ["host", "hostaddr", "port"].contains(&key.as_str()) => {
+                    values.entry(key).and_modify(|list| *list = format!("{list},{value}")).or_insert(value);
+                }
                 _ if KEYS.iter().any(|(name, _)| *name == key) => _ = values.insert(key, value),
                 _ if IGNORED.contains(&key.as_str()) => {}
                 // As JDBC writes it.
@@ -96,7 +123,33 @@ impl Settings {
                 values.entry(key.to_owned()).or_insert(value);
             }
         }
-        Ok(Self { values, home: variable("HOME").map(PathBuf::from) })
+        let home = variable("HOME").map(PathBuf::from);
+        let asks = |(key, name): &(&str, &str)| {
+            variable(name).is_some_and(|value| !usual(key).unwrap_or_default().contains(&value.as_str()))
+        };
+        let mut unheeded =
+            Vec::from_iter(UNSUPPORTED.into_iter().filter(asks).map(|(_, name)| name.to_owned()));
+        let revoked =
+            home.as_ref().map(|home| home.join(".postgresql/root.crl")).filter(|file| file.exists());
+        unheeded.extend(revoked.map(|file| file.display().to_string()));
+        Ok(Self { values, home, unheeded, piped: Mutex::default() })
+    }
+
+    /// Reads a file again each time, and a pipe once.
+    pub(super) fn text(
+        &self,
+        file: &Path,
+        read: impl FnOnce(&Path) -> Result<String, String>,
+    ) -> Result<String, String> {
+        let mut piped = self.piped.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(text) = piped.get(file) {
+            return Ok(text.clone());
+        }
+        let text = read(file)?;
+        if !file.is_file() {
+            piped.insert(file.to_owned(), text.clone());
+        }
+        Ok(text)
     }
 
     pub(super) fn get(&self, key: &str) -> Option<&str> {

@@ -38,9 +38,12 @@ impl Tls {
             }
         };
         let file = |key, default| settings.file(key, default).filter(|_| mode != SslMode::Disable);
-        let roots = match file("sslrootcert", ".postgresql/root.crt") {
+        // With `prefer`, libpq goes on without TLS if the check fails. So roots that nobody has named protect nothing.
+        let source = file("sslrootcert", ".postgresql/root.crt")
+            .filter(|_| mode == SslMode::Require || settings.get("sslrootcert").is_some());
+        let roots = match &source {
             Some(file) if file == Path::new("system") => system_roots(name)?,
-            Some(file) => certificates(&file)?,
+            Some(file) => certificates(settings, file)?,
             None if name.starts_with("verify") => {
                 return Err(format!("sslmode={name} needs sslrootcert=FILE or sslrootcert=system"));
             }
@@ -54,6 +57,7 @@ impl Tls {
         let verifies = !roots.is_empty();
         let trust = Trust {
             roots,
+            source: format!("sslrootcert={}", source.unwrap_or_default().display()),
             checks_name: name == "verify-full",
             algorithms: provider.signature_verification_algorithms,
         };
@@ -64,7 +68,7 @@ impl Tls {
         let mut config = match file("sslcert", ".postgresql/postgresql.crt") {
             Some(own) => {
                 let key = file("sslkey", ".postgresql/postgresql.key").ok_or("sslcert needs sslkey=FILE")?;
-                builder.with_client_cert_resolver(Arc::new(identity(&own, &key, &provider)?))
+                builder.with_client_cert_resolver(Arc::new(identity(settings, &own, &key, &provider)?))
             }
             None => builder.with_no_client_auth(),
         };
@@ -74,8 +78,8 @@ impl Tls {
     }
 }
 
-fn certificates(file: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
-    let text = crate::input::file(file)?;
+fn certificates(settings: &Settings, file: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
+    let text = settings.text(file, crate::input::file)?;
     let read: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text.as_bytes()).collect();
     read.ok()
         .filter(|all| !all.is_empty())
@@ -94,11 +98,16 @@ fn system_roots(mode: &str) -> Result<Vec<CertificateDer<'static>>, String> {
 }
 
 /// rustls itself would refuse a certificate of version 1.
-fn identity(certificate: &Path, key: &Path, provider: &CryptoProvider) -> Result<SingleCertAndKey, String> {
-    let text = wardkeep_tls::read_secret(key).map_err(|error| error.to_string())?;
+fn identity(
+    settings: &Settings,
+    certificate: &Path,
+    key: &Path,
+    provider: &CryptoProvider,
+) -> Result<SingleCertAndKey, String> {
+    let text = settings.text(key, |key| wardkeep_tls::read_secret(key).map_err(|error| error.to_string()))?;
     let read = PrivateKeyDer::from_pem_slice(text.as_bytes()).ok();
     let signer = read.and_then(|key| provider.key_provider.load_private_key(key).ok());
     let signer = signer
         .ok_or_else(|| format!("{} has no key in PEM; encrypted keys are not supported", key.display()))?;
-    Ok(CertifiedKey::new(certificates(certificate)?, signer).into())
+    Ok(CertifiedKey::new(certificates(settings, certificate)?, signer).into())
 }

@@ -19,7 +19,7 @@ use x509_cert::{
         Decode as _, Encode as _,
         oid::db::{rfc4519, rfc5280},
     },
-    ext::pkix::{BasicConstraints, KeyUsage, SubjectAltName, name::GeneralName},
+    ext::pkix::{BasicConstraints, ExtendedKeyUsage, KeyUsage, SubjectAltName, name::GeneralName},
 };
 
 /// Most certificates between that of the server and a root.
@@ -29,6 +29,8 @@ const MAX_INTERMEDIATES: u8 = 4;
 pub(super) struct Trust {
     /// Without any, the connection is encrypted, but nobody checks who the server is.
     pub(super) roots: Vec<CertificateDer<'static>>,
+    /// Where they come from.
+    pub(super) source: String,
     pub(super) checks_name: bool,
     pub(super) algorithms: WebPkiSupportedAlgorithms,
 }
@@ -59,7 +61,9 @@ impl Trust {
                 checked => checked.map(|()| true)?,
             }
         };
-        is_trusted.then_some(()).ok_or_else(|| refusal("is not signed by an authority in sslrootcert"))
+        is_trusted
+            .then_some(())
+            .ok_or_else(|| refusal(&format!("is not signed by an authority in {}", self.source)))
     }
 
     /// Follows the issuers of a certificate of version 1. It has no extensions to check.
@@ -75,12 +79,15 @@ impl Trust {
             let issues = |issuer: &&Certificate| {
                 issuer.tbs_certificate.subject == last.tbs_certificate.issuer
                     && is_valid(issuer, now)
-                    && extension_ids(issuer).all(|(id, _)| id != rfc5280::ID_CE_NAME_CONSTRAINTS)
+                    && !limits_names(issuer)
                     && last.tbs_certificate.to_der().is_ok_and(|signed| {
                         is_signed(issuer, self.algorithms.all, &signed, last.signature.raw_bytes())
                     })
             };
-            if roots.iter().any(|root| issues(&root)) {
+            let may_sign = |root: &&Certificate| {
+                root.tbs_certificate.version == Version::V1 || is_authority(root, below)
+            };
+            if roots.iter().filter(may_sign).any(|root| issues(&root)) {
                 return true;
             }
             match others.iter().filter(|other| is_authority(other, below)).find(issues) {
@@ -111,7 +118,11 @@ fn extension_ids(of: &Certificate) -> impl Iterator<Item = (x509_cert::spki::Obj
     of.tbs_certificate.extensions.iter().flatten().map(|extension| (extension.extn_id, extension.critical))
 }
 
-/// Whether it may sign certificates, with this many authorities `below` it, and has no limits that are not checked here.
+fn limits_names(authority: &Certificate) -> bool {
+    extension_ids(authority).any(|(id, _)| id == rfc5280::ID_CE_NAME_CONSTRAINTS)
+}
+
+/// Whether it may sign certificates of servers, with this many authorities `below` it, and has no limits that are not checked here.
 fn is_authority(certificate: &Certificate, below: u8) -> bool {
     let (fields, known) =
         (&certificate.tbs_certificate, [rfc5280::ID_CE_BASIC_CONSTRAINTS, rfc5280::ID_CE_KEY_USAGE]);
@@ -119,6 +130,9 @@ fn is_authority(certificate: &Certificate, below: u8) -> bool {
         |limits: BasicConstraints| limits.ca && limits.path_len_constraint.is_none_or(|most| below <= most);
     fields.get().is_ok_and(|found| found.is_some_and(|(_, limits)| allows(limits)))
         && fields.get::<KeyUsage>().is_ok_and(|found| found.is_none_or(|(_, usage)| usage.key_cert_sign()))
+        && fields
+            .get::<ExtendedKeyUsage>()
+            .is_ok_and(|found| found.is_none_or(|(_, usage)| usage.0.contains(&rfc5280::ID_KP_SERVER_AUTH)))
         && extension_ids(certificate).all(|(id, is_critical)| !is_critical || known.contains(&id))
 }
 
@@ -138,7 +152,7 @@ fn is_signed(
 }
 
 /// The names that may match the host. The common name counts only if no alternative name is of the host's kind.
-fn names(certificate: &Certificate, is_ip: bool) -> Vec<String> {
+fn names(certificate: &Certificate, is_ip: bool, takes_common_name: bool) -> Vec<String> {
     let (fields, mut names, mut has_kind) = (&certificate.tbs_certificate, Vec::new(), false);
     for name in fields.get::<SubjectAltName>().into_iter().flatten().flat_map(|(_, all)| all.0) {
         match name {
@@ -157,7 +171,9 @@ fn names(certificate: &Certificate, is_ip: bool) -> Vec<String> {
     }
     let common = fields.subject.0.iter().flat_map(|part| part.0.iter()).find(|part| part.oid == rfc4519::CN);
     names.extend(
-        common.filter(|_| !has_kind).map(|name| String::from_utf8_lossy(name.value.value()).into_owned()),
+        common
+            .filter(|_| takes_common_name && !has_kind)
+            .map(|name| String::from_utf8_lossy(name.value.value()).into_owned()),
     );
     names
 }
@@ -183,7 +199,9 @@ impl ServerCertVerifier for Trust {
         }
         if self.checks_name {
             let (is_ip, host) = (matches!(host, ServerName::IpAddress(_)), host.to_str());
-            let names = names(&parse(own)?, is_ip);
+            // webpki applies an authority's limits to alternative names only.
+            let is_limited = others.iter().chain(&self.roots).flat_map(parse).any(|it| limits_names(&it));
+            let names = names(&parse(own)?, is_ip, !is_limited);
             if !names.iter().any(|name| matches(name, &host, is_ip)) {
                 return Err(refusal(&format!(
                     "is for {names:?}, not for {host}; use such a name, or sslmode=verify-ca"

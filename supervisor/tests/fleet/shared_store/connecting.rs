@@ -26,6 +26,15 @@ const CERTIFICATES: &str = r#"
     sign middle middle root -extfile ca.ext
     sign chained localhost middle && cat middle.crt >>chained.crt
     sign usurper localhost v1 && cat v1.crt >>usurper.crt
+    echo basicConstraints=CA:FALSE >leaf.ext
+    { cat ca.ext; echo 'nameConstraints=permitted;DNS:team.example'; } >team.ext
+    { cat ca.ext; echo extendedKeyUsage=clientAuth; } >clients.ext
+    sign team team root -extfile team.ext
+    sign outsider db.example team -extfile leaf.ext && cat team.crt >>outsider.crt
+    sign clients clients root -extfile clients.ext
+    sign misused localhost clients && cat clients.crt >>misused.crt
+    openssl req -new $key -keyout pinned.key -subj /CN=pinned | openssl x509 -req -signkey pinned.key -extfile leaf.ext -out pinned.crt
+    sign by_pinned localhost pinned
     sign client by_certificate root
     echo 'localhost:*:*:by_password:p@ss' >pgpass
     chmod 600 *.key pgpass"#;
@@ -38,7 +47,7 @@ const RULES: &str = "local all all trust
 
 /// The server's certificate, the URL after `postgres://` without its port, whether psql connects, and what we say if we
 /// do not.
-const CASES: [(&str, &str, bool, &str); 25] = [
+const CASES: [(&str, &str, bool, &str); 28] = [
     ("v1", "wardkeep@localhost/fleet", true, ""),
     ("v1", "wardkeep@localhost/fleet?sslmode=require&gssencmode=disable&connect_timeout=5", true, ""),
     ("v1", "wardkeep@localhost/fleet?sslmode=verify-full&sslrootcert=root.crt", true, ""),
@@ -62,6 +71,19 @@ const CASES: [(&str, &str, bool, &str); 25] = [
     ("self", "wardkeep@localhost/fleet?sslmode=verify-ca&sslrootcert=root.crt", false, "certificate"),
     ("chained", "wardkeep@localhost/fleet?sslmode=verify-full&sslrootcert=root.crt", true, ""),
     ("usurper", "wardkeep@localhost/fleet?sslmode=verify-ca&sslrootcert=root.crt", false, "is not signed by"),
+    (
+        "outsider",
+        "wardkeep@db.example/fleet?hostaddr=127.0.0.1&sslmode=verify-full&sslrootcert=root.crt",
+        false,
+        "not for db",
+    ),
+    ("misused", "wardkeep@localhost/fleet?sslmode=verify-ca&sslrootcert=root.crt", false, "is not signed by"),
+    (
+        "by_pinned",
+        "wardkeep@localhost/fleet?sslmode=verify-ca&sslrootcert=pinned.crt",
+        false,
+        "in sslrootcert=pinned.crt",
+    ),
     ("expired", "wardkeep@localhost/fleet?sslmode=verify-ca&sslrootcert=root.crt", false, "has expired"),
     ("expired", "wardkeep@localhost/fleet?sslmode=require", true, ""),
 ];

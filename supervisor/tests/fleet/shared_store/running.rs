@@ -4,7 +4,8 @@ use std::fs;
 
 use futures_util::FutureExt as _;
 use nix::sys::signal::Signal;
-use tokio::task::coop::unconstrained;
+use tokio::task::{JoinSet, coop::unconstrained};
+use tokio_postgres::NoTls;
 use tonic::transport::Endpoint;
 use wardkeep_client::{Job, Jobs};
 use wardkeep_proto::v1::{GetJobRequest, jobs_client::JobsClient};
@@ -75,6 +76,41 @@ async fn a_publication_of_all_tables_stops_no_leader() {
         let without_key = "SELECT count(*) FROM pg_publication_tables WHERE NOT EXISTS \
             (SELECT FROM pg_index WHERE indrelid = to_regclass('wardkeep.' || tablename) AND indisprimary)";
         assert_eq!(fleet.postgres.sql(without_key), "0");
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_key_that_a_backup_has_held_up_is_added_afterwards() {
+    let Some(fleet) = Fleet::new() else { return };
+    within(async {
+        fleet.ok("me", "store export").await;
+        fleet.postgres.sql(
+            "ALTER TABLE wardkeep.lease DROP CONSTRAINT lease_pkey; CREATE PUBLICATION p FOR ALL TABLES",
+        );
+        let (backup, connection) = tokio_postgres::connect(&fleet.postgres.url(), NoTls).await.unwrap();
+        let _connection = JoinSet::from_iter([connection]);
+        backup.batch_execute("BEGIN; LOCK TABLE wardkeep.lease IN ACCESS SHARE MODE").await.unwrap();
+        let _supervisor =
+            fleet.start("sup-0", &["supervisor", "--listen", &fleet.addresses[0]], "replica identity").await;
+        drop(backup);
+        fleet.logs("sup-0", "this supervisor leads").await;
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn an_existing_store_keeps_the_letters_of_its_encoding_as_they_are() {
+    let Some(fleet) = Fleet::new() else { return };
+    within(async {
+        fleet.ok("me", "store export").await;
+        fleet
+            .postgres
+            .sql("UPDATE pg_database SET encoding = pg_char_to_encoding('WIN1251') WHERE datname = 'fleet'");
+        let _leader = fleet.supervisor(0, "leads").await;
+        fleet.ok("me", &format!("job add a.B/C {{}} --key я→ --supervisor {}", fleet.addresses[0])).await;
+        let stored = "SELECT count(*) FROM wardkeep.job WHERE key = chr(255) || chr(26) || '2192;'";
+        assert_eq!(fleet.postgres.sql(stored), "1");
     })
     .await;
 }
