@@ -124,6 +124,17 @@ impl Index {
         name
     }
 
+    /// Whether an answer of another server is about a file of services, none of which is served here.
+    fn hides(&self, answer: &Answer) -> bool {
+        let Answer::FileDescriptorResponse(files) = answer else { return false };
+        let first =
+            files.file_descriptor_proto.first().and_then(|file| FileDescriptorProto::decode(&**file).ok());
+        first.is_some_and(|file| {
+            let mut names = file.service.iter().map(|service| full_name(file.package(), service.name()));
+            !file.service.is_empty() && !names.any(|name| self.services.contains(&name))
+        })
+    }
+
     /// `None` if it does not know. `sent` has the files that the client has got.
     fn answer(&self, question: &Question, sent: &mut BTreeSet<String>) -> Option<Answer> {
         let file = match question {
@@ -183,7 +194,8 @@ impl Server {
         // The types in an `Any`, and extensions, may be in files that no service imports.
         if found.is_none() || matches!(question, Question::AllExtensionNumbersOfType(_)) {
             let asked = (self.others)().into_iter().map(|other| ask(other, request.clone()).boxed());
-            found = found.into_iter().chain(join_all(asked).await.into_iter().flatten()).reduce(combined);
+            let answers = join_all(asked).await.into_iter().flatten();
+            found = found.into_iter().chain(answers.filter(|it| !self.index.hides(it))).reduce(combined);
         }
         found.unwrap_or_else(|| error(Code::NotFound, "not found"))
     }
@@ -229,5 +241,26 @@ impl ServerReflection for Server {
             Ok(Some((response, (server, requests, sent))))
         });
         Ok(Response::new(answers.boxed()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_file_of_a_service_that_is_not_served_is_not_passed_on() {
+        let index = Index { services: ["a.Served".to_owned()].into(), ..Default::default() };
+        let is_hidden = |services: &[&str]| {
+            let service = |name: &&str| prost_types::ServiceDescriptorProto {
+                name: Some((*name).into()),
+                ..Default::default()
+            };
+            let service = services.iter().map(service).collect();
+            let file = FileDescriptorProto { package: Some("a".into()), service, ..Default::default() };
+            let files = v1::FileDescriptorResponse { file_descriptor_proto: vec![file.encode_to_vec()] };
+            index.hides(&Answer::FileDescriptorResponse(files))
+        };
+        assert_eq!([&[][..], &["Served", "Other"], &["Other"]].map(is_hidden), [false, false, true]);
     }
 }

@@ -9,7 +9,10 @@ use http::HeaderMap;
 use http_body::Frame;
 use http_body_util::{BodyExt as _, StreamBody};
 use tonic::{Status, body::Body};
-use wardkeep_proto::{framing::encoding, headers::GRPC_ENCODING};
+use wardkeep_proto::{
+    framing::encoding,
+    headers::{GRPC_ENCODING, GRPC_STATUS},
+};
 
 use crate::connection::accepts;
 
@@ -47,7 +50,9 @@ impl Compression {
                 }
                 match body.frame().await?.map(Frame::into_data) {
                     Ok(Ok(chunk)) => buffer.extend_from_slice(&chunk),
-                    Ok(Err(end)) if buffer.is_empty() => return Some((Ok(end), None)),
+                    Ok(Err(end)) if buffer.is_empty() || end.trailers_ref().is_some_and(has_failed) => {
+                        return Some((Ok(end), None));
+                    }
                     Ok(Err(_)) => {
                         return Some((trailers(&Status::internal("the reply ends inside a message")), None));
                     }
@@ -89,6 +94,10 @@ impl Compression {
     }
 }
 
+fn has_failed(trailers: &HeaderMap) -> bool {
+    trailers.get(GRPC_STATUS).is_some_and(|status| status != "0")
+}
+
 /// Ends the reply as the caller's own library would. An error of the body would mean that the connection has failed.
 fn trailers(status: &Status) -> Result<Frame<Bytes>, Status> {
     let mut trailers = HeaderMap::new();
@@ -113,8 +122,12 @@ mod tests {
 
     /// The data and the status of a body that arrives byte by byte.
     async fn decoded(bytes: Vec<u8>) -> (Vec<u8>, String) {
+        ended_with(bytes, Status::ok("")).await
+    }
+
+    async fn ended_with(bytes: Vec<u8>, end: Status) -> (Vec<u8>, String) {
         let data = bytes.into_iter().map(|byte| Ok(Frame::data(Bytes::from(vec![byte]))));
-        let body = Body::new(StreamBody::new(stream::iter(data.chain([trailers(&Status::ok(""))]))));
+        let body = Body::new(StreamBody::new(stream::iter(data.chain([trailers(&end)]))));
         let all = Compression::Gzip.decode(&[], body, 1_000).collect().await.unwrap();
         let status = all.trailers().unwrap()["grpc-status"].to_str().unwrap().to_owned();
         (all.to_bytes().to_vec(), status)
@@ -132,5 +145,6 @@ mod tests {
         assert_eq!(decoded(gzip(&[0; 1_001])).await.1, "8");
         assert_eq!(decoded(message(1, b"not gzip")).await.1, "13");
         assert_eq!(decoded(gzip(b"one")[..9].to_vec()).await.1, "13");
+        assert_eq!(ended_with(gzip(b"one")[..9].to_vec(), Status::unavailable("")).await.1, "14");
     }
 }

@@ -69,7 +69,13 @@ pub(crate) fn of(
             Rules { eager: true, ..repeatable }
         }
         ReplicationPolicy::Hedged { delay: after, .. } => {
-            Rules { delay: Some(sparing(after)), eager: true, ..repeatable }
+            let may_be_quiet = plan.reading == Reading::Headers && matches!(after, HedgeDelay::Percentile(_));
+            Rules {
+                delay: Some(sparing(after)),
+                quiet: may_be_quiet.then_some(PROMPT),
+                eager: true,
+                ..repeatable
+            }
         }
         ReplicationPolicy::Tied { delay: after, .. } => {
             let long = percentile(TIED_PERCENTILE).unwrap_or(HedgeDelay::COLD * 2);
@@ -103,6 +109,8 @@ pub(crate) struct Rules {
     pub(crate) delay: Option<Duration>,
     /// For tied copies: replaces `delay` once a node has begun the work.
     pub(crate) tied: Option<Duration>,
+    /// From this time on, the call is taken for a subscription, and only one copy stays open.
+    pub(crate) quiet: Option<Duration>,
     /// Whether a failure that is not fatal sends the next copy at once.
     pub(crate) eager: bool,
     /// Whether our meaning of the status codes applies, and not that of a service config (gRFC A6). With
@@ -132,6 +140,7 @@ impl Rules {
             saturated: false,
             delay: None,
             tied: None,
+            quiet: None,
             eager: false,
             ours: true,
             rounds: 0,

@@ -148,6 +148,16 @@ impl Socket {
         })
     }
 
+    /// Like [`open`](Self::open), but only this user can reach the directory, and what else is put there.
+    ///
+    /// # Errors
+    /// Fails as that does.
+    pub(crate) fn open_private() -> io::Result<Self> {
+        let socket = Self::open()?;
+        fs::set_permissions(&socket.folder.0, Permissions::from_mode(0o700))?;
+        Ok(socket)
+    }
+
     /// The path to pass to the program in `NOTIFY_SOCKET`.
     pub(crate) fn path(&self) -> PathBuf {
         self.folder.0.join(SOCKET)
@@ -248,6 +258,12 @@ mod tests {
         }
         child.kill().unwrap();
         child.wait().unwrap();
+    }
+
+    #[tokio::test]
+    async fn no_other_user_reaches_a_private_folder() {
+        let private = Socket::open_private().unwrap();
+        assert_eq!(fs::metadata(&private.folder.0).unwrap().permissions().mode() & 0o777, 0o700);
     }
 
     #[test]

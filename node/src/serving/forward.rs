@@ -34,7 +34,7 @@ use wardkeep_server::{
 
 use super::{
     copies::{CallInProgress, Copies, Lease},
-    headers::{are_refusable, prepare, remove_odd_details},
+    headers::{are_odd, are_refusable, prepare, remove_odd_details},
     upstream::{Fault, ReplyBody},
 };
 use crate::{
@@ -130,7 +130,7 @@ impl Call {
 
     /// Whether the call has failed with these headers, and its own headers may be why.
     fn is_callers_fault(&self, head: &HeaderMap) -> bool {
-        find_header(head, &GRPC_STATUS).is_some_and(|status| status != "0") && are_refusable(&self.head)
+        find_header(head, &GRPC_STATUS).is_some_and(|status| status != "0") && are_odd(&self.head)
     }
 
     /// Reads a request of one message, so that it can be sent again.

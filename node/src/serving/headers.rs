@@ -36,8 +36,14 @@ pub(super) fn prepare(sent: &mut HeaderMap, context: &WardContext) {
     }
 }
 
-/// Whether a good server may refuse a request for its headers alone. If such a call fails, the program is not to blame.
+/// Whether a good server may reset a request, or answer it without gRPC, for its headers alone.
 pub(super) fn are_refusable(request: &Parts) -> bool {
+    let size = request.headers.iter().map(|(name, value)| name.as_str().len() + value.len() + 32);
+    size.sum::<usize>() > USUAL_LIMIT || are_odd(request)
+}
+
+/// Whether it may also answer with any status. If such a call fails, the program is not to blame.
+pub(super) fn are_odd(request: &Parts) -> bool {
     let all = &request.headers;
     let text = |name| find_header(all, &name).map(|value| value.to_str().unwrap_or_default());
     let is_name =
@@ -50,8 +56,7 @@ pub(super) fn are_refusable(request: &Parts) -> bool {
         || text(TE).is_none()
         || text(CONTENT_TYPE).is_none_or(|kind| !kind.starts_with("application/grpc"))
         || text(GRPC_TIMEOUT).is_some_and(|timeout| parse_timeout(timeout).is_none())
-        || encoding(all).is_some_and(|name| name != "gzip")
-        || all.iter().map(|(name, value)| name.as_str().len() + value.len() + 32).sum::<usize>() > USUAL_LIMIT
+        || encoding(all).is_some_and(|name| name != "gzip" && name != "deflate")
         || MetadataMap::from_headers(all.clone()).iter().any(is_bad)
 }
 
@@ -62,5 +67,23 @@ pub(super) fn remove_odd_details(end: &mut HeaderMap) {
             .is_some_and(|(error, _)| error.reason() == "BAD_DETAILS" && error.as_proto().node.is_empty())
     {
         end.remove(GRPC_DETAILS);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn deflate_or_a_large_token_does_not_excuse_a_failure() {
+        let judged = |name: &str, value: &str| {
+            let request =
+                http::Request::post("/a.B/C").header(TE, "trailers").header(CONTENT_TYPE, "application/grpc");
+            let head = request.header(name, value).body(()).unwrap().into_parts().0;
+            (are_odd(&head), are_refusable(&head))
+        };
+        assert_eq!(judged("grpc-encoding", "deflate"), (false, false));
+        assert_eq!(judged("authorization", &"x".repeat(USUAL_LIMIT)), (false, true));
+        assert_eq!(judged("grpc-encoding", "snappy"), (true, true));
     }
 }

@@ -104,7 +104,7 @@ impl Run {
         Ok(match self.serve.listen {
             Listen::Socket if !self.program.mentions("{port}") => {
                 // Its folder is private, and is cleaned up even if the node is killed.
-                let neighbour = Socket::open()?;
+                let neighbour = Socket::open_private()?;
                 (Address::Unix(neighbour.path().with_file_name("grpc")), Box::new(neighbour))
             }
             Listen::Socket | Listen::Port => {

@@ -4,6 +4,9 @@
 
 use tonic::transport::{Certificate, ClientTlsConfig, Identity};
 
+/// The SDK allocates its whole queue at the start.
+const MAX_QUEUE: u64 = 1_000_000;
+
 /// The variables of one signal: `TRACES` or `LOGS`.
 pub(super) struct Variables<'a, E> {
     pub(super) signal: &'a str,
@@ -67,6 +70,17 @@ impl<E: Fn(&str) -> Option<String>> Variables<'_, E> {
             && !["gzip", "none"].contains(&other.to_ascii_lowercase().as_str())
         {
             return Err(format!("{name}={other} is not supported; use gzip or none"));
+        }
+        if let Some((name, _)) = self.option("TIMEOUT").filter(|(_, it)| it.parse::<u64>().is_err()) {
+            warn(format!("{name} is ignored; write a number of milliseconds"));
+        }
+        let lacks_value = |pair: &str| !pair.trim().is_empty() && !pair.contains('=');
+        if let Some((name, _)) = self.option("HEADERS").filter(|(_, it)| it.split(',').any(lacks_value)) {
+            warn(format!("a part of {name} is ignored; write KEY=VALUE,KEY=VALUE"));
+        }
+        let queue = format!("OTEL_{}_MAX_QUEUE_SIZE", if self.signal == "LOGS" { "BLRP" } else { "BSP" });
+        if self.get(&queue).and_then(|size| size.parse::<u64>().ok()).is_some_and(|size| size > MAX_QUEUE) {
+            return Err(format!("{queue} must be at most {MAX_QUEUE}"));
         }
         if !endpoint.contains("://") {
             let is_insecure = self.option("INSECURE").is_some_and(|(_, value)| is_true(value));
@@ -138,6 +152,9 @@ mod tests {
                 "@ENDPOINT=http://a OTEL_TRACES_EXPORTER=otlp,zipkin",
                 "=zipkin is not supported; use otlp or none | http://a",
             ),
+            ("@ENDPOINT=http://a @TIMEOUT=10s", "TIMEOUT is ignored"),
+            ("@ENDPOINT=http://a @HEADERS=a=1,b:2", "HEADERS is ignored"),
+            ("@ENDPOINT=http://a OTEL_BSP_MAX_QUEUE_SIZE=99999999999", "must be at most"),
             ("@ENDPOINT=unix:///a", "must begin with http://"),
             ("@ENDPOINT=https://a @CERTIFICATE=/no/such", "OTLP_CERTIFICATE: cannot read /no/such"),
             ("@ENDPOINT=https://a @CLIENT_KEY=/dev/null", "set both"),

@@ -46,9 +46,12 @@ pub(super) fn service(router: Arc<Router>, origins: &[String], allows_credential
         for name in Vec::from_iter(request.headers().keys().filter(is_removed).cloned()) {
             request.headers_mut().remove(name);
         }
-        if request.uri().path().starts_with("/grpc.reflection.") {
-            return ready(Ok(Status::permission_denied("browsers cannot use reflection").into_http()))
-                .boxed();
+        let path = request.uri().path();
+        if path.starts_with("/grpc.reflection.") || path == "/grpc.health.v1.Health/List" {
+            return ready(Ok(
+                Status::permission_denied("browsers cannot use reflection or list services").into_http()
+            ))
+            .boxed();
         }
         if let Some(format) = request.extensions_mut().remove::<Format>() {
             format.add_to(request.headers_mut());

@@ -140,9 +140,26 @@ impl<M: Clone> Race<M> {
         self.running.len()
     }
 
-    /// When the next copy or the next round is due. `None` if there is none.
+    /// When the next copy or the next round is due, or copies have to end. `None` if nothing is.
     pub(crate) fn wake_at(&self) -> Option<Duration> {
-        self.next.filter(|_| self.between_rounds || self.may_copy())
+        let next = self.next.filter(|_| self.between_rounds || self.may_copy());
+        next.into_iter().chain(self.copies_end()).min()
+    }
+
+    fn copies_end(&self) -> Option<Duration> {
+        self.rules.quiet.filter(|_| self.running.len() > 1)
+    }
+
+    /// Withdraws all attempts but the first at a healthy member.
+    fn keep_one(&mut self, condition: impl Fn(&M) -> Condition) -> Decision {
+        let is_healthy = |attempt: &u32| condition(self.member(*attempt)) == Condition::Healthy;
+        let at = self.running.iter().position(is_healthy).unwrap_or(0);
+        let kept = self.running.remove(at);
+        let others = std::mem::replace(&mut self.running, vec![kept]);
+        self.counted = self.counted.saturating_sub(others.len());
+        self.release(&others);
+        (self.rules.delay, self.next) = (None, None);
+        Decision::Withdraw(others)
     }
 
     /// The member of an attempt that was started, or is to start now.
@@ -165,6 +182,7 @@ impl<M: Clone> Race<M> {
                 }
                 self.ended(now, attempt, outcome, hedging.is_throttled())
             }
+            Event::Due if self.copies_end().is_some_and(|at| at <= now) => self.keep_one(condition),
             Event::Due => {
                 let allowed = self.may_send(hedging, condition);
                 self.due(now, allowed)

@@ -73,6 +73,17 @@ fn a_race_starts_as_many_attempts_as_policy_and_members_allow() {
 }
 
 #[test]
+fn a_stream_that_stays_quiet_keeps_one_copy_at_a_healthy_member() {
+    let mut race = race(Rules { quiet: Some(STEP * 100), ..hedged(2) }, 2);
+    race.begin();
+    assert_eq!((due(&mut race, 1), race.wake_at()), (Start(1), Some(STEP * 100)));
+    let condition = |member: &usize| if *member == 0 { Condition::Unhealthy } else { Condition::Healthy };
+    assert_eq!(race.step(STEP * 100, Event::Due, &hedges(0), condition), Withdraw(vec![1]));
+    assert_eq!((race.running(), race.wake_at()), (1, None));
+    assert_eq!((ended(&mut race, 2, LOST), members(&race, [3])), (Start(1), [0]));
+}
+
+#[test]
 fn a_fast_error_waits_for_a_slow_success() {
     let mut race = race(all(2), 2);
     race.begin();

@@ -162,7 +162,11 @@ def generated_calls(*addresses):
 
 def odd_headers(*addresses):
     cases = [{"grpc-timeout": "5s"}, {"grpc-encoding": "snappy"}, {"x-bin": "!!"}, {"x!y": "1"}, {"te": None}]
-    cases += [{"x-text": "caf\xe9"}, {f"x-large-{n}": "v" * 1_000 for n in range(20)}, {"content-type": "application/grpc+json"}]
+    cases += [
+        {"x-text": "caf\xe9"},
+        {f"x-large-{n}": "v" * 1_000 for n in range(20)},
+        {"content-type": "application/grpc+json"},
+    ]
     with bystander(addresses[1:]) as valid_calls:
         for changed in cases * 5:
             codes = [odd_call(address, changed) for address in addresses]
