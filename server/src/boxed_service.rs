@@ -8,6 +8,10 @@ use tonic::{Status, TimeoutExpired, body::Body};
 use tower::{BoxError, Service, ServiceExt as _, timeout::error::Elapsed};
 use wardkeep_proto::Error;
 
+/// Returns the servers that reflection asks about what it does not know.
+#[doc(hidden)]
+pub type Others = Arc<dyn Fn() -> Vec<BoxedService> + Send + Sync>;
+
 /// A tonic server of any type, with or without interceptors and layers. Each call uses a clone of it.
 pub trait Serve {
     /// Handles a request. Errors are converted into a reply.

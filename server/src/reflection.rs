@@ -28,7 +28,7 @@ use tonic_reflection::pb::{
 use tower::{ServiceExt as _, service_fn};
 use wardkeep_proto::{checked::Checked, reflection};
 
-use crate::{boxed_service::BoxedService, services::Others};
+use crate::boxed_service::{BoxedService, Others};
 
 /// How long other servers may take to answer.
 const OTHERS_TIMEOUT: Duration = Duration::from_secs(2);

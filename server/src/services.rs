@@ -11,14 +11,10 @@ use tower::{BoxError, Service, service_fn};
 use wardkeep_proto::{Error, context::ServedBy};
 
 use crate::{
-    boxed_service::BoxedService,
+    boxed_service::{BoxedService, Others},
     error_buffer::ErrorBuffer,
     well_formed::{self, Place, service_of},
 };
-
-/// Returns the servers that reflection asks about what it does not know.
-#[doc(hidden)]
-pub type Others = Arc<dyn Fn() -> Vec<BoxedService> + Send + Sync>;
 
 /// A set of services behind one listener. Calls get their context and trace, panics are contained, and calls
 /// to unknown services get a well-formed error.

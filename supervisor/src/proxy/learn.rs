@@ -16,9 +16,9 @@ use tonic_health::pb::health_server::SERVICE_NAME as HEALTH;
 use wardkeep_client::{Member, Replicated, ReplicatedBuilder};
 use wardkeep_proto::{Error, descriptors::Methods, fields::Types, reflection::Reflection};
 use wardkeep_server::{
-    boxed_service::BoxedService,
+    boxed_service::{BoxedService, Others},
     health::Health,
-    services::{Others, Services},
+    services::Services,
 };
 use wardkeep_tls::Credentials;
 
