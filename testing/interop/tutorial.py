@@ -42,6 +42,7 @@ VARYING = [
     (r"\b\d+(\.\d+)? ?(µs|ms|s|m)\b", "TIME"),
     (r" on \S+, up ", " on HOST, up "),
     (r"epoch \d+", "epoch N"),
+    (r" [\d.]+ 0% ", " RATE 0% "),
     (r"\S+: (Won|Cancelled) after", r"NODE: \1 after"),
     (r"(TIME )+", "TIME "),
 ]
