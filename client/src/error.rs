@@ -288,13 +288,9 @@ impl Kind for AttemptError {
             Self::Malformed { .. } => Code::Internal,
             Self::HeadersTooLarge { .. } | Self::ReplyTooLarge { .. } => Code::ResourceExhausted,
             Self::TimedOut { .. } | Self::TookTooLong { .. } => Code::DeadlineExceeded,
-            Self::NotGrpc { status, .. } => match status.as_u16() {
-                401 => Code::Unauthenticated,
-                403 => Code::PermissionDenied,
-                404 => Code::Unimplemented,
-                429 | 502..=504 => Code::Unavailable,
-                _ => Code::Unknown,
-            },
+            // gRPC's mapping has INTERNAL for this one.
+            Self::NotGrpc { status: http::StatusCode::BAD_REQUEST, .. } => Code::Unknown,
+            Self::NotGrpc { status, .. } => Code::of_http(*status),
         }
     }
 

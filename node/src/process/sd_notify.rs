@@ -107,13 +107,26 @@ pub(crate) struct Socket {
 }
 
 impl Socket {
-    /// Opens a socket in a new directory. That is created in `TMPDIR`, or in `/tmp`, `/run` or `/dev/shm` if `TMPDIR` is
-    /// missing or its path is too long for a socket. Programs of root may drop their privileges, so there all users can
-    /// reach the socket, as under systemd. Otherwise only this user can.
+    /// Opens a socket for a program. Programs of root may drop their privileges, so there all users can reach it, as under
+    /// systemd.
+    ///
+    /// # Errors
+    /// Fails like [`open_private`](Self::open_private).
+    pub(crate) fn open() -> io::Result<Self> {
+        let socket = Self::open_private()?;
+        if geteuid().is_root() {
+            fs::set_permissions(socket.path(), Permissions::from_mode(0o666))?;
+            fs::set_permissions(&socket.folder.0, Permissions::from_mode(0o711))?;
+        }
+        Ok(socket)
+    }
+
+    /// Opens a socket in a directory that only this user can enter. The directory is created in `TMPDIR`, or
+    /// in `/tmp`, `/run` or `/dev/shm` if `TMPDIR` is missing or its path is too long for a socket.
     ///
     /// # Errors
     /// Fails if none of these places can be used. The error is that of the first one.
-    pub(crate) fn open() -> io::Result<Self> {
+    pub(crate) fn open_private() -> io::Result<Self> {
         static FIRST: Once = Once::new();
         // The folder may be large, and the caller must not wait.
         FIRST.call_once(|| drop(spawn_blocking(|| remove_leftovers(&env::temp_dir()))));
@@ -132,10 +145,6 @@ impl Socket {
     fn open_in(folder: &Path) -> io::Result<Self> {
         let folder = PrivateFolder(mkdtemp(&std::path::absolute(folder)?.join(FOLDER))?);
         let socket = UnixDatagram::bind(folder.0.join(SOCKET))?;
-        if geteuid().is_root() {
-            fs::set_permissions(folder.0.join(SOCKET), Permissions::from_mode(0o666))?;
-            fs::set_permissions(&folder.0, Permissions::from_mode(0o711))?;
-        }
         setsockopt(&socket, PassCred, &true)?;
         let buffer = Box::new([0; 4096]);
         Ok(Self {
@@ -146,16 +155,6 @@ impl Socket {
             received: 0,
             stranger_logged: false,
         })
-    }
-
-    /// Like [`open`](Self::open), but only this user can reach the directory, and what else is put there.
-    ///
-    /// # Errors
-    /// Fails as that does.
-    pub(crate) fn open_private() -> io::Result<Self> {
-        let socket = Self::open()?;
-        fs::set_permissions(&socket.folder.0, Permissions::from_mode(0o700))?;
-        Ok(socket)
     }
 
     /// The path to pass to the program in `NOTIFY_SOCKET`.

@@ -152,7 +152,7 @@ fn is_signed(
 }
 
 /// The names that may match the host. The common name counts only if no alternative name is of the host's kind.
-fn names(certificate: &Certificate, is_ip: bool, takes_common_name: bool) -> Vec<String> {
+fn names(certificate: &Certificate, is_ip: bool, takes_common_name: impl FnOnce() -> bool) -> Vec<String> {
     let (fields, mut names, mut has_kind) = (&certificate.tbs_certificate, Vec::new(), false);
     for name in fields.get::<SubjectAltName>().into_iter().flatten().flat_map(|(_, all)| all.0) {
         match name {
@@ -172,7 +172,7 @@ fn names(certificate: &Certificate, is_ip: bool, takes_common_name: bool) -> Vec
     let common = fields.subject.0.iter().flat_map(|part| part.0.iter()).find(|part| part.oid == rfc4519::CN);
     names.extend(
         common
-            .filter(|_| takes_common_name && !has_kind)
+            .filter(|_| !has_kind && takes_common_name())
             .map(|name| String::from_utf8_lossy(name.value.value()).into_owned()),
     );
     names
@@ -200,8 +200,8 @@ impl ServerCertVerifier for Trust {
         if self.checks_name {
             let (is_ip, host) = (matches!(host, ServerName::IpAddress(_)), host.to_str());
             // webpki applies an authority's limits to alternative names only.
-            let is_limited = others.iter().chain(&self.roots).flat_map(parse).any(|it| limits_names(&it));
-            let names = names(&parse(own)?, is_ip, !is_limited);
+            let is_limited = || others.iter().chain(&self.roots).flat_map(parse).any(|it| limits_names(&it));
+            let names = names(&parse(own)?, is_ip, || !is_limited());
             if !names.iter().any(|name| matches(name, &host, is_ip)) {
                 return Err(refusal(&format!(
                     "is for {names:?}, not for {host}; use such a name, or sslmode=verify-ca"

@@ -4,7 +4,7 @@ use std::{fs, process::Stdio, time::Duration};
 
 use tokio::{process::Command, time::interval};
 use tonic::Code;
-use wardkeep_kit::{Process, free_address, python, skip};
+use wardkeep_kit::{Process, free_address, installed, python, skip};
 use wardkeep_proto::{identity::Role, tls::Server};
 use wardkeep_server::access::{Allowed, HTTP_PORT};
 use wardkeep_tls::Credentials;
@@ -24,14 +24,6 @@ async fn shell(dir: &str, script: &str) -> (bool, String) {
         .await
         .unwrap();
     (output.status.success(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
-}
-
-async fn has(program: &str) -> bool {
-    let found = shell(".", &format!("command -v {program}")).await.0;
-    if !found {
-        skip(&format!("{program} is not installed"));
-    }
-    found
 }
 
 /// The first block of code after a heading of the guide.
@@ -103,7 +95,7 @@ async fn a_program_has_the_rules_of_its_nodes_file_while_the_supervisor_is_down(
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn curl_gets_metrics_with_the_roles_of_the_table() {
     within(async {
-        if !has("curl").await {
+        if !installed("curl") {
             return;
         }
         let fleet = Fleet::init("30d", "").await;
@@ -137,7 +129,7 @@ async fn curl_gets_metrics_with_the_roles_of_the_table() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn curl_gets_the_page_by_role_even_if_metrics_are_public() {
     within(async {
-        if !has("curl").await {
+        if !installed("curl") {
             return;
         }
         for are_public in [false, true] {
@@ -169,7 +161,7 @@ async fn curl_gets_the_page_by_role_even_if_metrics_are_public() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn openssl_connects_with_both_versions_of_tls() {
     within(async {
-        if !has("openssl").await {
+        if !installed("openssl") {
             return;
         }
         let fleet = Fleet::init("30d", "").await;
@@ -193,7 +185,7 @@ async fn openssl_connects_with_both_versions_of_tls() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_authority_that_the_guide_makes_with_openssl_works() {
     within(async {
-        if !has("openssl").await {
+        if !installed("openssl") {
             return;
         }
         let mut fleet = Fleet::new("");
