@@ -3,11 +3,35 @@
 use std::{fs, process::Stdio};
 
 use nix::sys::signal::Signal;
-use tokio::io::AsyncWriteExt as _;
+use tokio::{
+    io::{AsyncReadExt as _, AsyncWriteExt as _, copy},
+    net::{TcpListener, TcpStream},
+    sync::watch,
+    task::JoinSet,
+};
 use wardkeep_kit::Process;
 use wardkeep_proto::v1::{AddJobsRequest, JobRequest, NewJob, jobs_client::JobsClient};
 
 use crate::binary::{Site, wardkeep, within};
+
+/// Passes connections on to a server, and keeps what the clients have sent.
+async fn relay(listener: TcpListener, server: String, sent: watch::Sender<String>) {
+    let mut tasks = JoinSet::new();
+    loop {
+        let (mut from_client, mut to_client) = listener.accept().await.unwrap().0.into_split();
+        let (mut from_server, mut to_server) = TcpStream::connect(&server).await.unwrap().into_split();
+        let sent = sent.clone();
+        tasks.spawn(async move { drop(copy(&mut from_server, &mut to_client).await) });
+        tasks.spawn(async move {
+            let mut bytes = [0; 4096];
+            while let Ok(length @ 1..) = from_client.read(&mut bytes).await
+                && to_server.write_all(&bytes[..length]).await.is_ok()
+            {
+                sent.send_modify(|sent| sent.push_str(&String::from_utf8_lossy(&bytes[..length])));
+            }
+        });
+    }
+}
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn ctrl_c_waits_for_answers_and_keeps_the_requests_that_were_not_sent() {
@@ -27,10 +51,16 @@ async fn ctrl_c_waits_for_answers_and_keeps_the_requests_that_were_not_sent() {
 
         let (requests, left, uri) = (site.path("requests"), site.path("left"), site.uri());
         let args = ["call", "wardkeep.v1.Jobs/GetJob", "--each", &requests, "-j", "1", "--unanswered", &left];
+        let (listener, (keep, mut sent)) =
+            (TcpListener::bind("127.0.0.1:0").await.unwrap(), watch::channel(String::new()));
+        let relayed = format!("http://{}", listener.local_addr().unwrap());
+        let _relay = JoinSet::from_iter([relay(listener, site.address.clone(), keep)]);
         let mut command = wardkeep();
-        command.args(args).args(["--address", &uri]).stdout(Stdio::piped()).stderr(Stdio::piped());
+        command.args(args).args(["--address", &relayed]).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut each = Process::start(&mut command);
         each.out.says("WAITING").await;
+        // The second request follows the first answer.
+        sent.wait_for(|sent| sent.matches(&id).count() >= 2).await.unwrap();
         each.signal(Signal::SIGINT);
         each.err.says("waiting for 1 answer").await;
 
