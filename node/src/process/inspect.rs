@@ -26,8 +26,14 @@ use crate::process::{
     program::Program,
 };
 
-/// How long a stalled ward is looked at before it is stopped, at most.
+/// How long a stalled ward is looked at before it is stopped.
 pub(crate) const INSPECTION_TIME: Duration = Duration::from_millis(100);
+
+/// The longest wait for the first look at a program, and for its stacks. On a busy machine, both can be late.
+const LONGEST_WAIT: Duration = Duration::from_secs(1);
+
+/// Time between two looks at the output of a program that was asked for its stacks.
+const OUTPUT_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Most processes that are described, and most Python threads.
 const MAX_ACTIVITIES: usize = 6;
@@ -51,9 +57,16 @@ pub(crate) struct Inspection {
     pub(crate) at: String,
 }
 
-/// Looks at a process group that is about to be stopped.
-pub(crate) async fn program(group: i32, program: &Program, tail: &Tail, source: Source<'_>) -> Inspection {
-    let (deadline, before) = (Instant::now() + INSPECTION_TIME, tail.newest());
+/// Looks at a process group that is about to be stopped. Beyond [`INSPECTION_TIME`], that takes at most half of its `grace`.
+pub(crate) async fn program(
+    group: i32,
+    program: &Program,
+    tail: &Tail,
+    source: Source<'_>,
+    grace: Duration,
+) -> Inspection {
+    let (begun, before) = (Instant::now(), tail.newest());
+    let (soon, last) = (begun + INSPECTION_TIME, begun + (grace / 2).clamp(INSPECTION_TIME, LONGEST_WAIT));
     let (serves, stop) = (program.serve.is_some(), program.stop_signal);
     let (found, mut results) = mpsc::channel(2 * MAX_ACTIVITIES);
     // On a busy machine, the other processes and the sockets take long to find. So they come last.
@@ -75,17 +88,26 @@ pub(crate) async fn program(group: i32, program: &Program, tail: &Tail, source: 
         })
     });
     let (mut processes, mut is_asked) = (BTreeMap::new(), false);
-    while let Ok(Some((pid, activity, signal))) = timeout_at(deadline, results.recv()).await {
+    while let Ok(Some((pid, activity, signal))) =
+        timeout_at(if processes.is_empty() { last } else { soon }, results.recv()).await
+    {
         processes.insert(pid, activity);
         // Only one, because the output of several would be mixed.
         is_asked = is_asked || signal.is_some_and(|signal| kill(Pid::from_raw(pid), signal).is_ok());
     }
-    if is_asked {
-        sleep_until(deadline).await;
+    let stacks = || {
+        let lines = tail.read(before, 0, (usize::MAX, usize::MAX)).lines.into_iter();
+        python_stacks(&Vec::from_iter(lines.filter(|line| line.copy == source.copy).map(|line| line.text)))
+    };
+    let mut activities = stacks();
+    // Until there are stacks, and no more of them come.
+    while is_asked && Instant::now() < last {
+        sleep_until((Instant::now() + OUTPUT_INTERVAL).clamp(soon, last)).await;
+        let earlier = std::mem::replace(&mut activities, stacks());
+        if !earlier.is_empty() && earlier == activities {
+            break;
+        }
     }
-    let lines = tail.read(before, 0, (usize::MAX, usize::MAX)).lines.into_iter();
-    let printed: Vec<_> = lines.filter(|line| line.copy == source.copy).map(|line| line.text).collect();
-    let mut activities = python_stacks(&printed);
     let at =
         if let [only] = &activities[..] { only.lines.first().map(|at| format!(", at {at}")) } else { None };
     let does =

@@ -293,9 +293,9 @@ impl Process {
 
     /// Makes the error of a copy that does not work, with its last output and what it is doing.
     async fn explain(&self, what: String) -> Ended {
-        let Run { tail, program, .. } = &*self.run;
+        let Run { tail, program, spec, .. } = &*self.run;
         let output = tail.last_words(self.source());
-        let found = inspect::program(self.worker.group, program, tail, self.source()).await;
+        let found = inspect::program(self.worker.group, program, tail, self.source(), spec.grace).await;
 
         let ended = self.run.not_serving(what + &found.at, output);
         Ended { error: ended.error.map(|error| error.doing(found.activities)), ..ended }

@@ -120,7 +120,7 @@ pub(crate) async fn run(
         }
         Outcome::Stop(order) => {
             let (stall, grace) = tokio::select! {
-                inspected = order.begin(failure.stalled(&tail, source)) => inspected,
+                inspected = order.begin(failure.stalled(&tail, source, order.grace)) => inspected,
                 // Python prints its stacks.
                 never = (&mut output).then(|()| std::future::pending()) => never,
             };
@@ -238,9 +238,9 @@ impl FailureReport<'_> {
     }
 
     /// The error of a program that has stalled, with what it is doing.
-    async fn stalled(&self, tail: &Tail, source: output::Source<'_>) -> Option<Error> {
+    async fn stalled(&self, tail: &Tail, source: output::Source<'_>, grace: Duration) -> Option<Error> {
         let (group, output) = (self.incarnation.program_group()?, tail.last_words(source));
-        let found = inspect::program(group, self.program, tail, source).await;
+        let found = inspect::program(group, self.program, tail, source, grace).await;
         let does = found.does.as_deref().unwrap_or("it could not be inspected in time");
         let error = NodeError::Stalled(format!("{does}{}", found.at));
         Some(self.with_output(error.into(), output).doing(found.activities))
