@@ -156,6 +156,12 @@ impl Steward {
         self.step_with(now, |steward| steward.replace_ward(ward, cause))
     }
 
+    /// Takes one restart from the budget of the fleet, for a part of a ward that its node replaces. Returns false if the
+    /// budget is spent, or if wards wait for it.
+    pub fn take_restart(&mut self, now: Time) -> bool {
+        self.queue.is_empty() && self.budget.take(now.max(self.now))
+    }
+
     fn step_with(&mut self, now: Time, handle: impl FnOnce(&mut Self)) -> Vec<Action> {
         let now = now.max(self.now);
         self.compensate_lateness(now);

@@ -73,6 +73,7 @@ impl ControlLoop {
                 self.publish();
                 held
             }
+            Some(Kind::ReplaceCopy(replace)) => host.replace_copy(replace.slot, replace.copy),
             Some(Kind::Drain(drain)) => {
                 self.drain(drain.on);
                 Ok(())
@@ -131,6 +132,7 @@ fn command_name(kind: &v1::command::Kind) -> &'static str {
         Kind::RestartNode(_) => "restart node",
         Kind::Drain(_) => "drain",
         Kind::Hold(_) => "hold",
+        Kind::ReplaceCopy(_) => "replace a copy",
         Kind::ApplyConfig(_) => "apply its configuration",
     }
 }

@@ -256,6 +256,7 @@ impl ControlLoop {
         if let Some(rules) = &welcome.rules {
             self.setup.host.home.obey(rules.clone());
         }
+        self.setup.host.home.asks_to_replace.store(welcome.replaces_copies, Relaxed);
         self.died = None;
         self.pending_actions.clear();
         (self.welcomed, self.maintenance.owes_results) = (true, true);
@@ -278,6 +279,7 @@ impl ControlLoop {
 
     /// Puts the node's own steward in charge.
     fn take_over(&mut self) {
+        self.setup.host.home.asks_to_replace.store(false, Relaxed);
         let reports = self.setup.host.reports();
         let actions = self.setup.leadership.take_over(self.now(), reports, &self.setup.host.wards);
         self.pending_actions.extend(actions);

@@ -1,6 +1,11 @@
 //! Keeps the copies of one ward running, from one incarnation to the next.
 
-use std::{convert::Infallible, future::pending, sync::Arc, time::Duration};
+use std::{
+    convert::Infallible,
+    future::pending,
+    sync::{Arc, atomic::Ordering::Relaxed},
+    time::Duration,
+};
 
 use futures_util::{FutureExt as _, StreamExt as _, future::BoxFuture, stream::FuturesUnordered};
 use tokio::{
@@ -50,6 +55,9 @@ const BUSY_FOR: Duration = Duration::from_secs(15);
 /// How long a start may take before it is a problem, if the ward has no start timeout.
 const SLOW_START: Duration = Duration::from_secs(60);
 
+/// Time between two requests for the fleet's restart budget.
+const ASK_INTERVAL: Duration = Duration::from_secs(1);
+
 /// What the table of wards tells a pool.
 pub(crate) enum Order {
     Start(Arc<Run>),
@@ -63,6 +71,8 @@ pub(crate) enum Order {
     },
     /// No incarnation follows a hand-over.
     NoSuccessor,
+    /// The fleet's restart budget allows to replace this copy.
+    Replace(u64),
 }
 
 /// When this is dropped, the pool stops its copies and ends.
@@ -101,6 +111,8 @@ pub(crate) fn start(run: Arc<Run>) -> (PoolHandle, impl Future<Output = ()>) {
         last_failure: None,
         incident: None,
         worse: None,
+        to_replace: None,
+        allowed: None,
         reported: v1::Copies::default(),
     };
     (handle, pool.run(received))
@@ -162,6 +174,10 @@ struct Pool {
     incident: Option<(String, Instant)>,
     /// What the results of the copies say.
     worse: Option<String>,
+    /// The copy that waits for the fleet's restart budget, and when the pool last asked for that.
+    to_replace: Option<(u64, Instant)>,
+    /// The copy that the budget allows to replace.
+    allowed: Option<u64>,
     reported: v1::Copies,
 }
 
@@ -228,6 +244,7 @@ impl Pool {
                 self.obey(Order::Stop(self.run.spec.grace))
             }
             Order::NoSuccessor => {}
+            Order::Replace(copy) => self.allowed = Some(copy),
         }
     }
 
@@ -336,7 +353,8 @@ impl Pool {
         }
     }
 
-    /// Has a copy replaced that does worse than the others, unless one is being started or replaced already.
+    /// Has a copy replaced that does worse than the others, unless one is being started or replaced already. A
+    /// supervisor has to agree first.
     fn judge_copies(&mut self) {
         let is_calm = self.phase == Phase::Running
             && self
@@ -345,9 +363,20 @@ impl Pool {
                 .all(|it| it.stage == Stage::Leaving || it.stage == Stage::Ready && !it.is_convicted);
         let (ready, rules) =
             (Vec::from_iter(self.ready().map(|it| &*it.worker)), self.run.route.record.rules.load());
-        let verdict = results::judge(&self.copies, &ready, &rules, is_calm.then_some(self.started + 1));
+        let verdict = results::judge(&self.copies, &ready, &rules);
+        let (asked, allowed) = (self.to_replace.take(), self.allowed.take());
         self.worse = verdict.problem;
-        let Some((copy, evidence)) = verdict.replace else { return };
+        let Some((copy, evidence)) = verdict.convict.filter(|_| is_calm) else { return };
+        if self.run.incarnation.home.asks_to_replace.load(Relaxed) && allowed != Some(copy) {
+            let pending = asked.filter(|(asked, at)| *asked == copy && at.elapsed() < ASK_INTERVAL);
+            if pending.is_none() {
+                // Makes the next report news.
+                self.reported.to_replace = 0;
+            }
+            self.to_replace = pending.or(Some((copy, Instant::now())));
+            return;
+        }
+        self.copies.siblings().replaces(self.copies.now(), self.started + 1);
         self.members.iter_mut().for_each(|member| member.is_convicted |= member.worker.number == copy);
         self.report(Some(v1::CopyExit {
             copy,
@@ -470,7 +499,9 @@ impl Pool {
         let incident = || Some(self.incident.clone().filter(|(_, at)| at.elapsed() < SHOWN_FOR)?.0);
         let problem = problem.or_else(incident).filter(|_| self.is_up()).unwrap_or_default();
         let cannot_start = is_hopeless == Some(true) && self.is_up();
-        let copies = v1::Copies { wanted: wanted as u32, ready: ready as u32, problem, cannot_start };
+        let to_replace = self.to_replace.filter(|_| self.is_up()).map_or(0, |(copy, _)| copy);
+        let copies =
+            v1::Copies { wanted: wanted as u32, ready: ready as u32, problem, cannot_start, to_replace };
         if self.is_up() {
             let waits_for = of(Stage::Starting).find_map(|it| Some(it.worker.state().unhealthy.clone()?.0));
             self.run.incarnation.set_status(match waits_for.filter(|_| copies.problem.is_empty()) {

@@ -17,7 +17,7 @@ const CONVICT_PAUSE: Duration = Duration::from_secs(2);
 #[derive(Default)]
 pub(super) struct Verdict {
     /// The number of the copy to replace, and the evidence.
-    pub(super) replace: Option<(u64, String)>,
+    pub(super) convict: Option<(u64, String)>,
     /// For operators.
     pub(super) problem: Option<String>,
 }
@@ -31,8 +31,8 @@ pub(super) fn pause_of(standing: Standing) -> Option<Duration> {
     }
 }
 
-/// Judges the copies. `heir` is the number of the copy that would be started now, if one may be.
-pub(super) fn judge(copies: &Copies, ready: &[&Worker], rules: &Rules, heir: Option<u64>) -> Verdict {
+/// Judges the copies.
+pub(super) fn judge(copies: &Copies, ready: &[&Worker], rules: &Rules) -> Verdict {
     let (now, mut verdict) = (copies.now(), Verdict::default());
     let siblings: &mut Siblings<u64> = &mut copies.siblings();
     siblings.tolerate(rules.max_failure_rate);
@@ -46,8 +46,7 @@ pub(super) fn judge(copies: &Copies, ready: &[&Worker], rules: &Rules, heir: Opt
                 (evidence, "it is avoided, and not replaced because replace_failing is off")
             }
             Standing::Convicted(evidence) => {
-                verdict.replace =
-                    verdict.replace.or(heir.map(|_| (number, format!("copy {number} {evidence}"))));
+                verdict.convict.get_or_insert_with(|| (number, format!("copy {number} {evidence}")));
                 (evidence, "it is being replaced")
             }
             Standing::Hopeless(evidence) => {
@@ -56,9 +55,6 @@ pub(super) fn judge(copies: &Copies, ready: &[&Worker], rules: &Rules, heir: Opt
             _ => continue,
         };
         verdict.problem = Some(format!("copy {number} {evidence}; {then}"));
-    }
-    if let Some(heir) = heir.filter(|_| verdict.replace.is_some()) {
-        siblings.replaces(now, heir);
     }
     verdict
 }

@@ -63,6 +63,8 @@ pub(crate) struct Home {
     pub(crate) turns: Arc<Turns>,
     pub(crate) fatal_requests: Arc<FatalRequests>,
     pub(crate) limits: Arc<ConfiguredLimits>,
+    /// A supervisor is in charge that has to agree before a copy is replaced because of its results.
+    pub(crate) asks_to_replace: AtomicBool,
 }
 
 impl Home {
@@ -85,6 +87,7 @@ impl Home {
             turns,
             fatal_requests: Arc::default(),
             limits,
+            asks_to_replace: AtomicBool::new(false),
         };
         (Arc::new(home), reported)
     }

@@ -86,6 +86,12 @@ impl WardTable {
         Ok(())
     }
 
+    /// Allows a program that serves to replace a copy because of its results.
+    pub(crate) fn replace_copy(&mut self, slot: u32, copy: u64) -> Result<(), Error> {
+        self.get(slot)?.pool().into_iter().for_each(|pool| pool.order(Order::Replace(copy)));
+        Ok(())
+    }
+
     /// Marks the ward as held: once it is down, it stays down until a steward starts it for an operator, or for
     /// the `retry` of a quarantine.
     ///

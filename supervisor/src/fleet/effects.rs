@@ -131,6 +131,17 @@ impl Fleet {
         }
     }
 
+    /// Lets a node replace the copy that it asks for, if the restart budget allows. Otherwise the node asks again.
+    pub(crate) fn replace_failing_copy(&mut self, ward: &WardId, change: &v1::WardChange) {
+        let (copy, now) = (change.copies.as_ref().map_or(0, |copies| copies.to_replace), self.now());
+        if copy != 0 && self.steward.take_restart(now) {
+            let cause = Cause::because(format!("copy {copy} of {} does worse than the others", ward.ward));
+            self.command_ward(ward, &cause, |slot| {
+                command::Kind::ReplaceCopy(v1::ReplaceCopy { slot, copy })
+            });
+        }
+    }
+
     /// Drafts the events, history entries and commands for one action. `latest` is the cause of the latest
     /// note, for actions that have none of their own. `was_up`: whether the ward was up already when its start
     /// was requested.

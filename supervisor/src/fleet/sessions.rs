@@ -63,6 +63,7 @@ impl Fleet {
             pulse_interval: Some(duration(self.settings.config.steward.pulse_interval)),
             mandate_grace: Some(duration(self.settings.config.mandate_grace)),
             rules: Some(self.fatal_requests.rules()),
+            replaces_copies: true,
         };
         // This is still the first message: commands wait until they are written.
         self.send(&name, Down::Welcome(welcome));
@@ -229,6 +230,7 @@ impl Fleet {
                 let id = WardId { node: name, ward };
                 self.cut_off(&id, &change);
                 self.copy_ended(&id, &change);
+                self.replace_failing_copy(&id, &change);
                 if let Some(event) = wire::ward_event(id, &change) {
                     self.step(event);
                 }

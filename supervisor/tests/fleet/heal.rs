@@ -229,3 +229,32 @@ async fn a_new_supervisor_has_a_higher_epoch_and_adopts_running_wards() {
     })
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn copies_are_replaced_within_the_restart_budget_of_the_fleet() {
+    let restart_refill = Duration::from_secs(3_600);
+    let budget = wardkeep_steward::Config { restart_burst: 1, restart_refill, ..Default::default() };
+    with(quick().steward(budget), async |sup| {
+        let (mut fake, welcome) = FakeNode::attend(&sup, hello("n", &["a", "b"])).await.unwrap();
+        assert!(welcome.replaces_copies);
+        for slot in [0, 1] {
+            let copies = Some(v1::Copies { wanted: 4, ready: 4, to_replace: 3, ..Default::default() });
+            let state = WardState::Running.into();
+            fake.send(Up::WardChange(v1::WardChange {
+                slot,
+                incarnation: 1,
+                state,
+                copies,
+                ..Default::default()
+            }))
+            .await;
+        }
+        assert_eq!(fake.command().await.kind, Some(Kind::ReplaceCopy(v1::ReplaceCopy { slot: 0, copy: 3 })));
+        sup.ward("n", "b", |ward| ward.copies.is_some()).await;
+        // The next command comes from this, so the second ward has got none.
+        sup.operator.clone().stop_ward(v1::WardRequest { detach: true, ..of_ward("n", "b") }).await.unwrap();
+        let command = fake.command().await;
+        assert!(matches!(command.kind, Some(Kind::Stop(_) | Kind::Hold(_))), "{command:?}");
+    })
+    .await;
+}

@@ -91,8 +91,13 @@ impl Session {
     pub async fn welcome(&self, epoch: u64, mandate_grace: Duration) {
         let pulse_interval = Some(duration(Duration::from_millis(50)));
         let mandate_grace = Some(duration(mandate_grace));
-        self.send(Some(Down::Welcome(v1::Welcome { epoch, pulse_interval, mandate_grace, rules: None })))
-            .await;
+        self.send(Some(Down::Welcome(v1::Welcome {
+            epoch,
+            pulse_interval,
+            mandate_grace,
+            ..Default::default()
+        })))
+        .await;
     }
 
     /// The next message.
