@@ -4,12 +4,13 @@
 use std::{
     fs::File,
     io::{Read as _, Write as _},
-    os::fd::OwnedFd,
+    os::{fd::OwnedFd, unix::fs::OpenOptionsExt as _},
     process::Stdio,
 };
 
 use nix::{
-    pty::{OpenptyResult, Winsize, openpty},
+    fcntl::OFlag,
+    pty::{grantpt, posix_openpt, ptsname_r, unlockpt},
     sys::signal::{Signal, kill},
     unistd::Pid,
 };
@@ -19,10 +20,32 @@ use crate::cli_support::*;
 /// Pass this as `keys` to send SIGINT once the question is on the screen.
 const INTERRUPT: &str = "";
 
+/// Opens both ends of a terminal with 80 columns. With `openpty`, the processes of other tests would inherit them, and
+/// keep the terminal open.
+fn terminal() -> (OwnedFd, OwnedFd) {
+    let master = posix_openpt(OFlag::O_RDWR | OFlag::O_NOCTTY | OFlag::O_CLOEXEC).unwrap();
+    grantpt(&master).and_then(|()| unlockpt(&master)).unwrap();
+    let slave = File::options()
+        .read(true)
+        .write(true)
+        .custom_flags(libc::O_NOCTTY)
+        .open(ptsname_r(&master).unwrap())
+        .unwrap();
+    let mut resize = std::process::Command::new("stty");
+    assert!(
+        resize
+            .args(["rows", "24", "cols", "80"])
+            .stdin(slave.try_clone().unwrap())
+            .status()
+            .unwrap()
+            .success()
+    );
+    (master.into(), slave.into())
+}
+
 /// Runs the binary on a terminal with 80 columns, and types `keys`. Returns the exit code and the output.
 async fn on_terminal(args: &[&str], env: &[(&str, &str)], keys: &str) -> (i32, String) {
-    let size = Winsize { ws_row: 24, ws_col: 80, ws_xpixel: 0, ws_ypixel: 0 };
-    let OpenptyResult { master, slave } = openpty(&size, None).unwrap();
+    let (master, slave) = terminal();
     let side = |fd: &OwnedFd| Stdio::from(fd.try_clone().unwrap());
     let mut command = command(args);
     command.stdin(side(&slave)).stdout(side(&slave)).stderr(side(&slave)).envs(env.iter().copied());
