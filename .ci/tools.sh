@@ -12,7 +12,10 @@ readonly PACKAGES=(
   /usr/lib/postgresql:postgresql /usr/sbin/pgbouncer:pgbouncer
   go:golang-go /usr/share/gocode/src/google.golang.org/grpc:golang-google-grpc-dev
 )
-readonly PACKAGES_OF_FULL=(valgrind:valgrind /usr/share/doc/libc6-dbg:libc6-dbg strip:binutils dpkg-shlibdeps:dpkg-dev)
+readonly PACKAGES_OF_FULL=(
+  valgrind:valgrind /usr/share/doc/libc6-dbg:libc6-dbg strip:binutils dpkg-shlibdeps:dpkg-dev
+  etcd:etcd-server etcdctl:etcd-client
+)
 readonly CACHE=${XDG_CACHE_HOME:-$HOME/.cache}/wardkeep-ci
 OLDEST_RUST=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)
 readonly OLDEST_RUST

@@ -1,22 +1,30 @@
 //! The builder of a replicated channel. Settings are checked when the channel is built.
 
-use std::{collections::HashSet, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use http::{Request, Response, Uri};
-use tokio::{sync::watch, time::Instant};
+use tokio::{runtime::Handle, sync::watch, time::Instant};
 use tonic::body::Body;
 use tower::{Layer, Service, ServiceExt as _};
-use wardkeep_proto::{Error, error::Code, supervisors::Supervisors, tls::Tls};
+use wardkeep_proto::{
+    Error,
+    error::Code,
+    supervisors::Supervisors,
+    text::clean,
+    tls::{ClientTls, Tls},
+};
 
 use crate::{
-    CallObserver, Codes, ConfigError, Follower, Member, Replicated, Stats, WellFormedLayer,
-    balance::{Diversity, Members, Source, Wiring},
+    CallObserver, Codes, ConfigError, Member, Replicated, Stats, WellFormedLayer,
+    balance::{Diversity, Members, Wiring},
     call::{KnownMethods, Settings, Shared, body},
-    connection::{
-        AnyChannel, BoxError, Dial, Dialer, Pool, Tasks, dial_with,
-        endpoint::{Pings, address},
-    },
+    connection::{AnyChannel, BoxError, Dial, Dialer, Pool, Tasks, dial_with, endpoint::Pings},
     policy::{HedgingLimits, HedgingState, Methods, ReplicationPolicy, Throttle, service_config},
+    roster::{
+        Roster,
+        directory::Follower,
+        list::{self, List},
+    },
 };
 
 /// Builds a [`Replicated`] channel.
@@ -27,6 +35,10 @@ pub struct ReplicatedBuilder {
     directory: Option<(String, String)>,
     dial: Option<Dial>,
     tls: Option<Arc<dyn Tls>>,
+    member_tls: Option<Arc<dyn ClientTls>>,
+    keeps_members: bool,
+    checks_health: bool,
+    affinity: Option<String>,
     descriptors: Vec<Vec<u8>>,
     diversity: Diversity,
     service_config: Option<String>,
@@ -39,8 +51,35 @@ pub struct ReplicatedBuilder {
 impl ReplicatedBuilder {
     /// Sets the members. If you also follow a [directory](Self::directory), they are used until its first
     /// view arrives.
+    ///
+    /// A member with the address `dns:///host:port` stands for all addresses of the host. They are looked up again every 5 s,
+    /// and stay as they are if that fails. They have TLS if you set [`tls`](Self::tls) or [`member_tls`](Self::member_tls).
     pub fn members(mut self, members: impl IntoIterator<Item = Member>) -> Self {
         self.members = members.into_iter().map(|member| (member, None)).collect();
+        self
+    }
+
+    /// Keeps the [members](Self::members) beside those of the directory. They get the calls to services that no node of the
+    /// directory offers, and all calls until it has answered.
+    pub fn keep_members(mut self) -> Self {
+        self.keeps_members = true;
+        self
+    }
+
+    /// Asks each of the [members](Self::members) for its health once a second (`grpc.health.v1`). One that is not serving or
+    /// cannot be reached is not ready, and one that does not answer is suspected. A server without that service is ready
+    /// while it answers.
+    ///
+    /// If a member answers neither checks nor new connections for about 10 s, its streams end with `UNAVAILABLE`.
+    pub fn check_health(mut self) -> Self {
+        self.checks_health = true;
+        self
+    }
+
+    /// Sends calls with the same value of this header to the same member, and their hedges to the same second one. That
+    /// holds while the member is well and not overloaded, and for all clients that have the same names for their members.
+    pub fn affinity(mut self, header: &str) -> Self {
+        self.affinity = Some(header.to_owned());
         self
     }
 
@@ -90,6 +129,13 @@ impl ReplicatedBuilder {
         self
     }
 
+    /// Uses this instead of [`tls`](Self::tls) for [members](Self::members) with `https://` or `dns:///`, whose certificates
+    /// are from an authority of their own. Pass a `wardkeep_tls::MemberTls`.
+    pub fn member_tls(mut self, tls: impl ClientTls) -> Self {
+        self.member_tls = Some(Arc::new(tls));
+        self
+    }
+
     /// Sets the policy of idempotent methods. The default is [`ReplicationPolicy::All`]`(2)`.
     pub fn policy(mut self, policy: ReplicationPolicy) -> Self {
         self.methods.default = policy;
@@ -119,12 +165,12 @@ impl ReplicatedBuilder {
     }
 
     /// Sets policies, timeouts and throttling from a JSON service config with the vocabulary of gRFC A6:
-    /// `methodConfig` with `name`, `hedgingPolicy` (`maxAttempts`, `hedgingDelay`, `nonFatalStatusCodes`) and
-    /// `timeout`; `retryThrottling` with `maxTokens` and `tokenRatio`.
+    /// `methodConfig` with `name`, `hedgingPolicy`, `retryPolicy` and `timeout`, and `retryThrottling`. Other fields are
+    /// ignored with one warning.
     ///
-    /// If you name a method in full and give it a policy, you declare it idempotent. A policy for a service,
-    /// or for everything, applies to those methods that may be repeated. [`policy_for`](Self::policy_for)
-    /// takes precedence.
+    /// If you name a method in full and give it a `hedgingPolicy`, you declare it idempotent. One for a service,
+    /// or for everything, applies to those methods that may be repeated. A `retryPolicy` applies to all methods that it
+    /// names, idempotent or not. [`policy_for`](Self::policy_for) takes precedence.
     pub fn service_config(mut self, json: &str) -> Self {
         self.service_config = Some(json.to_owned());
         self
@@ -223,20 +269,21 @@ impl ReplicatedBuilder {
     /// * a policy is invalid, or is for a method that does not exist,
     /// * a member is listed twice,
     /// * there are neither members nor a directory,
-    /// * there is a directory, and this is not called inside a tokio runtime.
+    /// * there is a directory, a name to look up or a health check, and this is not called inside a tokio runtime.
     pub fn build(mut self) -> Result<Replicated, Error> {
         self.check()?;
-        let Some((uri, service)) = self.directory.take() else {
+        if (self.checks_health || !self.list().names().is_empty()) && Handle::try_current().is_err() {
+            return Err(ConfigError::NoRuntime.into());
+        }
+        let Some((uri, service)) = self.directory.clone() else {
             return if self.members.is_empty() {
                 Err(ConfigError::NoMembers.into())
             } else {
-                Ok(self.build_static())
+                Ok(self.assemble())
             };
         };
         let supervisors = Supervisors::parse(&uri)?;
-        let why_none = format!("the directory {uri} has not answered yet");
-        let (source, known) = watch::channel(Source { seen: false, why_none });
-        let replicated = self.assemble(known);
+        let replicated = self.assemble();
         let Shared { members, tasks, .. } = &*replicated.shared;
         let (address, dialer) =
             (supervisors.first().clone(), members.wiring.dialer.for_supervisors(supervisors));
@@ -250,8 +297,7 @@ impl ReplicatedBuilder {
             channel: WellFormedLayer::of(&uri).quiet().layer(channel),
             uri,
             service,
-            members: members.clone(),
-            source,
+            roster: replicated.roster.clone(),
         };
         if !tasks.run(follower.follow()) {
             return Err(ConfigError::NoRuntime.into());
@@ -269,6 +315,10 @@ impl ReplicatedBuilder {
             let config = service_config::parse(&json).map_err(ConfigError::ServiceConfig)?;
             methods.config.extend(config.methods);
             self.throttle = config.throttle;
+            let ignored = Vec::from_iter(config.ignored.into_iter().chain(methods.unknown_in_config()));
+            if !ignored.is_empty() {
+                tracing::warn!("service config: ignored {:.1000}", clean(&ignored.join(", ")));
+            }
         }
         methods.check().map_err(ConfigError::Policy)?;
         if let Some((_, service)) = &self.directory
@@ -282,26 +332,35 @@ impl ReplicatedBuilder {
                 "this method is client-streaming: each call is sent once, whatever its policy"
             );
         }
-        let mut names = HashSet::new();
-        for (member, custom) in &self.members {
-            if custom.is_none() {
-                address(&member.uri)?;
-            }
-            if !names.insert(&member.name) {
-                return Err(ConfigError::DuplicateMember(member.name.clone()));
-            }
+        if let Some(header) = self.affinity.take() {
+            self.settings.affinity = Some(header.parse().map_err(|_| ConfigError::Affinity(header))?);
         }
-        Ok(())
+        let List { given, labels, .. } = self.list();
+        list::check(&given, &labels)
     }
 
-    /// Builds the channel without a directory and without checks. Attempts to a member with an invalid
+    /// What is known about the members at the start.
+    fn list(&self) -> List {
+        let mut list = List::default();
+        list.given = self.members.iter().map(|(member, _)| member.clone()).collect();
+        list.labels = self
+            .members
+            .iter()
+            .filter(|(_, custom)| custom.is_some())
+            .map(|(it, _)| it.uri.clone())
+            .collect();
+        list.waits_for_names = !list.names().is_empty() && Handle::try_current().is_ok();
+        (list.keeps_given, list.has_tls) =
+            (self.keeps_members, self.tls.is_some() || self.member_tls.is_some());
+        list.directory =
+            self.directory.as_ref().map(|(uri, _)| format!("the directory {uri} has not answered yet"));
+        list
+    }
+
+    /// Builds the channel without checks, and does not follow its directory. Attempts to a member with an invalid
     /// address fail.
-    pub(crate) fn build_static(self) -> Replicated {
-        let why_none = "the channel was built without members".to_owned();
-        self.assemble(watch::channel(Source { seen: true, why_none }).1)
-    }
-
-    fn assemble(self, source: watch::Receiver<Source>) -> Replicated {
+    fn assemble(mut self) -> Replicated {
+        let list = self.list();
         let settings = self.settings;
         let limits = settings.hedging_limits;
         let stats = Arc::new(Stats::default());
@@ -310,7 +369,7 @@ impl ReplicatedBuilder {
         if let Some(renewing) = self.tls.as_ref().map(|tls| tls.keep_renewed(None)) {
             tasks.run(async { match renewing.await {} });
         }
-        dialer.tls = self.tls;
+        (dialer.tls, dialer.member_tls) = (self.tls, self.member_tls);
         let wiring = Wiring {
             dialer,
             stats: stats.clone(),
@@ -320,16 +379,20 @@ impl ReplicatedBuilder {
             created: Instant::now(),
         };
         let _stop = Arc::new(tasks.stop.clone().drop_guard());
+        // The roster adds the others.
+        self.members.retain(|(_, custom)| custom.is_some());
+        let members = Arc::new(Members::new(wiring, self.diversity, self.members));
+        let roster = Roster::new(list, members.clone(), self.checks_health);
         let shared = Shared {
-            members: Arc::new(Members::new(wiring, self.diversity, self.members)),
-            source,
+            members,
+            source: roster.source.subscribe(),
             settings,
             hedging_state: HedgingState::new(&limits, self.throttle, stats.clone()),
             stats,
             methods: KnownMethods { called: Default::default(), declared: self.methods }.into(),
             tasks,
         };
-        Replicated { shared: Arc::new(shared), _stop }
+        Replicated { shared: Arc::new(shared), roster, _stop }
     }
 }
 
@@ -373,7 +436,7 @@ where
 
     fn layer(&self, channels: Vec<(Member, S)>) -> Replicated {
         let over = |builder: ReplicatedBuilder, (member, service)| builder.member_over(member, service);
-        channels.into_iter().fold(self.0.clone(), over).build_static()
+        channels.into_iter().fold(self.0.clone(), over).assemble()
     }
 }
 
@@ -388,6 +451,6 @@ impl Replicated {
     /// Without descriptors no method is known to be idempotent, so each call is sent once, and the members
     /// take turns. Calls to a member with an invalid address fail.
     pub fn from_static_members(members: impl IntoIterator<Item = Member>) -> Self {
-        Self::builder().members(members).build_static()
+        Self::builder().members(members).assemble()
     }
 }

@@ -319,9 +319,13 @@ impl Kind for AttemptError {
 pub(crate) enum ConfigError {
     #[error(transparent)]
     Address(#[from] BadAddress),
+    #[error("{0:?} is not a name to look up; it must look like dns:///host:port")]
+    DnsName(String),
+    #[error("{0:?} is not the name of a header")]
+    Affinity(String),
     #[error("the file descriptor set cannot be read")]
     Descriptors(#[source] prost::DecodeError),
-    #[error("a directory can only be followed inside a tokio runtime")]
+    #[error("a directory can only be followed inside a tokio runtime, and so can names and health")]
     NoRuntime,
     #[error("the member {0:?} is listed twice")]
     DuplicateMember(String),
@@ -343,6 +347,8 @@ impl Kind for ConfigError {
     fn reason(&self) -> &'static str {
         match self {
             Self::Address(bad) => bad.reason(),
+            Self::DnsName(_) => "BAD_ADDRESS",
+            Self::Affinity(_) => "BAD_AFFINITY",
             Self::Descriptors(_) => "BAD_DESCRIPTORS",
             Self::NoRuntime => "NO_RUNTIME",
             Self::DuplicateMember(_) => "MEMBER_LISTED_TWICE",

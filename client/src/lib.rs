@@ -70,7 +70,6 @@ mod call;
 mod codes;
 mod connection;
 mod deprecated;
-mod directory;
 mod error;
 mod jobs;
 mod member;
@@ -79,6 +78,7 @@ mod policy;
 mod progress;
 mod replicated;
 mod response;
+mod roster;
 mod stats;
 #[cfg(any(test, feature = "testing"))]
 #[doc(hidden)]
@@ -102,4 +102,4 @@ pub use crate::{
     stats::{LoserStats, MemberStats, StatsSnapshot},
     well_formed::{WellFormedChannel, WellFormedLayer},
 };
-pub(crate) use crate::{codes::*, directory::*, error::*, response::*, stats::*};
+pub(crate) use crate::{codes::*, error::*, response::*, stats::*};

@@ -1,6 +1,6 @@
 //! The members of a channel, as the user or the directory describes them.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, net::SocketAddr};
 
 use wardkeep_proto::v1;
 
@@ -11,7 +11,8 @@ use wardkeep_proto::v1;
 pub struct Member {
     /// Unique name, for example the name of the node.
     pub name: String,
-    /// Address: `http://host:port`.
+    /// Address: `http://host:port`. With `dns:///host:port`, each address of the host is a member of its own, which has that
+    /// address as its name.
     pub uri: String,
     /// Name of the machine. Empty if unknown.
     pub machine: String,
@@ -28,6 +29,10 @@ pub struct Member {
     pub suspected: bool,
     /// Whether the member is known to be a wardkeep node, because the directory lists it.
     pub(crate) is_node: bool,
+    /// Whether it is from a view of the directory.
+    pub(crate) is_listed: bool,
+    /// Which of the addresses of its host it is at. `None`: at any.
+    pub(crate) address: Option<SocketAddr>,
     /// Whether the member's errors are trusted. If not, callers get an error that was made here, with the
     /// member's code. The member's own text only goes to the log.
     pub trusted: bool,
@@ -64,6 +69,8 @@ impl Member {
             ready: true,
             suspected: false,
             is_node: false,
+            is_listed: false,
+            address: None,
             trusted: true,
         }
     }
@@ -78,6 +85,26 @@ impl Member {
     pub fn label(mut self, key: impl Into<String>, value: impl Into<String>) -> Self {
         self.labels.insert(key.into(), value.into());
         self
+    }
+
+    /// Names a service of the member (`package.Service`). A member that names services gets calls to no others. Members that
+    /// name none get the calls to all services that no member names.
+    pub fn offering(mut self, service: impl Into<String>) -> Self {
+        let (service, ward, missing_methods) = (service.into(), String::new(), Vec::new());
+        self.offers.push(Offer {
+            service,
+            ward,
+            incarnation: 0,
+            ready: true,
+            suspected: false,
+            missing_methods,
+        });
+        self
+    }
+
+    /// Whether the member gets the calls to all services that no member offers: it names none, and is not from a directory.
+    pub fn takes_any_service(&self) -> bool {
+        self.offers.is_empty() && !self.is_listed
     }
 
     /// Sets whether the member is ready. See [`Member::ready`].
@@ -114,7 +141,7 @@ impl Member {
         // The member as a whole is suspected if all its running wards are.
         let wards = up.peek().is_some() && up.all(|offer| offer.suspected);
         let suspected = member.suspected || wards;
-        Some(Self { suspected, offers, ready: member.ready, ..node.into() })
+        Some(Self { suspected, offers, ready: member.ready, is_listed: true, ..node.into() })
     }
 
     /// The value that a [`Diversity`](crate::Diversity) rule compares: the machine, the zone or a label.

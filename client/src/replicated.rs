@@ -11,12 +11,13 @@ use tokio::{sync::watch, time::Instant};
 use tokio_util::sync::DropGuard;
 use tonic::{Status, body::Body};
 use tower::Service;
-use wardkeep_proto::{context::NEVER, descriptors::Methods, fields::Types};
+use wardkeep_proto::{Error, context::NEVER, descriptors::Methods, fields::Types};
 
 use crate::{
     Member, StatsSnapshot,
     call::{self, Shared, identify},
     connection::BoxFuture,
+    roster::Roster,
 };
 
 /// A channel that sends calls to several members. The [crate documentation](crate) explains how. It is cheap
@@ -24,6 +25,7 @@ use crate::{
 #[derive(Clone)]
 pub struct Replicated {
     pub(crate) shared: Arc<Shared>,
+    pub(crate) roster: Arc<Roster>,
     /// Stops the channel's tasks when the last clone is dropped.
     pub(crate) _stop: Arc<DropGuard>,
 }
@@ -32,6 +34,15 @@ impl Replicated {
     /// The members. The receiver is notified when they change.
     pub fn members(&self) -> watch::Receiver<Arc<[Member]>> {
         self.shared.members.published.subscribe()
+    }
+
+    /// Replaces the [members](crate::ReplicatedBuilder::members) that you have set. Those that keep their name and address
+    /// keep their connections. Calls in progress go on.
+    ///
+    /// # Errors
+    /// Fails if an address is invalid, or if a member is listed twice. Then nothing changes.
+    pub fn set_members(&self, members: impl IntoIterator<Item = Member>) -> Result<(), Error> {
+        Ok(self.roster.give(members.into_iter().collect())?)
     }
 
     /// The counters of this channel, and what it knows about each member.

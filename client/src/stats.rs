@@ -105,6 +105,8 @@ pub struct StatsSnapshot {
 pub struct MemberStats {
     /// Attempts that are running at the member.
     pub in_flight: usize,
+    /// Attempts that were started at the member.
+    pub attempts: u64,
     /// Mean time to an answer. Answers of the last ten seconds or so count most.
     pub mean: Option<Duration>,
     /// How busy the member is, from 0 to 1. The member reports this, or it is estimated from how long its

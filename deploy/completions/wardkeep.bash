@@ -3622,7 +3622,7 @@ _wardkeep() {
             return 0
             ;;
         wardkeep__subcmd__proxy)
-            opts="-n -v -o -h --config --listen --directory --service --policy --attempts --service-config --http-listen --web-listen --allow-origin --allow-credentials --token-file --insecure --check --log-format --verbose --supervisor --output --tls-dir --timeout --help"
+            opts="-n -v -o -h --config --listen --directory --member --member-tls --member-ca --member-cert --member-key --member-server-name --affinity --service --policy --attempts --service-config --http-listen --web-listen --allow-origin --allow-credentials --token-file --insecure --check --log-format --verbose --supervisor --output --tls-dir --timeout --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -3637,6 +3637,30 @@ _wardkeep() {
                     return 0
                     ;;
                 --directory)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --member)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --member-ca)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --member-cert)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --member-key)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --member-server-name)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --affinity)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;

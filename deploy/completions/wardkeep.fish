@@ -1169,14 +1169,20 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from help" -f -a "help" -d 'Print this message or the help of the given subcommand(s)'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l config -d 'Configuration file (TOML), with policies for single methods' -r -F
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l listen -d 'Address to listen on [default: 127.0.0.1:7600]' -r
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l directory -d 'Address of the supervisor that knows the nodes [default: as --supervisor]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l directory -d 'Address of the supervisor that knows the nodes [default: as --supervisor; with --member none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l member -d 'A gRPC server: HOST:PORT, or `dns:///HOST:PORT` for all addresses of a name. With `SERVICE=` in front, it is for that service only. Can be repeated' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l member-ca -d 'Use TLS for members, and trust the authority in this file (PEM)' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l member-cert -d 'Certificate to show to members (PEM)' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l member-key -d 'Key of that certificate (PEM)' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l member-server-name -d 'Name in the certificates of members [default: the host of each]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l affinity -d 'Send calls with the same value of this header to the same member' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l service -d 'Pass on calls to this service only. Can be repeated [default: all]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l policy -d 'How to send calls that may be repeated [default: hedged]' -r -f -a "single\t'One node. Another one is tried only if the first cannot be reached'
 all\t'Several nodes at once. The first good reply wins'
 hedged\t'One node first. The next one is tried if it is late or fails'
 tied\t'Like hedged, but once one node begins to work, the others drop the request'
 quorum\t'Several nodes at once. Enough of them must give the same reply'"
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -s n -l attempts -d 'Most nodes that get the same call [default: 2; for quorum 3]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -s n -l attempts -d 'Most attempts of one call [default: 2; for hedged 4 while many are slow; for quorum 3]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l service-config -d 'File with a gRPC service config (JSON, gRFC A6)' -r -F
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l http-listen -d 'Address for metrics over HTTP [default: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l web-listen -d 'Address for browsers, which speak gRPC-Web [default: none]' -r
@@ -1192,6 +1198,7 @@ jsonl\t'One JSON document per line'
 name\t'Only names, one per line'"
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l tls-dir -d 'Directory with your certificate [default: ~/.config/wardkeep/tls; for root /etc/wardkeep/tls]' -r -F
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l timeout -d 'How long to wait for an answer, or for a change to take effect (500ms, 30s, 2m)' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l member-tls -d 'Use TLS for members, and trust the system\'s authorities'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l allow-credentials -d 'Let those pages send cookies and other credentials'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l insecure -d 'Let everyone who reaches the proxy make calls with its rights, without TLS'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l check -d 'Check the configuration, then exit'

@@ -39,6 +39,13 @@ pub trait Tls: fmt::Debug + Send + Sync + 'static {
     fn keep_renewed(&self, supervisor: Option<Channel>) -> BoxFuture<'static, Infallible>;
 }
 
+/// Encrypts connections to servers whose certificates are not from the fleet's authority. Callers limit how long a
+/// handshake may take.
+pub trait ClientTls: fmt::Debug + Send + Sync + 'static {
+    /// Encrypts a connection for HTTP/2. Fails if the other end is not `host`, a name or an IP address.
+    fn connect(&self, io: Box<dyn Io>, host: &str) -> BoxFuture<'static, io::Result<Box<dyn Io>>>;
+}
+
 /// Whom a client expects at the other end.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Server {

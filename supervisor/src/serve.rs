@@ -329,6 +329,13 @@ pub fn proxy(
         file.attempts = args.attempts.or(file.attempts);
         file.service_config = args.service_config.or(file.service_config);
         file.services = either(args.services, file.services);
+        file.members = either(args.members, file.members);
+        file.member_tls |= args.member_tls;
+        file.member_ca = args.member_ca.or(file.member_ca);
+        file.member_cert = args.member_cert.or(file.member_cert);
+        file.member_key = args.member_key.or(file.member_key);
+        file.member_server_name = args.member_server_name.or(file.member_server_name);
+        file.affinity = args.affinity.or(file.affinity);
         file.allow_origins = either(args.allow_origins, file.allow_origins);
         let tls_dir = global.tls_dir.unwrap_or_default();
         let joins = args.token_file.is_some() || has_certificate(&tls_dir);
@@ -337,7 +344,9 @@ pub fn proxy(
         file.directory = directory.transpose().map_err(|wrong| ServeError::Usage(wrong.message))?;
         file.insecure |= args.insecure;
         file.allow_credentials |= args.allow_credentials;
-        let channel = proxy::check(&file).map_err(ServeError::Usage)?;
+        // Otherwise the warnings come when the channel is built.
+        let _warnings = args.check.then(|| log("wardkeep-proxy", log_args)).transpose()?;
+        let channel = proxy::check(&file, joins).map_err(ServeError::Usage)?;
         if args.check {
             return Ok(());
         }
@@ -352,14 +361,8 @@ pub fn proxy(
                 .map_err(Error::from)?,
         };
         let directory = file.directory.take().or_else(|| joined_supervisor(&tls_dir));
-        let result = proxy::run(
-            file,
-            channel,
-            directory.as_deref().unwrap_or(DEFAULT_SUPERVISOR),
-            tls,
-            shutdown_signal(),
-        )
-        .await;
+        let directory = directory.as_deref().or(file.members.is_empty().then_some(DEFAULT_SUPERVISOR));
+        let result = proxy::run(file, channel, directory, tls, shutdown_signal()).await;
         drop(telemetry);
         Ok(result?)
     })

@@ -16,7 +16,7 @@
 //! # }
 //! ```
 //!
-//! [`authority`] is the supervisor's side: it signs certificates.
+//! [`MemberTls`] is for servers outside of the fleet. [`authority`] is the supervisor's side: it signs certificates.
 #![forbid(unsafe_code)]
 
 pub mod authority;
@@ -26,6 +26,7 @@ mod error;
 mod files;
 mod join;
 mod loaded;
+mod members;
 mod revocable;
 mod token;
 mod verify;
@@ -36,6 +37,7 @@ pub use crate::{
     error::TlsError,
     files::{default_dir, has_certificate, joined_supervisor, read_secret},
     join::{join, join_if_needed},
+    members::MemberTls,
     token::Token,
     verify::HANDSHAKE_FAILED,
 };

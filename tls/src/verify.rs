@@ -250,6 +250,8 @@ macro_rules! check_signatures {
     };
 }
 
+pub(crate) use check_signatures;
+
 impl ClientCertVerifier for CheckedLater {
     fn client_auth_mandatory(&self) -> bool {
         false

@@ -16,7 +16,7 @@ use crate::{
     Member, MemberStats,
     balance::{
         Candidate, Choice, Class, Condition, Diversity, Labels, MemberHealth, Standing, Subchannel, Wiring,
-        choose, mix,
+        affinity, choose, mix,
     },
     connection::AnyChannel,
 };
@@ -67,12 +67,18 @@ impl Members {
         self.wiring.suspicions.subscribe()
     }
 
+    /// The subchannels of our own to the members that are not from the directory.
+    pub(crate) fn unlisted(&self) -> Vec<Arc<Subchannel>> {
+        let view = self.view.load();
+        let unlisted = view.iter().filter(|peer| !peer.member.is_listed && peer.link.custom.is_none());
+        unlisted.map(|peer| peer.link.clone()).collect()
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.view.load().is_empty()
     }
 
-    /// Replaces the members. This must not run twice at the same time. The builder calls it first, then only
-    /// the follower of the directory.
+    /// Replaces the members. This must not run twice at the same time. Only the roster calls it.
     pub(crate) fn replace(&self, members: Vec<Member>) {
         self.adopt(members.into_iter().map(|member| (member, None)).collect());
     }
@@ -115,26 +121,35 @@ impl Members {
     }
 
     /// The members to ask for a method, in order. `repeatable`: the call can move on to another member if the
-    /// first one fails. Returns `None` if no member is known.
+    /// first one fails. `key` is the hash of its affinity header. Returns `None` if no member is known.
     ///
     /// Members that are not ready are asked only if none is ready. Then the directory is probably out of
     /// date, or has lost contact with all of them. A member that really takes no calls refuses at once.
-    pub(crate) fn order(&self, method: &str, repeatable: bool, now: Instant) -> Option<CallTargets> {
+    pub(crate) fn order(
+        &self,
+        method: &str,
+        repeatable: bool,
+        key: Option<u64>,
+        now: Instant,
+    ) -> Option<CallTargets> {
         let view = self.view.load();
-        if let [only] = &view[..] {
+        if let [only] = &view[..]
+            && (only.member.is_listed || only.member.offers.is_empty())
+        {
             let busy = only.link.health().utilisation(self.wiring.since_created(now)).unwrap_or_default();
             return Some(CallTargets { links: vec![only.link.clone()], equals: 1, utilisation: busy });
         }
-        if view.is_empty() {
-            return None;
-        }
         let path = method.trim_start_matches('/');
         let (service, name) = path.split_once('/').unwrap_or((path, ""));
-        // Services that no member lists, such as health and reflection, may be offered by all.
         let someone_offers = view.iter().any(|p| p.member.answers(service).is_some());
-        let offers = |p: &&Peer| !someone_offers || p.member.answers(service).is_some();
-        let ready =
-            |p: &&Peer| p.member.ready && (!someone_offers || p.member.answers(service) == Some(true));
+        let someone_takes_any = view.iter().any(|p| p.member.takes_any_service());
+        let offers = |p: &&Peer| match (someone_offers, someone_takes_any) {
+            (true, _) => p.member.answers(service).is_some(),
+            (false, true) => p.member.takes_any_service(),
+            // Services that no node lists, such as health and reflection, may be offered by all.
+            (false, false) => p.member.is_listed,
+        };
+        let ready = |p: &&Peer| p.member.ready && p.member.answers(service).unwrap_or_else(|| offers(p));
         let able = || view.iter().filter(|p| !p.member.lacks(service, name));
         let mut peers: Vec<&Peer> = able().filter(ready).collect();
         if peers.is_empty() {
@@ -144,11 +159,23 @@ impl Members {
             // The member that has the method is not in this view.
             peers.extend(view.iter().filter(offers));
         }
+        if peers.is_empty() {
+            return None;
+        }
+        if let Some(key) = key {
+            peers.sort_by_cached_key(|peer| affinity::rank(key, &peer.member.name));
+        }
         let at = self.wiring.since_created(now);
         let usual = typical_latency(peers.iter().filter_map(|peer| peer.link.health().known_mean()));
         let asking = Asking { turn: self.turn.fetch_add(1, Relaxed), repeatable, usual, at };
-        let (candidates, busy): (Vec<_>, Vec<_>) = peers.iter().map(|peer| candidate(peer, &asking)).unzip();
-        let Choice { order, equals } = choose(&candidates, asking.turn);
+        let (mut candidates, busy): (Vec<_>, Vec<_>) =
+            peers.iter().map(|peer| candidate(peer, &asking)).unzip();
+        let Choice { order, equals } = if key.is_some() {
+            let in_flight = Vec::from_iter(peers.iter().map(|peer| peer.link.in_flight.load(Relaxed)));
+            affinity::choose(&mut candidates, &in_flight, &busy)
+        } else {
+            choose(&candidates, asking.turn)
+        };
         let links = order.into_iter().map(|i| peers[i].link.clone()).collect();
         Some(CallTargets { links, equals, utilisation: utilisation(busy) })
     }
@@ -162,6 +189,7 @@ impl Members {
             let mean = health.known_mean().filter(|mean| mean.is_finite());
             let stats = MemberStats {
                 in_flight: peer.link.in_flight.load(Relaxed),
+                attempts: peer.link.attempts.load(Relaxed),
                 mean: mean.map(|mean| Duration::from_secs_f64(mean.clamp(0.0, 1e6))),
                 utilisation: health.utilisation(at),
                 on_probation: health.standing(at) != Standing::Good,
@@ -277,11 +305,11 @@ mod tests {
     }
 
     fn order(members: &Members, method: &str) -> Vec<Arc<Subchannel>> {
-        members.order(method, true, Instant::now()).unwrap().links
+        members.order(method, true, None, Instant::now()).unwrap().links
     }
 
     fn member(name: &str) -> Member {
-        Member::new(name, format!("http://{name}:1"))
+        Member { is_listed: true, ..Member::new(name, format!("http://{name}:1")) }
     }
 
     fn names(members: &Members) -> Vec<String> {

@@ -9,7 +9,10 @@ use std::{
 };
 
 use http::HeaderMap;
-use tokio::{sync::watch, time::Instant};
+use tokio::{
+    sync::{Notify, watch},
+    time::Instant,
+};
 use uuid::Uuid;
 use wardkeep_proto::headers::{LOAD, find_header};
 
@@ -56,6 +59,10 @@ pub(crate) struct Subchannel {
     /// Number of replies whose headers have arrived.
     pub(crate) replies_begun: AtomicU64,
     pub(crate) wins: Arc<AtomicU64>,
+    /// Attempts that were started.
+    pub(crate) attempts: AtomicU64,
+    /// Set if its health is checked. Notified again and again while the member is frozen.
+    pub(crate) frozen: OnceLock<Arc<Notify>>,
     /// Whether the member is a wardkeep node. The directory or one of its replies has said so.
     is_node: AtomicBool,
     /// Created when it is first needed.
@@ -74,12 +81,13 @@ impl Subchannel {
                 trusted: member.trusted,
             }),
             custom,
-            pool: uri
-                .map(|uri| Arc::new(Pool::new(uri.clone(), wiring.dialer.for_member(&member.name, &uri)))),
+            pool: uri.map(|uri| Arc::new(Pool::new(uri.clone(), wiring.dialer.for_member(member, &uri)))),
             wiring: wiring.clone(),
             in_flight: AtomicUsize::new(0),
             replies_begun: AtomicU64::new(0),
             wins: wiring.stats.wins_of(&member.name),
+            attempts: AtomicU64::new(0),
+            frozen: OnceLock::new(),
             is_node: AtomicBool::new(member.is_node && member.trusted),
             withdrawals: OnceLock::new(),
             health: Mutex::default(),
@@ -101,6 +109,30 @@ impl Subchannel {
         pool.stream(pings).await
     }
 
+    /// Whether the member answers the handshake of a new connection.
+    pub(crate) async fn is_alive(&self) -> bool {
+        let Ok(pool) = &self.pool else { return false };
+        pool.is_alive().await
+    }
+
+    /// A channel for calls of our own. Each uses the connection that other calls use at that time.
+    pub(crate) fn channel(self: &Arc<Self>) -> AnyChannel {
+        let link = Arc::downgrade(self);
+        AnyChannel::new(tower::service_fn(move |request| {
+            let link = link.upgrade();
+            async move {
+                let link = link.ok_or("the member was removed")?;
+                link.stream().await?.send(request)?.await
+            }
+        }))
+    }
+
+    /// Completes when the member is found to be frozen. `None` if its health is not checked.
+    pub(crate) fn until_frozen(&self) -> Option<BoxFuture<()>> {
+        let frozen = self.frozen.get()?.clone();
+        Some(Box::pin(async move { frozen.notified().await }))
+    }
+
     /// How long a channel of the user may take to start sending before another member is asked.
     pub(crate) fn send_timeout(&self) -> Duration {
         // It opens connections itself. This is a little longer, so that its own error comes first.
@@ -118,6 +150,7 @@ impl Subchannel {
 
     /// Notes that the member is about to get a call. After a probation, this call is the probe.
     pub(crate) fn asked(&self, now: Instant) {
+        self.attempts.fetch_add(1, Relaxed);
         self.health().asked(self.wiring.since_created(now));
     }
 
@@ -158,16 +191,7 @@ impl Subchannel {
             return None;
         }
         if self.withdrawals.get().is_none() {
-            let link = Arc::downgrade(self);
-            // Each message uses the connection that calls use at that time.
-            let channel = tower::service_fn(move |request| {
-                let link = link.upgrade();
-                async move {
-                    let link = link.ok_or("the member was removed")?;
-                    link.stream().await?.send(request)?.await
-                }
-            });
-            let (withdrawals, run) = Withdrawals::new(channel);
+            let (withdrawals, run) = Withdrawals::new(self.channel());
             // If two calls create it at the same time, the second one is dropped, which ends its task.
             if wiring.tasks.run(run) {
                 let _ = self.withdrawals.set(withdrawals);

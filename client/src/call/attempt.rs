@@ -22,7 +22,7 @@ use crate::{
     Attempt, AttemptError, AttemptPhase, CallError, Ending,
     balance::{Sample, Subchannel},
     call::{AttemptOutcome, Call, Outcome, Record, Verdict, lost, progress::Progress},
-    connection::{AnyChannel, BoxError},
+    connection::{AnyChannel, BoxError, FROZEN},
     find,
 };
 
@@ -211,7 +211,11 @@ impl RunningAttempt {
                 let stream = link.stream().await.map_err(|error| lost(&link.peer, &error))?;
                 _ = self.progress.sent.set(stream.count());
                 match stream.send(request()) {
-                    Ok(reply) => reply.await,
+                    Ok(reply) => tokio::select! {
+                        biased;
+                        reply = reply => reply,
+                        Some(()) = self.until_frozen_while_sending() => Err(FROZEN.into()),
+                    },
                     Err(error) => Err(error),
                 }
             }
@@ -230,6 +234,14 @@ impl RunningAttempt {
             }
             lost(&link.peer, &*error)
         })
+    }
+
+    /// Completes if the member freezes while the request is an open stream. A request that is complete waits for its
+    /// deadline: a server with one thread looks frozen while it computes the answer.
+    async fn until_frozen_while_sending(&self) -> Option<()> {
+        let is_sending = || self.progress.phase() < AttemptPhase::Headers;
+        is_sending().then(|| self.link.until_frozen())??.await;
+        is_sending().then_some(())
     }
 
     /// Sends the request over a channel of the user.

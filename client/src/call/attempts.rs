@@ -189,6 +189,7 @@ impl RunningAttempts {
         }
         if !self.call.template.payload.can_be_resent() {
             seen = seen.without_resend();
+            self.race.commit();
         }
         begun.end(now, ending, Some(outcome), answer);
         Event::Ended(number, seen)

@@ -6,6 +6,7 @@ use std::{
     time::Duration,
 };
 
+use http::{HeaderMap, HeaderName};
 use tokio::{
     sync::watch,
     time::{Instant, timeout},
@@ -13,7 +14,7 @@ use tokio::{
 
 use crate::{
     CallError, CallObserver, Codes, FATAL, Stats,
-    balance::{CallTargets, Members, Source},
+    balance::{CallTargets, Members, Source, affinity},
     call::{Timings, Window},
     connection::{Tasks, endpoint::CONNECT_TIMEOUT},
     policy::{HedgingLimits, HedgingState, Methods, Plan},
@@ -34,6 +35,7 @@ pub(crate) struct Settings {
     pub(crate) max_request_bytes: usize,
     pub(crate) max_reply_bytes: usize,
     pub(crate) attempt_timeout: Option<Duration>,
+    pub(crate) affinity: Option<HeaderName>,
     pub(crate) hedging_limits: HedgingLimits,
     pub(crate) observer: Option<Arc<dyn CallObserver>>,
 }
@@ -47,6 +49,7 @@ impl Default for Settings {
             max_request_bytes: MAX_BYTES,
             max_reply_bytes: MAX_BYTES,
             attempt_timeout: None,
+            affinity: None,
             hedging_limits: HedgingLimits::default(),
             observer: None,
         }
@@ -100,15 +103,26 @@ impl Shared {
     }
 
     /// Returns the members to ask, in order. If none is known yet, it waits for the first view of the
-    /// directory.
-    pub(crate) async fn candidates(&self, method: &str, repeatable: bool) -> Result<CallTargets, CallError> {
-        let order = || self.members.order(method, repeatable, Instant::now());
+    /// directory, or for the first look-up of names.
+    pub(crate) async fn candidates(
+        &self,
+        method: &str,
+        repeatable: bool,
+        headers: &HeaderMap,
+    ) -> Result<CallTargets, CallError> {
+        let value = self.settings.affinity.as_ref().and_then(|name| headers.get(name));
+        let key = value.map(|value| affinity::hash(value.as_bytes()));
+        let order = || self.members.order(method, repeatable, key, Instant::now());
         if let Some(order) = order() {
             return Ok(order);
         }
         let mut source = self.source.clone();
         // The result does not matter. The next call of `order` shows whether there are members now.
-        let _ = Box::pin(timeout(self.settings.connect_timeout, source.wait_for(|source| source.seen))).await;
+        let _ = Box::pin(timeout(
+            self.settings.connect_timeout,
+            source.wait_for(|source| source.seen || order().is_some()),
+        ))
+        .await;
         let why = || self.source.borrow().why_none.clone();
         order().ok_or_else(|| CallError::NoMembers { method: method.to_owned(), why: why() })
     }

@@ -89,7 +89,7 @@ impl RunningAttempt {
         let mut body =
             PassThrough::new(read, body, framing, peer.clone(), call.context.clone(), call.allowed);
         (body.expects_one, body.repeatable) = (call.method.plan.unary, call.method.plan.repeatable());
-        body.in_flight = Some(in_flight);
+        (body.in_flight, body.frozen) = (Some(in_flight), self.link.until_frozen());
         Ok(AttemptOutcome::Good(Response::from_parts(head, Body::new(body)), Bytes::new()))
     }
 
@@ -145,9 +145,13 @@ impl RunningAttempt {
             None => AttemptOutcome::Good(reply, answer),
             Some(error) if is_timeout(&error) => AttemptError::TimedOut { uri: peer.uri.clone() }.into(),
             // With OUTCOME_UNKNOWN a node asks clients not to try again, because it does not know whether the
-            // method may be repeated. This client knows, so it ignores that.
+            // method may be repeated. This client knows, so it ignores that, unless a `retryPolicy` would repeat
+            // a call that is not idempotent.
             Some(error) => {
-                let pushback = pushback.filter(|_| error.reason() != OUTCOME_UNKNOWN);
+                let plan = &self.call.method.plan;
+                let is_heeded =
+                    error.reason() != OUTCOME_UNKNOWN || plan.retry.is_some() && !plan.repeatable();
+                let pushback = pushback.filter(|_| is_heeded);
                 AttemptOutcome::Refused(error, reply, pushback)
             }
         }

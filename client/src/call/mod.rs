@@ -63,9 +63,9 @@ pub(crate) fn call(
             let prepare = pin!(async {
                 let payload = match plan.repeatable() {
                     true => Payload::read(body, settings.max_request_bytes, path).await?,
-                    false => Payload::once(body),
+                    false => Payload::once(body, plan.retry.is_some()),
                 };
-                Ok((payload, shared.candidates(path, plan.repeatable()).await?))
+                Ok((payload, shared.candidates(path, plan.repeatable(), &parts.headers).await?))
             });
             by(deadline, prepare).await
         };

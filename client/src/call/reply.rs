@@ -23,7 +23,7 @@ use wardkeep_proto::{
 use crate::{
     AttemptError, CallError,
     balance::InFlight,
-    connection::{BAD_FLAG, BoxError, NOT_ONE, Peer, peer},
+    connection::{BAD_FLAG, BoxError, BoxFuture, FROZEN, NOT_ONE, Peer, peer},
     originated_here,
 };
 
@@ -47,6 +47,8 @@ pub(crate) struct PassThrough {
     context: Arc<RequestContext>,
     /// Counts the reply as in flight at its member until it ends.
     pub(crate) in_flight: Option<InFlight>,
+    /// Ends the reply when it completes.
+    pub(crate) frozen: Option<BoxFuture<()>>,
 }
 
 impl PassThrough {
@@ -69,6 +71,7 @@ impl PassThrough {
             allowed,
             context,
             in_flight: None,
+            frozen: None,
         }
     }
 
@@ -135,6 +138,9 @@ impl http_body::Body for PassThrough {
         }
         let Some(rest) = this.rest.as_mut() else { return Poll::Ready(None) };
         let Poll::Ready(frame) = Pin::new(&mut *rest).poll_frame(cx) else {
+            if this.frozen.as_mut().is_some_and(|frozen| frozen.as_mut().poll(cx).is_ready()) {
+                return Poll::Ready(Some(Err(this.broken(FROZEN.to_owned()))));
+            }
             ready!(this.deadline.as_mut().poll(cx));
             let (method, allowed) = (this.context.method.to_string(), this.allowed);
             let overdue = CallError::Deadline { method, allowed, attempts: Vec::new() };

@@ -30,6 +30,8 @@ pub(crate) enum Payload {
 /// How much of a streamed body is kept. While the body is not larger, it can be sent again if a member has
 /// not processed it.
 const REPLAY_LIMIT: usize = 64 << 10;
+/// The same, for a method with a `retryPolicy`.
+const RETRY_LIMIT: usize = 1 << 20;
 
 /// A body that is streamed to one attempt at a time.
 #[derive(Default)]
@@ -38,6 +40,8 @@ pub(crate) struct StreamedBody {
     /// The chunks that have been read so far.
     kept: Vec<Bytes>,
     size: usize,
+    /// How much is kept.
+    limit: usize,
     /// The body is larger than what is kept, or reading it failed. It cannot be sent again.
     cannot_replay: bool,
     /// Why reading it has failed.
@@ -47,8 +51,9 @@ pub(crate) struct StreamedBody {
 }
 
 impl Payload {
-    pub(crate) fn once(body: Body) -> Self {
-        Self::Once(Arc::new(Mutex::new(StreamedBody { rest: Some(body), ..Default::default() })))
+    pub(crate) fn once(body: Body, has_retries: bool) -> Self {
+        let limit = if has_retries { RETRY_LIMIT } else { REPLAY_LIMIT };
+        Self::Once(Arc::new(Mutex::new(StreamedBody { rest: Some(body), limit, ..Default::default() })))
     }
 
     /// Whether another attempt can send the body from its beginning.
@@ -138,7 +143,7 @@ impl StreamedBody {
                 if let Some(chunk) = frame.data_ref() {
                     *sent += 1;
                     self.size += chunk.len();
-                    self.cannot_replay |= self.size > REPLAY_LIMIT;
+                    self.cannot_replay |= self.size > self.limit;
                     if self.cannot_replay {
                         self.kept = Vec::new();
                     } else {
@@ -240,8 +245,10 @@ mod tests {
 
     #[tokio::test]
     async fn a_body_that_was_not_begun_can_be_sent_by_the_next_attempt() {
-        let template =
-            Template { parts: http::Request::new(()).into_parts().0, payload: Payload::once(body(&["x"])) };
+        let template = Template {
+            parts: http::Request::new(()).into_parts().0,
+            payload: Payload::once(body(&["x"]), false),
+        };
         drop(template.request(Arc::default()));
         let progress = Arc::new(Progress::default());
         let request = template.request(progress.clone());
@@ -251,7 +258,7 @@ mod tests {
     }
 
     fn template(chunks: &[&'static str]) -> Template {
-        Template { parts: http::Request::new(()).into_parts().0, payload: Payload::once(body(chunks)) }
+        Template { parts: http::Request::new(()).into_parts().0, payload: Payload::once(body(chunks), false) }
     }
 
     async fn text(request: http::Request<Body>) -> Result<Bytes, Status> {

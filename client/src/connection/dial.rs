@@ -17,11 +17,11 @@ use tower::{Service, ServiceExt as _, service_fn, util::BoxCloneSyncService};
 use wardkeep_proto::{
     endpoint::{NO_CERTIFICATE, is_tls, port},
     supervisors::Supervisors,
-    tls::{Server, Tls, bare_host, boxed, encrypts},
+    tls::{ClientTls, Server, Tls, bare_host, boxed, encrypts},
 };
 
 use crate::{
-    Stats, chain,
+    Member, Stats, chain,
     connection::{
         BoxError, CancelLimits, ConnectError, Connection, Driver, Io, endpoint::tcp_connector,
         first_to_answer, interleaved,
@@ -45,6 +45,10 @@ pub(crate) struct Dialer {
     /// A connector of the user. It gets the name of the host.
     dial: Option<Dial>,
     pub(crate) tls: Option<Arc<dyn Tls>>,
+    /// Replaces `tls` for members with `https://` that are not from the directory.
+    pub(crate) member_tls: Option<Arc<dyn ClientTls>>,
+    /// Replaces the look-up of the host.
+    address: Option<SocketAddr>,
     /// Who has to answer if the connection has TLS.
     server: Server,
     /// If it connects to a supervisor: those to choose from.
@@ -67,6 +71,8 @@ impl Dialer {
         Self {
             dial,
             tls: None,
+            member_tls: None,
+            address: None,
             server: Server::Supervisor,
             supervisors: None,
             timeout,
@@ -78,19 +84,22 @@ impl Dialer {
 
     /// The same, for a member instead of the supervisor. No certificate has a colon in its name, so a member with one is
     /// named by its address.
-    pub(crate) fn for_member(&self, name: &str, uri: &Uri) -> Self {
-        let server = if name.contains(':') { Server::at(uri) } else { Server::Node(name.to_owned()) };
-        Self { server, ..self.clone() }
+    pub(crate) fn for_member(&self, member: &Member, uri: &Uri) -> Self {
+        let member_tls = self.member_tls.clone().filter(|_| is_tls(uri) && !member.is_listed);
+        let is_by_host = member.name.contains(':') || member_tls.is_some();
+        let server = if is_by_host { Server::at(uri) } else { Server::Node(member.name.clone()) };
+        Self { server, member_tls, address: member.address, ..self.clone() }
     }
 
     /// The same, for the best of these supervisors.
     pub(crate) fn for_supervisors(&self, supervisors: Supervisors) -> Self {
-        Self { supervisors: Some(supervisors), ..self.clone() }
+        Self { supervisors: Some(supervisors), member_tls: None, ..self.clone() }
     }
 
     /// Connects to the first address of the host at which an HTTP/2 server answers.
     pub(super) async fn open(&self, uri: &Uri) -> Result<(Connection, Driver), ConnectError> {
         let tls = match &self.tls {
+            _ if self.member_tls.is_some() => None,
             Some(tls) => {
                 let is_encrypted =
                     self.supervisors.as_ref().map_or_else(|| encrypts(uri), Supervisors::are_encrypted);
@@ -112,7 +121,11 @@ impl Dialer {
                 None => None,
             };
             let uri = best.as_ref().unwrap_or(uri);
-            let addresses = if self.dial.is_none() { look_up(uri).await? } else { vec![uri.clone()] };
+            let addresses = match self.address {
+                Some(address) => vec![format!("http://{address}").parse()?],
+                None if self.dial.is_none() => look_up(uri).await?,
+                None => vec![uri.clone()],
+            };
             let first = first_to_answer(addresses, self.timeout, connect).await;
             first.unwrap_or_else(|| Err("the host name has no address".into()))
         };
@@ -134,14 +147,19 @@ impl Dialer {
     fn connector(&self, tls: Option<Arc<dyn Tls>>, accepted: Arc<AtomicBool>) -> Dial {
         let (dial, server) =
             (self.dial.clone().unwrap_or_else(|| dial_with(tcp_connector())), self.server.clone());
+        let member_tls = self.member_tls.clone();
         Dial::new(service_fn(move |address: Uri| {
-            let (dial, server, tls, accepted) = (dial.clone(), server.clone(), tls.clone(), accepted.clone());
+            let (dial, server, accepted) = (dial.clone(), server.clone(), accepted.clone());
+            let (tls, member_tls) = (tls.clone(), member_tls.clone());
             async move {
                 let io = dial.oneshot(address).await?;
                 accepted.store(true, Relaxed);
-                let Some(tls) = tls else { return Ok(io) };
-                Ok(Box::new(TokioIo::new(tls.connect(Box::new(TokioIo::new(io)), server).await?))
-                    as Box<dyn Io>)
+                let handshake = match (member_tls, tls, server) {
+                    (Some(tls), _, Server::Host(host)) => tls.connect(Box::new(TokioIo::new(io)), &host),
+                    (_, Some(tls), server) => tls.connect(Box::new(TokioIo::new(io)), server),
+                    _ => return Ok(io),
+                };
+                Ok(Box::new(TokioIo::new(handshake.await?)) as Box<dyn Io>)
             }
         }))
     }

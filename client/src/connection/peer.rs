@@ -112,6 +112,9 @@ pub(crate) fn accepts(accepted: Option<&str>, encoding: &str) -> bool {
     accepted.unwrap_or_default().split(',').any(|name| name.trim() == encoding)
 }
 
+/// Why a stream is ended by the client.
+pub(crate) const FROZEN: &str = "the server is frozen: it answers neither health checks nor new connections";
+
 // What `malformed` says of a reply.
 pub(crate) const BAD_FLAG: &str = "a message has an invalid compression flag";
 pub(crate) const NOT_ONE: &str = "a unary reply must have exactly one message";

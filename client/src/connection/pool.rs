@@ -92,6 +92,11 @@ impl Pool {
         self.open.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Whether the server answers the handshake of a new connection. gRPC's libraries do that while all handlers are busy.
+    pub(crate) async fn is_alive(&self) -> bool {
+        self.dialer.open(&self.uri).await.is_ok()
+    }
+
     /// Waits for a free stream.
     ///
     /// If no connection is open, this takes as long as the connect timeout at most. If all streams are taken,

@@ -11,7 +11,7 @@ use wardkeep_proto::{descriptors, fields::Types};
 
 use crate::{
     Codes, ConfigError, SentOnce,
-    policy::{MethodConfig, ReplicationPolicy, Scope},
+    policy::{MethodConfig, ReplicationPolicy, Retry, Scope},
 };
 
 /// How far a reply is read before it counts as a success.
@@ -36,6 +36,8 @@ pub(crate) struct Plan {
     pub(crate) policy: ReplicationPolicy,
     /// Status codes that end a race. `None` if the method has none of its own.
     pub(crate) fatal: Option<Codes>,
+    /// Applies also if the call may not be repeated otherwise: the owner of the service has chosen its codes.
+    pub(crate) retry: Option<Retry>,
     /// The longest a call may take.
     pub(crate) timeout: Option<Duration>,
     pub(crate) reading: Reading,
@@ -54,6 +56,7 @@ impl Plan {
             once: Some(why),
             policy: ReplicationPolicy::Single,
             fatal: None,
+            retry: None,
             timeout: None,
             reading: Reading::Pass,
             unary: false,
@@ -88,7 +91,7 @@ impl Methods {
 
     /// Checks the policies that were set in code, and the methods that were named: the paths must be
     /// well-formed, and in the descriptors if there are any. A service config may be shared with other clients,
-    /// so it may name services that are not there.
+    /// so it may name services that are not there, and methods too unless it declares them idempotent.
     ///
     /// # Errors
     /// Describes the first invalid policy, or method that does not exist, in one line.
@@ -96,8 +99,8 @@ impl Methods {
         if let Some(fault) = self.policies.values().chain([&self.default]).find_map(|policy| policy.fault()) {
             return Err(fault);
         }
-        let in_config = self.config.keys().filter_map(|scope| match scope {
-            Scope::Method(path) => Some((path, true)),
+        let in_config = self.config.iter().filter_map(|(scope, method)| match scope {
+            Scope::Method(path) if method.policy.is_some() => Some((path, true)),
             _ => None,
         });
         let in_code = self.policies.keys().chain(&self.idempotent).map(|path| (path, false));
@@ -122,6 +125,19 @@ impl Methods {
             });
         }
         Ok(())
+    }
+
+    /// The methods that the service config names, and that their service does not have.
+    pub(crate) fn unknown_in_config(&self) -> BTreeSet<String> {
+        let is_unknown = |path: &str| {
+            self.shapes.get(path).is_none()
+                && self.shapes.of(path.split('/').nth(1).unwrap_or_default()).next().is_some()
+        };
+        let unknown = self.config.keys().filter_map(|scope| match scope {
+            Scope::Method(path) if is_unknown(path) => Some(format!("{path} (there is no such method)")),
+            _ => None,
+        });
+        unknown.collect()
     }
 
     /// Methods that were given a policy by name, although it has no effect because their requests are
@@ -162,7 +178,8 @@ impl Methods {
         let named = self.idempotent.contains(path) || exact.is_some_and(|method| method.policy.is_some());
         let shape = self.shapes.get(path);
         let unary = shape.is_some_and(|shape| !shape.server_streaming);
-        let once = |why| Plan { unary, timeout: wider.timeout, ..Plan::once(why) };
+        let retry = wider.retry.filter(|_| declared.is_none());
+        let once = |why| Plan { unary, retry, timeout: wider.timeout, ..Plan::once(why) };
         let reading = match shape {
             Some(shape) if shape.client_streaming => return once(SentOnce::ClientStreaming),
             Some(shape) if shape.server_streaming => Reading::Headers,
@@ -176,11 +193,12 @@ impl Methods {
         let (policy, fatal) = match (declared, wider.policy) {
             (Some(policy), _) => (policy, None),
             (None, Some((policy, fatal))) => (policy, Some(fatal)),
+            (None, None) if retry.is_some() => (ReplicationPolicy::Single, None),
             (None, None) => (self.default, None),
         };
         let reading =
             if matches!(policy, ReplicationPolicy::Quorum { .. }) { Reading::Whole } else { reading };
-        Plan { once: None, policy, fatal, timeout: wider.timeout, reading, unary }
+        Plan { once: None, policy, fatal, retry, timeout: wider.timeout, reading, unary }
     }
 }
 

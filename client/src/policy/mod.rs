@@ -3,16 +3,19 @@
 //! [`methods`] knows which methods may be repeated, and their policies. [`rules`] turns a policy into the
 //! rules of one race. [`hedging`] limits replication so that it does no harm: with a [`budget`] for hedges,
 //! and less of it while the members are busy ([`load_level`]). [`service_config`] reads gRPC's own way to
-//! write policies.
+//! write policies, which includes a [`retry`] after a pause.
 
 pub(crate) mod budget;
 pub(crate) mod hedging;
 pub(crate) mod load_level;
 pub(crate) mod methods;
+pub(crate) mod retry;
 pub(crate) mod rules;
 pub(crate) mod service_config;
 
-pub(crate) use self::{budget::*, hedging::*, load_level::*, methods::*, rules::*, service_config::*};
+pub(crate) use self::{
+    budget::*, hedging::*, load_level::*, methods::*, retry::*, rules::*, service_config::*,
+};
 
 use std::time::Duration;
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use crate::{
     Codes, SentOnce,
-    policy::{HedgeDelay, LoadLevel, Plan, Reading, ReplicationPolicy},
+    policy::{HedgeDelay, LoadLevel, Plan, Reading, ReplicationPolicy, Retry},
 };
 
 /// The delay with which [`ReplicationPolicy::All`] hedges while the members are busy.
@@ -37,6 +37,13 @@ pub(crate) fn of(
     fatal: Codes,
     percentile: impl Fn(f64) -> Option<Duration>,
 ) -> Rules {
+    if let Some(retry) = plan.retry {
+        return Rules {
+            repeatable: plan.repeatable(),
+            retry: plan.retry,
+            ..Rules::once(retry.codes.all_but())
+        };
+    }
     let once = Rules::once(plan.fatal.unwrap_or(fatal));
     if !plan.repeatable() {
         return once;
@@ -117,6 +124,8 @@ pub(crate) struct Rules {
     /// ours, a deliberate answer about state, such as `NOT_FOUND`, stands unless another attempt says
     /// otherwise. And after "too busy", another copy is sent only if the budget allows it.
     pub(crate) ours: bool,
+    /// If this is set, it alone decides what follows an attempt that a member may have begun.
+    pub(crate) retry: Option<Retry>,
     /// How often the attempts are repeated when all have failed for reasons that may pass.
     pub(crate) rounds: u32,
     /// Jitter for the pauses between these rounds, from 0 (shortest) to 1 (longest).
@@ -143,6 +152,7 @@ impl Rules {
             quiet: None,
             eager: false,
             ours: true,
+            retry: None,
             rounds: 0,
             spread: 0.5,
             until: Duration::MAX,

@@ -1,15 +1,15 @@
 //! Reads policies from a gRPC service config in JSON, in the vocabulary of gRFC A6. Pure.
 //!
-//! Unknown fields and invalid values are errors that name their place.
+//! Invalid values are errors that name their place. Unknown fields are ignored, as gRPC's own clients do, and listed.
 
-use std::{ops::RangeInclusive, time::Duration};
+use std::{cell::RefCell, ops::RangeInclusive, time::Duration};
 
 use serde_json::Value;
 use wardkeep_proto::error::Code;
 
 use crate::{
     Codes,
-    policy::{HedgeDelay, ReplicationPolicy, Throttle},
+    policy::{HedgeDelay, ReplicationPolicy, Retry, Throttle},
 };
 
 /// In A6, more attempts than this count as this many.
@@ -22,6 +22,8 @@ const MAX_SECONDS: u64 = 315_576_000_000;
 pub(crate) struct ServiceConfig {
     pub(crate) methods: Vec<(Scope, MethodConfig)>,
     pub(crate) throttle: Option<Throttle>,
+    /// The places in the document that have no effect.
+    pub(crate) ignored: Vec<String>,
 }
 
 /// The methods that an entry applies to.
@@ -38,6 +40,7 @@ pub(crate) enum Scope {
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(crate) struct MethodConfig {
     pub(crate) policy: Option<(ReplicationPolicy, Codes)>,
+    pub(crate) retry: Option<Retry>,
     pub(crate) timeout: Option<Duration>,
 }
 
@@ -47,10 +50,11 @@ type Fault = String;
 /// Reads a service config.
 ///
 /// # Errors
-/// Fails if it is not JSON, or has a field or value that is unknown or invalid.
+/// Fails if it is not JSON, or has an invalid value.
 pub(crate) fn parse(json: &str) -> Result<ServiceConfig, Fault> {
     let document: Value = serde_json::from_str(json).map_err(|e| format!("not JSON: {e}"))?;
-    let root = At { path: String::new(), value: &document };
+    let ignored = RefCell::default();
+    let root = At { path: String::new(), value: &document, ignored: &ignored };
     root.has_only(&["methodConfig", "retryThrottling"])?;
     let mut config = ServiceConfig::default();
     for entry in root.optional("methodConfig", At::list)?.unwrap_or_default() {
@@ -63,18 +67,23 @@ pub(crate) fn parse(json: &str) -> Result<ServiceConfig, Fault> {
         }
     }
     config.throttle = root.optional("retryThrottling", throttling)?;
+    config.ignored = ignored.into_inner();
     Ok(config)
 }
 
 fn method_config(entry: &At<'_>) -> Result<(Vec<Scope>, MethodConfig), Fault> {
     entry.has_only(&["name", "hedgingPolicy", "retryPolicy", "timeout"])?;
-    entry.optional("retryPolicy", |retry| -> Result<(), Fault> {
-        Err(retry
-            .fault("retries with backoff are not supported; use hedgingPolicy, which tries another server"))
-    })?;
-    let scopes = entry.required("name", At::list)?.iter().map(scope).collect::<Result<_, _>>()?;
+    let names = entry.optional("name", At::list)?.unwrap_or_default();
+    if names.is_empty() {
+        entry.ignore(" (it has no name)");
+    }
+    let scopes = names.iter().map(scope).collect::<Result<_, _>>()?;
     let policy = entry.optional("hedgingPolicy", hedging)?;
-    Ok((scopes, MethodConfig { policy, timeout: entry.optional("timeout", At::duration)? }))
+    let retry = entry.optional("retryPolicy", retrying)?.flatten();
+    if policy.is_some() && retry.is_some() {
+        return Err(entry.fault("has both a hedgingPolicy and a retryPolicy; remove one"));
+    }
+    Ok((scopes, MethodConfig { policy, retry, timeout: entry.optional("timeout", At::duration)? }))
 }
 
 fn scope(name: &At<'_>) -> Result<Scope, Fault> {
@@ -91,21 +100,44 @@ fn scope(name: &At<'_>) -> Result<Scope, Fault> {
 
 fn hedging(at: &At<'_>) -> Result<(ReplicationPolicy, Codes), Fault> {
     at.has_only(&["maxAttempts", "hedgingDelay", "nonFatalStatusCodes"])?;
-    let max_attempts = at.required("maxAttempts", |at| at.whole_number(2..=u32::MAX, "greater than 1"))?;
+    let max_attempts = at.required("maxAttempts", At::attempts)?;
     let delay = at.optional("hedgingDelay", At::duration)?.unwrap_or_default();
-    let codes = at.optional("nonFatalStatusCodes", At::list)?.unwrap_or_default();
-    let codes: Vec<Code> = codes.iter().map(At::code).collect::<Result<_, _>>()?;
-    let max_attempts = max_attempts.min(MAX_ATTEMPTS);
+    let codes = at.optional("nonFatalStatusCodes", At::codes)?.unwrap_or_default();
     let policy = ReplicationPolicy::Hedged { delay: HedgeDelay::Fixed(delay), max_attempts };
     Ok((policy, Codes::of(&codes).all_but()))
+}
+
+/// The configs of Google's APIs have policies without `maxAttempts`, and policies without codes. The result is `None` for
+/// the latter.
+fn retrying(at: &At<'_>) -> Result<Option<Retry>, Fault> {
+    at.has_only(&[
+        "maxAttempts",
+        "initialBackoff",
+        "maxBackoff",
+        "backoffMultiplier",
+        "retryableStatusCodes",
+    ])?;
+    let codes = at.optional("retryableStatusCodes", At::codes)?.unwrap_or_default();
+    if codes.is_empty() {
+        at.ignore(" (it has no retryableStatusCodes)");
+        return Ok(None);
+    }
+    let pause = |at: &At<'_>| {
+        Some(at.duration()?).filter(|it| !it.is_zero()).ok_or_else(|| at.fault("want more than 0s"))
+    };
+    Ok(Some(Retry {
+        max_attempts: at.optional("maxAttempts", At::attempts)?.unwrap_or(MAX_ATTEMPTS),
+        initial_backoff: at.required("initialBackoff", pause)?,
+        max_backoff: at.required("maxBackoff", pause)?,
+        multiplier: at.required("backoffMultiplier", At::positive)?,
+        codes: Codes::of(&codes),
+    }))
 }
 
 fn throttling(at: &At<'_>) -> Result<Throttle, Fault> {
     at.has_only(&["maxTokens", "tokenRatio"])?;
     let max = at.required("maxTokens", |at| at.whole_number(1..=1_000, "from 1 to 1000"))?;
-    let ratio = at.required("tokenRatio", |at| {
-        at.value.as_f64().filter(|n| *n > 0.0).ok_or_else(|| at.fault("want a number greater than 0"))
-    })?;
+    let ratio = at.required("tokenRatio", At::positive)?;
     // A6 ignores digits after the third decimal place. At least 0.001 is left, because the ratio must not be
     // 0. `as` saturates.
     let thousandths = ((ratio * 1_000.0 + 1e-6) as u32).max(1);
@@ -116,6 +148,7 @@ fn throttling(at: &At<'_>) -> Result<Throttle, Fault> {
 struct At<'a> {
     path: String,
     value: &'a Value,
+    ignored: &'a RefCell<Vec<String>>,
 }
 
 impl<'a> At<'a> {
@@ -124,18 +157,30 @@ impl<'a> At<'a> {
         format!("{path}: {what}")
     }
 
-    /// Fails if this is not an object, or if it has other fields than the `known` ones.
-    fn has_only(&self, known: &[&str]) -> Result<(), Fault> {
-        let Value::Object(map) = self.value else { return Err(self.fault("want an object")) };
-        let Some(unknown) = map.keys().find(|key| !known.contains(&key.as_str())) else { return Ok(()) };
-        let shown: String = unknown.chars().filter(|c| !c.is_control()).take(64).collect();
-        Err(self.field(&shown).fault(&format!("unknown field; want {}", known.join(", "))))
+    fn ignore(&self, why: &str) {
+        self.ignored.borrow_mut().push(format!("{}{why}", self.path));
     }
 
-    /// The field of this name. Its value is null if there is none.
+    /// Fails if this is not an object. Notes its other fields than the `known` ones.
+    fn has_only(&self, known: &[&str]) -> Result<(), Fault> {
+        let Value::Object(map) = self.value else { return Err(self.fault("want an object")) };
+        for unknown in map.keys().filter(|key| !known.iter().any(|known| known.eq_ignore_ascii_case(key))) {
+            let shown: String = unknown.chars().filter(|c| !c.is_control()).take(64).collect();
+            self.field(&shown).ignore("");
+        }
+        Ok(())
+    }
+
+    /// The field of this name, in any case, as grpc-go reads it. Its value is null if there is none.
     fn field(&self, key: &str) -> Self {
         let dot = if self.path.is_empty() { "" } else { "." };
-        Self { path: format!("{}{dot}{key}", self.path), value: &self.value[key] }
+        let found =
+            self.value.as_object().and_then(|map| map.iter().find(|(it, _)| it.eq_ignore_ascii_case(key)));
+        Self {
+            path: format!("{}{dot}{key}", self.path),
+            value: found.map_or(&Value::Null, |(_, value)| value),
+            ..*self
+        }
     }
 
     fn optional<T>(
@@ -153,7 +198,7 @@ impl<'a> At<'a> {
 
     fn list(&self) -> Result<Vec<Self>, Fault> {
         let Value::Array(values) = self.value else { return Err(self.fault("want a list")) };
-        let item = |(i, value)| Self { path: format!("{}[{i}]", self.path), value };
+        let item = |(i, value)| Self { path: format!("{}[{i}]", self.path), value, ..*self };
         Ok(values.iter().enumerate().map(item).collect())
     }
 
@@ -169,11 +214,24 @@ impl<'a> At<'a> {
         number.ok_or_else(|| self.fault(&format!("want a whole number {which}")))
     }
 
-    /// Reads proto3's JSON form: seconds with up to nine decimal places, and an `s`.
+    fn attempts(&self) -> Result<u32, Fault> {
+        Ok(self.whole_number(2..=u32::MAX, "greater than 1")?.min(MAX_ATTEMPTS))
+    }
+
+    fn positive(&self) -> Result<f64, Fault> {
+        self.value.as_f64().filter(|n| *n > 0.0).ok_or_else(|| self.fault("want a number greater than 0"))
+    }
+
+    fn codes(&self) -> Result<Vec<Code>, Fault> {
+        self.list()?.iter().map(At::code).collect()
+    }
+
+    /// Reads proto3's JSON form: seconds with up to nine decimal places, and an `s`. gRPC's examples also write `.1s`.
     fn duration(&self) -> Result<Duration, Fault> {
         let fault = || self.fault("want a duration such as \"0.5s\"");
         let text = self.value.as_str().and_then(|text| text.strip_suffix('s')).ok_or_else(fault)?;
         let (whole, part) = text.split_once('.').unwrap_or((text, "0"));
+        let whole = if text.starts_with('.') { "0" } else { whole };
         let digits = |t: &str| !t.is_empty() && t.bytes().all(|b| b.is_ascii_digit());
         if !digits(whole) || !digits(part) || part.len() > 9 {
             return Err(fault());
@@ -256,6 +314,31 @@ mod tests {
     }
 
     #[test]
+    fn what_is_usual_in_configs_for_other_clients_is_read_and_the_rest_is_listed() {
+        let config = parse(
+            r#"{"loadBalancingConfig": [{"round_robin": {}}], "methodConfig": [
+                {"name": [{"service": "a.B"}], "waitForReady": true, "retryPolicy": {"InitialBackoff": ".01s",
+                 "MaxBackoff": "60s", "BackoffMultiplier": 1.3, "RetryableStatusCodes": ["UNAVAILABLE"]}},
+                {"name": [{"service": "a.C"}], "retryPolicy": {"retryableStatusCodes": []}},
+                {"timeout": "1s"}]}"#,
+        )
+        .unwrap();
+        let retry = Retry {
+            max_attempts: 5,
+            initial_backoff: Duration::from_millis(10),
+            max_backoff: Duration::from_secs(60),
+            multiplier: 1.3,
+            codes: Codes::of(&[Code::Unavailable]),
+        };
+        assert_eq!(Vec::from_iter(config.methods.iter().map(|(_, it)| it.retry)), [Some(retry), None]);
+        assert_eq!(
+            config.ignored.join(", "),
+            "loadBalancingConfig, methodConfig[0].waitForReady, methodConfig[1].retryPolicy (it has no retryableStatusCodes), \
+             methodConfig[2] (it has no name)"
+        );
+    }
+
+    #[test]
     fn a_ratio_has_three_decimal_places() {
         let json = r#"{"retryThrottling": {"maxTokens": 10, "tokenRatio": 0.5466}}"#;
         assert_eq!(parse(json).unwrap().throttle, Some(Throttle::new(10, 546)));
@@ -266,23 +349,26 @@ mod tests {
         let hedging = |inner: &str| {
             format!(r#"{{"methodConfig": [{{"name": [{{}}], "hedgingPolicy": {{{inner}}}}}]}}"#)
         };
-        let bad: [(String, &str); 17] = [
+        let retrying = |inner: &str| {
+            format!(
+                r#"{{"methodConfig": [{{"name": [{{}}], "retryPolicy": {{"retryableStatusCodes": [14], {inner}}}}}]}}"#
+            )
+        };
+        let bad: [(String, &str); 16] = [
             ("{".into(), "not JSON"),
             ("[]".into(), "the document: want an object"),
-            (r#"{"x": 1}"#.into(), "x: unknown field; want methodConfig, retryThrottling"),
             (r#"{"methodConfig": {}}"#.into(), "methodConfig: want a list"),
-            (r#"{"methodConfig": [{}]}"#.into(), "methodConfig[0]: has no name"),
             (
                 r#"{"methodConfig": [{"name": [{"method": "C"}]}]}"#.into(),
                 "methodConfig[0].name[0]: has a method but no service",
             ),
+            (retrying(r#""initialBackoff": "0s""#), "retryPolicy.initialBackoff: want more than 0s"),
+            (retrying(r#""initialBackoff": "1s""#), "methodConfig[0].retryPolicy: has no maxBackoff"),
             (
-                r#"{"methodConfig": [{"name": [{}], "waitForReady": true}]}"#.into(),
-                "methodConfig[0].waitForReady: unknown field",
-            ),
-            (
-                r#"{"methodConfig": [{"name": [{}], "retryPolicy": {"maxAttempts": 4}}]}"#.into(),
-                "methodConfig[0].retryPolicy: retries with backoff are not supported; use hedgingPolicy",
+                retrying(
+                    r#""initialBackoff": "1s", "maxBackoff": "1s", "backoffMultiplier": 1}, "hedgingPolicy": {"maxAttempts": 2"#,
+                ),
+                "methodConfig[0]: has both a hedgingPolicy and a retryPolicy",
             ),
             (
                 r#"{"methodConfig": [{"name": [{}]}, {"name": [{}]}]}"#.into(),

@@ -86,8 +86,15 @@ pub(super) enum SimAction {
 impl Pilot {
     /// Creates a channel with this policy and this number of members.
     pub fn new(policy: ReplicationPolicy, hedging_limits: HedgingLimits, members: usize) -> Self {
-        let plan =
-            Plan { once: None, policy, fatal: None, timeout: None, reading: Reading::Whole, unary: true };
+        let plan = Plan {
+            once: None,
+            policy,
+            fatal: None,
+            retry: None,
+            timeout: None,
+            reading: Reading::Whole,
+            unary: true,
+        };
         let epoch = Instant::now();
         Self {
             plan,

@@ -6,6 +6,7 @@ mod connections;
 mod directory;
 mod garbage;
 mod in_band;
+mod members;
 mod race;
 mod scenarios;
 mod strangers;

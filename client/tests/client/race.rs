@@ -537,5 +537,5 @@ async fn without_members_a_call_fails_at_once_and_says_why_there_are_none() {
     let error = Error::from_status(&status);
     assert_eq!((error.code(), error.reason()), (Code::Unavailable.into(), "NO_MEMBERS"));
     assert!(error.retry_after().is_some());
-    assert!(error.what().ends_with("no member is known: the channel was built without members"), "{error}");
+    assert!(error.what().ends_with("no member is known: the channel has no members"), "{error}");
 }

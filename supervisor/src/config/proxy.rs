@@ -25,6 +25,14 @@ pub struct ProxyFile {
     pub(crate) allow_credentials: bool,
     pub(crate) insecure: bool,
     pub(crate) directory: Option<String>,
+    pub(crate) members: Vec<String>,
+    pub(crate) member_tls: bool,
+    pub(crate) member_ca: Option<PathBuf>,
+    pub(crate) member_cert: Option<PathBuf>,
+    pub(crate) member_key: Option<PathBuf>,
+    pub(crate) member_server_name: Option<String>,
+    pub(crate) health_checks: Option<bool>,
+    pub(crate) affinity: Option<String>,
     pub(crate) services: Vec<String>,
     pub(crate) policy: Option<PolicyArg>,
     pub(crate) attempts: Option<u32>,
@@ -82,6 +90,7 @@ impl ProxyFile {
         if let Some(path) = &self.service_config {
             channel = channel.service_config(&crate::input::file(path)?);
         }
+        let channel = with(channel, self.affinity.as_deref(), ReplicatedBuilder::affinity);
         Ok(with(channel, self.default_deadline, ReplicatedBuilder::default_deadline))
     }
 

@@ -1,4 +1,4 @@
-//! Follows the directory, and asks each node for the descriptors of its services.
+//! Follows the members, and asks each for the descriptors of its services.
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
@@ -14,15 +14,12 @@ use tokio::{
 use tonic::{Code, Status, client::Grpc};
 use tonic_health::pb::health_server::SERVICE_NAME as HEALTH;
 use wardkeep_client::{Member, Replicated, ReplicatedBuilder};
-use wardkeep_proto::{Error, descriptors::Methods, fields::Types, reflection::Reflection};
+use wardkeep_proto::{Error, descriptors::Methods, fields::Types, reflection::Reflection, v1};
 use wardkeep_server::{
     boxed_service::{BoxedService, Others},
     health::Health,
     services::Services,
 };
-use wardkeep_tls::Credentials;
-
-use crate::config::convert::with;
 
 /// A node is asked when its wards change, and then after pauses that double. A program's copies can be replaced without
 /// a change in the directory.
@@ -35,6 +32,9 @@ const ASK_TIMEOUT: Duration = Duration::from_secs(5);
 /// Most nodes that are asked at a time.
 const MAX_ASKED: usize = 16;
 
+/// Most services that are taken from the reflection of a member.
+const MAX_SERVICES: usize = 256;
+
 /// Why the proxy is not serving.
 pub(super) const NO_NODE: &str = "no node is ready";
 
@@ -43,6 +43,10 @@ pub(super) const NO_NODE: &str = "no node is ready";
 pub(super) struct Known {
     /// All services that were ever offered.
     pub(super) services: BTreeMap<String, Seen>,
+    /// Some member gets the calls to all other services.
+    pub(super) takes_any_service: bool,
+    /// None of those members has been asked for its services yet.
+    is_unlisted: bool,
     /// The proxy's own reflection services.
     pub(super) reflection: HashMap<String, BoxedService>,
 }
@@ -56,9 +60,18 @@ pub(super) struct Seen {
 }
 
 impl Known {
+    /// What is known of the user's members before they are asked.
+    pub(super) fn before(members: &[Member]) -> Self {
+        let seen = Seen { is_offered: true, is_ready: true, was_asked: false };
+        let services =
+            members.iter().flat_map(|it| &it.offers).map(|offer| (offer.service.clone(), seen)).collect();
+        let takes_any_service = members.iter().any(Member::takes_any_service);
+        Self { services, takes_any_service, is_unlisted: takes_any_service, ..Self::default() }
+    }
+
     /// Whether a call would gain nothing by waiting.
     pub(super) fn is_settled(&self, service: &str) -> bool {
-        self.services.get(service).is_none_or(|seen| seen.was_asked || !seen.is_ready)
+        self.services.get(service).map_or(!self.is_unlisted, |seen| seen.was_asked || !seen.is_ready)
     }
 }
 
@@ -74,9 +87,21 @@ struct Node {
     pause: Duration,
 }
 
+impl Node {
+    /// Its services, and whether each is ready. A member that names none has those of its reflection.
+    fn services(&self) -> impl Iterator<Item = (&String, bool)> {
+        let Self { member, descriptors, .. } = self;
+        // A node's wards are ready also while it drains.
+        let named =
+            member.offers.iter().map(|it| (&it.service, it.ready && (member.ready || !it.ward.is_empty())));
+        named.chain(descriptors.keys().filter(|_| member.takes_any_service()).map(|it| (it, member.ready)))
+    }
+}
+
 pub(super) struct Learner {
     pub(super) channel: Replicated,
-    pub(super) tls: Option<Credentials>,
+    /// Makes channels to single members.
+    pub(super) connector: ReplicatedBuilder,
     /// Empty: all.
     pub(super) services: Vec<String>,
     /// The paths of methods that the configuration names.
@@ -90,7 +115,10 @@ impl Learner {
     pub(super) async fn run(&self) {
         let (mut members, mut nodes, mut asked) =
             (self.channel.members(), BTreeMap::<String, Node>::new(), FuturesUnordered::new());
-        members.mark_changed();
+        // There are none until the directory has answered, or names are looked up.
+        if !members.borrow().is_empty() {
+            members.mark_changed();
+        }
         self.describe(&nodes);
         loop {
             tokio::select! {
@@ -106,16 +134,20 @@ impl Learner {
             for node in nodes.values_mut().filter(is_due).take(MAX_ASKED - asked.len()) {
                 node.due = None;
                 let member = node.member.clone();
-                asked.push(ask(member.clone(), self.tls.clone()).map(|answer| (member, answer)));
+                asked.push(self.ask(member.clone()).map(|answer| (member, answer)));
             }
         }
     }
 
-    /// Takes over a new view of the directory.
+    /// Takes over a new list of members.
     fn follow(&self, members: &Arc<[Member]>, nodes: &mut BTreeMap<String, Node>) {
         let mut before = std::mem::take(nodes);
         for mut member in members.iter().cloned() {
-            member.offers.retain(|offer| self.services.is_empty() || self.services.contains(&offer.service));
+            let takes_any_service = member.takes_any_service();
+            member.offers.retain(|offer| self.serves(&offer.service));
+            if member.takes_any_service() != takes_any_service {
+                continue;
+            }
             let node = match before.remove(&member.name) {
                 Some(node) if node.member == member => node,
                 node => Node {
@@ -130,16 +162,29 @@ impl Learner {
         if !before.is_empty() {
             self.describe(nodes);
         }
+        self.publish(nodes);
+    }
+
+    fn serves(&self, service: &String) -> bool {
+        self.services.is_empty() || self.services.contains(service)
+    }
+
+    /// Tells calls and our health service which services are ready.
+    fn publish(&self, nodes: &BTreeMap<String, Node>) {
+        let any = Vec::from_iter(nodes.values().map(|node| &node.member).filter(|it| it.takes_any_service()));
+        let is_any_ready = any.iter().any(|member| member.ready);
         self.known.send_modify(|known| {
+            known.is_unlisted &= is_any_ready;
             known.services.values_mut().for_each(|seen| (seen.is_offered, seen.is_ready) = (false, false));
-            for offer in nodes.values().flat_map(|node| &node.member.offers) {
-                let seen = known.services.entry(offer.service.clone()).or_default();
-                (seen.is_offered, seen.is_ready) = (true, seen.is_ready || offer.ready);
+            for (service, is_ready) in nodes.values().flat_map(Node::services) {
+                let seen = known.services.entry(service.clone()).or_default();
+                (seen.is_offered, seen.is_ready) = (true, seen.is_ready || is_ready);
             }
         });
         let services = &self.known.borrow().services;
         services.iter().for_each(|(name, seen)| self.health.set_serving(name, seen.is_ready));
-        self.health.set_problem(services.values().all(|seen| !seen.is_ready).then_some(NO_NODE));
+        let is_ready = is_any_ready || services.values().any(|seen| seen.is_ready);
+        self.health.set_problem((!is_ready).then_some(NO_NODE));
     }
 
     fn learn(&self, asked: &Member, answer: Result<Descriptors, Status>, nodes: &mut BTreeMap<String, Node>) {
@@ -160,11 +205,16 @@ impl Learner {
                 )
             }
         }
+        self.publish(nodes);
         self.known.send_modify(|known| {
-            for offer in &asked.offers {
-                let seen = known.services.entry(offer.service.clone()).or_default();
+            let services = Vec::from_iter(nodes.get(&asked.name).into_iter().flat_map(Node::services));
+            if asked.takes_any_service() && std::mem::take(&mut known.is_unlisted) && services.is_empty() {
+                tracing::info!("{} lists no services by reflection; only methods that the proxy's file declares `idempotent` are repeated", asked.name);
+            }
+            for (service, _) in services {
+                let seen = known.services.entry(service.clone()).or_default();
                 if !std::mem::replace(&mut seen.was_asked, true) {
-                    log_service(&offer.service, &self.channel.idempotent_methods(&offer.service));
+                    log_service(&wardkeep_proto::text::clean(service), &self.channel.idempotent_methods(service));
                 }
             }
         });
@@ -198,21 +248,46 @@ impl Learner {
 
     /// One ready node for each service that we describe. Their programs may know more types.
     fn others(&self, nodes: &BTreeMap<String, Node>) -> Others {
-        let services = BTreeSet::from_iter(nodes.values().flat_map(|node| node.descriptors.keys().cloned()));
-        let (members, tls) = (self.channel.members(), self.tls.clone());
+        let services = BTreeMap::from_iter(
+            nodes.iter().map(|(name, it)| (name.clone(), Vec::from_iter(it.descriptors.keys().cloned()))),
+        );
+        let (members, connector) = (self.channel.members(), self.connector.clone());
         Arc::new(move || {
-            let (members, mut left) = (members.borrow().clone(), services.clone());
+            let (members, mut covered) = (members.borrow().clone(), BTreeSet::new());
             let adds_one = |member: &&Member| {
-                member.ready
-                    && member.offers.iter().filter(|it| it.ready && left.remove(&it.service)).count() > 0
+                let is_ready = |service: &&String| member.ready && member.answers(service) != Some(false);
+                services
+                    .get(&member.name)
+                    .into_iter()
+                    .flatten()
+                    .filter(|it| is_ready(it) && covered.insert(*it))
+                    .count()
+                    > 0
             };
-            let channels = members
-                .iter()
-                .filter(adds_one)
-                .take(MAX_ASKED)
-                .filter_map(|it| channel(it, tls.clone()).ok());
+            let channels =
+                members.iter().filter(adds_one).take(MAX_ASKED).filter_map(|it| channel(&connector, it).ok());
             channels.map(|channel| Arc::new(channel) as BoxedService).collect()
         })
+    }
+
+    async fn ask(&self, member: Member) -> Result<Descriptors, Status> {
+        let (mut reflection, mut descriptors) =
+            (Reflection::new(Grpc::new(channel(&self.connector, &member)?)), Descriptors::new());
+        let services = if member.takes_any_service() {
+            let is_own = |name: &str| {
+                name.starts_with("grpc.reflection.")
+                    || [HEALTH, v1::replica_server::SERVICE_NAME].contains(&name)
+            };
+            let listed = answer(reflection.services()).await?.into_iter().flatten();
+            listed.filter(|name| !is_own(name) && self.serves(name)).take(MAX_SERVICES).collect()
+        } else {
+            Vec::from_iter(member.offers.into_iter().map(|offer| offer.service))
+        };
+        for service in services {
+            let files = answer(reflection.defining(std::slice::from_ref(&service))).await?;
+            descriptors.extend(files.map(|files| (service, files.into_descriptor_set())));
+        }
+        Ok(descriptors)
     }
 }
 
@@ -231,20 +306,17 @@ fn log_service(service: &str, idempotent: &[String]) {
     }
 }
 
-fn channel(member: &Member, tls: Option<Credentials>) -> Result<Replicated, Error> {
-    with(Replicated::builder(), tls, ReplicatedBuilder::tls).members([member.clone()]).build()
+/// A channel that sends calls of any service to this member.
+fn channel(connector: &ReplicatedBuilder, member: &Member) -> Result<Replicated, Error> {
+    let mut member = member.clone();
+    member.offers.clear();
+    connector.clone().members([member]).build()
 }
 
-async fn ask(member: Member, tls: Option<Credentials>) -> Result<Descriptors, Status> {
-    let channel = channel(&member, tls)?;
-    let (mut reflection, mut descriptors) = (Reflection::new(Grpc::new(channel)), Descriptors::new());
-    for service in member.offers.into_iter().map(|offer| offer.service) {
-        let answer = timeout(ASK_TIMEOUT, reflection.defining(std::slice::from_ref(&service))).await;
-        match answer.map_err(|_| Status::deadline_exceeded("no answer"))? {
-            Ok(files) => _ = descriptors.insert(service, files.into_descriptor_set()),
-            Err(status) if matches!(status.code(), Code::NotFound | Code::Unimplemented) => {}
-            Err(status) => return Err(status),
-        }
+/// Waits for an answer of reflection. `None` if the member has no reflection, or does not know the name.
+async fn answer<T>(asked: impl Future<Output = Result<T, Status>>) -> Result<Option<T>, Status> {
+    match timeout(ASK_TIMEOUT, asked).await.map_err(|_| Status::deadline_exceeded("no answer"))? {
+        Err(status) if matches!(status.code(), Code::NotFound | Code::Unimplemented) => Ok(None),
+        answer => answer.map(Some),
     }
-    Ok(descriptors)
 }

@@ -1,9 +1,10 @@
 //! `wardkeep proxy`: a gRPC server in front of a replicated channel, for callers in any language.
 //!
-//! [`route`] decides what happens to a call. [`learn`] asks the nodes which methods may be repeated. [`web`] translates
-//! for browsers, and [`metrics`] counts.
+//! [`route`] decides what happens to a call. [`members`] reads the servers that the user names. [`learn`] asks them and the
+//! nodes which methods may be repeated. [`web`] translates for browsers, and [`metrics`] counts.
 
 mod learn;
+mod members;
 mod metrics;
 mod route;
 mod web;
@@ -25,13 +26,10 @@ use wardkeep_server::{
 };
 use wardkeep_tls::Credentials;
 
-use self::{learn::Learner, metrics::Metrics, route::Router};
+use self::{learn::Learner, members::Given, metrics::Metrics, route::Router};
 use crate::{
     api,
-    config::{
-        convert::with,
-        proxy::{PROXY_ADDRESS, ProxyFile},
-    },
+    config::proxy::{PROXY_ADDRESS, ProxyFile},
     http1::{self, Access},
 };
 
@@ -40,8 +38,8 @@ const GRACE: Duration = Duration::from_secs(30);
 
 const WEB: &str = "gRPC-Web";
 
-/// Checks the settings, and returns a channel with them.
-pub(crate) fn check(file: &ProxyFile) -> Result<ReplicatedBuilder, String> {
+/// Checks the settings, and returns a channel with them and the members that they name.
+pub(crate) fn check(file: &ProxyFile, has_certificate: bool) -> Result<(ReplicatedBuilder, Given), String> {
     if let Some(name) = file.services.iter().find(|name| name.is_empty() || name.contains(['/', ' '])) {
         return Err(format!("{name:?} is not the name of a service; write package.Service"));
     }
@@ -58,14 +56,14 @@ pub(crate) fn check(file: &ProxyFile) -> Result<ReplicatedBuilder, String> {
     channel.clone().into_layer().map_err(|error| error.what().to_owned())?;
     // What a node accepts, and the header of a message.
     let most = Limits::default().message_bytes + 5;
-    Ok(channel.max_request_bytes(most).max_reply_bytes(most))
+    Ok((channel.max_request_bytes(most).max_reply_bytes(most), Given::read(file, has_certificate)?))
 }
 
 /// Serves until `shutdown` completes, and then lets the calls in progress finish.
 pub(crate) async fn run(
     file: ProxyFile,
-    channel: ReplicatedBuilder,
-    directory: &str,
+    (channel, given): (ReplicatedBuilder, Given),
+    directory: Option<&str>,
     tls: Option<Credentials>,
     shutdown: impl Future<Output = ()>,
 ) -> Result<(), Error> {
@@ -87,17 +85,28 @@ pub(crate) async fn run(
 
     let metrics = Metrics::default();
     let only = if let [service] = &file.services[..] { service } else { "" };
-    let channel = with(channel, tls.clone(), ReplicatedBuilder::tls)
-        .directory(directory, only)
-        .observer(metrics.clone())
-        .build()?;
+    let mut channel = given.connect(channel, tls.clone()).members(given.members.clone()).keep_members();
+    if file.health_checks != Some(false) {
+        channel = channel.check_health();
+    }
+    if let Some(directory) = directory {
+        channel = channel.directory(directory, only);
+    }
+    let channel = channel.observer(metrics.clone()).build()?;
     let health = Health::default();
     health.set_problem(Some(learn::NO_NODE));
-    let known = watch::Sender::default();
+    let known = watch::Sender::new(learn::Known::before(&given.members));
     let router =
         Router::new(channel.clone(), health.clone(), known.subscribe(), file.services.clone(), is_shared);
     let (services, methods) = (file.services.clone(), file.methods());
-    let learner = Learner { channel: channel.clone(), tls, services, methods, known, health };
+    let learner = Learner {
+        channel: channel.clone(),
+        connector: given.connector(tls),
+        services,
+        methods,
+        known,
+        health,
+    };
 
     let limits = Limits { shutdown_grace: file.grace.unwrap_or(GRACE), ..Limits::default() };
     let (mut servers, stop) = (JoinSet::new(), CancellationToken::new());

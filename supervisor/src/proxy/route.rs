@@ -128,8 +128,11 @@ impl Router {
             let _ =
                 timeout(LEARN_TIMEOUT, self.known.clone().wait_for(|known| known.is_settled(service))).await;
         }
-        match self.known.borrow().services.get(service) {
-            Some(seen) if !seen.is_offered => Err(Refusal::Gone(service.to_owned())),
+        let known = self.known.borrow();
+        match known.services.get(service) {
+            Some(seen) if !seen.is_offered && !known.takes_any_service => {
+                Err(Refusal::Gone(service.to_owned()))
+            }
             // If it was never offered, the nodes know whether it may be starting, and the channel why there are no nodes.
             _ => Ok(()),
         }

@@ -1,7 +1,9 @@
 #!/usr/bin/env python3
 """A plain grpcio server that does what each request says. It replies "PID VERSION RESULT".
 
-    python3 worker.py ADDRESS [no-reflection] [stacks]
+    python3 worker.py ADDRESS [no-reflection] [stacks] [tls]
+
+With tls, it reads server.key and server.pem from the folder $TLS, and wants client.pem as a caller's certificate.
 """
 
 import concurrent.futures
@@ -101,6 +103,10 @@ server = grpc.server(concurrent.futures.ThreadPoolExecutor(32), options=options)
 stubs.add_WorkServicer_to_server(Work(), server)
 if "no-reflection" not in sys.argv:
     reflection_pb2_grpc.add_ServerReflectionServicer_to_server(mirror, server)
-server.add_insecure_port(sys.argv[1])
+if "tls" in sys.argv:
+    key, own, client = (pathlib.Path(os.environ["TLS"], it).read_bytes() for it in ("server.key", "server.pem", "client.pem"))
+    server.add_secure_port(sys.argv[1], grpc.ssl_server_credentials([(key, own)], client, require_client_auth=True))
+else:
+    server.add_insecure_port(sys.argv[1])
 server.start()
 server.wait_for_termination()

@@ -5,6 +5,7 @@
 //! the simulation (`crate::testing`).
 
 pub(crate) mod outcome;
+mod retry;
 #[cfg(test)]
 pub(crate) mod tests;
 
@@ -89,6 +90,7 @@ pub(crate) struct Race<M> {
     resends: u32,
     /// Attempts with a failure that may pass, so that their members may be asked again.
     transient_failures: Vec<u32>,
+    /// Rounds so far. With a `retryPolicy`: pauses since the last pushback.
     rounds: u32,
     /// No attempt is running, and `next` is the start of the next round.
     between_rounds: bool,
@@ -133,6 +135,11 @@ impl<M: Clone> Race<M> {
                 Decision::Start(n)
             }
         }
+    }
+
+    /// Notes that the request cannot be sent from its beginning again.
+    pub(crate) fn commit(&mut self) {
+        self.no_more_copies = true;
     }
 
     /// Number of running attempts.
@@ -180,7 +187,10 @@ impl<M: Clone> Race<M> {
                 if let Some(well) = outcome.for_throttle(self.rules.fatal) {
                     hedging.ended(well);
                 }
-                self.ended(now, attempt, outcome, hedging.is_throttled())
+                match self.rules.retry {
+                    Some(retry) => self.retry(now, attempt, outcome, retry, hedging.is_throttled()),
+                    None => self.ended(now, attempt, outcome, hedging.is_throttled()),
+                }
             }
             Event::Due if self.copies_end().is_some_and(|at| at <= now) => self.keep_one(condition),
             Event::Due => {
@@ -204,7 +214,9 @@ impl<M: Clone> Race<M> {
     /// Whether the copy or the round that is due may be sent. Counts it either way.
     fn may_send(&mut self, hedging: &HedgingState, condition: impl Fn(&M) -> Condition) -> bool {
         let stats = &hedging.stats;
-        let (allowed, counter) = if hedging.is_throttled() {
+        let (allowed, counter) = if self.rules.retry.is_some() {
+            (true, &stats.rounds)
+        } else if hedging.is_throttled() {
             (false, &stats.hedges)
         } else if self.between_rounds {
             (hedging.may_hedge(false), &stats.rounds)
@@ -283,7 +295,7 @@ impl<M: Clone> Race<M> {
     /// Asks the members with transient failures again, after all others.
     fn begin_round(&mut self) -> Decision {
         let failures = std::mem::take(&mut self.transient_failures);
-        self.rounds += 1;
+        self.rounds += u32::from(self.rules.retry.is_none());
         self.equals = self.equals.saturating_add(failures.len());
         self.release(&failures);
         Decision::Start(self.start(if self.rules.repeatable { self.rules.first } else { 1 }))

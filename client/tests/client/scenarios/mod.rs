@@ -26,6 +26,7 @@
 mod stage;
 
 mod a6_hedging;
+mod a6_retries;
 mod brpc_backup;
 mod cassandra_speculative;
 mod drop_in;

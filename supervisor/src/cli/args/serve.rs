@@ -100,9 +100,31 @@ pub struct ProxyArgs {
     /// Address to listen on [default: 127.0.0.1:7600]
     #[arg(long, value_name = "ADDR")]
     pub listen: Option<String>,
-    /// Address of the supervisor that knows the nodes [default: as --supervisor]
+    /// Address of the supervisor that knows the nodes [default: as --supervisor; with --member none]
     #[arg(long, value_name = "URL")]
     pub directory: Option<String>,
+    /// A gRPC server: HOST:PORT, or `dns:///HOST:PORT` for all addresses of a name. With `SERVICE=` in front, it is for that
+    /// service only. Can be repeated
+    #[arg(long = "member", value_name = "ADDR")]
+    pub members: Vec<String>,
+    /// Use TLS for members, and trust the system's authorities
+    #[arg(long)]
+    pub member_tls: bool,
+    /// Use TLS for members, and trust the authority in this file (PEM)
+    #[arg(long, value_name = "FILE")]
+    pub member_ca: Option<PathBuf>,
+    /// Certificate to show to members (PEM)
+    #[arg(long, value_name = "FILE")]
+    pub member_cert: Option<PathBuf>,
+    /// Key of that certificate (PEM)
+    #[arg(long, value_name = "FILE")]
+    pub member_key: Option<PathBuf>,
+    /// Name in the certificates of members [default: the host of each]
+    #[arg(long, value_name = "NAME")]
+    pub member_server_name: Option<String>,
+    /// Send calls with the same value of this header to the same member
+    #[arg(long, value_name = "HEADER")]
+    pub affinity: Option<String>,
     /// Pass on calls to this service only. Can be repeated [default: all]
     #[arg(long = "service", value_name = "NAME")]
     pub services: Vec<String>,

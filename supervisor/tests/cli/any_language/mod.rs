@@ -3,6 +3,7 @@
 mod bad_programs;
 mod copies;
 mod load;
+mod members;
 mod proxy;
 mod results;
 mod rollout;
@@ -48,6 +49,14 @@ async fn with_lab(test: impl AsyncFnOnce(&mut Lab)) {
 /// Nobody reads its log, so a pipe would fill up.
 fn daemon(args: &[&str]) -> Process {
     Process::start(binary::serve(args).stderr(Stdio::null()))
+}
+
+async fn proxy(args: &[&str]) -> (Process, Client) {
+    let mut command = binary::wardkeep();
+    command.args(["proxy", "--listen", "127.0.0.1:0"]).args(args);
+    let mut proxy = Process::start(command.stderr(Stdio::piped()));
+    let address = proxy.err.word_after("serving gRPC on ").await;
+    (proxy, Client::to(format!("http://{address}")))
 }
 
 impl Lab {
@@ -103,11 +112,7 @@ impl Lab {
     }
 
     async fn proxy(&self, args: &[&str]) -> (Process, Client) {
-        let mut command = binary::wardkeep();
-        command.args(["proxy", "--listen", "127.0.0.1:0", "--directory", &self.site.uri()]).args(args);
-        let mut proxy = Process::start(command.stderr(Stdio::piped()));
-        let address = proxy.err.word_after("serving gRPC on ").await;
-        (proxy, Client::to(format!("http://{address}")))
+        proxy(&[&["--directory", &self.site.uri()], args].concat()).await
     }
 
     async fn run(&self, line: &str) -> (i32, String) {

@@ -4,7 +4,7 @@
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use http::{Request, Response};
-use tokio::{sync::watch, time::timeout};
+use tokio::time::timeout;
 use tonic::{Status, Streaming, body::Body};
 use tower::{Service, retry::backoff::Backoff as _};
 use wardkeep_proto::{
@@ -13,11 +13,8 @@ use wardkeep_proto::{
     v1::{DirectoryView, WatchDirectoryRequest, directory_client::DirectoryClient},
 };
 
-use crate::{
-    Member, WellFormedChannel,
-    balance::{Members, Source},
-    connection::BoxError,
-};
+use super::Roster;
+use crate::{Member, WellFormedChannel, connection::BoxError};
 
 /// A directory sends its first view as soon as it accepts a watch. After this time, the watch is started
 /// again.
@@ -32,8 +29,7 @@ pub(crate) struct Follower<S> {
     pub(crate) uri: String,
     /// Full name of the gRPC service that members must offer. If empty, all members match.
     pub(crate) service: String,
-    pub(crate) members: Arc<Members>,
-    pub(crate) source: watch::Sender<Source>,
+    pub(crate) roster: Arc<Roster>,
 }
 
 impl<S> Follower<S>
@@ -54,7 +50,11 @@ where
             }
             let why = Error::from_status(&ended).to_string();
             let why_none = format!("cannot watch the directory {}: {why}", self.uri);
-            self.source.send_modify(|source| source.why_none = why_none);
+            self.roster.change(|list| {
+                list.directory = Some(why_none);
+                self.roster.source.send_replace(list.source());
+                false
+            });
             if !std::mem::replace(&mut away, true) {
                 tracing::warn!(
                     directory = self.uri,
@@ -90,17 +90,19 @@ where
         views: &mut Streaming<DirectoryView>,
     ) -> Result<Option<DirectoryView>, Status> {
         let members: Vec<Member> = view.members.into_iter().filter_map(Member::from_proto).collect();
-        let sudden = members.is_empty() && !self.members.is_empty();
+        let sudden = members.is_empty() && !self.roster.members.is_empty();
         if sudden && let Ok(next) = timeout(EMPTY_VIEW_DELAY, views.message()).await {
             return next;
         }
-        self.members.replace(members);
         let whom = match self.service.as_str() {
             "" => "no member".to_owned(),
             service => format!("no member that offers {service}"),
         };
         let why_none = format!("the directory {} knows {whom}", self.uri);
-        self.source.send_replace(Source { seen: true, why_none });
+        self.roster.change(|list| {
+            (list.listed, list.directory) = (Some(members), Some(why_none));
+            true
+        });
         views.message().await
     }
 }

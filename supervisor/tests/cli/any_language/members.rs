@@ -1,0 +1,136 @@
+//! The proxy in front of plain gRPC servers, without nodes.
+
+use std::collections::BTreeSet;
+
+use super::{proxy::http, *};
+
+impl Lab {
+    /// Starts a plain server, and returns its address.
+    async fn server(&mut self, options: &[&str]) -> String {
+        let address = wardkeep_kit::free_address();
+        let mut command = tokio::process::Command::new(&self.python);
+        command
+            .args(["-B", "worker.py", &address])
+            .args(options)
+            .current_dir(SCRIPTS)
+            .env("TLS", self.site.path(""));
+        self.processes.push(Process::start(command.stderr(Stdio::null())));
+        until(|| std::net::TcpStream::connect(&address).is_ok()).await;
+        address
+    }
+}
+
+#[tokio::test]
+async fn plain_servers_get_hedging_and_failover_and_have_metrics() {
+    with_lab(async |lab| {
+        let (a, b) = (lab.server(&[]).await, lab.server(&[]).await);
+        let by_name = b.replace("127.0.0.1", "dns:///localhost");
+        let (mut process, proxy) =
+            proxy(&["--member", &a, "--member", &by_name, "--http-listen", "127.0.0.1:0"]).await;
+        let metrics = process.err.word_after("serving metrics on ").await;
+        process.err.says("test.Work: idempotent methods: Do").await;
+        assert_eq!(proxy.ask(&format!("race {}", lab.site.path("race"))).await.result, "won");
+        until(|| lab.site.lines("race") == ["cancelled"]).await;
+        let missing = proxy.call("Once", "missing").await.unwrap_err();
+        assert_eq!((missing.code(), missing.message()), (Code::NotFound, "no such photo"));
+        lab.ok(&format!("health --address {} --service test.Work", proxy.uri)).await;
+        lab.ok(&format!("call test.Work/Do {{}} --address {}", proxy.uri)).await;
+
+        lab.processes.pop().unwrap().killed().await;
+        for method in ["Do", "Once", "Do", "Once"] {
+            proxy.call(method, "pid").await.unwrap();
+        }
+        let gone = format!("wardkeep_proxy_member_state{{member=\"{b}\",state=\"not_ready\"}} 1");
+        let page = loop {
+            let page = http(&metrics, "GET /metrics", "", "").await;
+            if page.contains(&gone) {
+                break page;
+            }
+            sleep(Duration::from_millis(100)).await;
+        };
+        assert!(page.contains(&format!("wardkeep_proxy_member_replies_total{{member=\"{a}\"}}")), "{page}");
+        assert!(!page.contains("wardkeep_proxy_hedges_won_total{method=\"test.Work/Do\"} 0"), "{page}");
+        assert!(page.contains("wardkeep_proxy_hedges_total{method=\"test.Work/Once\"} 0"), "{page}");
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_key_stays_with_its_member_in_every_proxy_and_a_frozen_member_loses_its_keys_and_streams() {
+    with_lab(async |lab| {
+        let members = [lab.server(&[]).await, lab.server(&[]).await].join(",");
+        let (mut process, one) = proxy(&["--member", &members, "--affinity", "X-User"]).await;
+        let (_process, other) = proxy(&["--member", &members, "--affinity", "x-user"]).await;
+        let pid = async |proxy: &Client, user: u32| {
+            proxy.send("Once", with_header("pid", "x-user", &user.to_string())).await.unwrap().get_ref().pid
+        };
+        let mut pids = BTreeSet::new();
+        for user in 0..30 {
+            let first = pid(&one, user).await;
+            assert_eq!([pid(&one, user).await, pid(&other, user).await], [first; 2]);
+            pids.insert(first);
+        }
+        assert_eq!(pids.len(), 2);
+
+        let (request, path) = (with_header("sleep 1000", "x-user", "0"), "/test.Work/Watch".parse().unwrap());
+        let stream =
+            one.grpc().await.server_streaming(request, path, ProstCodec::<_, String>::default()).await;
+        let mut stream = stream.unwrap().into_inner();
+        let frozen = stream.message().await.unwrap().unwrap().split(' ').next().unwrap().parse().unwrap();
+        signal(frozen, Signal::SIGSTOP);
+        process.err.says("does not answer its health check").await;
+        let ended = stream.message().await.unwrap_err();
+        assert_eq!(ended.code(), Code::Unavailable, "{ended}");
+        assert_ne!(pid(&one, 0).await, frozen);
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn members_are_the_fallback_for_a_directory_that_is_away_or_lacks_their_service() {
+    with_lab(async |lab| {
+        let address = lab.server(&[]).await;
+        let plain = lab.processes.last().unwrap().pid();
+        let away = format!("http://{}", wardkeep_kit::free_address());
+        let (_process, alone) = proxy(&["--directory", &away, "--member", &address]).await;
+        assert_eq!(alone.ask("pid").await.pid, plain);
+        let (_process, named) = proxy(&["--member", &format!("test.Other={address}")]).await;
+        assert_eq!(reason(&named.call("Do", "pid").await.unwrap_err()), "NO_MEMBERS");
+
+        let (_process, proxy) = lab.proxy(&["--member", &format!("test.Work={address}")]).await;
+        assert_eq!(proxy.ask("pid").await.pid, plain);
+        let ward = lab.node("n", WORKER, "serve = true").await.ask("pid").await.pid;
+        while proxy.ask("pid").await.pid != ward {
+            sleep(Duration::from_millis(20)).await;
+        }
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn members_have_tls_with_certificates_of_their_own() {
+    with_lab(async |lab| {
+        if !wardkeep_kit::installed("openssl") {
+            return;
+        }
+        let script = "for name in server client; do openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes \
+            -subj /CN=$name -addext subjectAltName=DNS:localhost -keyout $name.key -out $name.pem; done";
+        wardkeep_kit::shell(lab.site.path("").as_ref(), script);
+        let address = lab.server(&["tls"]).await;
+        let [server, cert, key] = ["server.pem", "client.pem", "client.key"].map(|file| lab.site.path(file));
+        let call = async |member: &str, ca: &str, more: &[&str]| {
+            let args = ["--member", member, "--member-ca", ca, "--member-cert", &cert, "--member-key", &key];
+            let (_process, proxy) = proxy(&[&args, more].concat()).await;
+            proxy.call("Once", "pid").await.map_err(|status| Error::from_status(&status).what().to_owned())
+        };
+        call(&address.replace("127.0.0.1", "dns:///localhost"), &server, &[]).await.unwrap();
+        call(&address, &server, &["--member-server-name", "localhost"]).await.unwrap();
+        let other_name = call(&address, &server, &[]).await.unwrap_err();
+        assert!(other_name.contains("not valid for name"), "{other_name}");
+        let other_authority = call(&address, &cert, &["--member-server-name", "localhost"]).await.unwrap_err();
+        assert!(other_authority.contains("invalid peer certificate"), "{other_authority}");
+        let (code, text) = lab.run(&format!("proxy --check --member {address} --member-ca {key}")).await;
+        assert!(code == 2 && text.contains("client.key: it has no certificate in PEM"), "{text}");
+    })
+    .await;
+}
