@@ -9,6 +9,9 @@ const HALF_LIFE: Duration = Duration::from_secs(10);
 /// Added to a member's expected latency after a failure, so that a member that fails fast does not look fast.
 const PENALTY: Duration = Duration::from_secs(1);
 const PENALTY_DURATION: Duration = Duration::from_secs(3);
+/// The time of attempts that were overtaken in a row is added to the expected latency, and fades with this half-life. The mean
+/// alone would take seconds to show that a member has stalled.
+const PEAK_HALF_LIFE: Duration = Duration::from_millis(500);
 /// Consecutive failures after which a member is put on probation.
 const FAILURE_LIMIT: u32 = 3;
 /// Length of the first probation. It doubles each time the member fails again without a success in between.
@@ -44,7 +47,9 @@ pub(crate) enum Sample {
     Failed(Duration),
     /// The attempt was cancelled after this time. The answer would have taken at least as long.
     AtLeast(Duration),
-    /// Like `AtLeast`, and the attempt took far longer than others.
+    /// Like `AtLeast`, and another attempt of the call was answered in half of the time.
+    Overtaken(Duration),
+    /// Like `Overtaken`, and the attempt took far longer than the other.
     Overdue(Duration),
     /// It failed because it is too busy.
     Full(Duration),
@@ -95,6 +100,8 @@ pub(crate) struct MemberHealth {
     decayed_at: Duration,
     /// Seconds to add to the expected latency, and until when.
     penalty: Option<(f64, Duration)>,
+    /// If the latest attempt was overtaken: seconds to add to the expected latency, and since when they fade.
+    peak: Option<(f64, Duration)>,
     /// The running median in seconds, and its recent minimum.
     median: f64,
     floor: f64,
@@ -104,6 +111,7 @@ pub(crate) struct MemberHealth {
     probation: Option<Probation>,
     slow_start_since: Option<Duration>,
     asked_at: Duration,
+    answered_at: Duration,
 }
 
 impl MemberHealth {
@@ -111,6 +119,12 @@ impl MemberHealth {
     pub(crate) fn record(&mut self, now: Duration, sample: Sample) -> bool {
         let was_good = self.standing(now) == Standing::Good;
         self.decay(now);
+        // A member that has answered others meanwhile is only busy, and a single slow attempt is chance.
+        if let Sample::Overtaken(took) | Sample::Overdue(took) = sample
+            && self.answered_at + took < now
+        {
+            self.peak = Some((self.peak.map_or(0.0, |_| self.peak(now) + took.as_secs_f64()), now));
+        }
         match sample {
             Sample::Answered(took) => {
                 if self.probation.take().is_some() {
@@ -119,7 +133,7 @@ impl MemberHealth {
                 }
                 self.spent += took.as_secs_f64();
                 self.answers += 1.0;
-                self.consecutive_failures = 0;
+                (self.consecutive_failures, self.peak, self.answered_at) = (0, None, now);
                 self.update_median(took, true);
             }
             Sample::Failed(took) => {
@@ -132,7 +146,7 @@ impl MemberHealth {
                 self.record(now, Sample::Failed(took));
                 self.told_load(now, 1.0);
             }
-            Sample::AtLeast(took) => {
+            Sample::AtLeast(took) | Sample::Overtaken(took) => {
                 self.spent += took.as_secs_f64();
                 self.update_median(took, false);
                 if let Some(Probation { probe_until: Some(until), .. }) = &mut self.probation {
@@ -154,7 +168,12 @@ impl MemberHealth {
     pub(crate) fn mean(&self, now: Duration, usual: f64) -> f64 {
         let left = decay_factor(now.saturating_sub(self.decayed_at));
         let penalty = self.penalty.filter(|(_, until)| now < *until).map_or(0.0, |(long, _)| long);
-        (self.spent * left + usual) / (self.answers * left + 1.0) + penalty
+        (self.spent * left + usual) / (self.answers * left + 1.0) + penalty + self.peak(now)
+    }
+
+    fn peak(&self, now: Duration) -> f64 {
+        let left = |since| (-now.saturating_sub(since).div_duration_f64(PEAK_HALF_LIFE)).exp2();
+        self.peak.map_or(0.0, |(seconds, since)| seconds * left(since))
     }
 
     /// The mean latency without these corrections. `None` if there are too few answers.
@@ -201,7 +220,7 @@ impl MemberHealth {
 
     /// Forgets the latency, because it is out of date.
     fn forget_latency(&mut self) {
-        (self.spent, self.answers, self.penalty) = (0.0, 0.0, None);
+        (self.spent, self.answers, self.penalty, self.peak) = (0.0, 0.0, None, None);
     }
 
     /// The member is reported healthy again, or its wards were restarted. Its failures are forgotten, and it
@@ -258,7 +277,7 @@ impl MemberHealth {
         let took = took.as_secs_f64().max(1e-6);
         if self.seen == 0 && whole {
             self.median = took;
-        } else if took > self.median {
+        } else if self.seen > 0 && took > self.median {
             self.median *= MEDIAN_STEP;
         } else if whole {
             self.median /= MEDIAN_STEP;
@@ -437,5 +456,14 @@ mod tests {
         let tail = (0..500).map(|i| Sample::Answered(if i % 25 == 0 { 100 * MS } else { 5 * MS }));
         let member = track(tail);
         assert!(member.utilisation(NOW).unwrap() < 0.3);
+    }
+
+    #[test]
+    fn the_utilisation_is_estimated_also_if_the_first_attempt_was_cancelled() {
+        let (mut health, now, ms) = (MemberHealth::default(), Duration::ZERO, Duration::from_millis(1));
+        health.record(now, Sample::AtLeast(ms));
+        (0..50).for_each(|_| _ = health.record(now, Sample::Answered(ms * 4)));
+        (0..200).for_each(|_| _ = health.record(now, Sample::Answered(ms * 40)));
+        assert!(health.utilisation(now).is_some_and(|busy| busy > 0.85), "{:?}", health.utilisation(now));
     }
 }

@@ -20,13 +20,17 @@ impl HedgeBudget {
 
     /// Adds the tokens of a call that begins.
     pub(crate) fn call(&mut self) {
-        self.tokens = (self.tokens + self.ratio).min(self.burst.max(self.ratio));
+        self.add(self.ratio);
     }
 
     /// Returns the token of a hedge. For copies that were withdrawn before their work began, and so added no
     /// load.
     pub(crate) fn give_back(&mut self) {
-        self.tokens = (self.tokens + 1.0).min(self.burst.max(self.ratio));
+        self.add(1.0);
+    }
+
+    pub(crate) fn add(&mut self, tokens: f64) {
+        self.tokens = (self.tokens + tokens).min(self.burst.max(self.ratio));
     }
 
     /// Takes a token for a hedge; false if there is none.

@@ -12,6 +12,9 @@ use crate::{
     policy::{HedgeBudget, LoadLevel, Throttle},
 };
 
+/// What a call adds to the default budget beyond its ratio, if its policy spends idle time.
+const IDLE_RATIO: f64 = 0.04;
+
 /// Limits for replication, so that it does not overload the members or harm connections. The defaults suit
 /// most services.
 ///
@@ -19,6 +22,8 @@ use crate::{
 ///   a burst of 10. The last three of the burst are kept for calls that have waited for more than one delay.
 ///   Some copies add no load and do not count: those that replace a failed attempt, or one whose member is
 ///   known to be dead or stuck, and tied copies that were withdrawn before their work began.
+///   With [`HedgeDelay::Adaptive`](crate::HedgeDelay::Adaptive) and idle members, the default budget is 9 %, and hedges that
+///   win in the usual time do not count.
 /// * **Stepping down.** When the members are three quarters busy,
 ///   [`ReplicationPolicy::All`](crate::ReplicationPolicy::All) becomes hedging. At nine tenths, every call is
 ///   sent once. Only quorums stay as they are. A member reports how busy it is (`wardkeep-load`, or that it
@@ -35,6 +40,8 @@ use crate::{
 pub struct HedgingLimits {
     pub(crate) hedge_ratio: f64,
     pub(crate) hedge_burst: u32,
+    /// The user has set the budget.
+    pub(crate) is_budget_fixed: bool,
     pub(crate) step_down: bool,
     pub(crate) rounds: u32,
     pub(crate) cancels: CancelLimits,
@@ -47,6 +54,7 @@ impl Default for HedgingLimits {
         Self {
             hedge_ratio: 0.05,
             hedge_burst: 10,
+            is_budget_fixed: false,
             step_down: true,
             rounds: 4,
             cancels: CancelLimits { per_second: 100, renew_after: 2_000_000 },
@@ -60,7 +68,7 @@ impl HedgingLimits {
     /// Sets the budget for hedges: `ratio` hedges per call, and `burst` hedges in addition. 0.05 and 10
     /// unless set.
     pub fn hedge_budget(mut self, ratio: f64, burst: u32) -> Self {
-        (self.hedge_ratio, self.hedge_burst) = (ratio, burst);
+        (self.hedge_ratio, self.hedge_burst, self.is_budget_fixed) = (ratio, burst, true);
         self
     }
 
@@ -115,6 +123,7 @@ pub(crate) struct HedgingState {
     state: Mutex<State>,
     throttle: Option<Mutex<Throttle>>,
     step_down: bool,
+    is_budget_fixed: bool,
     pub(crate) stats: Arc<Stats>,
 }
 
@@ -131,6 +140,7 @@ impl HedgingState {
             state: Mutex::new(State { budget, levels: [LoadLevel::Full; 4] }),
             throttle: throttle.map(Mutex::new),
             step_down: hedging_limits.step_down,
+            is_budget_fixed: hedging_limits.is_budget_fixed,
             stats,
         }
     }
@@ -161,6 +171,14 @@ impl HedgingState {
     /// Returns a hedge to the budget, because a copy was withdrawn before its work began.
     pub(crate) fn give_back(&self) {
         self.state().budget.give_back();
+    }
+
+    /// Counts the success of a call that spends idle time. `saving_hedges` are those that it has paid for, if they have
+    /// saved it from a slow attempt.
+    pub(crate) fn reward(&self, saving_hedges: usize) {
+        if !self.is_budget_fixed {
+            self.state().budget.add(IDLE_RATIO + saving_hedges as f64);
+        }
     }
 
     /// Whether too many attempts fail for further copies (`retryThrottling` in the service config).

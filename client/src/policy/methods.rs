@@ -223,7 +223,7 @@ mod tests {
 
     fn hedging() -> MethodConfig {
         let policy = ReplicationPolicy::Hedged { delay: HedgeDelay::Fixed(Duration::ZERO), max_attempts: 2 };
-        MethodConfig { policy: Some((policy, FATAL)), timeout: Some(Duration::from_secs(1)) }
+        MethodConfig { policy: Some((policy, FATAL)), retry: None, timeout: Some(Duration::from_secs(1)) }
     }
 
     #[test]

@@ -1,7 +1,8 @@
 //! Decides how many attempts a call makes, and when.
 //!
 //! [`methods`] knows which methods may be repeated, and their policies. [`rules`] turns a policy into the
-//! rules of one race. [`hedging`] limits replication so that it does no harm: with a [`budget`] for hedges,
+//! rules of one race, with a delay from the [`shape`] of the latencies.
+//! [`hedging`] limits replication so that it does no harm: with a [`budget`] for hedges,
 //! and less of it while the members are busy ([`load_level`]). [`service_config`] reads gRPC's own way to
 //! write policies, which includes a [`retry`] after a pause.
 
@@ -12,6 +13,7 @@ pub(crate) mod methods;
 pub(crate) mod retry;
 pub(crate) mod rules;
 pub(crate) mod service_config;
+pub(crate) mod shape;
 
 pub(crate) use self::{
     budget::*, hedging::*, load_level::*, methods::*, retry::*, rules::*, service_config::*,
@@ -89,6 +91,12 @@ pub enum HedgeDelay {
     ///
     /// Until 50 attempts are known, the delay is [`HedgeDelay::COLD`].
     Percentile(f64),
+    /// The time at which the method's usual attempts have been answered, however many slow ones there are. This needs no tuning.
+    ///
+    /// A call gets more than two attempts only while more than 3 % of the attempts are slow. While the members are idle, the
+    /// [budget](crate::HedgingLimits) is larger, unless you have set it. Until 50 attempts are known, the delay is
+    /// [`HedgeDelay::COLD`].
+    Adaptive,
 }
 
 impl HedgeDelay {

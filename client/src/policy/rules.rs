@@ -7,7 +7,10 @@ use std::time::Duration;
 
 use crate::{
     Codes, SentOnce,
-    policy::{HedgeDelay, LoadLevel, Plan, Reading, ReplicationPolicy, Retry},
+    policy::{
+        HedgeDelay, LoadLevel, Plan, Reading, ReplicationPolicy, Retry,
+        shape::{self, Shape},
+    },
 };
 
 /// The delay with which [`ReplicationPolicy::All`] hedges while the members are busy.
@@ -54,6 +57,7 @@ pub(crate) fn of(
     let delay = |delay| match delay {
         HedgeDelay::Percentile(p) => percentile(p).unwrap_or(HedgeDelay::COLD),
         HedgeDelay::Fixed(delay) => delay,
+        HedgeDelay::Adaptive => Shape::of(&percentile).map_or(HedgeDelay::COLD, |shape| shape.delay),
     };
     // A delay below the median hedges more than every other call. Busy members cannot bear that.
     let sparing = |after| match after {
@@ -74,6 +78,24 @@ pub(crate) fn of(
             if plan.reading == Reading::Headers && percentile(p).is_none_or(|usual| usual > PROMPT) =>
         {
             Rules { eager: true, ..repeatable }
+        }
+        ReplicationPolicy::Hedged { delay: HedgeDelay::Adaptive, .. } => {
+            let (shape, is_stream) = (Shape::of(&percentile), plan.reading == Reading::Headers);
+            let is_subscription = is_stream && percentile(shape::LATEST).is_none_or(|usual| usual > PROMPT);
+            let is_idle = level == LoadLevel::Full;
+            Rules {
+                delay: (!is_subscription).then(|| shape.map_or(HedgeDelay::COLD, |shape| shape.delay)),
+                // A request that harms its member should reach as few as possible.
+                most: if is_idle && shape.is_some_and(|shape| shape.is_often_slow) {
+                    most
+                } else {
+                    most.min(2)
+                },
+                quiet: (is_stream && !is_subscription).then_some(PROMPT),
+                spends_idle_time: is_idle,
+                eager: true,
+                ..repeatable
+            }
         }
         ReplicationPolicy::Hedged { delay: after, .. } => {
             let may_be_quiet = plan.reading == Reading::Headers && matches!(after, HedgeDelay::Percentile(_));
@@ -114,6 +136,9 @@ pub(crate) struct Rules {
     pub(crate) saturated: bool,
     /// Time after which the next copy is sent; `None` if time alone sends none.
     pub(crate) delay: Option<Duration>,
+    /// The members are idle, and the policy may use that: it has a larger budget, and a third or later copy may go to a member
+    /// that has one already.
+    pub(crate) spends_idle_time: bool,
     /// For tied copies: replaces `delay` once a node has begun the work.
     pub(crate) tied: Option<Duration>,
     /// From this time on, the call is taken for a subscription, and only one copy stays open.
@@ -148,6 +173,7 @@ impl Rules {
             targets: usize::MAX,
             saturated: false,
             delay: None,
+            spends_idle_time: false,
             tied: None,
             quiet: None,
             eager: false,

@@ -9,6 +9,8 @@ pub(crate) mod dice;
 pub(crate) mod overload;
 #[cfg(test)]
 pub(crate) mod recovery;
+#[cfg(test)]
+mod troubles;
 pub(crate) mod world;
 
 pub use crate::testing::{

@@ -9,6 +9,7 @@ use std::{
 use wardkeep_proto::error::Code;
 
 use crate::{
+    balance::mix,
     call::{Outcome, Pushback, race},
     testing::channel::{Flight, Pilot, SimAction, Tally},
 };
@@ -80,6 +81,10 @@ enum Event {
 pub enum Ill {
     /// It fails every request at once.
     Fails,
+    /// It fails this percentage of the requests at once.
+    FailsSome(u64),
+    /// It begins its requests only when the illness is over.
+    Pauses,
     /// It never answers.
     Hangs,
 }
@@ -323,12 +328,16 @@ impl<S: FnMut(usize) -> Duration> World<S> {
         queue.running.push(key);
         queue.begun += 1;
         let ill = queue.ill.iter().find(|(time, _)| time.contains(&self.now));
-        match ill.map(|(_, ill)| *ill) {
-            None => {
-                let took = (self.service)(server);
-                self.plan(self.now + took, Event::Ends(server, key, Some(Outcome::Good { answer: 0 })));
+        let (until, ill) = ill.map(|(time, ill)| (time.end, *ill)).unzip();
+        let is_spared = matches!(ill, Some(Ill::FailsSome(percent)) if mix(queue.begun) % 100 >= percent);
+        match ill.filter(|_| !is_spared) {
+            ill @ (None | Some(Ill::Pauses)) => {
+                let ends = ill.and(until).unwrap_or(self.now) + (self.service)(server);
+                self.plan(ends, Event::Ends(server, key, Some(Outcome::Good { answer: 0 })));
             }
-            Some(Ill::Fails) => self.plan(self.now, Event::Ends(server, key, Some(FAILED))),
+            Some(Ill::Fails | Ill::FailsSome(_)) => {
+                self.plan(self.now, Event::Ends(server, key, Some(FAILED)))
+            }
             Some(Ill::Hangs) => {}
         }
         if tied {

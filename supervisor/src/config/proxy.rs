@@ -76,13 +76,13 @@ impl ProxyFile {
         let (keys, default) =
             (["policy", "attempts", "delay", "equal"], self.policy.unwrap_or(PolicyArg::Hedged));
         let mut channel =
-            Replicated::builder().policy(default.with(self.attempts, self.delay, self.equal, keys)?);
+            Replicated::builder().policy(default.for_proxy(self.attempts, self.delay, self.equal, keys)?);
         for method @ MethodEntry { name, idempotent, policy, attempts, delay, equal } in &self.method {
             if *idempotent {
                 channel = channel.idempotent(&method.path());
             }
             if (policy, attempts, delay, equal) != (&None, &None, &None, &None) {
-                let own = policy.unwrap_or(default).with(*attempts, *delay, *equal, keys);
+                let own = policy.unwrap_or(default).for_proxy(*attempts, *delay, *equal, keys);
                 channel =
                     channel.policy_for(&method.path(), own.map_err(|why| format!("method {name}: {why}"))?);
             }
@@ -117,6 +117,21 @@ pub enum PolicyArg {
 }
 
 impl PolicyArg {
+    /// Like [`with`](Self::with), but hedging adapts unless the user has set a delay, or wants more than two attempts at all
+    /// times.
+    fn for_proxy(
+        self,
+        attempts: Option<u32>,
+        delay: Option<Duration>,
+        equal: Option<u32>,
+        names: [&str; 4],
+    ) -> Result<ReplicationPolicy, String> {
+        let adaptive =
+            ReplicationPolicy::Hedged { delay: HedgeDelay::Adaptive, max_attempts: attempts.unwrap_or(4) };
+        let policy = self.with(attempts, delay, equal, names)?;
+        Ok(if self == Self::Hedged && delay.is_none() && attempts <= Some(2) { adaptive } else { policy })
+    }
+
     /// The policy with these settings. `names` is what the user calls the policy and the three settings.
     pub(crate) fn with(
         self,

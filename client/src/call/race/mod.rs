@@ -96,6 +96,8 @@ pub(crate) struct Race<M> {
     between_rounds: bool,
     /// Hedges that were paid for from the budget, without those that were given back.
     paid: usize,
+    /// The latest hedge, and the time until which its answer is a usual one.
+    latest_hedge: Option<(u32, Duration)>,
     /// A hedge was due, but the budget did not allow it.
     refused: bool,
 }
@@ -121,6 +123,7 @@ impl<M: Clone> Race<M> {
             rounds: 0,
             between_rounds: false,
             paid: 0,
+            latest_hedge: None,
             refused: false,
         }
     }
@@ -186,6 +189,11 @@ impl<M: Clone> Race<M> {
             Event::Ended(attempt, outcome) => {
                 if let Some(well) = outcome.for_throttle(self.rules.fatal) {
                     hedging.ended(well);
+                }
+                if self.rules.spends_idle_time && matches!(outcome, Outcome::Good { .. }) {
+                    let is_saved =
+                        self.latest_hedge.is_some_and(|(hedge, until)| hedge == attempt && now <= until);
+                    hedging.reward(if is_saved { self.paid } else { 0 });
                 }
                 match self.rules.retry {
                     Some(retry) => self.retry(now, attempt, outcome, retry, hedging.is_throttled()),
@@ -264,6 +272,11 @@ impl<M: Clone> Race<M> {
             return if allowed { self.begin_round() } else { self.conclude() };
         }
         if allowed && self.start(1) == 1 {
+            self.latest_hedge = self.next.map(|next| (self.started, next));
+            if self.rules.spends_idle_time && self.free() == 0 && self.counted < self.rules.most {
+                self.equals += 1;
+                self.release(&[self.running[0]]);
+            }
             return Decision::Start(1);
         }
         // Nothing is running that could end the race.

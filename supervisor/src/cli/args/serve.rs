@@ -131,7 +131,7 @@ pub struct ProxyArgs {
     /// How to send calls that may be repeated [default: hedged]
     #[arg(long, value_enum)]
     pub policy: Option<PolicyArg>,
-    /// Most nodes that get the same call [default: 2; for quorum 3]
+    /// Most attempts of one call [default: 2; for hedged 4 while many are slow; for quorum 3]
     #[arg(short = 'n', long, value_name = "N")]
     pub attempts: Option<u32>,
     /// File with a gRPC service config (JSON, gRFC A6)
