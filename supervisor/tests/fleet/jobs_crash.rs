@@ -99,7 +99,8 @@ async fn all_ended(client: &mut JobsClient<Channel>) -> u64 {
 async fn no_job_is_lost_or_done_twice_wherever_the_supervisor_dies() {
     within(async {
         let site = Site::empty();
-        site.write_supervisor("");
+        // Each death can leave as many jobs with an unknown outcome as run at a time.
+        site.write_supervisor("[[queue]]\nname = 'wardkeep.v1.Jobs'\nconcurrency = 2");
         let (mut stored, mut next, mut running) = (Vec::new(), 0, None);
         // While nothing is written, and while it is written: during the start, while jobs are added, and while they
         // are carried out.
@@ -133,7 +134,7 @@ async fn no_job_is_lost_or_done_twice_wherever_the_supervisor_dies() {
                 client.get_job(GetJobRequest { id, wait: false }).await.unwrap().into_inner().job.unwrap();
             assert!(!job.repeatable && job.state() == JobState::Dead, "{number} is lost: {job:?}");
         }
-        assert!(dead <= 8, "{dead} of {next} are dead");
+        assert!(dead <= 8 * 2, "{dead} of {next} are dead");
         assert!(carried_out.values().all(|times| *times == 1), "{carried_out:?}");
         node.run.stop().await;
     })
