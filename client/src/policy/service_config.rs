@@ -59,8 +59,9 @@ pub(crate) fn parse(json: &str) -> Result<ServiceConfig, Fault> {
     let mut config = ServiceConfig::default();
     for entry in root.optional("methodConfig", At::list)?.unwrap_or_default() {
         let (scopes, method) = method_config(&entry)?;
+        let earlier = config.methods.len();
         for scope in scopes {
-            if config.methods.iter().any(|(known, _)| *known == scope) {
+            if config.methods[..earlier].iter().any(|(known, _)| *known == scope) {
                 return Err(entry.field("name").fault("has a name that another entry has, too"));
             }
             config.methods.push((scope, method));
@@ -319,7 +320,7 @@ mod tests {
             r#"{"loadBalancingConfig": [{"round_robin": {}}], "methodConfig": [
                 {"name": [{"service": "a.B"}], "waitForReady": true, "retryPolicy": {"InitialBackoff": ".01s",
                  "MaxBackoff": "60s", "BackoffMultiplier": 1.3, "RetryableStatusCodes": ["UNAVAILABLE"]}},
-                {"name": [{"service": "a.C"}], "retryPolicy": {"retryableStatusCodes": []}},
+                {"name": [{"service": "a.C"}, {"service": "a.C"}], "retryPolicy": {"retryableStatusCodes": []}},
                 {"timeout": "1s"}]}"#,
         )
         .unwrap();
@@ -330,7 +331,7 @@ mod tests {
             multiplier: 1.3,
             codes: Codes::of(&[Code::Unavailable]),
         };
-        assert_eq!(Vec::from_iter(config.methods.iter().map(|(_, it)| it.retry)), [Some(retry), None]);
+        assert_eq!(Vec::from_iter(config.methods.iter().map(|(_, it)| it.retry)), [Some(retry), None, None]);
         assert_eq!(
             config.ignored.join(", "),
             "loadBalancingConfig, methodConfig[0].waitForReady, methodConfig[1].retryPolicy (it has no retryableStatusCodes), \

@@ -13,6 +13,7 @@ use tokio::{
 };
 use tonic::{Code, Status, client::Grpc};
 use tonic_health::pb::health_server::SERVICE_NAME as HEALTH;
+use tracing::{instrument::WithSubscriber as _, subscriber::NoSubscriber};
 use wardkeep_client::{Member, Replicated, ReplicatedBuilder};
 use wardkeep_proto::{Error, descriptors::Methods, fields::Types, reflection::Reflection, v1};
 use wardkeep_server::{
@@ -134,7 +135,12 @@ impl Learner {
             for node in nodes.values_mut().filter(is_due).take(MAX_ASKED - asked.len()) {
                 node.due = None;
                 let member = node.member.clone();
-                asked.push(self.ask(member.clone()).map(|answer| (member, answer)));
+                // A plain server's UNIMPLEMENTED is an answer here, and no error for the log.
+                asked.push(
+                    self.ask(member.clone())
+                        .with_subscriber(NoSubscriber::new())
+                        .map(|answer| (member, answer)),
+                );
             }
         }
     }

@@ -20,7 +20,7 @@ from collections.abc import Callable, Iterator
 
 PATIENCE = 30
 CLIENTS = 3
-# etcdctl renews a lease after a third of this time, and the proxy ends a frozen stream after about 12 s.
+# etcdctl renews a lease after a third of this time, and the proxy ends a frozen stream after about 10 s.
 LEASE_SECONDS = 30
 
 
@@ -93,9 +93,15 @@ def check(cluster: Cluster, fault: str, leases: list[str]) -> None:
     print(f"{fault}: calls work after {calls:.1f} s, all watches after {calls + watches:.1f} s", flush=True)
 
 
+def show_logs(folder: pathlib.Path) -> None:
+    for log in sorted(folder.glob("*.log")):
+        print(f"--- {log.name}", *log.read_text().splitlines()[-15:], sep="\n")
+
+
 def main() -> None:
     os.environ["ETCDCTL_API"] = "3"
     with tempfile.TemporaryDirectory() as folder, contextlib.ExitStack() as stack:
+        stack.push(lambda failure, *_: show_logs(pathlib.Path(folder)) if failure else None)
         cluster = Cluster(stack, pathlib.Path(folder), sys.argv[1])
         until("the start", lambda: cluster.is_whole() and cluster.works("start"))
         leases = [cluster.ask("lease", "grant", str(LEASE_SECONDS)).split()[1] for _ in range(CLIENTS)]

@@ -28,7 +28,13 @@ async fn plain_servers_get_hedging_and_failover_and_have_metrics() {
         let (mut process, proxy) =
             proxy(&["--member", &a, "--member", &by_name, "--http-listen", "127.0.0.1:0"]).await;
         let metrics = process.err.word_after("serving metrics on ").await;
-        process.err.says("test.Work: idempotent methods: Do").await;
+        loop {
+            let line = process.err.next().await;
+            assert!(!line.contains("wardkeep::error"), "{line}");
+            if line.contains("test.Work: idempotent methods: Do") {
+                break;
+            }
+        }
         assert_eq!(proxy.ask(&format!("race {}", lab.site.path("race"))).await.result, "won");
         until(|| lab.site.lines("race") == ["cancelled"]).await;
         let missing = proxy.call("Once", "missing").await.unwrap_err();
