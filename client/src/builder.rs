@@ -359,7 +359,7 @@ impl ReplicatedBuilder {
 
     /// Builds the channel without checks, and does not follow its directory. Attempts to a member with an invalid
     /// address fail.
-    fn assemble(mut self) -> Replicated {
+    fn assemble(self) -> Replicated {
         let list = self.list();
         let settings = self.settings;
         let limits = settings.hedging_limits;
@@ -379,8 +379,6 @@ impl ReplicatedBuilder {
             created: Instant::now(),
         };
         let _stop = Arc::new(tasks.stop.clone().drop_guard());
-        // The roster adds the others.
-        self.members.retain(|(_, custom)| custom.is_some());
         let members = Arc::new(Members::new(wiring, self.diversity, self.members));
         let roster = Roster::new(list, members.clone(), self.checks_health);
         let shared = Shared {

@@ -13,6 +13,9 @@ use wardkeep_proto::v1::Fate;
 
 use crate::Cost;
 
+/// With this many names, the wins of members that have left are forgotten. The addresses of a name can change for ever.
+const MAX_WINS: usize = 1_024;
+
 #[derive(Debug, Default)]
 pub(crate) struct Stats {
     pub(crate) calls: AtomicU64,
@@ -31,7 +34,7 @@ pub(crate) struct Stats {
     pub(crate) connections: AtomicU64,
     pub(crate) connection_errors: AtomicU64,
     pub(crate) connections_lost: AtomicU64,
-    /// By name of the member. Counts are kept when a member leaves the directory.
+    /// By name of the member. Counts are kept when a member leaves, up to [`MAX_WINS`].
     wins: Mutex<BTreeMap<String, Arc<AtomicU64>>>,
 }
 
@@ -137,6 +140,9 @@ impl Stats {
 
     pub(crate) fn wins_of(&self, member: &str) -> Arc<AtomicU64> {
         let mut wins = self.wins.lock().unwrap_or_else(PoisonError::into_inner);
+        if wins.len() >= MAX_WINS {
+            wins.retain(|_, count| Arc::strong_count(count) > 1);
+        }
         wins.entry(member.to_owned()).or_default().clone()
     }
 

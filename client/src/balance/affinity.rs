@@ -5,7 +5,7 @@
 
 use crate::balance::{Candidate, Choice, Class, mix, pick};
 
-/// A member is overloaded from this utilisation on.
+/// A member is overloaded if it reports this load. An estimate would not fall again while the member gets no calls.
 const FULL: f64 = 0.9;
 /// It is also overloaded if it has at least this many calls in progress, and more than this many times the mean of the others.
 const CROWDED: (usize, usize) = (8, 2);
@@ -23,7 +23,7 @@ pub(crate) fn rank(key: u64, member: &str) -> u64 {
 }
 
 /// Keeps the candidates in their order, except for those that are unwell or overloaded. The slices have the calls in
-/// progress and the utilisation of each.
+/// progress and the reported load of each.
 pub(crate) fn choose(candidates: &mut [Candidate<'_>], in_flight: &[usize], busy: &[Option<f64>]) -> Choice {
     let ((least, times), all, others) = (CROWDED, in_flight.iter().sum::<usize>(), in_flight.len() - 1);
     for ((candidate, own), busy) in candidates.iter_mut().zip(in_flight).zip(busy) {

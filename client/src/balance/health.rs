@@ -249,12 +249,15 @@ impl MemberHealth {
     /// latency grows with `1 / (1 - utilisation)`, so the median is compared with its minimum. `None` if
     /// unknown.
     pub(crate) fn utilisation(&self, now: Duration) -> Option<f64> {
-        if let Some((load, at)) = self.load
-            && now.saturating_sub(at) < LOAD_VALID_FOR
-        {
-            return Some(load);
-        }
-        (self.seen >= MIN_ANSWERS && self.median > 0.0).then(|| (1.0 - self.floor / self.median).max(0.0))
+        let estimate = || {
+            (self.seen >= MIN_ANSWERS && self.median > 0.0).then(|| (1.0 - self.floor / self.median).max(0.0))
+        };
+        self.reported_load(now).or_else(estimate)
+    }
+
+    /// The load that the member has reported lately.
+    pub(crate) fn reported_load(&self, now: Duration) -> Option<f64> {
+        self.load.filter(|(_, at)| now.saturating_sub(*at) < LOAD_VALID_FOR).map(|(load, _)| load)
     }
 
     /// Counts a failure, and starts a probation if there were too many in a row.

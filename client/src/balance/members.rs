@@ -35,6 +35,8 @@ struct Peer {
 pub(crate) struct Members {
     pub(crate) wiring: Wiring,
     diversity: Diversity,
+    /// The user's channels, by the name and address of their members. Those may leave and return.
+    channels: HashMap<(String, String), AnyChannel>,
     view: ArcSwap<Vec<Peer>>,
     pub(crate) published: watch::Sender<Arc<[Member]>>,
     turn: AtomicU64,
@@ -51,15 +53,18 @@ pub(crate) struct CallTargets {
 }
 
 impl Members {
+    /// There are no members at first. Those in `with_channels` get their channels when they join.
     pub(crate) fn new(
         wiring: Wiring,
         diversity: Diversity,
-        members: Vec<(Member, Option<AnyChannel>)>,
+        with_channels: Vec<(Member, Option<AnyChannel>)>,
     ) -> Self {
+        let channels = with_channels
+            .into_iter()
+            .filter_map(|(it, channel)| Some(((it.name, it.uri), channel?)))
+            .collect();
         let published = watch::Sender::new(Arc::from([]));
-        let this = Self { wiring, diversity, view: ArcSwap::default(), published, turn: AtomicU64::new(0) };
-        this.adopt(members);
-        this
+        Self { wiring, diversity, channels, view: ArcSwap::default(), published, turn: AtomicU64::new(0) }
     }
 
     /// Notifies the receiver when a member becomes suspected.
@@ -80,21 +85,21 @@ impl Members {
 
     /// Replaces the members. This must not run twice at the same time. Only the roster calls it.
     pub(crate) fn replace(&self, members: Vec<Member>) {
-        self.adopt(members.into_iter().map(|member| (member, None)).collect());
-    }
-
-    fn adopt(&self, members: Vec<(Member, Option<AnyChannel>)>) {
         let now = Instant::now();
         let old = self.view.load_full();
         let key = |member: &Member| (member.name.clone(), member.uri.clone());
         let mut known: HashMap<(String, String), &Peer> =
             old.iter().map(|peer| (key(&peer.member), peer)).collect();
         let mut peers = Vec::with_capacity(members.len());
-        for (member, custom) in members {
+        for member in members {
             let before = known.remove(&key(&member));
             let link = match before {
                 Some(peer) => peer.link.clone(),
-                None => Arc::new(Subchannel::new(&member, custom, &self.wiring)),
+                None => Arc::new(Subchannel::new(
+                    &member,
+                    self.channels.get(&key(&member)).cloned(),
+                    &self.wiring,
+                )),
             };
             if before.is_some_and(|peer| has_returned(&peer.member, &member)) {
                 link.health().returned(self.wiring.since_created(now));
@@ -108,7 +113,10 @@ impl Members {
             peers.push(Peer { labels: self.labels(&member), member, link });
         }
         // Attempts that still run at removed members should be hedged.
-        known.into_values().for_each(|peer| peer.link.set_reported(Condition::Unhealthy));
+        for peer in known.into_values() {
+            peer.link.has_left.store(true, Relaxed);
+            peer.link.set_reported(Condition::Unhealthy);
+        }
         let published = peers.iter().map(|peer| peer.member.clone()).collect();
         self.view.store(Arc::new(peers));
         self.published.send_replace(published);
@@ -172,7 +180,8 @@ impl Members {
             peers.iter().map(|peer| candidate(peer, &asking)).unzip();
         let Choice { order, equals } = if key.is_some() {
             let in_flight = Vec::from_iter(peers.iter().map(|peer| peer.link.in_flight.load(Relaxed)));
-            affinity::choose(&mut candidates, &in_flight, &busy)
+            let loads = Vec::from_iter(peers.iter().map(|peer| peer.link.health().reported_load(at)));
+            affinity::choose(&mut candidates, &in_flight, &loads)
         } else {
             choose(&candidates, asking.turn)
         };
@@ -297,7 +306,9 @@ mod tests {
             suspicions: watch::Sender::default(),
             created: Instant::now(),
         };
-        Members::new(wiring, Diversity::default(), list.into_iter().map(|m| (m, None)).collect())
+        let members = Members::new(wiring, Diversity::default(), Vec::new());
+        members.replace(list.into_iter().collect());
+        members
     }
 
     fn is_suspected(link: &Subchannel) -> bool {

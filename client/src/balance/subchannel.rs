@@ -61,6 +61,8 @@ pub(crate) struct Subchannel {
     pub(crate) wins: Arc<AtomicU64>,
     /// Attempts that were started.
     pub(crate) attempts: AtomicU64,
+    /// The member was removed, or has another address now.
+    pub(crate) has_left: AtomicBool,
     /// Set if its health is checked. Notified again and again while the member is frozen.
     pub(crate) frozen: OnceLock<Arc<Notify>>,
     /// Whether the member is a wardkeep node. The directory or one of its replies has said so.
@@ -87,6 +89,7 @@ impl Subchannel {
             replies_begun: AtomicU64::new(0),
             wins: wiring.stats.wins_of(&member.name),
             attempts: AtomicU64::new(0),
+            has_left: AtomicBool::new(false),
             frozen: OnceLock::new(),
             is_node: AtomicBool::new(member.is_node && member.trusted),
             withdrawals: OnceLock::new(),

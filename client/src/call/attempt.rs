@@ -214,7 +214,7 @@ impl RunningAttempt {
                     Ok(reply) => tokio::select! {
                         biased;
                         reply = reply => reply,
-                        Some(()) = self.until_frozen_while_sending() => Err(FROZEN.into()),
+                        Some(()) = self.until_stream_is_frozen() => Err(FROZEN.into()),
                     },
                     Err(error) => Err(error),
                 }
@@ -236,12 +236,12 @@ impl RunningAttempt {
         })
     }
 
-    /// Completes if the member freezes while the request is an open stream. A request that is complete waits for its
+    /// Completes if the member freezes while the call is known to be a stream. A unary call waits for its
     /// deadline: a server with one thread looks frozen while it computes the answer.
-    async fn until_frozen_while_sending(&self) -> Option<()> {
-        let is_sending = || self.progress.phase() < AttemptPhase::Headers;
-        is_sending().then(|| self.link.until_frozen())??.await;
-        is_sending().then_some(())
+    async fn until_stream_is_frozen(&self) -> Option<()> {
+        let is_stream = || self.call.method.streams_replies || self.progress.phase() < AttemptPhase::Headers;
+        is_stream().then(|| self.link.until_frozen())??.await;
+        is_stream().then_some(())
     }
 
     /// Sends the request over a channel of the user.

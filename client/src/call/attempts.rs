@@ -187,6 +187,13 @@ impl RunningAttempts {
         if let Outcome::Cut { is_node } = &mut seen {
             *is_node = begun.attempt.link.is_node();
         }
+        // A `retryPolicy` goes by the code, which is not UNAVAILABLE for a reply that is not gRPC, for example.
+        if self.call.rules.retry.is_some()
+            && seen == (Outcome::Lost { never_sent: false })
+            && outcome.code() != Code::Unavailable
+        {
+            seen = Outcome::Refused { code: outcome.code(), pushback: None, unbegun: false };
+        }
         if !self.call.template.payload.can_be_resent() {
             seen = seen.without_resend();
             self.race.commit();

@@ -64,6 +64,8 @@ pub(crate) struct Method {
     /// `/package.Service/Method`.
     pub(crate) path: Arc<str>,
     pub(crate) plan: Plan,
+    /// The descriptors say that its replies are a stream.
+    pub(crate) streams_replies: bool,
     pub(crate) timings: Timings,
 }
 
@@ -92,8 +94,10 @@ impl Shared {
         }
         let KnownMethods { called: methods, declared } =
             &mut *self.methods.write().unwrap_or_else(PoisonError::into_inner);
-        let method =
-            |path: &str, timings| Arc::new(Method { path: path.into(), plan: declared.plan(path), timings });
+        let method = |path: &str, timings| {
+            let streams_replies = declared.shapes.get(path).is_some_and(|shape| shape.server_streaming);
+            Arc::new(Method { path: path.into(), plan: declared.plan(path), streams_replies, timings })
+        };
         let fresh = || Arc::new(Mutex::new(Window::new(Instant::now())));
         if methods.len() < MAX_METHODS {
             return methods.entry(path.into()).or_insert_with(|| method(path, fresh())).clone();

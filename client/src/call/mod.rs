@@ -53,7 +53,7 @@ pub(crate) fn call(
     async move {
         shared.stats.calls.fetch_add(1, Relaxed);
         // 1. What is known about the method: whether it may be repeated, its policy and its latencies.
-        let Method { path, plan, timings } = &*method;
+        let Method { path, plan, timings, .. } = &*method;
         let settings = &shared.settings;
         let deadline = context.limit(started).map(|_| context.deadline);
         let allowed = context.remaining(started);

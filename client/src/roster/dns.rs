@@ -13,7 +13,7 @@ use super::Roster;
 
 /// Time between two look-ups. The system's resolver does not tell how long a record is valid.
 const INTERVAL: Duration = Duration::from_secs(5);
-/// The same while a look-up fails, and after a member has failed.
+/// The same while a look-up or a member fails.
 const SHORT_INTERVAL: Duration = Duration::from_secs(1);
 /// Longer than the resolver waits before it asks its second server.
 const TIMEOUT: Duration = Duration::from_secs(12);
@@ -50,7 +50,7 @@ async fn repeat(roster: &Arc<Roster>, changed: &Notify) {
         roster.change(|list| std::mem::take(&mut list.waits_for_names));
         let pause = async {
             sleep(SHORT_INTERVAL).await;
-            if failing.is_empty() {
+            if failing.is_empty() && roster.list().are_all_well() {
                 _ = timeout(INTERVAL - SHORT_INTERVAL, suspicions.changed()).await;
             }
         };

@@ -4,7 +4,7 @@
 
 use std::{
     error::Error as _,
-    sync::{Arc, Weak},
+    sync::{Arc, Weak, atomic::Ordering::Relaxed},
     time::Duration,
 };
 
@@ -45,7 +45,7 @@ pub(super) async fn follow(roster: Arc<Roster>, link: Weak<Subchannel>) {
         // Silence is no sign of recovery.
         let health = if found == Health::Silent && before != Health::Serving { before } else { found };
         let member = &link.peer.name;
-        roster.change(|list| list.checked(member, health));
+        roster.change(|list| !link.has_left.load(Relaxed) && list.checked(member, health));
         match (std::mem::replace(&mut before, health) == Health::Serving, health == Health::Serving) {
             (true, false) => tracing::warn!(member, why, "the member is not well"),
             (false, true) => tracing::info!(member, "the member is well again"),

@@ -91,6 +91,10 @@ impl List {
         before.unwrap_or(Health::Serving) != health
     }
 
+    pub(crate) fn are_all_well(&self) -> bool {
+        self.unwell.is_empty()
+    }
+
     pub(crate) fn source(&self) -> Source {
         let seen = !self.waits_for_names && (self.directory.is_none() || self.listed.is_some());
         let otherwise = || match self.given[..] {
@@ -117,23 +121,28 @@ impl List {
         for mut member in self.given.iter().filter(|_| is_used).flat_map(|given| self.expand(given)) {
             let names_services = !member.offers.is_empty();
             member.offers.retain(|offer| !offered.contains(&*offer.service));
+            if names_services && member.offers.is_empty() {
+                continue;
+            }
+            if let Some(known) = places.get(&member.name).map(|place| &mut members[*place]) {
+                let is_alike = known.takes_any_service() == member.takes_any_service();
+                if is_alike && known.uri == member.uri && !known.is_listed {
+                    known.offers.extend(member.offers);
+                    continue;
+                }
+                if known.is_listed || is_alike && !names_services {
+                    continue;
+                }
+                // Behind one address, such as that of an ingress, each host name is another server.
+                member.name = format!("{} ({})", member.name, member.uri);
+            }
             match self.unwell.get(&member.name) {
                 Some(Health::Silent) => member.suspected = true,
                 Some(_) => member.ready = false,
                 None => {}
             }
-            match places.get(&member.name).map(|place| &mut members[*place]) {
-                _ if names_services && member.offers.is_empty() => {}
-                // Two names have the same address.
-                Some(known) if !known.is_listed && !known.offers.is_empty() && names_services => {
-                    known.offers.extend(member.offers)
-                }
-                Some(_) => {}
-                None => {
-                    places.insert(member.name.clone(), members.len());
-                    members.push(member);
-                }
-            }
+            places.insert(member.name.clone(), members.len());
+            members.push(member);
         }
         self.unwell.retain(|name, _| places.contains_key(name));
         Some(members)
@@ -200,6 +209,15 @@ mod tests {
         assert_eq!(shown(&mut list), ["node u A", "any u", "ab u B"]);
         list.listed = Some(Vec::new());
         assert_eq!(shown(&mut list), ["any u", "ab u A B", "a u A"]);
+    }
+
+    #[test]
+    fn two_names_with_one_address_keep_their_hosts() {
+        let given =
+            vec![Member::new("a", "dns:///a:1").offering("A"), Member::new("b", "dns:///b:1").offering("B")];
+        let mut list = List { given, ..List::default() };
+        ["a:1", "b:1"].into_iter().for_each(|name| _ = list.found(name.into(), records(&[1])));
+        assert_eq!(shown(&mut list), ["10.0.0.1:1 http://a:1 A", "10.0.0.1:1 (http://b:1) http://b:1 B"]);
     }
 
     #[test]

@@ -58,3 +58,13 @@ async fn a_member_is_ready_while_its_health_service_says_so_or_it_answers_withou
     reporter.set_service_status("", ServingStatus::Serving).await;
     within(channel.members().wait_for(are_ready([true, true, false]))).await.unwrap();
 }
+
+#[tokio::test]
+async fn a_member_that_leaves_and_returns_keeps_the_channel_of_the_user() {
+    let service = tower::service_fn(async |_| Ok::<_, tonic::Status>(whole(&fleet("own"))));
+    let member = Member::new("a", "dns:///only-a-label");
+    let channel = builder([]).member_over(member.clone(), service).build().unwrap();
+    channel.set_members([]).unwrap();
+    channel.set_members([member]).unwrap();
+    assert_eq!(get_fleet(&channel).await.unwrap().into_inner(), fleet("own"));
+}

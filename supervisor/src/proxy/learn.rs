@@ -46,7 +46,7 @@ pub(super) struct Known {
     pub(super) services: BTreeMap<String, Seen>,
     /// Some member gets the calls to all other services.
     pub(super) takes_any_service: bool,
-    /// None of those members has been asked for its services yet.
+    /// None of those members has listed its services, and some have not been asked yet.
     is_unlisted: bool,
     /// The proxy's own reflection services.
     pub(super) reflection: HashMap<String, BoxedService>,
@@ -197,6 +197,7 @@ impl Learner {
         // If it has changed meanwhile, it is being asked again.
         let Some(node) = nodes.get_mut(&asked.name).filter(|node| node.member == *asked) else { return };
         (node.due, node.pause) = (Some(Instant::now() + node.pause), LONGEST_PAUSE.min(node.pause * 2));
+        let is_answered = answer.is_ok();
         match answer {
             Ok(descriptors) if descriptors == node.descriptors => {}
             Ok(descriptors) => {
@@ -214,7 +215,9 @@ impl Learner {
         self.publish(nodes);
         self.known.send_modify(|known| {
             let services = Vec::from_iter(nodes.get(&asked.name).into_iter().flat_map(Node::services));
-            if asked.takes_any_service() && std::mem::take(&mut known.is_unlisted) && services.is_empty() {
+            let is_untried = |it: &Node| it.member.takes_any_service() && it.member.ready && it.pause == FIRST_PAUSE;
+            known.is_unlisted &= nodes.values().any(is_untried) || is_answered;
+            if is_answered && asked.takes_any_service() && std::mem::take(&mut known.is_unlisted) && services.is_empty() {
                 tracing::info!("{} lists no services by reflection; only methods that the proxy's file declares `idempotent` are repeated", asked.name);
             }
             for (service, _) in services {

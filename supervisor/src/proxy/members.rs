@@ -29,6 +29,10 @@ impl Given {
         }
         let members = parse(&file.members, is_set || has_certificate)?;
         let is_needed = !has_certificate && members.iter().any(|it| it.uri.starts_with("https://"));
+        if is_needed && !is_set && members.iter().any(|it| it.uri.starts_with("dns:")) {
+            let what = "beside a member with https://, those with dns:/// get TLS, too; pass --member-tls, or run two proxies";
+            return Err(what.to_owned());
+        }
         let tls = (is_set || is_needed).then(|| {
             let tls = with(MemberTls::default(), member_ca.as_ref(), MemberTls::authority);
             let tls = with(tls, certificate, |tls, (chain, key)| tls.certificate(chain, key));

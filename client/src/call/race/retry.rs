@@ -20,22 +20,17 @@ impl<M: Clone> Race<M> {
         self.running.clear();
         self.ended.push((attempt, outcome));
         self.transient_failures.push(attempt);
-        let (code, pushback, is_unbegun, last) = match outcome {
+        let (code, pushback) = match outcome {
             Outcome::Good { .. } => return Decision::Deliver(attempt),
             Outcome::Unfit => return Decision::GiveUp,
-            Outcome::Refused { code, pushback, unbegun } => {
-                (code, pushback, unbegun && code == Code::Unavailable, Decision::Deliver(attempt))
-            }
-            Outcome::Lost { never_sent: is_unbegun } | Outcome::Broken { unprocessed: is_unbegun } => {
-                (Code::Unavailable, None, is_unbegun, Decision::GiveUp)
-            }
-            Outcome::Cut { .. } => (Code::Unavailable, None, false, Decision::GiveUp),
+            Outcome::Refused { code, pushback, .. } => (code, pushback),
+            Outcome::Lost { .. } | Outcome::Broken { .. } | Outcome::Cut { .. } => (Code::Unavailable, None),
         };
         if self.no_more_copies || self.is_fatal() || pushback == Some(Pushback::Stop) {
-            return last;
+            return self.last_word();
         }
         // Transparent retries are made at once, and do not count.
-        if is_unbegun && self.free() > 0 {
+        if is_unbegun(outcome) && code == Code::Unavailable && self.free() > 0 {
             self.add_running(1);
             return Decision::Start(1);
         }
@@ -54,9 +49,27 @@ impl<M: Clone> Race<M> {
             || !retry.codes.contains(code)
             || self.counted >= retry.max_attempts as usize
         {
-            return last;
+            return self.last_word();
         }
         (self.between_rounds, self.next, self.rounds) = (true, next, rounds);
         Decision::Wait
     }
+
+    /// Ends the race like its last attempt that may have begun. A later refusal would tell the caller that none has.
+    fn last_word(&self) -> Decision {
+        match self.ended.iter().rfind(|(_, outcome)| !is_unbegun(*outcome)).or(self.ended.last()) {
+            Some((attempt, Outcome::Refused { .. })) => Decision::Deliver(*attempt),
+            _ => Decision::GiveUp,
+        }
+    }
+}
+
+/// Whether the member has certainly not begun the work.
+fn is_unbegun(outcome: Outcome) -> bool {
+    matches!(
+        outcome,
+        Outcome::Refused { unbegun: true, .. }
+            | Outcome::Lost { never_sent: true }
+            | Outcome::Broken { unprocessed: true }
+    )
 }

@@ -114,3 +114,31 @@ async fn the_headers_of_a_reply_commit_a_call_that_is_not_idempotent() {
     within(operator(&channel).get_error(GetErrorRequest::default())).await.unwrap_err();
     assert_eq!(asked.load(SeqCst), 4);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_reply_that_is_not_grpc_is_retried_only_if_its_code_is_listed() {
+    for (status, attempts) in [(503, 4), (500, 1)] {
+        let service = tower::service_fn(move |_| async move {
+            Ok::<_, Never>(http::Response::builder().status(status).body(tonic::body::Body::empty()).unwrap())
+        });
+        let channel =
+            config("").builder.member_over(Member::new("a", "http://a:1"), service).build().unwrap();
+        restart(&channel, String::new()).await;
+        assert_eq!(channel.stats().attempts, attempts, "{status}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_later_refusal_does_not_hide_an_attempt_that_has_begun() {
+    let asked = Arc::new(AtomicUsize::new(0));
+    let service = tower::service_fn(move |_| {
+        let mut reply = tonic::Status::aborted("begun").into_http::<tonic::body::Body>();
+        if asked.fetch_add(1, SeqCst) > 0 {
+            reply = tonic::Status::unavailable("draining").into_http();
+            reply.headers_mut().insert("wardkeep-refused", "1".parse().unwrap());
+        }
+        async { Ok::<_, Never>(reply) }
+    });
+    let channel = config("").builder.member_over(Member::new("a", "http://a:1"), service).build().unwrap();
+    assert_eq!(restart(&channel, String::new()).await, Code::Aborted);
+}

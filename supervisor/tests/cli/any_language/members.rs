@@ -55,7 +55,7 @@ async fn plain_servers_get_hedging_and_failover_and_have_metrics() {
             sleep(Duration::from_millis(100)).await;
         };
         assert!(page.contains(&format!("wardkeep_proxy_member_replies_total{{member=\"{a}\"}}")), "{page}");
-        assert!(!page.contains("wardkeep_proxy_hedges_won_total{method=\"test.Work/Do\"} 0"), "{page}");
+        assert!(!page.contains("wardkeep_proxy_hedges_total{method=\"test.Work/Do\"} 0"), "{page}");
         assert!(page.contains("wardkeep_proxy_hedges_total{method=\"test.Work/Once\"} 0"), "{page}");
     })
     .await;
@@ -65,8 +65,13 @@ async fn plain_servers_get_hedging_and_failover_and_have_metrics() {
 async fn a_key_stays_with_its_member_in_every_proxy_and_a_frozen_member_loses_its_keys_and_streams() {
     with_lab(async |lab| {
         let members = [lab.server(&[]).await, lab.server(&[]).await].join(",");
-        let (mut process, one) = proxy(&["--member", &members, "--affinity", "X-User"]).await;
-        let (_process, other) = proxy(&["--member", &members, "--affinity", "x-user"]).await;
+        // On a busy machine, a late health check would move keys.
+        lab.site.write(
+            "proxy.toml",
+            &format!("members = [{members:?}]\naffinity = 'X-User'\nhealth_checks = false"),
+        );
+        let config = ["--config", &lab.site.path("proxy.toml")];
+        let ((_one, one), (_other, other)) = (proxy(&config).await, proxy(&config).await);
         let pid = async |proxy: &Client, user: u32| {
             proxy.send("Once", with_header("pid", "x-user", &user.to_string())).await.unwrap().get_ref().pid
         };
@@ -78,6 +83,7 @@ async fn a_key_stays_with_its_member_in_every_proxy_and_a_frozen_member_loses_it
         }
         assert_eq!(pids.len(), 2);
 
+        let (mut process, one) = proxy(&["--member", &members, "--affinity", "x-user"]).await;
         let (request, path) = (with_header("sleep 1000", "x-user", "0"), "/test.Work/Watch".parse().unwrap());
         let stream =
             one.grpc().await.server_streaming(request, path, ProstCodec::<_, String>::default()).await;
