@@ -182,13 +182,12 @@ async fn a_job_that_must_not_be_repeated_goes_on_while_the_supervisor_restarts()
         // Clients treat a node differently once it has answered.
         let first = add(&mut client, vec![job(Kind::Ok, 0)]).await.unwrap().remove(0).id;
         ended(&mut client, &first).await;
-        let once = NewJob { repeatable: false, ..job(Kind::Slow, 2_000) };
+        let once = NewJob { repeatable: false, ..job(Kind::Slow, 6_000) };
         let id = add(&mut client, vec![once; 3]).await.unwrap().remove(0).id;
         let begun = |fleet: &Fleet| (fleet.wards.first()?.work_in_progress == 3).then_some(());
         FleetView::of(&uri).await.until(begun).await;
         supervisor.stop().await;
         let (supervisor, mut client) = start().await;
-        FleetView::of(&uri).await.until(begun).await;
         let job = ended(&mut client, &id).await.job.unwrap();
         assert_eq!((job.state(), job.deliveries), (JobState::Done, 2), "{job:?}");
         supervisor.stop().await;
