@@ -87,11 +87,14 @@ class Cluster:
 
     def upgrade_supervisor(self, load: Load) -> None:
         before = self.runs()
+        # A supervisor of da87370 can stop before it sends a job that it has just taken. Those that run go on.
+        self.lab.run("job pause once")
         self.lab.stop("supervisor")
         load.await_progress(jobs=False)
         self.lab.supervise("--config supervisor.toml --data-dir data", binary=self.installed)
         self.expect_upgraded("supervisor")
         self.lab.await_wards({f"{node}/worker": "running" for node in self.nodes})
+        self.lab.run("job resume once")
         load.await_progress()
         self.expect_same(before, "the supervisor")
 
