@@ -145,15 +145,13 @@ async fn calls_move_away_from_a_suspected_node_and_new_ones_avoid_it() {
             reply.winner().unwrap().clone()
         };
         let seen = async |channel: &Replicated, fits: fn(&Member) -> bool| {
-            let mut members = channel.members();
-            members
-                .wait_for(|now| now.len() == 2 && now.iter().all(|m| m.name != "frozen" || fits(m)))
-                .await
-                .unwrap();
+            // On a busy machine, a late report makes either node suspected for a moment.
+            let fits = |m: &Member| if m.name == "frozen" { fits(m) } else { m.ready && !m.suspected };
+            channel.members().wait_for(|now| now.len() == 2 && now.iter().all(fits)).await.unwrap();
         };
         let known = client();
-        seen(&known, |frozen| frozen.ready && !frozen.suspected).await;
         rhythm_is_known(&sup, "frozen").await;
+        seen(&known, |frozen| frozen.ready && !frozen.suspected).await;
         frozen.signal(Signal::SIGSTOP);
         // The calls are spread over the nodes, two on each.
         let waiting = join_all((0..4).map(|_| check(&known))).await;

@@ -4,7 +4,9 @@ use std::{
     fs,
     io::Write as _,
     os::{fd::OwnedFd, unix::net::UnixStream},
+    path::Path,
     process::{ExitStatus, Stdio},
+    time::{Duration, Instant},
 };
 
 use nix::{
@@ -130,14 +132,28 @@ impl FullStream {
     }
 }
 
-/// Sends a signal to a process.
+/// Sends a signal to a process. After `SIGSTOP`, waits until the process has stopped: one thread takes the signal, and the
+/// others run on until that one gets a core.
 pub fn signal(pid: u32, signal: Signal) {
     kill(Pid::from_raw(pid.cast_signed()), signal).unwrap();
+    let is_running = || {
+        let mut threads = fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
+        threads.any(|thread| state(&thread.path()).is_some_and(|state| matches!(state, 'R' | 'S' | 'D')))
+    };
+    let sent = Instant::now();
+    while signal == Signal::SIGSTOP && is_running() {
+        assert!(sent.elapsed() < Duration::from_secs(30), "process {pid} does not stop");
+        std::thread::sleep(Duration::from_millis(1));
+    }
 }
 
 /// Whether a process runs. A zombie does not.
 pub fn lives(pid: u32) -> bool {
+    state(format!("/proc/{pid}").as_ref()).is_some_and(|state| state != 'Z')
+}
+
+/// The state of the process or thread with this folder in `/proc`.
+fn state(folder: &Path) -> Option<char> {
     // The name before the state is in parentheses, and may contain any character.
-    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
-    stat.rsplit_once(") ").is_some_and(|(_, rest)| !rest.starts_with('Z'))
+    fs::read_to_string(folder.join("stat")).ok()?.rsplit_once(") ")?.1.chars().next()
 }
