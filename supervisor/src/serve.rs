@@ -93,9 +93,17 @@ async fn run_with_reload<T>(daemon: impl Future<Output = T>, reload: impl AsyncF
     if io::stdin().is_terminal() {
         return daemon.await;
     }
+    // One listener for all of them, so that none is lost during a reload.
+    let mut hangup = match tokio::signal::unix::signal(SignalKind::hangup()) {
+        Ok(hangup) => hangup,
+        Err(error) => {
+            tracing::warn!(%error, "cannot install a handler for SIGHUP");
+            return daemon.await;
+        }
+    };
     let hangups = async {
         loop {
-            signalled([SignalKind::hangup()]).await;
+            hangup.recv().await;
             tracing::info!("SIGHUP: reading the configuration again");
             reload().await;
         }
