@@ -199,7 +199,7 @@ impl Process {
         };
         self.worker.state().unhealthy.get_or_insert((Fault::Closed, Instant::now()));
         // Its calls are about to notice, and to record which requests it has lost.
-        for _ in 0..10 {
+        for _ in 0..25 {
             if !self.worker.state().calls.is_empty() {
                 sleep(POLL_INTERVAL).await;
             }

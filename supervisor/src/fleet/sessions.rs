@@ -468,8 +468,9 @@ impl Fleet {
     fn end_session(&mut self, name: &str) -> Option<Session> {
         let record = self.nodes.get_mut(name)?;
         let session = record.session.take()?;
-        (record.lost_at, record.away_since) = (Some(Instant::now()), Some(Utc::now()));
+        // First, so that the next supervisor does not show a later time than this one.
         self.outbox.away(name, false);
+        (record.lost_at, record.away_since) = (Some(Instant::now()), Some(Utc::now()));
         self.sessions.remove(&session.id);
         self.snapshots.state_changed = true;
         Some(session)
