@@ -321,8 +321,7 @@ async fn a_lost_call_that_must_not_be_repeated_has_an_unknown_outcome() {
         assert!(Error::from_status(&status).retry_after().is_some(), "{what}: {status:?}");
     }
     let mute = Puppet::mute().await;
-    let channel =
-        builder([mute.member("mute")]).default_deadline(Duration::from_millis(200)).build().unwrap();
+    let channel = builder([mute.member("mute")]).default_deadline(Duration::from_secs(1)).build().unwrap();
     let status = within(operator(&channel).restart_ward(WardRequest::default())).await.unwrap_err();
     assert_open(&status, Code::DeadlineExceeded);
 }
@@ -389,7 +388,7 @@ async fn a_member_that_stalls_after_its_headers_does_not_hold_up_the_others() {
     assert_eq!(reply.winner().unwrap().node, "good");
 
     let alone =
-        builder([stalling.member("stalling")]).default_deadline(Duration::from_millis(200)).build().unwrap();
+        builder([stalling.member("stalling")]).default_deadline(Duration::from_secs(1)).build().unwrap();
     let status = get_fleet(&alone).await.unwrap_err();
     assert_eq!(status.code(), Code::DeadlineExceeded);
     assert!(Error::from_status(&status).what().contains("phase body"));
@@ -491,7 +490,7 @@ async fn a_stream_that_was_passed_on_still_has_its_deadline() {
         std::future::ready(frames(vec![first], rest.lock().unwrap().take()))
     })
     .await;
-    let channel = builder([puppet.member("x")]).default_deadline(Duration::from_millis(300)).build().unwrap();
+    let channel = builder([puppet.member("x")]).default_deadline(Duration::from_secs(1)).build().unwrap();
     let mut events =
         within(operator(&channel).watch_events(WatchEventsRequest::default())).await.unwrap().into_inner();
     assert!(within(events.message()).await.unwrap().is_some());

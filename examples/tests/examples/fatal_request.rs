@@ -9,7 +9,7 @@ use wardkeep_examples::pb::{
 };
 use wardkeep_proto::{
     Error,
-    v1::{EventKind, Fleet, WardRequest, operator_client::OperatorClient},
+    v1::{ConfigRequest, EventKind, Fleet, WardRequest, operator_client::OperatorClient},
 };
 
 use crate::support::{FleetView, Running, launching, pids, within_time};
@@ -20,6 +20,16 @@ const NODES: usize = 5;
 async fn make(client: &Replicated, kind: Kind, millis: u32) -> Result<TroubleReply, Status> {
     let request = TroubleRequest { kind: kind.into(), millis, ..Default::default() };
     TroubleClient::new(client.clone()).make(request).await.map(tonic::Response::into_inner)
+}
+
+/// Waits until all nodes have the supervisor's rules: a node answers a command after it has read what came before.
+async fn rules_have_arrived(view: &FleetView) {
+    for number in 0..NODES {
+        let request =
+            ConfigRequest { node: format!("trouble-{number}"), dry_run: true, ..Default::default() };
+        // Any answer will do.
+        let _ = view.operator.clone().apply_config(request).await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -50,6 +60,7 @@ async fn a_request_that_kills_nodes_is_refused_everywhere_until_an_operator_allo
         let died = before.iter().filter(|pid| !after.contains(pid)).count();
         assert!((2..=3).contains(&died), "{died} nodes died");
 
+        rules_have_arrived(&view).await;
         for n in 0..20 {
             let refused = make(&client, Kind::Abort, 0).await.unwrap_err();
             assert_eq!(refused.code(), Code::FailedPrecondition, "{refused:?}");
@@ -69,6 +80,7 @@ async fn a_request_that_kills_nodes_is_refused_everywhere_until_an_operator_allo
         operator.unblock_ward(WardRequest { node, ward, ..Default::default() }).await.unwrap();
         view.until(|fleet| fleet.wards.iter().all(|ward| ward.blocked_requests.is_empty()).then_some(()))
             .await;
+        rules_have_arrived(&view).await;
         let failed = make(&client, Kind::Abort, 0).await.unwrap_err();
         assert_eq!(failed.code(), Code::Unavailable, "nodes get the request again: {failed:?}");
         supervisor.stop().await;

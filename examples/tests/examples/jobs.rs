@@ -173,6 +173,7 @@ async fn a_job_that_must_not_be_repeated_goes_on_while_the_supervisor_restarts()
         let (dir, address) = (tempfile::tempdir().unwrap(), wardkeep_kit::free_address());
         let uri = format!("http://{address}");
         let start = async || {
+            wardkeep_kit::until_free(&address).await;
             let supervisor = Supervisor::builder().data_dir(dir.path()).bind(&address).await.unwrap();
             let running = Running::new(|stop| supervisor.run_until(stop.cancelled_owned()));
             (running, JobsClient::new(Endpoint::from_shared(uri.clone()).unwrap().connect_lazy()))
@@ -197,7 +198,8 @@ async fn a_job_that_must_not_be_repeated_goes_on_while_the_supervisor_restarts()
 
 /// Starts a supervisor that launches nothing, two nodes, and a job that takes this long. Waits until it runs.
 async fn one_job_on_two_nodes(dir: &TempDir, millis: u32) -> (Running, [Trouble; 2], Client, Job, FleetView) {
-    let supervisor = Supervisor::builder().data_dir(dir.path()).bind("127.0.0.1:0").await.unwrap();
+    let address = wardkeep_kit::free_address();
+    let supervisor = Supervisor::builder().data_dir(dir.path()).bind(&address).await.unwrap();
     let uri = format!("http://{}", supervisor.local_addr());
     let running = Running::new(|stop| supervisor.run_until(stop.cancelled_owned()));
     let node = async |name| Trouble::start(&["--supervisor", &uri, "--name", name], "warn").await;
@@ -244,6 +246,7 @@ async fn a_node_that_drains_is_asked_for_the_reply_of_its_job() {
         }
         supervisor.stop().await;
         let address = view.uri.trim_start_matches("http://");
+        wardkeep_kit::until_free(address).await;
         let supervisor = Supervisor::builder().data_dir(dir.path()).bind(address).await.unwrap();
         let supervisor = Running::new(|stop| supervisor.run_until(stop.cancelled_owned()));
         let request = GetJobRequest { id: job.id.clone(), wait: false };

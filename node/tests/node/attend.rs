@@ -98,8 +98,10 @@ async fn a_supervisor_that_answers_late_still_learns_the_limits_of_a_ward() {
     let ward = trouble(&Insides::default()).concurrency(7);
     with(start(attending(&supervisor.uri, ward)), async |node| {
         let (mut session, hello) = supervisor.session().await;
+        // After any message, the node waits for the welcome without a limit.
+        session.send(None).await;
         node.running("trouble", 1).await;
-        // Time enough to measure the calls once, if the node does not wait for the welcome. It waits for 3 s.
+        // Time enough to measure the calls once, if the node does not wait for the welcome.
         let measured = node.until(|now| now.wards[0].calls.is_some());
         let _ = tokio::time::timeout(Duration::from_millis(2_200), measured).await;
         session.welcome(7, LONG).await;

@@ -233,7 +233,7 @@ async fn an_unfinished_line_is_available_after_a_moment_and_no_character_is_spli
     let dir = tempfile::tempdir().unwrap();
     let wait = "until test -e $D/go; do sleep 0.01; done";
     let script = format!(
-        "head -c 4095 /dev/zero | tr '\\0' x; printf '\\303\\251 long\\n'; printf 'go on? caf\\303'; {wait}; \
+        "printf '%s\\303\\251 long\\n' $(head -c 4095 /dev/zero | tr '\\0' x); printf 'go on? caf\\303'; {wait}; \
          printf '\\251\\n'; printf 'x?'; until test -e $D/again; do sleep 0.01; done; echo; echo end; exec sleep 1000"
     );
     let ward = Ward::process("w", sh(&script).env("D", dir.path()));

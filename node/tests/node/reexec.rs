@@ -76,8 +76,12 @@ async fn a_node_goes_on_and_refuses_to_restart_if_its_program_could_not_run_agai
     within(async {
         let dir = tempfile::tempdir().unwrap();
         let (program, spare) = (dir.path().join("node"), dir.path().join("spare"));
-        std::fs::copy(example("reexec_node"), &spare).unwrap();
-        std::fs::copy(&spare, &program).unwrap();
+        // Not in this process: a child of another test could inherit the open file, which then cannot be run.
+        for copy in [&spare, &program] {
+            assert!(
+                Command::new("cp").arg(example("reexec_node")).arg(copy).status().await.unwrap().success()
+            );
+        }
         let mut supervisor = FakeSupervisor::start().await;
         let mut process = node(&program, &supervisor);
         let (mut session, hello) = supervisor.session().await;

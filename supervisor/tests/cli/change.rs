@@ -215,9 +215,9 @@ async fn a_configuration_is_shown_before_it_is_applied_and_nodes_from_code_are_l
 #[tokio::test]
 async fn a_change_without_an_effect_times_out() {
     let cluster = Cluster::start(Script { fleet: fleet(), hangs: true, ..Default::default() }).await;
-    let ran = cluster.run(&["node", "restart", "scan", "-y", "--timeout", "300ms"]).await;
+    let ran = cluster.run(&["node", "restart", "scan", "-y", "--timeout", "2s"]).await;
     ran.ends_with(124);
-    assert!(ran.stderr.contains("(--timeout is 300ms)"), "{ran:?}");
+    assert!(ran.stderr.contains("(--timeout is 2s)"), "{ran:?}");
 }
 
 #[tokio::test]

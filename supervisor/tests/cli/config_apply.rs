@@ -87,6 +87,7 @@ async fn only_wards_whose_program_has_changed_restart() {
         assert_eq!(code, 0, "{error}");
         assert!(out.starts_with("n: 9 changes applied, 2 wards restarted, "), "{out}");
         site.all_run(&["same", "policy", "env", "program", "new"]).await;
+        until(|| ["env", "program"].iter().all(|name| site.lines(name).len() >= 2)).await;
         let starts =
             ["same", "policy", "env", "old", "older", "program", "new"].map(|name| site.lines(name).len());
         assert_eq!(starts, [1, 1, 2, 1, 1, 2, 1]);

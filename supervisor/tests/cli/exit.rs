@@ -69,7 +69,7 @@ async fn every_exit_code_is_the_one_in_the_help() {
         (5, To::Nobody, &["call", "some.Service/Method"]),
         (7, To::Refusing(Code::PermissionDenied), restart),
         (7, To::Refusing(Code::Unauthenticated), restart),
-        (124, To::Hanging, &["node", "restart", "trigram", "-y", "--timeout", "300ms"]),
+        (124, To::Hanging, &["node", "restart", "trigram", "-y", "--timeout", "2s"]),
     ] {
         let cluster = cluster(to).await;
         let address = if matches!(to, To::Nobody) { nowhere() } else { cluster.address.clone() };

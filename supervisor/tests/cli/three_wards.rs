@@ -32,23 +32,27 @@ async fn story() {
             let grows = ward(fleet, "app-1", "cache")?.memory_growth.is_some();
             let stalled = ward(fleet, "app-1", "worker")
                 .is_some_and(|w| w.state() == WardState::Running && w.restarts > 0);
-            (grows && stalled).then(|| fleet.clone())
+            let rests = ward(fleet, "app-1", "api")?.state() == WardState::Quarantined;
+            (grows && stalled && rests).then(|| fleet.clone())
         })
         .await;
-    assert_eq!(ward(&fleet, "app-1", "api").unwrap().state(), WardState::Quarantined);
     assert_eq!(ward(&fleet, "app-1", "cache").unwrap().incarnation, 1);
     assert!(fleet.groups.is_empty(), "{:?}", fleet.groups);
 
-    let (code, text, _) = run(&uri, &["status"]).await;
-    assert_eq!(code, 1);
     let expected = [
         "app-1/api gave up after 5 restarts in 30s",
         "DATABASE_URL",
         "the memory of app-1/cache grows steadily",
         "app-1/worker runs, but stalled",
     ];
-    for text_part in expected {
-        assert!(text.contains(text_part), "{text_part:?} is not in\n{text}");
+    // `api` is tried again, and `worker` stalls again. Meanwhile `status` says something else of them.
+    loop {
+        let (code, text, _) = run(&uri, &["status"]).await;
+        if expected.iter().all(|part| text.contains(part)) {
+            assert_eq!(code, 1, "{text}");
+            return;
+        }
+        eprintln!("{text}");
     }
 }
 

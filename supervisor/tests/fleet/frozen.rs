@@ -210,14 +210,18 @@ impl Directory for Stuck {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn calls_move_away_from_a_suspected_ward_and_new_ones_avoid_it() {
-    with(quick(), async |sup| {
+    // With frequent reports, a late one would make its whole node suspected for a moment.
+    let (pulse_interval, silence) = (Duration::from_secs(2), Duration::from_secs(60));
+    let config =
+        Config { pulse_interval, silence_floor: silence, silence_ceiling: silence, ..Config::default() };
+    with(quick().steward(config), async |sup| {
         let stuck = Stuck::default();
         let mut nodes = Vec::new();
         for name in ["a", "b"] {
             let service = stuck.clone();
             // The ward is suspected after half of this time. The verdict comes much later.
             let ward = Ward::service("w", move |_| DirectoryServer::new(service.clone()))
-                .stall_timeout(Duration::from_secs(8));
+                .stall_timeout(Duration::from_secs(12));
             nodes.push(LocalNode::start(attending(&sup, name).ward(ward)).await);
         }
         let client = || {

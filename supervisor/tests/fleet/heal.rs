@@ -81,7 +81,8 @@ async fn a_crash_is_noticed_before_the_next_report_and_the_ward_is_restarted() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn work_that_hangs_is_a_stall_and_the_ward_is_not_offered_until_it_was_restarted() {
     with(quick(), async |sup| {
-        let node = LocalNode::start(attending(&sup, "n").ward(hanging("h"))).await;
+        let ward = hanging("h").grace(Duration::from_secs(2));
+        let node = LocalNode::start(attending(&sup, "n").ward(ward)).await;
         sup.runs("n", "h", 1).await;
         let mut views = sup.directory("").await;
         view_until(&mut views, |view| offers(view) == [("h".to_owned(), 1, true)]).await;
@@ -98,9 +99,9 @@ async fn work_that_hangs_is_a_stall_and_the_ward_is_not_offered_until_it_was_res
         assert_eq!(verdict.group, "");
         let seen = view_until(&mut views, |view| offers(view) == [("h".to_owned(), 2, true)]).await;
         let between = &seen[..seen.len() - 1];
-        // The ward is suspected while its work is late, and not ready after the verdict.
-        let is_suspected = |view: &&v1::DirectoryView| view.members.iter().all(|m| m.offers[0].suspected);
-        let after: Vec<_> = between.iter().skip_while(is_suspected).collect();
+        // The ward is offered until the verdict. A late report of its node adds views, too.
+        let is_offered = |view: &&v1::DirectoryView| offers(view) == [("h".to_owned(), 1, true)];
+        let after: Vec<_> = between.iter().skip_while(is_offered).collect();
         assert!(!after.is_empty(), "{between:?}");
         assert!(after.into_iter().flat_map(offers).all(|(_, _, ready)| !ready), "{between:?}");
         assert!(call.await.unwrap().is_err());

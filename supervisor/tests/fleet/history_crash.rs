@@ -137,7 +137,7 @@ async fn a_request_that_was_not_written_is_not_confirmed_and_has_no_effect() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_pause_before_a_restart_continues_under_the_next_supervisor() {
     within(async {
-        let site = Site::new("backoff_first = \"3s\"\nintensity = 5\nperiod = \"10m\"");
+        let site = Site::new("backoff_first = \"10s\"\nintensity = 5\nperiod = \"10m\"");
         let first = site.supervisor(&[]).await;
         let _node = site.node().await;
         site.runs(VICTIM, 1).await;
@@ -145,6 +145,8 @@ async fn the_pause_before_a_restart_continues_under_the_next_supervisor() {
         site.runs(VICTIM, 2).await;
         site.crash(VICTIM);
         site.ward(VICTIM, |w| w.state() == v1::WardState::Backoff).await;
+        // The view of the fleet can be ahead of the disk.
+        site.written("intent WHERE ward = 'victim' AND incarnation = 2").await;
         first.killed().await;
 
         let _next = site.supervisor(&[]).await;

@@ -67,7 +67,14 @@ async fn impossible_requests_fail_at_once_and_ignored_ones_at_the_deadline() {
 
         // This node ignores its commands.
         let request = timed(of_ward("n", "w"), Duration::from_secs(2));
-        let late = error(&operator.restart_ward(request).await.unwrap_err());
+        // A tonic channel has a timer of its own, which wins if the answer is a little late.
+        let tcp = tokio::net::TcpStream::connect(sup.uri.trim_start_matches("http://")).await.unwrap();
+        let http2 = hyper::client::conn::http2::Builder::new(hyper_util::rt::TokioExecutor::new());
+        let (mut send, connection) = http2.handshake(hyper_util::rt::TokioIo::new(tcp)).await.unwrap();
+        let _connection = tokio::task::JoinSet::from_iter([connection]);
+        let plain = tower::service_fn(move |call: http::Request<tonic::body::Body>| send.send_request(call));
+        let mut patient = v1::operator_client::OperatorClient::with_origin(plain, sup.uri.parse().unwrap());
+        let late = error(&patient.restart_ward(request).await.unwrap_err());
         assert_eq!((late.reason(), late.code()), ("NOT_SEEN", Code::DeadlineExceeded));
         assert!(late.what().starts_with("restart of n/w was requested, but has not taken effect"), "{late}");
 

@@ -66,10 +66,12 @@ async fn paused(tasks: &mut JoinSet<()>, puppet: &Puppet) -> Member {
 }
 
 fn channel(members: Vec<Member>, policy: ReplicationPolicy) -> Replicated {
+    // A quorum does not ask again if a healthy member connects late.
+    let is_quorum = matches!(policy, ReplicationPolicy::Quorum { .. });
     builder(members)
         .policy(policy)
         .connector(tower::service_fn(dial))
-        .connect_timeout(Duration::from_millis(200))
+        .connect_timeout(if is_quorum { DEADLINE } else { Duration::from_millis(200) })
         .default_deadline(DEADLINE)
         .build()
         .unwrap()

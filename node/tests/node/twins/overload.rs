@@ -116,7 +116,7 @@ async fn work_on_a_blocking_thread_counts_for_its_tenant() {
         node.running("trouble", 1).await;
         let caller = Caller::to(node).await;
         let blocking = caller.end_of("blocking", &tenant("acme"));
-        insides.started.reaches(1).await;
+        insides.started.reaches(2).await;
         // The work goes on until another call has reached its deadline.
         caller.start("forever", &[("grpc-timeout", "300m".to_owned())]).await.end().await;
         insides.gate.open();

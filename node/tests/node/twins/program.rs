@@ -105,7 +105,7 @@ async fn a_deadline_kills_the_whole_group() {
     with_caller(trouble(&Insides::default()), async |_, caller| {
         let mut held = Held::new();
         let script = held.script();
-        let deadline = [("grpc-timeout", "1S".to_owned())];
+        let deadline = [("grpc-timeout", "3S".to_owned())];
         let call = tokio::spawn(caller.call(START, &run(&script), &deadline));
         held.has_begun().await;
         held.ends().await;

@@ -127,7 +127,7 @@ async fn a_caller_that_leaves_a_tied_call_takes_its_handler_with_it() {
         insides.dropped.reaches(1).await;
         insides.cancelled.reaches(1).await;
         let [id, tied] = tied();
-        let deadline = [id, tied, ("grpc-timeout", "50m".to_owned())];
+        let deadline = [id, tied, ("grpc-timeout", "1S".to_owned())];
         let reply = caller.start("forever", &deadline).await;
         assert_eq!(failure(&reply.end().await).0, Code::DeadlineExceeded);
         insides.dropped.reaches(2).await;

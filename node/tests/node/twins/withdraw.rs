@@ -152,10 +152,13 @@ async fn the_load_is_sent_to_callers_with_a_request_id_unless_they_are_untrusted
             tied.push(("wardkeep-tied", "1".to_owned()));
             let begun = caller.start("forever", &tied).await;
             let mut load = if has_places { 0.0 } else { 0.5 };
+            let mut sent = std::time::Instant::now();
             while load < 0.45 {
+                let previous = std::mem::replace(&mut sent, std::time::Instant::now());
                 let beside = caller.start("ok", &named(Uuid::now_v7(), 1)).await.end().await;
                 load = text(&beside, "wardkeep-load").parse().unwrap();
-                assert!(load <= 0.65, "{load}");
+                // A delayed call keeps the second permit, which adds at most 0.55 in 250 ms.
+                assert!(load <= 0.65 + 2.2 * previous.elapsed().as_secs_f64(), "{load}");
             }
             drop(begun);
             node.stop().await;

@@ -17,12 +17,14 @@ const KEYS: &str = "serve = true\ncopies = 4";
 const LIMIT: Duration = Duration::from_secs(900);
 
 /// Kills a copy after a random pause, and once all four are ready. Returns when.
-async fn kill_one(lab: &Lab, node: &Client) -> (u32, Instant) {
+async fn kill_one(lab: &Lab, node: &Client) -> (u32, std::ops::Range<Instant>) {
     sleep(Duration::from_millis(fastrand::u64(1_000..2_000))).await;
     lab.ready("n", 1).await;
-    let killed = (node.ask("pid").await.pid, Instant::now());
-    signal(killed.0, Signal::SIGKILL);
-    killed
+    let (pid, sent) = (node.ask("pid").await.pid, Instant::now());
+    signal(pid, Signal::SIGKILL);
+    // Its sockets are open until its last thread has ended. Only then can it be reaped.
+    wardkeep_kit::until(|| !std::path::Path::new(&format!("/proc/{pid}")).exists()).await;
+    (pid, sent..Instant::now())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -76,8 +78,9 @@ async fn only_calls_whose_outcome_is_unknown_fail_while_copies_are_killed_and_re
         let Err(status) = result else { continue };
         assert_eq!((*method, &*reason(status)), ("Once", "OUTCOME_UNKNOWN"), "{status:?}");
         // It ran in a copy that was killed, or was on its way to one. A process takes a moment to die.
-        let at_a_kill =
-            || kills.values().any(|at| *at < time.end && time.start < *at + Duration::from_millis(500));
+        let at_a_kill = || {
+            kills.values().any(|at| at.start < time.end && time.start < at.end + Duration::from_millis(500))
+        };
         assert!(ran_in.get(number).map_or_else(at_a_kill, |pid| kills.contains_key(pid)), "{status:?}");
         failed += 1;
     }
