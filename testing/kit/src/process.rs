@@ -6,7 +6,7 @@ use std::{
     os::{fd::OwnedFd, unix::net::UnixStream},
     path::Path,
     process::{ExitStatus, Stdio},
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use nix::{
@@ -140,9 +140,9 @@ pub fn signal(pid: u32, signal: Signal) {
         let mut threads = fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
         threads.any(|thread| state(&thread.path()).is_some_and(|state| matches!(state, 'R' | 'S' | 'D')))
     };
-    let sent = Instant::now();
+    let mut waits = 0..30_000;
     while signal == Signal::SIGSTOP && is_running() {
-        assert!(sent.elapsed() < Duration::from_secs(30), "process {pid} does not stop");
+        assert!(waits.next().is_some(), "process {pid} does not stop");
         std::thread::sleep(Duration::from_millis(1));
     }
 }
