@@ -3,7 +3,7 @@
 //! Each key puts the members in an order of its own, which is the same in every process. If a member joins or leaves, only
 //! the keys move that have it in first place.
 
-use crate::balance::{Candidate, Choice, Class, mix, pick};
+use crate::balance::{Candidate, Choice, Class, Look, mix, pick};
 
 /// A member is overloaded if it reports this load. An estimate would not fall again while the member gets no calls.
 const FULL: f64 = 0.9;
@@ -22,12 +22,13 @@ pub(crate) fn rank(key: u64, member: &str) -> u64 {
     mix(key ^ mix(hash(member.as_bytes())))
 }
 
-/// Keeps the candidates in their order, except for those that are unwell or overloaded. The slices have the calls in
-/// progress and the reported load of each.
-pub(crate) fn choose(candidates: &mut [Candidate<'_>], in_flight: &[usize], busy: &[Option<f64>]) -> Choice {
-    let ((least, times), all, others) = (CROWDED, in_flight.iter().sum::<usize>(), in_flight.len() - 1);
-    for ((candidate, own), busy) in candidates.iter_mut().zip(in_flight).zip(busy) {
-        let is_overloaded = *busy >= Some(FULL) || *own >= least && own * others > times * (all - own);
+/// Keeps the candidates in their order, except for those that are unwell or overloaded.
+pub(crate) fn choose(candidates: &mut [Candidate<'_>], looks: &[Look]) -> Choice {
+    let ((least, times), others) = (CROWDED, looks.len() - 1);
+    let all: usize = looks.iter().map(|look| look.in_flight).sum();
+    for (candidate, Look { in_flight: own, reported_load, .. }) in candidates.iter_mut().zip(looks) {
+        let is_overloaded =
+            *reported_load >= Some(FULL) || *own >= least && own * others > times * (all - own);
         // A member is probed by the calls of its own keys.
         candidate.class = candidate.class.max(if is_overloaded { Class::Suspected } else { Class::Good });
         candidate.cost = 1.0;
@@ -38,7 +39,7 @@ pub(crate) fn choose(candidates: &mut [Candidate<'_>], in_flight: &[usize], busy
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::balance::Labels;
+    use crate::balance::{Asking, Labels, MemberHealth};
 
     fn first(key: u32, members: u32) -> u32 {
         let key = hash(format!("user-{key}").as_bytes());
@@ -61,7 +62,10 @@ mod tests {
         let order = |class, in_flight: [usize; 3], busy| {
             let candidate = |(class, cost)| Candidate { labels: &labels, class, cost };
             let mut candidates = [(class, 9.0), (Class::Good, 5.0), (Class::Probe, 1.0)].map(candidate);
-            choose(&mut candidates, &in_flight, &[busy, None, None]).order
+            let asking = Asking { method: 0, repeatable: true, at: Default::default() };
+            let mut looks = in_flight.map(|in_flight| MemberHealth::default().look(asking, in_flight));
+            looks[0].reported_load = busy;
+            choose(&mut candidates, &looks).order
         };
         assert_eq!(order(Class::Good, [7, 0, 0], Some(0.8)), [0, 1, 2]);
         assert_eq!(order(Class::Good, [40, 20, 20], None), [0, 1, 2]);

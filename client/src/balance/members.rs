@@ -15,14 +15,11 @@ use tokio::{sync::watch, time::Instant};
 use crate::{
     Member, MemberStats,
     balance::{
-        Candidate, Choice, Class, Condition, Diversity, Labels, MemberHealth, Standing, Subchannel, Wiring,
-        affinity, choose, mix,
+        Asking, Candidate, Choice, Condition, Diversity, Labels, Standing, Subchannel, Wiring, affinity,
+        choose, costs, utilisation,
     },
     connection::AnyChannel,
 };
-
-/// The expected latency in seconds while no member has answered yet.
-const DEFAULT_LATENCY: f64 = 0.01;
 
 struct Peer {
     member: Member,
@@ -128,23 +125,16 @@ impl Members {
         Labels { hard: of(hard), preferred: of(preferred), same: of(same) }
     }
 
-    /// The members to ask for a method, in order. `repeatable`: the call can move on to another member if the
-    /// first one fails. `key` is the hash of its affinity header. Returns `None` if no member is known.
+    /// The members to ask for a method, in order. `key` is the hash of the call's affinity header. Returns `None` if no member is known.
     ///
     /// Members that are not ready are asked only if none is ready. Then the directory is probably out of
     /// date, or has lost contact with all of them. A member that really takes no calls refuses at once.
-    pub(crate) fn order(
-        &self,
-        method: &str,
-        repeatable: bool,
-        key: Option<u64>,
-        now: Instant,
-    ) -> Option<CallTargets> {
+    pub(crate) fn order(&self, method: &str, asking: Asking, key: Option<u64>) -> Option<CallTargets> {
         let view = self.view.load();
         if let [only] = &view[..]
             && (only.member.is_listed || only.member.offers.is_empty())
         {
-            let busy = only.link.health().utilisation(self.wiring.since_created(now)).unwrap_or_default();
+            let busy = only.link.health().utilisation(asking.at).unwrap_or_default();
             return Some(CallTargets { links: vec![only.link.clone()], equals: 1, utilisation: busy });
         }
         let path = method.trim_start_matches('/');
@@ -173,20 +163,15 @@ impl Members {
         if let Some(key) = key {
             peers.sort_by_cached_key(|peer| affinity::rank(key, &peer.member.name));
         }
-        let at = self.wiring.since_created(now);
-        let usual = typical_latency(peers.iter().filter_map(|peer| peer.link.health().known_mean()));
-        let asking = Asking { turn: self.turn.fetch_add(1, Relaxed), repeatable, usual, at };
-        let (mut candidates, busy): (Vec<_>, Vec<_>) =
-            peers.iter().map(|peer| candidate(peer, &asking)).unzip();
-        let Choice { order, equals } = if key.is_some() {
-            let in_flight = Vec::from_iter(peers.iter().map(|peer| peer.link.in_flight.load(Relaxed)));
-            let loads = Vec::from_iter(peers.iter().map(|peer| peer.link.health().reported_load(at)));
-            affinity::choose(&mut candidates, &in_flight, &loads)
-        } else {
-            choose(&candidates, asking.turn)
-        };
+        let look = |peer: &&Peer| peer.link.health().look(asking, peer.link.in_flight.load(Relaxed));
+        let (looks, turn) = (Vec::from_iter(peers.iter().map(look)), self.turn.fetch_add(1, Relaxed));
+        let mut candidates: Vec<_> = (peers.iter().zip(&looks).zip(costs(&looks, asking.at, turn)))
+            .map(|((peer, look), cost)| Candidate { labels: &peer.labels, class: look.class, cost })
+            .collect();
+        let Choice { order, equals } =
+            if key.is_some() { affinity::choose(&mut candidates, &looks) } else { choose(&candidates, turn) };
         let links = order.into_iter().map(|i| peers[i].link.clone()).collect();
-        Some(CallTargets { links, equals, utilisation: utilisation(busy) })
+        Some(CallTargets { links, equals, utilisation: utilisation(&looks) })
     }
 
     /// What is known about each member.
@@ -209,60 +194,6 @@ impl Members {
     }
 }
 
-/// The typical latency of members with these means, in seconds.
-pub(crate) fn typical_latency(means: impl Iterator<Item = f64>) -> f64 {
-    lower_median(means).unwrap_or(DEFAULT_LATENCY)
-}
-
-fn lower_median(values: impl Iterator<Item = f64>) -> Option<f64> {
-    let mut values: Vec<f64> = values.collect();
-    values.sort_by(f64::total_cmp);
-    values.get(values.len().saturating_sub(1) / 2).copied()
-}
-
-fn candidate<'a>(peer: &'a Peer, asking: &Asking) -> (Candidate<'a>, Option<f64>) {
-    let link = &peer.link;
-    let track = link.health();
-    let (class, cost) = rate(&track, link.in_flight.load(Relaxed), asking);
-    (Candidate { labels: &peer.labels, class, cost }, track.utilisation(asking.at))
-}
-
-/// A call that is about to be sent, as far as the order of the members depends on it.
-pub(crate) struct Asking {
-    /// Number of calls before this one.
-    pub(crate) turn: u64,
-    pub(crate) repeatable: bool,
-    /// The typical latency of the members, in seconds.
-    pub(crate) usual: f64,
-    pub(crate) at: Duration,
-}
-
-/// During its slow start a member gets only a part of its share of the calls. For all other calls its cost is
-/// multiplied by this.
-const SLOW_START_PENALTY: f64 = 4.0;
-
-/// The class of a member, and the expected cost of a call to it. Lower is better.
-pub(crate) fn rate(track: &MemberHealth, in_flight: usize, asking: &Asking) -> (Class, f64) {
-    let Asking { turn, repeatable, usual, at } = *asking;
-    let class = match track.standing(at) {
-        Standing::Probation => Class::OnProbation,
-        _ if track.reported != Condition::Healthy => Class::Suspected,
-        Standing::Good if repeatable && track.is_stale(at) => Class::Probe,
-        Standing::Good => Class::Good,
-        Standing::ProbeDue if repeatable || track.may_be_probed_by_sent_once(at) => Class::Probe,
-        Standing::ProbeDue => Class::Suspected,
-    };
-    let free = 1.0 - track.utilisation(at).unwrap_or_default().clamp(0.0, 0.9);
-    // `as` is exact for any realistic number of calls.
-    let queue = in_flight as f64 + 1.0;
-    // An old latency says nothing about the present.
-    let mean = if track.is_stale(at) { usual } else { track.mean(at, usual) };
-    // A pseudo-random number from 0 to 1. `choose` mixes `turn` for another choice, so this mixes `!turn`.
-    let drawn = mix(!turn) as f64 / u64::MAX as f64;
-    let held_back = if drawn < track.share(at) { 1.0 } else { SLOW_START_PENALTY };
-    (class, mean * queue * held_back / free)
-}
-
 /// Whether the member was not ready before, or its wards have been restarted. Earlier failures then no longer
 /// count.
 fn has_returned(before: &Member, now: &Member) -> bool {
@@ -270,12 +201,6 @@ fn has_returned(before: &Member, now: &Member) -> bool {
         member.offers.iter().filter(|o| o.ready).map(|o| o.incarnation).collect()
     };
     now.ready && (!before.ready || incarnations(before) != incarnations(now))
-}
-
-/// The lower median of the members' utilisations, so that one slow member does not make all of them look
-/// busy. A member without a known utilisation counts as idle.
-pub(crate) fn utilisation(each: impl IntoIterator<Item = Option<f64>>) -> f64 {
-    lower_median(each.into_iter().map(Option::unwrap_or_default)).unwrap_or_default()
 }
 
 /// Where the members come from: a fixed list or a directory.
@@ -316,7 +241,8 @@ mod tests {
     }
 
     fn order(members: &Members, method: &str) -> Vec<Arc<Subchannel>> {
-        members.order(method, true, None, Instant::now()).unwrap().links
+        let at = members.wiring.since_created(Instant::now());
+        members.order(method, Asking { method: 0, repeatable: true, at }, None).unwrap().links
     }
 
     fn member(name: &str) -> Member {
@@ -338,7 +264,7 @@ mod tests {
     fn busy_members_come_later_and_unreachable_ones_last() {
         let members = members(["a", "b", "c"].map(member));
         let links = order(&members, "/a.B/C");
-        links[0].record(Instant::now(), Sample::Unreachable);
+        links[0].record(Instant::now(), 0, Sample::Unreachable);
         let _busy = links[1].enter();
         let last = links[0].peer.name.clone();
         for _ in 0..6 {
@@ -446,19 +372,10 @@ mod tests {
         };
         let members = members([offering(1)]);
         let link = order(&members, "/a.B/C").remove(0);
-        link.record(Instant::now(), Sample::Unreachable);
+        link.record(Instant::now(), 0, Sample::Unreachable);
         members.replace(vec![offering(1)]);
         assert!(is_suspected(&link));
         members.replace(vec![offering(2)]);
         assert!(!is_suspected(&link));
-    }
-
-    #[test]
-    fn one_slow_member_does_not_make_all_look_saturated() {
-        assert_eq!(utilisation([Some(0.9), Some(0.1)]), 0.1);
-        assert_eq!(utilisation([Some(0.9), Some(0.8), Some(0.1)]), 0.8);
-        assert_eq!(utilisation([Some(0.9), None, Some(0.1)]), 0.1);
-        assert_eq!(utilisation([]), 0.0);
-        assert_eq!(utilisation([Some(0.9)]), 0.9);
     }
 }

@@ -142,19 +142,19 @@ impl Subchannel {
         self.wiring.dialer.timeout.saturating_add(Duration::from_millis(100))
     }
 
-    /// Records what an attempt says about the member's health.
-    pub(crate) fn record(&self, now: Instant, sample: Sample) {
-        if self.health().record(self.wiring.since_created(now), sample) {
+    /// Records what an attempt of a method says about the member's health.
+    pub(crate) fn record(&self, now: Instant, method: u64, sample: Sample) {
+        if self.health().record(self.wiring.since_created(now), method, sample) {
             self.wiring.stats.ejected.fetch_add(1, Relaxed);
             tracing::debug!(node = self.peer.name, ?sample, "member put on probation");
             self.wiring.suspicions.send_modify(|n| *n += 1);
         }
     }
 
-    /// Notes that the member is about to get a call. After a probation, this call is the probe.
-    pub(crate) fn asked(&self, now: Instant) {
+    /// See [`MemberHealth::asked`].
+    pub(crate) fn asked(&self, now: Instant, is_first: bool) {
         self.attempts.fetch_add(1, Relaxed);
-        self.health().asked(self.wiring.since_created(now));
+        self.health().asked(self.wiring.since_created(now), is_first);
     }
 
     /// Sets what the directory says about the member.

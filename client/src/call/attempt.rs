@@ -44,7 +44,7 @@ pub(crate) struct RunningAttempt {
 impl RunningAttempt {
     pub(super) fn new(call: Arc<Call>, link: Arc<Subchannel>, number: u32, is_alone: bool) -> Self {
         let started = Instant::now();
-        link.asked(started);
+        link.asked(started, number as usize <= call.rules.first);
         Self { call, link, number, is_alone, started, progress: Arc::default() }
     }
 
@@ -152,7 +152,7 @@ impl RunningAttempt {
     fn record(&self, now: Instant, record: impl FnOnce(Duration) -> Option<Record>) {
         let took = now.saturating_duration_since(self.started);
         if let Some(Record { sample, is_timed }) = record(took) {
-            self.link.record(now, sample);
+            self.link.record(now, self.call.method.key, sample);
             if is_timed {
                 self.call.method.timings.lock().unwrap_or_else(PoisonError::into_inner).record(now, took);
             }
@@ -272,7 +272,7 @@ impl RunningAttempt {
                 // The member answers other calls, so this one is only waiting for a free stream.
                 Err(_) if link.replies_begun.load(Relaxed) > replies_begun => {}
                 Err(_) => {
-                    link.record(Instant::now(), Sample::Unreachable);
+                    link.record(Instant::now(), self.call.method.key, Sample::Unreachable);
                     return Err(AttemptError::NotSent { uri: link.peer.uri.clone(), limit }.into());
                 }
             }

@@ -14,7 +14,7 @@ use tokio::{
 
 use crate::{
     CallError, CallObserver, Codes, FATAL, Stats,
-    balance::{CallTargets, Members, Source, affinity},
+    balance::{Asking, CallTargets, Members, Source, affinity},
     call::{Timings, Window},
     connection::{Tasks, endpoint::CONNECT_TIMEOUT},
     policy::{HedgingLimits, HedgingState, Methods, Plan},
@@ -63,6 +63,8 @@ const MAX_METHODS: usize = 1_024;
 pub(crate) struct Method {
     /// `/package.Service/Method`.
     pub(crate) path: Arc<str>,
+    /// The hash of the path.
+    pub(crate) key: u64,
     pub(crate) plan: Plan,
     /// The descriptors say that its replies are a stream.
     pub(crate) streams_replies: bool,
@@ -96,7 +98,8 @@ impl Shared {
             &mut *self.methods.write().unwrap_or_else(PoisonError::into_inner);
         let method = |path: &str, timings| {
             let streams_replies = declared.shapes.get(path).is_some_and(|shape| shape.server_streaming);
-            Arc::new(Method { path: path.into(), plan: declared.plan(path), streams_replies, timings })
+            let key = affinity::hash(path.as_bytes());
+            Arc::new(Method { path: path.into(), key, plan: declared.plan(path), streams_replies, timings })
         };
         let fresh = || Arc::new(Mutex::new(Window::new(Instant::now())));
         if methods.len() < MAX_METHODS {
@@ -110,13 +113,16 @@ impl Shared {
     /// directory, or for the first look-up of names.
     pub(crate) async fn candidates(
         &self,
-        method: &str,
-        repeatable: bool,
+        method: &Method,
         headers: &HeaderMap,
     ) -> Result<CallTargets, CallError> {
         let value = self.settings.affinity.as_ref().and_then(|name| headers.get(name));
         let key = value.map(|value| affinity::hash(value.as_bytes()));
-        let order = || self.members.order(method, repeatable, key, Instant::now());
+        let order = || {
+            let at = self.members.wiring.since_created(Instant::now());
+            let asking = Asking { method: method.key, repeatable: method.plan.repeatable(), at };
+            self.members.order(&method.path, asking, key)
+        };
         if let Some(order) = order() {
             return Ok(order);
         }
@@ -128,6 +134,6 @@ impl Shared {
         ))
         .await;
         let why = || self.source.borrow().why_none.clone();
-        order().ok_or_else(|| CallError::NoMembers { method: method.to_owned(), why: why() })
+        order().ok_or_else(|| CallError::NoMembers { method: method.path.to_string(), why: why() })
     }
 }

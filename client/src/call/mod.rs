@@ -65,7 +65,7 @@ pub(crate) fn call(
                     true => Payload::read(body, settings.max_request_bytes, path).await?,
                     false => Payload::once(body, plan.retry.is_some()),
                 };
-                Ok((payload, shared.candidates(path, plan.repeatable(), &parts.headers).await?))
+                Ok((payload, shared.candidates(&method, &parts.headers).await?))
             });
             by(deadline, prepare).await
         };
@@ -80,8 +80,11 @@ pub(crate) fn call(
         };
 
         // 3. How many copies are allowed. There are fewer while the members are busy.
-        let level = shared.hedging_state.call(targets.utilisation, plan.policy.width().0);
+        let at = shared.members.wiring.since_created(started);
         let latencies = || timings.lock().unwrap_or_else(PoisonError::into_inner);
+        let level = shared
+            .hedging_state
+            .call(at, targets.utilisation, plan.policy.width().0, || latencies().estimated_load());
         let rules = Rules {
             rounds: settings.hedging_limits.rounds,
             spread: spread(context.request_id),

@@ -9,7 +9,7 @@ use std::{
 use crate::{
     Stats,
     connection::{ACCEPTED_AFTER, CancelLimits},
-    policy::{HedgeBudget, LoadLevel, Throttle},
+    policy::{CopyPause, HedgeBudget, LoadLevel, Throttle},
 };
 
 /// What a call adds to the default budget beyond its ratio, if its policy spends idle time.
@@ -27,7 +27,8 @@ const IDLE_RATIO: f64 = 0.04;
 /// * **Stepping down.** When the members are three quarters busy,
 ///   [`ReplicationPolicy::All`](crate::ReplicationPolicy::All) becomes hedging. At nine tenths, every call is
 ///   sent once. Only quorums stay as they are. A member reports how busy it is (`wardkeep-load`, or that it
-///   has no room). For other servers, the client compares how long answers take with their best times.
+///   has no room), and the client compares how long answers take with their best times. The higher load counts.
+///   If answers take half as long again as they did, `All` hedges for a minute or more, or until calls get rare.
 /// * **Losers at wardkeep nodes** are withdrawn in band: a message names them, and the node ends them and
 ///   says what they have cost. Their streams are reset only if the node does not answer.
 /// * **Losers at other servers** are cancelled by resetting their streams. Too many resets look like an
@@ -131,13 +132,14 @@ struct State {
     budget: HedgeBudget,
     /// For each number of copies that a policy sends at once: one, two, three, and more.
     levels: [LoadLevel; 4],
+    pause: CopyPause,
 }
 
 impl HedgingState {
     pub(crate) fn new(hedging_limits: &HedgingLimits, throttle: Option<Throttle>, stats: Arc<Stats>) -> Self {
         let budget = HedgeBudget::new(hedging_limits.hedge_ratio, hedging_limits.hedge_burst);
         Self {
-            state: Mutex::new(State { budget, levels: [LoadLevel::Full; 4] }),
+            state: Mutex::new(State { budget, levels: [LoadLevel::Full; 4], pause: CopyPause::default() }),
             throttle: throttle.map(Mutex::new),
             step_down: hedging_limits.step_down,
             is_budget_fixed: hedging_limits.is_budget_fixed,
@@ -145,17 +147,24 @@ impl HedgingState {
         }
     }
 
-    /// Counts a call that begins, and returns how much of its policy may be carried out. `utilisation` says
-    /// how busy the members are, from 0 to 1; `at_once` is the number of copies that the policy sends at
-    /// once.
-    pub(crate) fn call(&self, utilisation: f64, at_once: usize) -> LoadLevel {
-        let mut state = self.state();
-        state.budget.call();
-        let level = &mut state.levels[at_once.clamp(1, 4) - 1];
-        if self.step_down {
-            *level = level.at(utilisation, at_once);
+    /// Counts a call that begins, and returns how much of its policy may be carried out. `utilisation` says how busy
+    /// the members are, from 0 to 1, and `estimated` what the latencies of the method show. `at_once` is the number of copies
+    /// that the policy sends at once.
+    pub(crate) fn call(
+        &self,
+        now: Duration,
+        utilisation: f64,
+        at_once: usize,
+        estimated: impl FnOnce() -> f64,
+    ) -> LoadLevel {
+        let State { budget, levels, pause } = &mut *self.state();
+        budget.call();
+        if !self.step_down {
+            return LoadLevel::Full;
         }
-        *level
+        let level = &mut levels[at_once.clamp(1, 4) - 1];
+        *level = level.at(utilisation, at_once);
+        if at_once > 1 && pause.holds(now, estimated()) { LoadLevel::Hedge.max(*level) } else { *level }
     }
 
     fn state(&self) -> MutexGuard<'_, State> {

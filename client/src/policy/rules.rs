@@ -13,8 +13,6 @@ use crate::{
     },
 };
 
-/// The delay with which [`ReplicationPolicy::All`] hedges while the members are busy.
-const ALL_HEDGE_DELAY: HedgeDelay = HedgeDelay::Percentile(95.0);
 /// Once a tied copy has begun, the next is sent only if it takes longer than this percentile of the method's
 /// attempts.
 const TIED_PERCENTILE: f64 = 99.0;
@@ -70,7 +68,7 @@ pub(crate) fn of(
         ReplicationPolicy::Single => repeatable,
         ReplicationPolicy::All(_) if level == LoadLevel::Full => repeatable,
         ReplicationPolicy::All(_) => {
-            let delay = Some(delay(ALL_HEDGE_DELAY));
+            let delay = Some(delay(HedgeDelay::Adaptive));
             Rules { first: 1, targets: first, delay, eager: true, ..repeatable }
         }
         // A copy of a subscription would stay open beside the first.

@@ -3,13 +3,13 @@
 //! It drives the same state machines as [`crate::call`]: the race, the members' health and the budgets make
 //! all decisions.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use tokio::time::Instant;
 
 use crate::{
     FATAL, SentOnce,
-    balance::{Asking, Candidate, Choice, Labels, MemberHealth, choose, members, rate, typical_latency},
+    balance::{Asking, Candidate, Choice, Labels, MemberHealth, choose, costs, utilisation},
     call::{Decision, Event, Outcome, Race, Record, Window},
     policy::{HedgingLimits, HedgingState, Plan, Reading, ReplicationPolicy, Rules, rules},
 };
@@ -39,7 +39,8 @@ pub struct Pilot {
     hedging_state: HedgingState,
     /// The window wants instants. This is the one at which the simulation begins.
     epoch: Instant,
-    window: Window,
+    /// By method.
+    windows: BTreeMap<u64, Window>,
     members: Vec<Member>,
     labels: Labels,
     turn: u64,
@@ -52,6 +53,7 @@ pub struct Pilot {
 pub(super) struct Flight {
     race: Race<usize>,
     rules: Rules,
+    pub(super) method: u64,
     started: Duration,
     allowed: Duration,
     sent: Vec<Sent>,
@@ -95,12 +97,11 @@ impl Pilot {
             reading: Reading::Whole,
             unary: true,
         };
-        let epoch = Instant::now();
         Self {
             plan,
             hedging_state: HedgingState::new(&hedging_limits, None, Default::default()),
-            epoch,
-            window: Window::new(epoch),
+            epoch: Instant::now(),
+            windows: BTreeMap::new(),
             members: vec![Member::default(); members],
             labels: Labels::default(),
             turn: 0,
@@ -116,27 +117,27 @@ impl Pilot {
         self
     }
 
-    /// Starts a call that may take as long as `allowed`.
-    pub(super) fn begin(&mut self, now: Duration, allowed: Duration) -> Flight {
-        let usual = typical_latency(self.members.iter().filter_map(|it| it.track.known_mean()));
-        let asking = Asking { turn: self.turn, repeatable: self.plan.repeatable(), usual, at: now };
-        let candidates: Vec<Candidate<'_>> = (self.members.iter())
-            .map(|it| {
-                let (class, cost) = rate(&it.track, it.in_flight, &asking);
-                Candidate { labels: &self.labels, class, cost }
-            })
+    /// Starts a call of a method that may take as long as `allowed`.
+    pub(super) fn begin(&mut self, now: Duration, method: u64, allowed: Duration) -> Flight {
+        let asking = Asking { method, repeatable: self.plan.repeatable(), at: now };
+        let looks = Vec::from_iter(self.members.iter().map(|it| it.track.look(asking, it.in_flight)));
+        let candidates: Vec<Candidate<'_>> = (looks.iter().zip(costs(&looks, now, self.turn)))
+            .map(|(look, cost)| Candidate { labels: &self.labels, class: look.class, cost })
             .collect();
         let Choice { order, equals } = choose(&candidates, self.turn);
         self.turn += 1;
-        let utilisation = members::utilisation(self.members.iter().map(|it| it.track.utilisation(now)));
-        let level = self.hedging_state.call(utilisation, self.plan.policy.width().0);
+        let window = self.windows.entry(method).or_insert_with(|| Window::new(self.epoch));
+        let level = self
+            .hedging_state
+            .call(now, utilisation(&looks), self.plan.policy.width().0, || window.estimated_load());
         self.tally.calls += 1;
         self.tally.levels[level as usize] += 1;
-        let window = std::cell::RefCell::new(&mut self.window);
+        let window = std::cell::RefCell::new(window);
         let percentile = |percent| window.borrow_mut().percentile(self.epoch + now, percent);
         let rules = rules::of(&self.plan, level, FATAL, percentile);
         let race = Race::new(rules, order, equals);
-        let mut flight = Flight { race, rules, started: now, allowed, sent: Vec::new(), actions: Vec::new() };
+        let mut flight =
+            Flight { race, rules, method, started: now, allowed, sent: Vec::new(), actions: Vec::new() };
         let decision = flight.race.begin();
         self.apply(now, &mut flight, decision);
         flight
@@ -164,7 +165,8 @@ impl Pilot {
         if let Some(outcome) = outcome {
             let took = now.saturating_sub(sent.at);
             sent.ended = Some((took, matches!(outcome, Outcome::Good { .. })));
-            self.record(now, member, took, Record::ended(&flight.rules, attempt, took, outcome, None));
+            let record = Record::ended(&flight.rules, attempt, took, outcome, None);
+            self.record(now, flight, attempt, took, record);
         }
         self.step(now, flight, event);
     }
@@ -208,7 +210,7 @@ impl Pilot {
         let attempt = flight.sent.len() as u32;
         let member = *flight.race.member(attempt);
         self.tally.attempts += 1;
-        self.members[member].track.asked(now);
+        self.members[member].track.asked(now, attempt as usize <= flight.rules.first);
         self.members[member].in_flight += 1;
         flight.actions.push(SimAction::Send(attempt, member));
     }
@@ -243,19 +245,26 @@ impl Pilot {
             let took = now.saturating_sub(sent.at);
             sent.ended = Some((took, false));
             let record = Record::cancelled(&flight.rules, attempt, took, won, expired);
-            self.record(now, *flight.race.member(attempt), took, Some(record));
+            self.record(now, flight, attempt, took, Some(record));
             flight.actions.push(SimAction::Cancel(attempt));
         }
     }
 
     /// Records the end of an attempt.
-    fn record(&mut self, now: Duration, member: usize, took: Duration, record: Option<Record>) {
-        let member = &mut self.members[member];
+    fn record(
+        &mut self,
+        now: Duration,
+        flight: &Flight,
+        attempt: u32,
+        took: Duration,
+        record: Option<Record>,
+    ) {
+        let member = &mut self.members[*flight.race.member(attempt)];
         member.in_flight -= 1;
         if let Some(Record { sample, is_timed }) = record {
-            self.has_suspicion |= member.track.record(now, sample);
-            if is_timed {
-                self.window.record(self.epoch + now, took);
+            self.has_suspicion |= member.track.record(now, flight.method, sample);
+            if is_timed && let Some(window) = self.windows.get_mut(&flight.method) {
+                window.record(self.epoch + now, took);
             }
         }
     }

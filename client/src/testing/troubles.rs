@@ -1,4 +1,4 @@
-//! Adaptive hedging beside the delays that one could set by hand, in front of plain servers with different troubles.
+//! The policies beside each other, in front of plain servers with different troubles.
 //!
 //! `cargo test --workspace --lib troubles -- --nocapture` prints the figures.
 
@@ -12,12 +12,19 @@ use crate::{
 const MS: Duration = Duration::from_millis(1);
 const SECOND: Duration = Duration::from_secs(1);
 const CALLS: u64 = 15_000;
-/// These calls come first, and are not counted.
-const WARM_UP: u64 = 500;
+/// Calls in this time are not counted.
+const WARM_UP: Duration = Duration::from_secs(3);
+
+const SINGLE: ReplicationPolicy = ReplicationPolicy::Single;
+const ALL: ReplicationPolicy = ReplicationPolicy::All(2);
+const ADAPTIVE: ReplicationPolicy =
+    ReplicationPolicy::Hedged { delay: HedgeDelay::Adaptive, max_attempts: 4 };
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Trouble {
     Calm,
+    /// The servers are idle, and their latencies differ widely.
+    Wide,
     /// This share of the attempts takes 100 ms longer.
     Hiccups(f64),
     /// Each second, one server pauses for 200 ms.
@@ -25,8 +32,12 @@ enum Trouble {
     OneIsSlow,
     OneFails,
     OneFreezes,
-    /// The servers have 1, 2 and 4 places, take 8 ms, and are 80 % busy.
-    Unlike,
+    /// The servers have 1, 2 and 4 places, take 8 ms, and are this busy.
+    Unlike(f64),
+    /// 24 clients share 12 servers, which have 2 places, take 16 ms, and are this busy.
+    Crowd(f64),
+    /// Every fourth call is of a method that takes 50 times as long. Only the others are counted.
+    TwoMethods,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -37,75 +48,100 @@ struct Figures {
     attempts: f64,
 }
 
-fn play(trouble: Trouble, policy: ReplicationPolicy, limits: HedgingLimits) -> Figures {
-    let (slots, median, rate) =
-        if trouble == Trouble::Unlike { ([1, 2, 4], 8, 670.0) } else { ([32; 3], 4, 500.0) };
+impl Figures {
+    /// Whether no call has failed, and the tail is at most a tenth longer than the other's.
+    fn is_near(&self, other: &Self) -> bool {
+        self.failed == 0
+            && (other.failed > 0 || [0, 1].iter().all(|at| self.tail[*at] <= other.tail[*at] * 1.1))
+    }
+}
+
+fn play(trouble: Trouble, policy: ReplicationPolicy) -> Figures {
+    play_with(trouble, policy, HedgingLimits::default())
+}
+
+fn play_with(trouble: Trouble, policy: ReplicationPolicy, limits: HedgingLimits) -> Figures {
+    let (slots, median, rate, clients) = match trouble {
+        Trouble::Unlike(busy) => (vec![1, 2, 4], 8, 837.0 * busy, 1),
+        Trouble::Crowd(busy) => (vec![2; 12], 16, 1_434.0 * busy, 24),
+        _ => (vec![64; 3], 4, 500.0, 1),
+    };
     let mut dice = Dice::new(7);
     let service = move |server| {
-        let took = dice.lognormal(MS * median, 0.3);
+        let took = dice.lognormal(MS * median, if trouble == Trouble::Wide { 1.0 } else { 0.3 });
         match trouble {
             Trouble::Hiccups(share) if dice.chance(share) => took + MS * 100,
             Trouble::OneIsSlow if server == 0 => took * 10,
             _ => took,
         }
     };
-    let mut world = World::new(
-        slots.map(|slots| Server { slots, queue: usize::MAX, tells_load: false }),
-        MS / 10,
-        service,
-    );
-    world.add(Pilot::new(policy, limits, 3), vec![0, 1, 2]);
+    let servers = slots.iter().map(|slots| Server { slots: *slots, queue: usize::MAX, tells_load: false });
+    let mut world = World::new(servers, MS / 10, service);
+    (0..clients).for_each(|_| world.add(Pilot::new(policy, limits, slots.len()), (0..slots.len()).collect()));
     match trouble {
         Trouble::Pauses => (0..40)
             .for_each(|at| world.ill(at as usize % 3, SECOND * at..SECOND * at + MS * 200, Ill::Pauses)),
         Trouble::OneFails => world.ill(0, Duration::ZERO..Duration::MAX, Ill::FailsSome(30)),
         Trouble::OneFreezes => world.ill(0, SECOND * 5..SECOND * 10, Ill::Pauses),
+        Trouble::TwoMethods => world.methods(&[1, 50]),
         _ => {}
     }
     let (mut at, mut dice, mut took) = (Duration::ZERO, Dice::new(11), Vec::new());
-    let arrivals = (0..WARM_UP + CALLS).map(move |tag| {
+    let arrivals = (0..CALLS).map(move |_| {
         at += dice.until_next(rate);
-        Calls { at, by: 0, tag }
+        let is_slow = trouble == Trouble::TwoMethods && dice.chance(0.25);
+        // Only the tag 0 is counted.
+        Calls {
+            at,
+            by: (dice.number() % clients) as usize,
+            tag: u64::from(is_slow) + 2 * u64::from(at < WARM_UP),
+        }
     });
-    world.run(arrivals, SECOND, |seen| {
-        took.extend((seen.tag >= WARM_UP).then(|| seen.took.unwrap_or(SECOND)))
-    });
+    world.run(arrivals, SECOND, |seen| took.extend((seen.tag == 0).then(|| seen.took.unwrap_or(SECOND))));
     took.sort();
-    Figures {
+    let figures = Figures {
         failed: took.iter().filter(|took| **took == SECOND).count(),
         tail: [990, 999].map(|part| took[took.len() * part / 1_000].as_secs_f64() * 1e3),
         attempts: world.tally().attempts as f64 / world.tally().calls as f64,
-    }
+    };
+    println!("{trouble:?}, {policy:?}: {figures:.2?}");
+    figures
 }
 
 #[test]
 fn the_adaptive_delay_is_near_the_best_setting_in_every_trouble() {
     use Trouble::*;
     let hedged = |delay, max_attempts| ReplicationPolicy::Hedged { delay, max_attempts };
-    let (default, unlimited) =
-        (HedgingLimits::default(), HedgingLimits::default().hedge_budget(3.0, 1_000).step_down(false));
-    for trouble in [Calm, Hiccups(0.02), Hiccups(0.1), Pauses, OneIsSlow, OneFails, OneFreezes, Unlike] {
-        let ours = play(trouble, hedged(HedgeDelay::Adaptive, 4), default);
+    let unlimited = HedgingLimits::default().hedge_budget(3.0, 1_000).step_down(false);
+    for trouble in [Calm, Hiccups(0.02), Hiccups(0.1), Pauses, OneIsSlow, OneFails, OneFreezes, Unlike(0.8)] {
+        let ours = play(trouble, ADAPTIVE);
         let others = [
-            play(trouble, ReplicationPolicy::Single, default),
-            play(trouble, hedged(HedgeDelay::Percentile(95.0), 2), default),
+            play(trouble, SINGLE),
+            play(trouble, hedged(HedgeDelay::Percentile(95.0), 2)),
             // The 95th percentile of calm servers.
-            play(trouble, hedged(HedgeDelay::Fixed(MS * 7), 3), unlimited),
+            play_with(trouble, hedged(HedgeDelay::Fixed(MS * 7), 3), unlimited),
         ];
-        let story = format!("{trouble:?}: adaptive {ours:.2?}\n  single, percentile, fixed: {others:.2?}");
-        println!("{story}");
-        let is_near = |other: &Figures| {
-            other.failed > 0 || [0, 1].iter().all(|at| ours.tail[*at] <= other.tail[*at] * 1.1)
-        };
-        assert!(ours.failed == 0 && others.iter().all(is_near), "{story}");
-        assert!(trouble != Calm || ours.attempts <= 1.1, "{story}");
+        assert!(others.iter().all(|other| ours.is_near(other)), "{trouble:?}");
+        assert!(trouble != Calm || ours.attempts <= 1.1);
     }
 }
 
 #[test]
-fn all_steps_down_at_busy_servers_that_do_not_report_their_load() {
-    let [single, all] = [ReplicationPolicy::Single, ReplicationPolicy::All(2)]
-        .map(|policy| play(Trouble::Unlike, policy, HedgingLimits::default()));
-    println!("single {single:.2?}, all(2) {all:.2?}");
-    assert_eq!(all.failed, 0);
+fn all_is_no_worse_than_single_at_busy_servers_that_do_not_report_their_load() {
+    for trouble in [Trouble::Unlike(0.5), Trouble::Unlike(0.8), Trouble::Crowd(0.6)] {
+        assert!(play(trouble, ALL).is_near(&play(trouble, SINGLE)), "{trouble:?}");
+    }
+}
+
+#[test]
+fn many_clients_that_begin_with_too_many_copies_lose_no_call() {
+    let all = play(Trouble::Crowd(0.85), ALL);
+    assert!(all.failed == 0 && all.tail[1] < 250.0);
+}
+
+#[test]
+fn all_keeps_its_copies_at_idle_servers_whose_latencies_differ() {
+    for trouble in [Trouble::Wide, Trouble::TwoMethods, Trouble::Pauses] {
+        assert_eq!(play(trouble, ALL).attempts, 2.0, "{trouble:?}");
+    }
 }

@@ -134,6 +134,8 @@ pub struct World<S> {
     pilots: Vec<(Pilot, Vec<usize>)>,
     one_way: Duration,
     service: S,
+    /// For each method: how many times the service time its calls take.
+    methods: Vec<u32>,
     /// By the time at which they happen. Those of the same time keep the order in which they were planned.
     events: BTreeMap<(Duration, u64), Event>,
     calls: HashMap<u64, Call>,
@@ -151,6 +153,7 @@ impl<S: FnMut(usize) -> Duration> World<S> {
             pilots: Vec::new(),
             one_way,
             service,
+            methods: vec![1],
             events: BTreeMap::new(),
             calls: HashMap::new(),
             number: 0,
@@ -161,6 +164,12 @@ impl<S: FnMut(usize) -> Duration> World<S> {
     /// Adds a channel. Its members are these servers, by their index.
     pub fn add(&mut self, pilot: Pilot, members: Vec<usize>) {
         self.pilots.push((pilot, members));
+    }
+
+    /// Gives the servers several methods, whose calls take these multiples of the service time. The tag of a call, modulo
+    /// their number, chooses its method.
+    pub fn methods(&mut self, multiples: &[u32]) {
+        self.methods = multiples.to_vec();
     }
 
     /// The sum of what all channels have done.
@@ -209,9 +218,12 @@ impl<S: FnMut(usize) -> Duration> World<S> {
 
     fn until(&mut self, at: Duration, seen: &mut impl FnMut(Seen)) {
         while let Some(next) = self.events.first_entry().filter(|next| next.key().0 <= at) {
-            self.now = next.key().0;
-            let event = next.remove();
-            self.handle(event, seen);
+            let ((at, _), event) = next.remove_entry();
+            // The deadline of a call that has ended must not move the clock: the next run would begin late.
+            if !matches!(event, Event::Expires(id) if !self.calls.contains_key(&id)) {
+                self.now = at;
+                self.handle(event, seen);
+            }
         }
     }
 
@@ -223,7 +235,7 @@ impl<S: FnMut(usize) -> Duration> World<S> {
     fn begin(&mut self, call: Calls, allowed: Duration, seen: &mut impl FnMut(Seen)) {
         self.number += 1;
         let (id, now) = (self.number, self.now);
-        let flight = self.pilots[call.by].0.begin(now, allowed);
+        let flight = self.pilots[call.by].0.begin(now, call.tag % self.methods.len() as u64, allowed);
         let ends = now + allowed;
         let (by, tag, began) = (call.by, call.tag, now);
         self.calls.insert(id, Call { flight, by, tag, began, ends, due: None, at: Vec::new() });
@@ -332,7 +344,9 @@ impl<S: FnMut(usize) -> Duration> World<S> {
         let is_spared = matches!(ill, Some(Ill::FailsSome(percent)) if mix(queue.begun) % 100 >= percent);
         match ill.filter(|_| !is_spared) {
             ill @ (None | Some(Ill::Pauses)) => {
-                let ends = ill.and(until).unwrap_or(self.now) + (self.service)(server);
+                let multiple =
+                    self.calls.get(&key.0).map_or(1, |call| self.methods[call.flight.method as usize]);
+                let ends = ill.and(until).unwrap_or(self.now) + (self.service)(server) * multiple;
                 self.plan(ends, Event::Ends(server, key, Some(Outcome::Good { answer: 0 })));
             }
             Some(Ill::Fails | Ill::FailsSome(_)) => {

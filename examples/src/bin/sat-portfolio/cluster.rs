@@ -7,7 +7,7 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 use tonic::{Code, Request, Response};
-use wardkeep_client::{Member, Replicated, ReplicationPolicy};
+use wardkeep_client::{HedgingLimits, Member, Replicated, ReplicationPolicy};
 use wardkeep_examples::{
     Failure, listening,
     pb::{self, SolveReply, SolveRequest, solver_client::SolverClient},
@@ -177,6 +177,8 @@ fn client(nodes: &[SolverNode]) -> Result<Client, Failure> {
         .members(nodes.iter().map(|node| Member::new(&node.name, &node.uri)))
         .descriptors(pb::FILE_DESCRIPTOR_SET)
         .policy(ReplicationPolicy::All(u32::try_from(nodes.len()).unwrap_or(u32::MAX)))
+        // Harder problems take longer, which is no sign of load.
+        .hedging_limits(HedgingLimits::default().step_down(false))
         .max_request_bytes(MAX_REQUEST_BYTES)
         .max_reply_bytes(MAX_REPLY_BYTES)
         .build()

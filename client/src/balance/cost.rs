@@ -1,0 +1,124 @@
+//! What a call to each member is expected to cost, and how busy the members are. Pure.
+
+use std::time::Duration;
+
+use crate::balance::{Class, Pace, mix};
+
+/// The expected latency in seconds while no member has answered yet.
+const DEFAULT_LATENCY: f64 = 0.01;
+/// During its slow start a member gets only a part of its share of the calls. For all other calls its cost is
+/// multiplied by this.
+const SLOW_START_PENALTY: f64 = 4.0;
+
+/// A call that is about to be sent, as far as the order of the members depends on it.
+#[derive(Clone, Copy)]
+pub(crate) struct Asking {
+    /// Any number that is the same for the calls of a method.
+    pub(crate) method: u64,
+    /// The call can move on to another member if the first one fails.
+    pub(crate) repeatable: bool,
+    pub(crate) at: Duration,
+}
+
+/// What is known about a member when a call begins.
+pub(crate) struct Look {
+    pub(crate) class: Class,
+    pub(crate) in_flight: usize,
+    /// Its pace in all methods. `None` if that is out of date.
+    pub(crate) overall: Option<Pace>,
+    /// Its pace in the method of the call. `None` if it has had no such call lately.
+    pub(crate) of_method: Option<Pace>,
+    /// The fraction of its normal share of calls that it gets.
+    pub(crate) share: f64,
+    pub(crate) reported_load: Option<f64>,
+    pub(crate) utilisation: Option<f64>,
+}
+
+/// The cost of a call to each member. Lower is better. `turn` is the number of the call.
+pub(crate) fn costs(looks: &[Look], at: Duration, turn: u64) -> impl Iterator<Item = f64> {
+    let usual = move |pace: fn(&Look) -> Option<&Pace>| {
+        let means = looks.iter().filter_map(|look| pace(look)?.known_mean());
+        lower_median(means).unwrap_or(DEFAULT_LATENCY).max(1e-6)
+    };
+    let (of_method, mut overall) = (usual(|look| look.of_method.as_ref()), None);
+    // A pseudo-random number from 0 to 1. `choose` mixes `turn` for another choice, so this mixes `!turn`.
+    let drawn = mix(!turn) as f64 / u64::MAX as f64;
+    looks.iter().map(move |look| {
+        let slowness = match (&look.of_method, &look.overall) {
+            (Some(pace), _) => pace.slowness(at, of_method),
+            (None, Some(pace)) => {
+                pace.slowness(at, *overall.get_or_insert_with(|| usual(|it| it.overall.as_ref())))
+            }
+            (None, None) => 1.0,
+        };
+        // An estimate is made from the latency, which counts already.
+        let free = 1.0 - look.reported_load.unwrap_or_default().clamp(0.0, 0.9);
+        let held_back = if drawn < look.share { 1.0 } else { SLOW_START_PENALTY };
+        // `as` is exact for any realistic number of calls.
+        slowness * (look.in_flight as f64 + 1.0) * held_back / free
+    })
+}
+
+/// The lower median of the members' loads, so that one slow member does not make all of them look busy. A member without
+/// a known load counts as idle.
+pub(crate) fn utilisation(looks: &[Look]) -> f64 {
+    lower_median(looks.iter().map(|look| look.utilisation.unwrap_or_default())).unwrap_or_default()
+}
+
+fn lower_median(values: impl Iterator<Item = f64>) -> Option<f64> {
+    let mut values: Vec<f64> = values.collect();
+    let middle = values.len().checked_sub(1)? / 2;
+    Some(*values.select_nth_unstable_by(middle, f64::total_cmp).1)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::balance::{MemberHealth, Sample};
+
+    const MS: Duration = Duration::from_millis(1);
+    const NOW: Duration = Duration::from_secs(1);
+
+    fn look(member: &MemberHealth, method: u64) -> Look {
+        member.look(Asking { method, repeatable: true, at: NOW }, 0)
+    }
+
+    /// A member that has answered each method 100 times, in these times.
+    fn member(millis: &[u32]) -> MemberHealth {
+        let mut member = MemberHealth::default();
+        for (method, millis) in (0..).zip(millis).cycle().take(millis.len() * 100) {
+            member.record(NOW, method, Sample::Answered(MS * *millis));
+        }
+        member
+    }
+
+    fn costs_of(members: &[MemberHealth], method: u64) -> Vec<f64> {
+        costs(&Vec::from_iter(members.iter().map(|it| look(it, method))), NOW, 0).collect()
+    }
+
+    #[test]
+    fn a_member_that_is_slow_in_one_method_is_avoided_for_that_one_only() {
+        let members = [member(&[1, 200]), member(&[10, 200]), member(&[1, 200])];
+        assert!(matches!(costs_of(&members, 0)[..], [1.0, slow, 1.0] if slow > 5.0));
+        assert_eq!(costs_of(&members, 1), [1.0; 3]);
+    }
+
+    #[test]
+    fn a_member_that_has_not_had_the_method_is_judged_by_its_others() {
+        let members = [member(&[5]), member(&[50]), member(&[5])];
+        assert!(matches!(costs_of(&members, 7)[..], [1.0, slow, 1.0] if slow > 5.0));
+    }
+
+    #[test]
+    fn one_slow_member_does_not_make_all_look_saturated() {
+        let typical = |loads: &[Option<f64>]| {
+            let with = |load: &Option<f64>| Look { utilisation: *load, ..look(&MemberHealth::default(), 0) };
+            utilisation(&Vec::from_iter(loads.iter().map(with)))
+        };
+        assert_eq!(typical(&[Some(0.9), Some(0.1)]), 0.1);
+        assert_eq!(typical(&[Some(0.9), Some(0.8), Some(0.1)]), 0.8);
+        assert_eq!(typical(&[Some(0.9), None, Some(0.1)]), 0.1);
+        assert_eq!(typical(&[]), 0.0);
+        assert_eq!(typical(&[Some(0.9)]), 0.9);
+    }
+}

@@ -1,0 +1,151 @@
+//! How fast one member answers. Pure: callers pass the time.
+
+use std::time::Duration;
+
+use crate::balance::Sample;
+
+/// Half-life of the moving averages.
+const HALF_LIFE: Duration = Duration::from_secs(10);
+/// Added to the expected latency after a failure, so that a member that fails fast does not look fast.
+const PENALTY: Duration = Duration::from_secs(1);
+const PENALTY_DURATION: Duration = Duration::from_secs(3);
+/// The time of attempts that were late in a row is added to the expected latency, and fades with this half-life. The mean
+/// alone would take seconds to show that a member has stalled.
+const PEAK_HALF_LIFE: Duration = Duration::from_millis(500);
+/// An answer is late if it takes this many times the member's mean.
+const LATE: f64 = 4.0;
+/// The averages have the weight of at most this many answers. Otherwise a short stall would make a busy member look slow for long.
+const MEMORY: f64 = 500.0;
+/// The mean of `n` answers may be wrong by this factor over √n. Clients that believe such noise all avoid the same members.
+const DOUBT: f64 = 3.0;
+
+/// The recent latencies of a member, for one method or for all.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Pace {
+    /// Seconds spent and answers given, both decaying. `spent / answers` is the maximum likelihood estimate
+    /// of the mean latency if latencies are exponentially distributed and some are right-censored, because
+    /// the attempt was cancelled.
+    spent: f64,
+    answers: f64,
+    decayed_at: Duration,
+    /// Seconds to add to the expected latency, and until when.
+    penalty: Option<(f64, Duration)>,
+    /// If the latest attempt was late: seconds to add to the expected latency, and since when they fade.
+    peak: Option<(f64, Duration)>,
+    /// The time of the latest answer that was not late.
+    answered_at: Duration,
+}
+
+impl Pace {
+    pub(crate) fn record(&mut self, now: Duration, sample: Sample) {
+        let left = fade(now, self.decayed_at, HALF_LIFE).min(MEMORY / self.answers);
+        (self.spent, self.answers, self.decayed_at) = (self.spent * left, self.answers * left, now);
+        match sample {
+            Sample::Answered(took) => {
+                if self.known_mean().is_some_and(|mean| took.as_secs_f64() > mean * LATE) {
+                    self.late(now, took);
+                } else {
+                    (self.peak, self.answered_at) = (None, now);
+                }
+                self.spent += took.as_secs_f64();
+                self.answers += 1.0;
+            }
+            Sample::AtLeast(took) => self.spent += took.as_secs_f64(),
+            Sample::Overtaken(took) | Sample::Overdue(took) => {
+                self.late(now, took);
+                self.spent += took.as_secs_f64();
+            }
+            // This is not part of the average, where it would have an effect for longer than the failure matters.
+            Sample::Failed(took) | Sample::Full(took) => {
+                self.penalty = Some((took.max(PENALTY).as_secs_f64(), now + PENALTY_DURATION));
+            }
+            Sample::Unreachable => {}
+        }
+    }
+
+    fn late(&mut self, now: Duration, took: Duration) {
+        // A member that has answered others meanwhile is only busy, and a single slow attempt is chance.
+        if self.answered_at + took < now {
+            self.peak = Some((self.peak.map_or(0.0, |_| self.peak(now) + took.as_secs_f64()), now));
+        }
+    }
+
+    fn peak(&self, now: Duration) -> f64 {
+        self.peak.map_or(0.0, |(seconds, since)| seconds * fade(now, since, PEAK_HALF_LIFE))
+    }
+
+    /// The expected latency, as a multiple of `usual` seconds. It is 1 while the difference may be chance, and larger after
+    /// a failure.
+    pub(crate) fn slowness(&self, now: Duration, usual: f64) -> f64 {
+        let left = fade(now, self.decayed_at, HALF_LIFE);
+        let answers = self.answers * left + 1.0;
+        let mean = (self.spent * left / usual + 1.0) / answers;
+        let doubt = (1.0 + DOUBT / answers.sqrt()).min(2.0);
+        let penalty = self.penalty.filter(|(_, until)| now < *until).map_or(0.0, |(long, _)| long);
+        1.0_f64.max(mean / doubt).min(mean * doubt) + (penalty + self.peak(now)) / usual
+    }
+
+    /// The mean latency in seconds, without corrections. `None` if there are too few answers.
+    pub(crate) fn known_mean(&self) -> Option<f64> {
+        (self.answers >= 1.0).then(|| self.spent / self.answers)
+    }
+}
+
+/// What is left of something that has faded since this time.
+fn fade(now: Duration, since: Duration, half_life: Duration) -> f64 {
+    (-now.saturating_sub(since).div_duration_f64(half_life)).exp2()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MS: Duration = Duration::from_millis(1);
+    const NOW: Duration = Duration::from_secs(100);
+
+    fn pace(samples: impl IntoIterator<Item = Sample>) -> Pace {
+        let mut pace = Pace::default();
+        samples.into_iter().for_each(|sample| pace.record(NOW, sample));
+        pace
+    }
+
+    #[test]
+    fn a_cancelled_attempt_counts_as_at_least_that_long() {
+        assert_eq!(pace([Sample::Answered(5 * MS); 20]).slowness(NOW, 0.005), 1.0);
+        // It won once in 20 times, and was cancelled after 5 ms otherwise. So it is slower than the winner.
+        let loser = pace([Sample::Answered(5 * MS)].into_iter().chain([Sample::AtLeast(5 * MS); 19]));
+        assert!(loser.slowness(NOW, 0.005) > 5.0, "{loser:?}");
+    }
+
+    #[test]
+    fn a_small_difference_counts_only_after_many_answers() {
+        assert_eq!(pace([Sample::Answered(15 * MS); 20]).slowness(NOW, 0.01), 1.0);
+        assert!(pace([Sample::Answered(15 * MS); 2_000]).slowness(NOW, 0.01) > 1.3);
+        assert!(pace([Sample::Answered(7 * MS); 2_000]).slowness(NOW, 0.01) < 0.8);
+    }
+
+    #[test]
+    fn a_fast_error_does_not_make_a_member_look_fast_and_is_forgotten_soon() {
+        let failing = pace([Sample::Answered(20 * MS); 20].into_iter().chain([Sample::Failed(MS); 1_000]));
+        assert!((10.0..100.0).contains(&failing.slowness(NOW, 0.02)));
+        assert_eq!(failing.slowness(NOW + PENALTY_DURATION, 0.02), 1.0);
+    }
+
+    #[test]
+    fn old_latencies_are_forgotten() {
+        let slow = pace([Sample::Answered(Duration::from_secs(1)); 20]);
+        assert!(slow.slowness(NOW, 0.01) > 50.0);
+        assert!(slow.slowness(NOW + HALF_LIFE * 12, 0.01) < 2.0);
+    }
+
+    #[test]
+    fn two_late_answers_in_a_row_count_at_once_until_a_prompt_one() {
+        let (mut pace, later) = (pace([Sample::Answered(5 * MS); 2_000]), NOW + MS * 600);
+        pace.record(later, Sample::Answered(500 * MS));
+        assert!(pace.slowness(later, 0.005) < 1.1);
+        pace.record(later, Sample::Answered(500 * MS));
+        assert!(pace.slowness(later, 0.005) > 100.0);
+        pace.record(later, Sample::Answered(5 * MS));
+        assert!(pace.slowness(later, 0.005) < 1.3);
+    }
+}

@@ -1,0 +1,90 @@
+//! Estimates how busy servers are from the latencies of one method. Pure: callers pass the time.
+//!
+//! In a queue, latency grows with `1 / (1 - utilisation)`. So the running median is compared with the floor: the recent
+//! minimum of a second median, which moves more slowly and so wanders less.
+
+use std::time::Duration;
+
+/// Attempts that are needed for an estimate.
+const MIN_SEEN: u32 = 16;
+/// The factors by which one attempt moves the two medians. The first attempts move them further.
+const STEPS: [f64; 2] = [1.02, 1.004];
+/// The median of `n` attempts may be too low by this factor over √n.
+const DOUBT: f64 = 3.0;
+/// The weight of one attempt in `beaten`.
+const WEIGHT: f64 = 1.0 / 32.0;
+/// The servers count as idle if this share of the attempts beats the floor. It would be half, but the floor is a minimum.
+const IDLE_BEATS: f64 = 0.25;
+/// A wait of this many seconds may be noise of the caller's own machine.
+const NOISE: f64 = 0.001;
+/// The floor doubles in this time, because the member may have become slower for good.
+const DOUBLING: Duration = Duration::from_secs(60);
+
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Queueing {
+    /// In seconds.
+    medians: [f64; 2],
+    floor: f64,
+    floor_at: Duration,
+    /// The share of recent attempts that were faster than the floor. Those that have waited rarely are.
+    beaten: f64,
+    seen: u32,
+}
+
+impl Queueing {
+    /// `is_whole` is false if the attempt was cancelled. Then its time only counts if it is above the median already.
+    pub(crate) fn record(&mut self, now: Duration, took: Duration, is_whole: bool) {
+        let took = took.as_secs_f64().max(1e-6);
+        if !is_whole && (self.seen == 0 || took <= self.medians[0]) {
+            return;
+        }
+        if self.seen == 0 {
+            (self.medians, self.floor, self.beaten) = ([took; 2], f64::INFINITY, IDLE_BEATS);
+        }
+        self.seen = self.seen.saturating_add(1);
+        let seen = f64::from(self.seen);
+        for (median, step) in self.medians.iter_mut().zip(STEPS) {
+            let step = step.max(1.0 + 1.0 / seen);
+            *median = took.clamp(*median / step, *median * step);
+        }
+        let usual = self.medians[1] * (1.0 + DOUBT / seen.sqrt());
+        let risen = now.saturating_sub(self.floor_at).div_duration_f64(DOUBLING).exp2();
+        (self.floor, self.floor_at) = ((self.floor * risen).min(usual), now);
+        self.beaten += (f64::from(u8::from(took < self.floor)) - self.beaten) * WEIGHT;
+    }
+
+    /// From 0 to 1. `None` if too few attempts are known.
+    pub(crate) fn utilisation(&self) -> Option<f64> {
+        // If latencies differ widely, the median wanders. But then many attempts still beat the floor.
+        let idle = ((self.floor + NOISE) / self.medians[0]).max(self.beaten / IDLE_BEATS);
+        (self.seen >= MIN_SEEN).then_some((1.0 - idle).max(0.0))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The utilisation after attempts of these times, in µs.
+    fn after(micros: impl IntoIterator<Item = u64>) -> Option<f64> {
+        let mut it = Queueing::default();
+        // A cancelled attempt may be the first.
+        it.record(Duration::ZERO, Duration::from_micros(1), false);
+        micros.into_iter().for_each(|took| it.record(Duration::ZERO, Duration::from_micros(took), true));
+        it.utilisation()
+    }
+
+    #[test]
+    fn four_times_the_latency_is_three_quarters_busy() {
+        assert_eq!(after([20_000; 10]), None);
+        assert_eq!(after([20_000; 60]), Some(0.0));
+        let busy = after([20_000; 900].into_iter().chain([80_000; 100])).unwrap();
+        assert!((0.7..0.8).contains(&busy), "{busy}");
+    }
+
+    #[test]
+    fn neither_a_slow_tail_nor_a_very_short_wait_is_load() {
+        assert_eq!(after((1..500).map(|i| if i % 25 == 0 { 100_000 } else { 5_000 })), Some(0.0));
+        assert_eq!(after([200; 60].into_iter().chain([1_000; 200])), Some(0.0));
+    }
+}
