@@ -32,7 +32,7 @@ mod tls;
 mod weight;
 
 use clap::{Parser, ValueEnum};
-use wardkeep_measure::{page, report};
+use wardkeep_measure::{page, proxies, report};
 
 #[derive(Parser)]
 #[command(name = "cargo measure", about = "Compares wardkeep with similar libraries")]
@@ -45,6 +45,12 @@ struct Args {
     /// How many calls to cancel in the group `cancel`, in total
     #[arg(long, default_value_t = 10_000_000)]
     cancels: u64,
+    /// How many calls to time in the group `proxies`, for each trouble and proxy
+    #[arg(long, default_value_t = 30_000)]
+    calls: u32,
+    /// In the group `proxies`, measure only the troubles and proxies with this word in their names, or `hop`, and save nothing
+    #[arg(long, value_name = "WORD")]
+    only: Vec<String>,
     /// Measure nothing: only write docs/benchmarks.md again, from the existing results
     #[arg(long)]
     render: bool,
@@ -74,6 +80,8 @@ enum Group {
     Pages,
     /// Programs behind a node, beside nginx, and a slow Python process behind the proxy
     Programs,
+    /// The proxy beside Envoy, HAProxy and nginx, and the client beside tower, in many kinds of trouble
+    Proxies,
     /// Handshakes and calls with mutual TLS, beside plaintext and tonic's own TLS
     Tls,
     /// The cost of a pulse, a report and a ward, and fleets of up to a million wards
@@ -94,6 +102,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
             "memory" => child::print(&weight::memory(&args)),
             "node" => heal::frozen(&args),
             "overload" => overload::job(&args),
+            "proxies" => proxies::job(&args)?,
             "socket" => programs::on_socket(&args[0]),
             "wardkeep" => programs::daemon(&args),
             other => panic!("unknown job: {other}"),
@@ -118,6 +127,15 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
             Group::Overload => overload::measure(args.rounds),
             Group::Pages => pages::measure(args.rounds)?,
             Group::Programs => programs::measure(args.rounds)?,
+            Group::Proxies => {
+                let Args { calls, rounds, .. } = args;
+                let (job, tower, only) = (child::command, tail::balanced_by_tower, args.only.clone());
+                let measured = proxies::measure(&proxies::Rig { job, tower, calls, rounds, only })?;
+                if !args.only.is_empty() {
+                    continue;
+                }
+                measured
+            }
             Group::Tail => tail::measure(args.rounds)?,
             Group::Tls => tls::measure(args.rounds)?,
             Group::Weight => weight::measure(args.rounds)?,

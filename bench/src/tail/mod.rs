@@ -10,6 +10,7 @@ use crate::report::{Goal, Report, Table};
 
 pub use side::percentile;
 use sweep::{LOADS, OURS};
+pub use ways::balanced_by_tower;
 use ways::{ALL, ALL_WITHOUT_STEP_DOWN, BARE, HEDGED, SINGLE};
 
 pub fn measure(rounds: usize) -> Result<Report, Box<dyn std::error::Error>> {

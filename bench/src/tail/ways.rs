@@ -11,8 +11,16 @@ use std::{
 
 use futures_util::future::{BoxFuture, FutureExt as _, select_all};
 use tonic::{Status, transport::Channel};
-use tower::{Service as _, hedge};
+use tower::{
+    Service as _, ServiceExt as _,
+    balance::p2c::Balance,
+    buffer::Buffer,
+    discover::ServiceList,
+    hedge,
+    load::{CompleteOnResponse, PeakEwmaDiscover},
+};
 use wardkeep_client::{HedgeDelay, HedgingLimits, Replicated, ReplicationPolicy, endpoint};
+use wardkeep_measure::proxies::{self, Caller, Question};
 
 use super::servers::Servers;
 use crate::ask::ask;
@@ -80,14 +88,31 @@ impl tower::Service<()> for Turn {
 #[derive(Clone)]
 pub struct Always;
 
-impl hedge::Policy<()> for Always {
-    fn clone_request(&self, (): &()) -> Option<()> {
-        Some(())
+impl<R: Clone> hedge::Policy<R> for Always {
+    fn clone_request(&self, request: &R) -> Option<R> {
+        Some(request.clone())
     }
 
-    fn can_retry(&self, (): &()) -> bool {
+    fn can_retry(&self, _: &R) -> bool {
         true
     }
+}
+
+/// tower's best for the group `proxies`: the better of two servers by `PeakEwma`, and a hedge at the 95th percentile.
+pub fn balanced_by_tower(addresses: &[String]) -> Caller {
+    let member = |address: &String| {
+        let channel = endpoint(&format!("http://{address}")).expect("the address is valid").connect_lazy();
+        tower::service_fn(move |question| proxies::ask(channel.clone(), question).boxed())
+    };
+    let members = ServiceList::new::<Question>(Vec::from_iter(addresses.iter().map(member)));
+    let (first, decay) = (Duration::from_millis(30), Duration::from_secs(10));
+    let members = PeakEwmaDiscover::new::<Question>(members, first, decay, CompleteOnResponse::default());
+    let balanced = Buffer::new(Balance::new(members), 4_096);
+    let hedged = hedge::Hedge::new::<Question>(balanced, Always, 50, 0.95, Duration::from_secs(1));
+    let hedged = Buffer::new(hedged, 4_096);
+    Arc::new(move |question| {
+        hedged.clone().oneshot(question).map(|it| it.map_err(Status::from_error)).boxed()
+    })
 }
 
 /// One way to call the servers.

@@ -1,9 +1,10 @@
 //! Code that the benchmarks (`bench/`, outside of the workspace) and CI share: the results of a group of
-//! measurements, the page that is written from them, and instruction counts. It depends on none of the
-//! libraries that the benchmarks compare.
+//! measurements, the page that is written from them, instruction counts, and the rig that compares proxies. It depends
+//! on none of the libraries that the benchmarks compare.
 #![forbid(unsafe_code)]
 
 pub mod counts;
 pub mod page;
+pub mod proxies;
 pub mod report;
 mod summary;

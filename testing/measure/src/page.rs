@@ -89,7 +89,8 @@ fn group(page: &mut String, report: &Report) -> std::fmt::Result {
 fn table(page: &mut String, table: &Table, command: &str) -> std::fmt::Result {
     writeln!(page, "\n### {}\n\n{} (`{command}`)\n", table.name, table.about)?;
     let mut columns = table.columns.clone();
-    columns.push(format!("relative to *{}*", table.baseline));
+    let is_compared = !table.baseline.is_empty();
+    columns.extend(is_compared.then(|| format!("relative to *{}*", table.baseline)));
     let also = table.also.iter().filter_map(|&column| table.columns.get(column));
     columns.extend(also.map(|column| {
         let column = column.rsplit_once(" in ").map_or(column.as_str(), |(column, _)| column);
@@ -98,7 +99,7 @@ fn table(page: &mut String, table: &Table, command: &str) -> std::fmt::Result {
     writeln!(page, "| | {} |", columns.join(" | "))?;
     writeln!(page, "|---|{}", "---:|".repeat(columns.len()))?;
     for row in &table.rows {
-        let ratios = std::iter::once(row.ratio).chain(row.also.iter().copied());
+        let ratios = is_compared.then_some(row.ratio).into_iter().chain(row.also.iter().copied());
         let ratio = |it| if row.name == table.baseline { "1".to_owned() } else { cell(it) };
         let cells: Vec<_> = row.cells.iter().copied().map(cell).chain(ratios.map(ratio)).collect();
         writeln!(page, "| {} | {} |", row.name, cells.join(" | "))?;

@@ -57,7 +57,7 @@ pub struct Table {
     /// What was measured, with the unit.
     pub columns: Vec<String>,
     /// Name of the row that the others are compared with. Their first column is divided by its first column,
-    /// round by round.
+    /// round by round. Empty if the rows are not compared.
     pub baseline: String,
     /// Further columns that are compared with the baseline's.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

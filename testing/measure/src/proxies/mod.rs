@@ -1,0 +1,114 @@
+//! `cargo measure proxies`: the proxy beside Envoy, HAProxy and nginx, and the client beside tower, as real processes.
+//!
+//! `trouble` says what goes wrong, `server` acts it, `way` starts what is compared, and `tail` and `hop` measure.
+
+mod hop;
+mod relay;
+mod server;
+mod tail;
+mod trouble;
+mod way;
+
+use std::{
+    error::Error,
+    net::TcpListener,
+    process::{Child, Command, Stdio},
+};
+
+pub use self::way::{Caller, Question, ask};
+use crate::report::Report;
+
+type Result<T> = std::result::Result<T, Box<dyn Error>>;
+
+/// What the program that measures has to provide.
+pub struct Rig {
+    /// A command that runs this program again with a job: `proxies …` for [`job`], or `wardkeep …` for a daemon.
+    pub job: fn(&str) -> Command,
+    /// tower's balancer and hedge, over these addresses.
+    pub tower: fn(&[String]) -> Caller,
+    /// Calls that count, for each trouble and way.
+    pub calls: u32,
+    /// Rounds of the hop.
+    pub rounds: usize,
+    /// If not empty: only the troubles and ways whose names contain one of these words, and the hop if it is named.
+    pub only: Vec<String>,
+}
+
+impl Rig {
+    /// Those of `all` that `only` names, or all if it names none of them.
+    fn chosen<T: Copy>(&self, all: &[T], name: impl Fn(&T) -> &str) -> Vec<T> {
+        let is_named = |it: &T| self.only.iter().any(|word| name(it).contains(word));
+        let names_any = all.iter().any(is_named);
+        all.iter().copied().filter(|it| !names_any || is_named(it)).collect()
+    }
+}
+
+/// Measures the group.
+///
+/// # Errors
+/// Fails if a process does not start.
+pub fn measure(rig: &Rig) -> Result<Report> {
+    let (group, title) = ("proxies".into(), "Beside other proxies".into());
+    let command = format!("cargo measure proxies --calls {} --rounds {}", rig.calls, rig.rounds);
+    let mut report = Report { group, title, command, rounds: rig.rounds, ..Default::default() };
+    report.notes.push(way::versions());
+    let names_hop = rig.only.iter().any(|word| word == "hop");
+    if !names_hop {
+        tail::measure(rig, &mut report)?;
+    }
+    if names_hop || rig.only.is_empty() {
+        hop::measure(rig, &mut report)?;
+    }
+    Ok(report)
+}
+
+/// Runs a server or the relay, until it is killed.
+///
+/// # Errors
+/// Fails if the arguments are not those that [`measure`] passes, or the address is taken.
+pub fn job(args: &[String]) -> Result<()> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    match args {
+        [kind, address, members @ ..] if kind == "relay" => runtime.block_on(relay::run(address, members)),
+        [address, conduct] => runtime.block_on(server::run(address, serde_json::from_str(conduct)?)),
+        _ => Err(format!("unknown job: {args:?}").into()),
+    }
+}
+
+/// A process that serves at an address. It is killed when this is dropped.
+struct Process {
+    child: Child,
+    address: String,
+}
+
+impl Process {
+    /// `command` gets a free address.
+    fn start(command: impl FnOnce(&str) -> Result<Command>) -> Result<Self> {
+        let address = free_address()?;
+        let mut command = command(&address)?;
+        // Certificates of this machine's fleet must not be used.
+        command.env("WARDKEEP_TLS_DIR", "/nonexistent");
+        let child = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn()?;
+        Ok(Self { child, address })
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+}
+
+/// A port below those that the system gives to connections, which could take it before its process listens.
+fn free_address() -> Result<String> {
+    use std::sync::atomic::{AtomicU16, Ordering::Relaxed};
+    static NEXT: AtomicU16 = AtomicU16::new(0);
+    let ports = (0..10_000).map(|_| 20_000 + NEXT.fetch_add(1, Relaxed) % 10_000);
+    let mut addresses = ports.map(|port| format!("127.0.0.1:{port}"));
+    Ok(addresses.find(|address| TcpListener::bind(address).is_ok()).ok_or("no port is free")?)
+}
+
+fn addresses(processes: &[Process]) -> Vec<String> {
+    processes.iter().map(|it| it.address.clone()).collect()
+}

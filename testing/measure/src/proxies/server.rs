@@ -1,0 +1,165 @@
+//! The servers. They have the service of `testing/interop/python/worker.py`: a request says "sleep SECONDS CALL". Any other
+//! request is sent back, except for "count", which asks how many have arrived.
+
+use std::{
+    collections::HashMap,
+    convert::Infallible,
+    ops::Range,
+    process::Command,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    task::{Context, Poll},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use serde::{Deserialize, Serialize};
+use tokio::{sync::Semaphore, time::sleep};
+use tonic::{
+    Request, Response, Status,
+    body::Body,
+    server::{Grpc, NamedService},
+    transport::Server,
+};
+use tonic_prost::ProstCodec;
+use wardkeep_client::testing::Dice;
+use wardkeep_node::{Node, Ward};
+
+use super::{Process, Result, Rig};
+use crate::report;
+
+/// How a server behaves.
+#[derive(Clone, Deserialize, Serialize)]
+pub(super) struct Conduct {
+    /// With the number of a call, it decides how that call goes.
+    pub(super) seed: u64,
+    pub(super) is_node: bool,
+    /// Calls that it works on at a time. A node is not told.
+    pub(super) places: usize,
+    /// Multiplies the time that a request asks for.
+    pub(super) slowness: f64,
+    /// The share of calls that take 100 ms more.
+    pub(super) hiccups: f64,
+    /// The share of calls that fail at once.
+    pub(super) failures: f64,
+    /// The numbers of the calls that take 2 s.
+    pub(super) stalls: Range<u64>,
+}
+
+impl Default for Conduct {
+    fn default() -> Self {
+        Self {
+            seed: 0,
+            is_node: false,
+            places: 10_000,
+            slowness: 1.0,
+            hiccups: 0.0,
+            failures: 0.0,
+            stalls: 0..0,
+        }
+    }
+}
+
+impl Conduct {
+    pub(super) fn start(&self, rig: &Rig) -> Result<Process> {
+        Process::start(|address| {
+            Ok((rig.job)(&format!("proxies {address} {}", serde_json::to_string(self)?)))
+        })
+    }
+
+    /// Starts a Python server, for calls of these seconds. Only `slowness` applies.
+    pub(super) fn start_in_python(&self, seconds: f64) -> Result<Process> {
+        Process::start(|address| {
+            let mut python = python();
+            python.args(["-B", "worker.py", address]).current_dir(report::path("testing/interop/python"));
+            python.env("SLOWER", (seconds * (self.slowness - 1.0)).to_string());
+            Ok(python)
+        })
+    }
+
+    /// How long a call takes that has arrived so many times. `None` if it fails.
+    fn takes(&self, seconds: f64, call: u64, times: u64) -> Option<Duration> {
+        let mut dice = Dice::new(self.seed << 48 | times << 32 | call);
+        let usual = dice.lognormal(Duration::from_secs_f64(seconds * self.slowness), 0.3);
+        let more =
+            if self.stalls.contains(&call) { 2_000 } else { 100 * u64::from(dice.chance(self.hiccups)) };
+        (!dice.chance(self.failures)).then_some(usual + Duration::from_millis(more))
+    }
+}
+
+pub(super) fn python() -> Command {
+    Command::new(std::env::var_os("WARDKEEP_PYTHON").unwrap_or_else(|| "python3".into()))
+}
+
+pub(super) async fn run(address: &str, conduct: Conduct) -> Result<()> {
+    let (places, is_node) = (Semaphore::new(conduct.places), conduct.is_node);
+    let work = Work(Arc::new(State { conduct, places, arrived: Mutex::default() }));
+    if is_node {
+        let node = Node::builder("server").ward(Ward::service("work", move |_| work.clone()));
+        node.bind(address).await?.run_until(std::future::pending()).await?;
+    } else {
+        let (_reporter, health) = tonic_health::server::health_reporter();
+        Server::builder().add_service(health).add_service(work).serve(address.parse()?).await?;
+    }
+    Ok(())
+}
+
+struct State {
+    conduct: Conduct,
+    places: Semaphore,
+    /// How often each call has arrived.
+    arrived: Mutex<HashMap<u64, u64>>,
+}
+
+impl State {
+    fn arrived(&self) -> MutexGuard<'_, HashMap<u64, u64>> {
+        self.arrived.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    async fn answer(
+        self: Arc<Self>,
+        request: Request<Bytes>,
+    ) -> std::result::Result<Response<Bytes>, Status> {
+        let text = request.into_inner();
+        if text == "count" {
+            return Ok(Response::new(self.arrived().values().sum::<u64>().to_string().into()));
+        }
+        let order = || {
+            let (seconds, call) = str::from_utf8(text.strip_prefix(b"sleep ")?).ok()?.split_once(' ')?;
+            let call = call.parse().ok()?;
+            let times = *self.arrived().entry(call).and_modify(|times| *times += 1).or_insert(1);
+            Some(self.conduct.takes(seconds.parse().ok()?, call, times))
+        };
+        if let Some(takes) = order() {
+            let takes = takes.ok_or_else(|| Status::internal("it fails on purpose"))?;
+            let _place = self.places.acquire().await;
+            sleep(takes).await;
+        }
+        Ok(Response::new(text))
+    }
+}
+
+#[derive(Clone)]
+struct Work(Arc<State>);
+
+impl NamedService for Work {
+    const NAME: &'static str = "test.Work";
+}
+
+impl tower::Service<http::Request<Body>> for Work {
+    type Response = http::Response<Body>;
+    type Error = Infallible;
+    type Future = BoxFuture<'static, std::result::Result<Self::Response, Infallible>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<std::result::Result<(), Infallible>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, request: http::Request<Body>) -> Self::Future {
+        let state = self.0.clone();
+        let method = tower::service_fn(move |request| state.clone().answer(request));
+        Box::pin(
+            async move { Ok(Grpc::new(ProstCodec::<Bytes, Bytes>::default()).unary(method, request).await) },
+        )
+    }
+}

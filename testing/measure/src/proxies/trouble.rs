@@ -1,0 +1,122 @@
+//! What goes wrong in each row.
+
+use std::time::Duration;
+
+use nix::sys::signal::Signal;
+
+use super::server::Conduct;
+
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Trouble {
+    Calm,
+    FewHiccups,
+    ManyHiccups,
+    Pauses,
+    OneIsSlow,
+    OneFails,
+    Unlike,
+    OneFreezes,
+    OneIsKilled,
+    OneOfEleven,
+    Crowd,
+    BusyCrowd,
+    Overload,
+    TwoMethods,
+    Python,
+}
+
+use Trouble::*;
+
+/// The troubles and their names. The first [`BASIC`] ones have three servers and one client.
+pub(super) const ALL: [(Trouble, &str); 15] = [
+    (Calm, "calm"),
+    (FewHiccups, "2 % of calls take 100 ms more"),
+    (ManyHiccups, "10 % of calls take 100 ms more"),
+    (Pauses, "each second one server pauses for 200 ms"),
+    (OneIsSlow, "one is 10 times slower"),
+    (OneFails, "one fails 30 % of its calls"),
+    (Unlike, "unlike servers, about 80 % busy"),
+    (OneFreezes, "one is frozen for 5 s"),
+    (OneIsKilled, "one is killed"),
+    (OneOfEleven, "one of 11 takes 2 s for half of the run"),
+    (Crowd, "24 clients, 60 % busy"),
+    (BusyCrowd, "24 clients, 85 % busy"),
+    (Overload, "125 % load"),
+    (TwoMethods, "a method of 1 ms beside one of 200 ms"),
+    (Python, "Python, one is 10 times slower"),
+];
+pub(super) const BASIC: usize = 9;
+
+pub(super) const ABOUT: &str = "Three servers wait for 4 ms (lognormal, σ = 0.3, plus about 1 ms of timers), and get 500 calls a \
+    second. *Unlike* servers have 1, 2 and 4 places of 8 ms, and get 600. *24 clients*, each with its own proxy, share 12 servers with \
+    2 places of 40 ms. At *125 %*, three servers have 2 places of 12 ms. Of *two methods*, every fourth call is of the slow one, and only \
+    the fast one counts. *Python* (grpcio) gets 300 calls a second.";
+
+impl Trouble {
+    /// The servers. `warm_up` comes before the run, which takes `lasts`.
+    pub(super) fn servers(self, warm_up: Duration, lasts: Duration) -> Vec<Conduct> {
+        let server = |seed| {
+            let usual = Conduct { seed, ..Conduct::default() };
+            match self {
+                FewHiccups => Conduct { hiccups: 0.02, ..usual },
+                ManyHiccups => Conduct { hiccups: 0.1, ..usual },
+                OneIsSlow | Python if seed == 0 => Conduct { slowness: 10.0, ..usual },
+                OneFails if seed == 0 => Conduct { failures: 0.3, ..usual },
+                Unlike => Conduct { places: 1 << seed, ..usual },
+                OneOfEleven if seed == 0 => {
+                    let call = |at: Duration| (at.as_secs_f64() * self.rate()) as u64;
+                    Conduct { stalls: call(warm_up + lasts / 4)..call(warm_up + lasts * 3 / 4), ..usual }
+                }
+                Crowd | BusyCrowd | Overload => Conduct { places: 2, ..usual },
+                _ => usual,
+            }
+        };
+        let many = match self {
+            OneOfEleven => 11,
+            Crowd | BusyCrowd => 12,
+            _ => 3,
+        };
+        (0..many).map(server).collect()
+    }
+
+    pub(super) fn clients(self) -> usize {
+        if matches!(self, Crowd | BusyCrowd) { 24 } else { 1 }
+    }
+
+    /// Calls a second. Capacities allow for the mean of the lognormal time, and 1 ms of timers.
+    pub(super) fn rate(self) -> f64 {
+        let capacity = |places: f64| places / (self.seconds() * 1.046 + 0.001);
+        match self {
+            Unlike => 600.0,
+            Crowd => capacity(24.0) * 0.6,
+            BusyCrowd => capacity(24.0) * 0.85,
+            Overload => capacity(6.0) * 1.25,
+            Python => 300.0,
+            _ => 500.0,
+        }
+    }
+
+    /// The median time of the calls that count.
+    pub(super) fn seconds(self) -> f64 {
+        match self {
+            Unlike => 0.008,
+            Crowd | BusyCrowd => 0.04,
+            Overload => 0.012,
+            TwoMethods => 0.001,
+            _ => 0.004,
+        }
+    }
+
+    /// The signals of a run that takes `lasts`: when, and for which server.
+    pub(super) fn signals(self, lasts: Duration) -> Vec<(Duration, usize, Signal)> {
+        let stop = |at, server, long| [(at, server, Signal::SIGSTOP), (at + long, server, Signal::SIGCONT)];
+        let pause =
+            |second| stop(Duration::from_secs(second), second as usize % 3, Duration::from_millis(200));
+        match self {
+            Pauses => (0..lasts.as_secs()).flat_map(pause).collect(),
+            OneFreezes => stop(lasts / 4, 0, Duration::from_secs(5)).into(),
+            OneIsKilled => vec![(lasts / 2, 0, Signal::SIGKILL)],
+            _ => Vec::new(),
+        }
+    }
+}

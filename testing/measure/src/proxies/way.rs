@@ -1,0 +1,255 @@
+//! The ways to call the servers. The other proxies have the best settings that we found.
+
+use std::{fs, path::Path, process::Command, sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use futures_util::{FutureExt as _, future::BoxFuture};
+use http::uri::PathAndQuery;
+use serde_json::json;
+use tokio::time::{sleep, timeout};
+use tonic::{
+    Request, Status,
+    body::Body,
+    client::{Grpc, GrpcService},
+    codegen::StdError,
+    transport::Endpoint,
+};
+use tonic_prost::ProstCodec;
+use wardkeep_client::{HedgeDelay, Member, Replicated, ReplicationPolicy};
+
+use super::{Process, Result, Rig};
+
+pub(super) const DEADLINE: Duration = Duration::from_secs(1);
+pub(super) const METHOD: &str = "/test.Work/Do";
+pub(super) const SLOW_METHOD: &str = "/test.Work/Think";
+
+/// The path of a method, and the text of its request.
+pub type Question = (&'static str, Bytes);
+/// Makes a call, and returns the text of its reply.
+pub type Caller =
+    Arc<dyn Fn(Question) -> BoxFuture<'static, std::result::Result<Bytes, Status>> + Send + Sync>;
+
+/// Makes a call over a channel.
+///
+/// # Errors
+/// Fails if the call does.
+pub async fn ask<T>(channel: T, (path, text): Question) -> std::result::Result<Bytes, Status>
+where
+    T: GrpcService<Body, ResponseBody: http_body::Body<Data = Bytes, Error: Into<StdError>> + Send + 'static>,
+{
+    let (mut grpc, mut request) = (Grpc::new(channel), Request::new(text));
+    grpc.ready().await.map_err(|error| Status::from_error(error.into()))?;
+    request.set_timeout(DEADLINE);
+    Ok(grpc.unary(request, PathAndQuery::from_static(path), ProstCodec::default()).await?.into_inner())
+}
+
+/// A plain tonic client of one address, once that answers.
+pub(super) async fn direct(address: &str) -> Result<Caller> {
+    let channel = Endpoint::from_shared(format!("http://{address}"))?.connect_lazy();
+    let caller: Caller = Arc::new(move |question| ask(channel.clone(), question).boxed());
+    let answers = async {
+        while caller((METHOD, "hello".into())).await.is_err() {
+            sleep(Duration::from_millis(20)).await;
+        }
+    };
+    timeout(Duration::from_secs(60), answers).await.map_err(|_| format!("nothing answers at {address}"))?;
+    Ok(caller)
+}
+
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Way {
+    Proxy,
+    ProxyToNodes,
+    EnvoyHedged,
+    Envoy,
+    HaProxy,
+    Nginx,
+    Relay,
+    All,
+    AllToNodes,
+    Hedged,
+    Single,
+    Tower,
+}
+
+impl Way {
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Self::Proxy => "wardkeep",
+            Self::ProxyToNodes => "wardkeep, nodes",
+            Self::EnvoyHedged => "Envoy, hedged",
+            Self::Envoy => "Envoy",
+            Self::HaProxy => "HAProxy",
+            Self::Nginx => "nginx",
+            Self::Relay => "a bare relay on h2",
+            Self::All => "All(2)",
+            Self::AllToNodes => "All(2), nodes",
+            Self::Hedged => "Hedged",
+            Self::Single => "Single",
+            Self::Tower => "tower",
+        }
+    }
+
+    pub(super) fn has_nodes(self) -> bool {
+        matches!(self, Self::ProxyToNodes | Self::AllToNodes)
+    }
+
+    /// The version of its program, or `None` if that is not installed. Empty if it needs none.
+    pub(super) fn version(self) -> Option<String> {
+        let (program, flag) = match self {
+            Self::EnvoyHedged | Self::Envoy => ("envoy", "--version"),
+            Self::HaProxy => ("haproxy", "-v"),
+            Self::Nginx => ("nginx", "-v"),
+            _ => return Some(String::new()),
+        };
+        let output = Command::new(program).arg(flag).output().ok()?;
+        let text = String::from_utf8([output.stdout, output.stderr].concat()).ok()?;
+        text.split([' ', '/', '-', '\n']).find(|word| word.contains('.')).map(str::to_owned)
+    }
+
+    /// Starts this way for each of the clients. The processes must live as long as the callers.
+    pub(super) async fn open(self, rig: &Rig, setup: &Setup<'_>) -> Result<(Vec<Caller>, Vec<Process>)> {
+        let (mut callers, mut proxies) = (Vec::new(), Vec::new());
+        for _ in 0..setup.clients {
+            match self {
+                Self::All | Self::AllToNodes => callers.push(client(setup, ReplicationPolicy::All(2))?),
+                Self::Hedged => {
+                    let policy = ReplicationPolicy::Hedged { delay: HedgeDelay::Adaptive, max_attempts: 4 };
+                    callers.push(client(setup, policy)?);
+                }
+                Self::Single => callers.push(client(setup, ReplicationPolicy::Single)?),
+                Self::Tower => callers.push((rig.tower)(setup.members)),
+                _ => proxies.push(Process::start(|address| self.command(rig, setup, address))?),
+            }
+        }
+        for proxy in &proxies {
+            callers.push(direct(&proxy.address).await?);
+        }
+        Ok((callers, proxies))
+    }
+
+    fn command(self, rig: &Rig, setup: &Setup<'_>, address: &str) -> Result<Command> {
+        let file = setup.dir.join(port(address)?.to_string());
+        let path = file.to_str().ok_or("the temporary folder has no plain name")?;
+        let program = |name, args: &[&str]| {
+            let mut command = Command::new(name);
+            command.args(args);
+            command
+        };
+        let (config, command) = match self {
+            Self::EnvoyHedged | Self::Envoy => {
+                let config = envoy(setup, address, self == Self::EnvoyHedged)?;
+                (String::new(), program("envoy", &["--disable-hot-restart", "--config-yaml", &config]))
+            }
+            Self::HaProxy => (haproxy(setup, address), program("haproxy", &["-db", "-f", path])),
+            Self::Nginx => (nginx(setup, address, path), program("nginx", &["-c", path])),
+            Self::Relay => {
+                (String::new(), (rig.job)(&format!("proxies relay {address} {}", setup.members.join(" "))))
+            }
+            _ => (ours(setup, address), (rig.job)(&format!("wardkeep wardkeep proxy --config {path}"))),
+        };
+        fs::write(&file, config)?;
+        Ok(command)
+    }
+}
+
+/// The versions of the other proxies, as a sentence.
+pub(super) fn versions() -> String {
+    let each = [Way::Envoy, Way::HaProxy, Way::Nginx].map(|way| {
+        format!(
+            "{} {}",
+            way.name(),
+            way.version().unwrap_or_else(|| "is skipped, because it is not installed".into())
+        )
+    });
+    format!("{}. Their settings are in `testing/measure/src/proxies/way.rs`.", each.join("; "))
+}
+
+/// What a way is set up for.
+pub(super) struct Setup<'a> {
+    pub(super) members: &'a [String],
+    pub(super) clients: usize,
+    /// Whether the servers have a health service.
+    pub(super) has_health: bool,
+    /// For configuration files.
+    pub(super) dir: &'a Path,
+}
+
+fn client(setup: &Setup<'_>, policy: ReplicationPolicy) -> Result<Caller> {
+    let members = setup.members.iter().map(|it| Member::new(it, format!("http://{it}")));
+    let channel = Replicated::builder().members(members).assume_idempotent().policy(policy).build()?;
+    Ok(Arc::new(move |question| ask(channel.clone(), question).boxed()))
+}
+
+fn port(address: &str) -> Result<u16> {
+    Ok(address.parse::<std::net::SocketAddr>()?.port())
+}
+
+/// The servers have no reflection, so the file says what may be repeated.
+fn ours(setup: &Setup<'_>, address: &str) -> String {
+    let methods =
+        [METHOD, SLOW_METHOD].map(|path| format!("[[method]]\nname = '{}'\nidempotent = true\n", &path[1..]));
+    format!("listen = '{address}'\nmembers = {:?}\n{}", setup.members, methods.concat())
+}
+
+fn envoy(setup: &Setup<'_>, address: &str, hedges: bool) -> Result<String> {
+    let socket = |address: &str| -> Result<_> {
+        Ok(json!({"socket_address": {"address": "127.0.0.1", "port_value": port(address)?}}))
+    };
+    let typed = |name: &str| format!("type.googleapis.com/envoy.extensions.{name}");
+    let mut action = json!({"cluster": "work", "timeout": "1s", "retry_policy": {
+        "retry_on": "unavailable,internal,reset,connect-failure", "num_retries": 2, "host_selection_retry_max_attempts": 5,
+        "retry_back_off": {"base_interval": "0.001s"},
+        "retry_host_predicate": [{"name": "previous", "typed_config": {
+            "@type": typed("retry.host.previous_hosts.v3.PreviousHostsPredicate")}}]}});
+    // The slow method is not hedged.
+    let mut routes = vec![json!({"match": {"path": SLOW_METHOD}, "route": action})];
+    if hedges {
+        action["retry_policy"]["per_try_timeout"] = json!("0.012s");
+        action["hedge_policy"] = json!({"hedge_on_per_try_timeout": true});
+    }
+    routes.push(json!({"match": {"prefix": "/"}, "route": action}));
+    let manager = json!({"@type": typed("filters.network.http_connection_manager.v3.HttpConnectionManager"),
+        "stat_prefix": "work", "generate_request_id": false,
+        "route_config": {"virtual_hosts": [{"name": "work", "domains": ["*"], "routes": routes}]},
+        "http_filters": [{"name": "router", "typed_config": {"@type": typed("filters.http.router.v3.Router")}}]});
+    let members = setup.members.iter().map(|it| Ok(json!({"endpoint": {"address": socket(it)?}})));
+    let mut cluster = json!({"name": "work", "lb_policy": "LEAST_REQUEST", "outlier_detection": {},
+        "circuit_breakers": {"thresholds": [{"max_retries": 1024}]},
+        "typed_extension_protocol_options": {"envoy.extensions.upstreams.http.v3.HttpProtocolOptions": {
+            "@type": typed("upstreams.http.v3.HttpProtocolOptions"), "explicit_http_config": {"http2_protocol_options": {}}}},
+        "load_assignment": {"cluster_name": "work", "endpoints": [{"lb_endpoints": members.collect::<Result<Vec<_>>>()?}]}});
+    if setup.has_health {
+        let interval = format!("{}s", setup.clients as f64 * 0.5);
+        cluster["health_checks"] = json!([{"grpc_health_check": {}, "timeout": "0.5s", "interval": interval,
+            "no_traffic_interval": interval, "unhealthy_threshold": 2, "healthy_threshold": 1}]);
+    }
+    let listener = json!({"address": socket(address)?, "filter_chains": [{"filters": [{"name": "http", "typed_config": manager}]}]});
+    Ok(json!({"static_resources": {"listeners": [listener], "clusters": [cluster]}}).to_string())
+}
+
+fn haproxy(setup: &Setup<'_>, address: &str) -> String {
+    let (members, interval) = (setup.members.iter().enumerate(), setup.clients * 500);
+    let servers =
+        Vec::from_iter(members.map(|(n, it)| format!("server s{n} {it} proto h2 check inter {interval}\n")));
+    format!(
+        "global\nmaxconn 4000\nlisten work\nmode http\nbind {address} proto h2\ntimeout connect 1s\ntimeout client 60s\ntimeout server 60s\n\
+        balance leastconn\nhttp-reuse always\nretry-on all-retryable-errors\nretries 2\noption redispatch 1\n{}",
+        servers.concat()
+    )
+}
+
+fn nginx(setup: &Setup<'_>, address: &str, file: &str) -> String {
+    let servers = Vec::from_iter(setup.members.iter().map(|it| format!("server {it};"))).concat();
+    format!(
+        "daemon off; master_process off; pid {file}.pid; error_log stderr; events {{ worker_connections 4000; }}
+        http {{
+            access_log off; keepalive_requests 1000000000; client_max_body_size 0;
+            upstream work {{ least_conn; {servers} keepalive 128; keepalive_requests 1000000000; }}
+            server {{
+                listen {address} http2;
+                location / {{ grpc_pass grpc://work; grpc_next_upstream error timeout non_idempotent; }}
+            }}
+        }}"
+    )
+}
