@@ -3,6 +3,9 @@
 //! In tokio's multi-threaded runtime, a task runs right after the one that woke it. So a connection's task runs
 //! once for each call, and each call costs a write of its own. [`BatchedWrites`] lets a small write wait until
 //! the tasks that are ready have run. What they send goes out with it.
+//!
+//! h2 also writes and flushes each frame by itself if it has more than 256 bytes of payload. Such frames are gathered until h2
+//! has no more. So this is only for use under h2, which flushes each time it is polled.
 
 use std::{
     io::{self, IoSlice},
@@ -14,10 +17,14 @@ use std::{
     task::{Context, Poll, ready},
 };
 
+use bytes::{Buf as _, BytesMut};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// Larger writes do not wait, in bytes. They are worth a system call of their own.
 const MAX_SMALL: usize = 8_192;
+
+/// The most bytes that are gathered for one write.
+const MAX_GATHERED: usize = 128 << 10;
 
 /// So many writes in a row may wait in vain, because no other call adds anything.
 const MAX_IN_VAIN: u32 = 8;
@@ -31,12 +38,22 @@ pub struct BatchedWrites<I> {
     io: I,
     batching: Batching,
     received: Arc<AtomicUsize>,
+    /// Frames that h2 takes for written. Its memory is freed by a flush.
+    gathered: BytesMut,
+    /// The last write has ended with a payload, so the next flush does not mean that h2 has nothing more.
+    skips_flush: bool,
 }
 
 impl<I> BatchedWrites<I> {
     /// Wraps a connection.
     pub fn new(io: I) -> Self {
-        Self { io, batching: Batching { waiting: None, in_vain: 0, pause: 0 }, received: Arc::default() }
+        Self {
+            io,
+            batching: Batching { waiting: None, in_vain: 0, pause: 0 },
+            received: Arc::default(),
+            gathered: BytesMut::new(),
+            skips_flush: false,
+        }
     }
 
     /// Counts the bytes that are received.
@@ -96,8 +113,21 @@ impl<I: AsyncRead + Unpin> AsyncRead for BatchedWrites<I> {
     }
 }
 
+impl<I: AsyncWrite + Unpin> BatchedWrites<I> {
+    fn write_gathered(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        while !self.gathered.is_empty() {
+            match ready!(Pin::new(&mut self.io).poll_write(cx, &self.gathered))? {
+                0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
+                written => self.gathered.advance(written),
+            }
+        }
+        Poll::Ready(Ok(()))
+    }
+}
+
 impl<I: AsyncWrite + Unpin> AsyncWrite for BatchedWrites<I> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        ready!(self.write_gathered(cx))?;
         if self.has_to_wait(cx, bytes.len()) {
             return Poll::Pending;
         }
@@ -107,12 +137,22 @@ impl<I: AsyncWrite + Unpin> AsyncWrite for BatchedWrites<I> {
     fn poll_write_vectored(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
-        bytes: &[IoSlice<'_>],
+        parts: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        if self.has_to_wait(cx, bytes.iter().map(|part| part.len()).sum()) {
+        let (size, has_payload) = (parts.iter().map(|part| part.len()).sum(), parts.len() > 1);
+        let is_gathered = size <= MAX_GATHERED / 2 && (has_payload || !self.gathered.is_empty());
+        if !is_gathered || self.gathered.len() + size > MAX_GATHERED {
+            ready!(self.write_gathered(cx))?;
+        }
+        if is_gathered {
+            parts.iter().for_each(|part| self.gathered.extend_from_slice(part));
+            self.skips_flush = has_payload;
+            return Poll::Ready(Ok(size));
+        }
+        if self.has_to_wait(cx, size) {
             return Poll::Pending;
         }
-        Pin::new(&mut self.io).poll_write_vectored(cx, bytes)
+        Pin::new(&mut self.io).poll_write_vectored(cx, parts)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -120,10 +160,17 @@ impl<I: AsyncWrite + Unpin> AsyncWrite for BatchedWrites<I> {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        if std::mem::take(&mut self.skips_flush) {
+            cx.waker().wake_by_ref();
+            return Poll::Ready(Ok(()));
+        }
+        ready!(self.write_gathered(cx))?;
+        self.gathered = BytesMut::new();
         Pin::new(&mut self.io).poll_flush(cx)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        ready!(self.write_gathered(cx))?;
         Pin::new(&mut self.io).poll_shutdown(cx)
     }
 }
@@ -134,6 +181,48 @@ mod tests {
 
     fn batching() -> Batching {
         BatchedWrites::new(()).batching
+    }
+
+    /// Takes at most so many bytes at a time, and keeps each write.
+    struct Socket(usize, Vec<Vec<u8>>);
+
+    impl AsyncWrite for Socket {
+        fn poll_write(
+            mut self: Pin<&mut Self>,
+            _: &mut Context<'_>,
+            bytes: &[u8],
+        ) -> Poll<io::Result<usize>> {
+            let taken = bytes.len().min(self.0);
+            self.1.push(bytes[..taken].to_vec());
+            Poll::Ready(Ok(taken))
+        }
+
+        fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+            Poll::Ready(Ok(()))
+        }
+
+        fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+            Poll::Ready(Ok(()))
+        }
+    }
+
+    #[test]
+    fn frames_share_writes_of_a_limited_size_and_arrive_in_order() {
+        for (room, ends, writes) in [(usize::MAX, false, 3), (usize::MAX, true, 3), (50_000, false, 8)] {
+            let (mut io, mut sent) = (BatchedWrites::new(Socket(room, Vec::new())), Vec::new());
+            let cx = &mut Context::from_waker(std::task::Waker::noop());
+            for number in 0..20 {
+                let (head, payload) = ([number; 9], [!number; 16_384]);
+                let parts = [IoSlice::new(&head), IoSlice::new(&payload)];
+                assert!(matches!(Pin::new(&mut io).poll_write_vectored(cx, &parts), Poll::Ready(Ok(16_393))));
+                assert!(Pin::new(&mut io).poll_flush(cx).is_ready());
+                sent.extend(head.iter().chain(&payload).copied());
+            }
+            let last =
+                if ends { Pin::new(&mut io).poll_shutdown(cx) } else { Pin::new(&mut io).poll_flush(cx) };
+            assert!(last.is_ready() && io.io.1.concat() == sent);
+            assert_eq!(io.io.1.len(), writes);
+        }
     }
 
     #[test]

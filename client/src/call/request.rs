@@ -91,6 +91,11 @@ impl Payload {
             } else if !chunk.is_empty() {
                 // After the first time, this takes the buffer back without a copy.
                 let mut longer = BytesMut::from(whole);
+                // Room for the whole message, so that it is copied only once.
+                let announced =
+                    longer.first_chunk().map_or(0, |&[_, a, b, c, d]| u32::from_be_bytes([a, b, c, d]));
+                longer
+                    .reserve((announced as usize).saturating_add(5).min(limit).saturating_sub(longer.len()));
                 longer.extend_from_slice(&chunk);
                 whole = longer.freeze();
             }
