@@ -38,6 +38,7 @@ pub struct ReplicatedBuilder {
     member_tls: Option<Arc<dyn ClientTls>>,
     keeps_members: bool,
     checks_health: bool,
+    connects_each_runtime: bool,
     affinity: Option<String>,
     descriptors: Vec<Vec<u8>>,
     diversity: Diversity,
@@ -73,6 +74,13 @@ impl ReplicatedBuilder {
     /// If a member answers neither checks nor new connections for about 10 s, its streams end with `UNAVAILABLE`.
     pub fn check_health(mut self) -> Self {
         self.checks_health = true;
+        self
+    }
+
+    /// Gives each runtime that makes calls its own connections. The runtimes must live as long as the channel.
+    #[doc(hidden)]
+    pub fn connections_for_each_runtime(mut self) -> Self {
+        self.connects_each_runtime = true;
         self
     }
 
@@ -370,6 +378,7 @@ impl ReplicatedBuilder {
             tasks.run(async { match renewing.await {} });
         }
         (dialer.tls, dialer.member_tls) = (self.tls, self.member_tls);
+        dialer.connects_each_runtime = self.connects_each_runtime;
         let wiring = Wiring {
             dialer,
             stats: stats.clone(),

@@ -14,6 +14,7 @@ use http::{Request, Response};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::{TcpListener, TcpStream},
+    runtime::Handle,
     time::{sleep, timeout},
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
@@ -54,6 +55,11 @@ pub trait Listener: Send + 'static {
     /// not tell.
     fn user(_: &Self::Io) -> Option<u32> {
         None
+    }
+
+    /// The runtime that serves the connection that was accepted last.
+    fn runtime(&self) -> Handle {
+        Handle::current()
     }
 }
 
@@ -203,7 +209,7 @@ where
     } {
         let (service, goaway, end) = (service.clone(), ending.goaway().shared(), end.clone());
         let handshakes = handshakes.clone();
-        tasks.spawn(async move {
+        let serving = async move {
             let here = place.connection();
             let (local, peer) =
                 info.as_ref().map_or((None, None), |info| (info.local_addr, info.remote_addr));
@@ -224,7 +230,8 @@ where
                 calls.close();
                 calls.wait().await;
             }
-        });
+        };
+        tasks.spawn_on(serving, &listener.runtime());
     }
     tasks.close();
     if timeout(limits.shutdown_grace, tasks.wait()).await.is_err() {

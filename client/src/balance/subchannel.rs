@@ -109,7 +109,7 @@ impl Subchannel {
     pub(crate) async fn stream(&self) -> Result<Stream, ConnectError> {
         let pool = self.pool.as_ref().map_err(|why| ConnectError(why.clone()))?;
         let pings = if self.is_node() { Pings::Quick } else { Pings::Allowed };
-        pool.stream(pings).await
+        pool.here().stream(pings).await
     }
 
     /// Whether the member answers the handshake of a new connection.

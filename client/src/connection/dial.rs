@@ -54,6 +54,8 @@ pub(crate) struct Dialer {
     /// If it connects to a supervisor: those to choose from.
     supervisors: Option<Supervisors>,
     pub(crate) timeout: Duration,
+    /// See [`Pool::here`](super::Pool::here).
+    pub(crate) connects_each_runtime: bool,
     pub(super) cancels: CancelLimits,
     pub(super) stats: Arc<Stats>,
     /// One task for each connection. It ends with the connection, which closes when it is no longer used.
@@ -76,6 +78,7 @@ impl Dialer {
             server: Server::Supervisor,
             supervisors: None,
             timeout,
+            connects_each_runtime: false,
             cancels,
             stats,
             tasks: TaskTracker::new(),

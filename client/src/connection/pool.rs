@@ -10,6 +10,7 @@ use std::{
 
 use http::{HeaderValue, Request, Uri, header::USER_AGENT};
 use tokio::{
+    runtime::{self, Handle},
     sync::{Notify, Semaphore, SemaphorePermit},
     time::{Instant, sleep},
 };
@@ -41,6 +42,8 @@ pub(crate) struct Pool {
     free: Semaphore,
     /// Notified when an attempt to open a connection has ended, and when a connection has ended.
     changed: Notify,
+    /// The pools that take the place of this one, if each runtime has its own.
+    of_runtimes: Mutex<Vec<(runtime::Id, Arc<Self>)>>,
 }
 
 #[derive(Default)]
@@ -85,7 +88,23 @@ pub(crate) struct Stream {
 impl Pool {
     /// Creates a pool without connections. The first call opens one.
     pub(crate) fn new(uri: Uri, dialer: Dialer) -> Self {
-        Self { uri, dialer, open: Mutex::default(), free: Semaphore::new(0), changed: Notify::new() }
+        let (free, changed) = (Semaphore::new(0), Notify::new());
+        Self { uri, dialer, open: Mutex::default(), free, changed, of_runtimes: Mutex::default() }
+    }
+
+    /// The pool for calls from the current runtime. That is this one, unless each runtime has its own connections.
+    pub(crate) fn here(self: &Arc<Self>) -> Arc<Self> {
+        if !self.dialer.connects_each_runtime {
+            return self.clone();
+        }
+        let current = Handle::current().id();
+        let mut pools = self.of_runtimes.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some((_, pool)) = pools.iter().find(|(runtime, _)| *runtime == current) {
+            return pool.clone();
+        }
+        let pool = Arc::new(Self::new(self.uri.clone(), self.dialer.clone()));
+        pools.push((current, pool.clone()));
+        pool
     }
 
     fn open(&self) -> MutexGuard<'_, Open> {
@@ -150,7 +169,8 @@ impl Pool {
             }
             (shared.taken, shared.used) = (shared.taken + 1, true);
             let stream = Stream { pool: self.clone(), connection: shared.connection.clone() };
-            if shared.taken > BUSY && open.connections.len() < MAX_CONNECTIONS && !open.has_just_failed() {
+            let is_busy = shared.taken > BUSY && !self.dialer.connects_each_runtime;
+            if is_busy && open.connections.len() < MAX_CONNECTIONS && !open.has_just_failed() {
                 self.start_opening(open, pings);
             }
             return Some(stream);

@@ -1,12 +1,13 @@
 //! `wardkeep proxy`: a gRPC server in front of a replicated channel, for callers in any language.
 //!
 //! [`route`] decides what happens to a call. [`members`] reads the servers that the user names. [`learn`] asks them and the
-//! nodes which methods may be repeated. [`web`] translates for browsers, and [`metrics`] counts.
+//! nodes which methods may be repeated. [`threads`] serve the calls, [`web`] translates for browsers, and [`metrics`] counts.
 
 mod learn;
 mod members;
 mod metrics;
 mod route;
+mod threads;
 mod web;
 
 use std::{convert::Infallible, future::ready, sync::Arc, time::Duration};
@@ -26,7 +27,7 @@ use wardkeep_server::{
 };
 use wardkeep_tls::Credentials;
 
-use self::{learn::Learner, members::Given, metrics::Metrics, route::Router};
+use self::{learn::Learner, members::Given, metrics::Metrics, route::Router, threads::Threads};
 use crate::{
     api,
     config::proxy::{PROXY_ADDRESS, ProxyFile},
@@ -80,8 +81,10 @@ pub(crate) async fn run(
     // Callers use the rights of our certificate, so they have to be our own user, or show one of their own.
     let guard = tls.clone().filter(|_| !file.insecure).map(|tls| Arc::new(tls) as Arc<dyn Tls>);
     let is_shared = guard.as_ref().is_some_and(|tls| tls.identity().role() == Role::Proxy);
-    let listener =
-        listen("gRPC", file.listen.as_deref().unwrap_or(PROXY_ADDRESS), file.insecure || is_shared).await?;
+    let (address, ended) = (file.listen.as_deref().unwrap_or(PROXY_ADDRESS), CancellationToken::new());
+    let _end_threads = ended.clone().drop_guard();
+    let listener = Threads::start(listen("gRPC", address, file.insecure || is_shared).await?, &ended)
+        .map_err(|source| ServerError::CannotListen { address: address.to_owned(), source })?;
 
     let metrics = Metrics::default();
     let only = if let [service] = &file.services[..] { service } else { "" };
@@ -92,7 +95,7 @@ pub(crate) async fn run(
     if let Some(directory) = directory {
         channel = channel.directory(directory, only);
     }
-    let channel = channel.observer(metrics.clone()).build()?;
+    let channel = channel.connections_for_each_runtime().observer(metrics.clone()).build()?;
     let health = Health::default();
     health.set_problem(Some(learn::NO_NODE));
     let known = watch::Sender::new(learn::Known::before(&given.members));
