@@ -19,6 +19,11 @@ use crate::report::{Goal, Report, Row, Spread, Table, number};
 
 /// Calls in this time do not count.
 const WARM_UP: Duration = Duration::from_secs(2);
+/// A run is disturbed if the host of a virtual machine withholds more than this share of one core. That delays all processes
+/// at once, and can make a tail several times as long.
+const MAX_STOLEN: f64 = 0.05;
+/// How often a disturbed run is repeated.
+const REPEATS: u32 = 2;
 
 /// Ways that are compared with each other.
 struct Field {
@@ -92,10 +97,7 @@ pub(super) fn measure(rig: &Rig, report: &mut Report) -> Result<()> {
         eprintln!("{name}");
         let mut row = Played { trouble, name, ways: Vec::new() };
         for way in ways.iter().filter(|way| trouble != Trouble::Python || !way.has_nodes()) {
-            // A runtime of its own, so that no task of one way lives on into the next.
-            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-            let figures @ Figures { tail: [p999, p99], failed, .. } =
-                runtime.block_on(play(rig, trouble, *way))?;
+            let figures @ Figures { tail: [p999, p99], failed, .. } = play_undisturbed(rig, trouble, *way)?;
             eprintln!("  {:16} p99 {p99:6.1}  p99.9 {p999:6.1}  failed {failed}", way.name());
             row.ways.push((*way, figures));
         }
@@ -104,6 +106,31 @@ pub(super) fn measure(rig: &Rig, report: &mut Report) -> Result<()> {
     report.tables.extend([PROXIES, CLIENTS].iter().flat_map(|field| tables(rig, field, &rows)));
     report.goals.extend(goals(rig, &rows));
     Ok(())
+}
+
+/// Plays again after a disturbed run, whatever its figures are. The last run counts.
+fn play_undisturbed(rig: &Rig, trouble: Trouble, way: Way) -> Result<Figures> {
+    let mut repeats = 0;
+    loop {
+        let (before, begin) = (stolen_seconds()?, Instant::now());
+        // A runtime of its own, so that no task of one run lives on into the next.
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let figures = runtime.block_on(play(rig, trouble, way))?;
+        let stolen = (stolen_seconds()? - before) / begin.elapsed().as_secs_f64();
+        if stolen > MAX_STOLEN {
+            eprintln!("  {:16} disturbed: the host withheld {:.0} % of a core", way.name(), stolen * 100.0);
+        }
+        if stolen <= MAX_STOLEN || repeats == REPEATS {
+            return Ok(figures);
+        }
+        repeats += 1;
+    }
+}
+
+/// The time for which the host has withheld cores since the machine started. proc_stat(5) has it in hundredths of a second.
+fn stolen_seconds() -> Result<f64> {
+    let text = std::fs::read_to_string("/proc/stat")?;
+    Ok(text.split_whitespace().nth(8).ok_or("/proc/stat has no steal time")?.parse::<f64>()? / 100.0)
 }
 
 async fn play(rig: &Rig, trouble: Trouble, way: Way) -> Result<Figures> {
@@ -186,7 +213,8 @@ fn tables(rig: &Rig, field: &Field, rows: &[Played]) -> [Table; 3] {
     let calls = number(rig.calls.into());
     let about = if field.name == PROXIES.name {
         format!(
-            "Each cell is one run of {calls} calls after 2 s of warm-up, with new processes and the same seeds. Calls arrive at random, \
+            "Each cell is one run of {calls} calls after 2 s of warm-up, with new processes and the same seeds. A run is repeated, \
+            up to {REPEATS} times, if the host of a virtual machine withholds its cores. Calls arrive at random, \
             and are timed from when they were due. A call that fails counts with its deadline of 1 s. {} The servers are plain tonic, or \
             with *nodes* wards that have no limit. wardkeep has its default settings. Envoy has least-request, retries, outlier \
             detection and health checks; *hedged* also has a hedge after 12 ms.",
