@@ -25,6 +25,9 @@ _wardkeep() {
             wardkeep,config)
                 cmd="wardkeep__subcmd__config"
                 ;;
+            wardkeep,deploy)
+                cmd="wardkeep__subcmd__deploy"
+                ;;
             wardkeep,error)
                 cmd="wardkeep__subcmd__error"
                 ;;
@@ -156,6 +159,9 @@ _wardkeep() {
                 ;;
             wardkeep__subcmd__help,config)
                 cmd="wardkeep__subcmd__help__subcmd__config"
+                ;;
+            wardkeep__subcmd__help,deploy)
+                cmd="wardkeep__subcmd__help__subcmd__deploy"
                 ;;
             wardkeep__subcmd__help,error)
                 cmd="wardkeep__subcmd__help__subcmd__error"
@@ -590,7 +596,7 @@ _wardkeep() {
 
     case "${cmd}" in
         wardkeep)
-            opts="-o -v -h -V --supervisor --output --tls-dir --timeout --log-format --verbose --help --version status top web node ward group config error explain events call job tls store join health completions show start stop restart serve proxy help"
+            opts="-o -v -h -V --supervisor --output --tls-dir --timeout --log-format --verbose --help --version status top web node ward group config deploy error explain events call job tls store join health completions show start stop restart serve proxy help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 1 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -786,7 +792,7 @@ _wardkeep() {
             return 0
             ;;
         wardkeep__subcmd__config__subcmd__apply)
-            opts="-y -o -v -h --dry-run --reason --detach --yes --supervisor --output --tls-dir --timeout --log-format --verbose --help"
+            opts="-y -o -v -h --dry-run --trial --reason --detach --yes --supervisor --output --tls-dir --timeout --log-format --verbose --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 3 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -862,6 +868,84 @@ _wardkeep() {
                 return 0
             fi
             case "${prev}" in
+                *)
+                    COMPREPLY=()
+                    ;;
+            esac
+            COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
+            return 0
+            ;;
+        wardkeep__subcmd__deploy)
+            opts="-l -y -o -v -h --node --label --undo --expect-change --shadow --requests --calls --within --warm-up --allow-unproven --reason --detach --yes --supervisor --output --tls-dir --timeout --log-format --verbose --help"
+            if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
+                COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
+                return 0
+            fi
+            case "${prev}" in
+                --node)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --label)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                -l)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --expect-change)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --shadow)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --requests)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --calls)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --within)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --warm-up)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --reason)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --supervisor)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --output)
+                    COMPREPLY=($(compgen -W "table wide json jsonl name" -- "${cur}"))
+                    return 0
+                    ;;
+                -o)
+                    COMPREPLY=($(compgen -W "table wide json jsonl name" -- "${cur}"))
+                    return 0
+                    ;;
+                --tls-dir)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --timeout)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --log-format)
+                    COMPREPLY=($(compgen -W "text json" -- "${cur}"))
+                    return 0
+                    ;;
                 *)
                     COMPREPLY=()
                     ;;
@@ -1524,7 +1608,7 @@ _wardkeep() {
             return 0
             ;;
         wardkeep__subcmd__help)
-            opts="status top web node ward group config error explain events call job tls store join health completions show start stop restart serve proxy help"
+            opts="status top web node ward group config deploy error explain events call job tls store join health completions show start stop restart serve proxy help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -1582,6 +1666,20 @@ _wardkeep() {
         wardkeep__subcmd__help__subcmd__config__subcmd__apply)
             opts=""
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 4 ]] ; then
+                COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
+                return 0
+            fi
+            case "${prev}" in
+                *)
+                    COMPREPLY=()
+                    ;;
+            esac
+            COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
+            return 0
+            ;;
+        wardkeep__subcmd__help__subcmd__deploy)
+            opts=""
+            if [[ ${cur} == -* || ${COMP_CWORD} -eq 3 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
             fi

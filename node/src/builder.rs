@@ -47,6 +47,8 @@ use crate::{
     overload::{ConfiguredLimits, Tenants},
     reexec,
     request::{Audience, NodeLayer, RouteTable, Routing, layers},
+    state_dir::StateDir,
+    trial::candidate,
     ward::{Ward, WardTable, rules},
 };
 
@@ -71,6 +73,8 @@ pub struct NodeBuilder {
     audience: Audience,
     tenants: Option<Tenants>,
     config: Option<ConfigFile>,
+    trial: String,
+    state_dir: Option<std::path::PathBuf>,
     #[cfg(any(test, feature = "testing"))]
     pub(crate) hooks: crate::control::hooks::Hooks,
 }
@@ -234,6 +238,21 @@ impl NodeBuilder {
         self
     }
 
+    /// Starts the node as a candidate: it takes no ordinary calls until `wardkeep deploy --node` admits it. It stays
+    /// admitted for as long as its program and `release` are the same. An empty `release` or `"0"` starts an ordinary
+    /// node. Default: the variable `WARDKEEP_TRIAL`.
+    pub fn on_trial(mut self, release: impl Into<String>) -> Self {
+        self.trial = release.into();
+        self
+    }
+
+    /// Sets the folder in which the node keeps the outcome of deploys. Default: `nodes` in systemd's `StateDirectory`,
+    /// in `$XDG_STATE_HOME/wardkeep` or in `~/.local/state/wardkeep`.
+    pub fn state_dir(mut self, dir: impl Into<std::path::PathBuf>) -> Self {
+        self.state_dir = Some(dir.into());
+        self
+    }
+
     /// Lets the supervisor restart this process in place: after a drain, the same program starts with the
     /// same arguments and PID. The supervisor does so when a group of this node's wards has used up its
     /// restarts, or when the node has leaked too many threads. See [`Escalate`](wardkeep_steward::Escalate).
@@ -355,13 +374,14 @@ impl NodeBuilder {
         routes.lead_to(wards.iter().map(|(ward, route)| (ward, route.as_ref())))?;
 
         let draining = Arc::new(AtomicBool::new(false));
-        let error_buffer = ErrorBuffer::new();
+        let (shadowed, error_buffer) = (Arc::<arc_swap::ArcSwapOption<_>>::default(), ErrorBuffer::new());
         let call_limits = ConfiguredLimits::new(self.tenants).map_err(NodeError::Misconfigured)?;
         let call_limits = Arc::new(call_limits);
         let router = Routing {
             place: Place::new(ServedBy::new(name.clone(), "", 0), error_buffer.clone()),
             routes: routes.table(),
             draining: draining.clone(),
+            shadowed: shadowed.clone(),
             audience: Audience::Trusted,
             calls,
             limits: call_limits.clone(),
@@ -372,7 +392,15 @@ impl NodeBuilder {
         if self.info.uri.is_empty() {
             self.info.uri = reached_at(address, self.tls.as_deref());
         }
+        let state = StateDir::new(self.state_dir, &self.info);
+        // Without a supervisor, nobody could admit it.
+        if !matches!(&*self.trial, "" | "0") && supervisor.is_some() {
+            self.info.release = candidate::release(&self.trial);
+            self.info.on_trial =
+                candidate::pass(&state).read().is_none_or(|it| it != self.info.release.as_bytes());
+        }
         let info = v1::NodeInfo {
+            deploys: true,
             boot_id: boot.to_string(),
             pid: std::process::id(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -382,8 +410,12 @@ impl NodeBuilder {
         let (owner_requests, inbox) = mpsc::channel(OWNER_REQUEST_QUEUE);
         let (snapshots, snapshot) = Snapshots::new();
         let handle = NodeHandle { owner_requests, snapshot, address };
+        let mut host =
+            WardTable::new(name.clone(), Handle::current(), wards, error_buffer.clone(), call_limits);
+        host.state = state;
         let setup = Box::new(Setup {
-            host: WardTable::new(name.clone(), Handle::current(), wards, error_buffer.clone(), call_limits),
+            host,
+            shadowed,
             routes,
             config: self.config,
             leadership: Leadership::new(name, boot.as_u128(), self.groups),
@@ -518,6 +550,8 @@ impl Node {
             audience: Audience::Trusted,
             tenants: None,
             config: None,
+            trial: std::env::var(candidate::VARIABLE).unwrap_or_default(),
+            state_dir: None,
             #[cfg(any(test, feature = "testing"))]
             hooks: Default::default(),
         }

@@ -41,8 +41,10 @@ mod reexec;
 mod request;
 mod serving;
 mod stall;
+mod state_dir;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
+mod trial;
 mod utilisation;
 mod ward;
 

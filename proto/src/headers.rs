@@ -28,6 +28,9 @@ pub const FORWARDED_FOR: HeaderName = HeaderName::from_static("wardkeep-forwarde
 /// named by this header.
 pub const CALLER: HeaderName = HeaderName::from_static("wardkeep-caller");
 
+/// `1` marks a call that a node makes for a deploy. No caller gets its reply.
+pub const SHADOW: HeaderName = HeaderName::from_static("wardkeep-shadow");
+
 /// The attempt's number, from 1.
 pub const ATTEMPT: HeaderName = HeaderName::from_static("wardkeep-attempt");
 

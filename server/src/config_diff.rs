@@ -45,6 +45,11 @@ impl Entry {
         self
     }
 
+    /// Whether it is the entry of this ward, group or node.
+    pub fn is(&self, noun: &str, name: &str) -> bool {
+        self.id() == (noun, name)
+    }
+
     fn id(&self) -> (&'static str, &str) {
         (self.noun, &self.name)
     }

@@ -205,6 +205,9 @@ pub enum SupervisorError {
     /// Like [`NotSeen`](Self::NotSeen), with the reason.
     #[error("{0}")]
     StillPending(String),
+    /// A deploy is refused, or is in the way of another change.
+    #[error("{0}")]
+    NotDeployed(String),
 }
 
 impl SupervisorError {
@@ -265,6 +268,7 @@ impl SupervisorError {
                 let line = "The change was requested, but has not taken effect yet.";
                 ("NOT_SEEN", Code::DeadlineExceeded, line)
             }
+            Self::NotDeployed(_) => ("NOT_DEPLOYED", FailedPrecondition, "Nothing was changed."),
             Self::NotNotified(_) => ("NOT_NOTIFIED", Unavailable, setup),
             Self::Failed(_) => ("FAILED", Code::Aborted, "The change failed."),
             Self::ShuttingDown => {

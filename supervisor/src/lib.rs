@@ -18,6 +18,7 @@ pub mod config;
 #[doc(hidden)]
 pub mod console;
 mod database;
+mod deploy;
 mod deprecated;
 mod election;
 mod epoch;

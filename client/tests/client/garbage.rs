@@ -416,22 +416,22 @@ async fn try_all(set: &'static str, endings: Vec<(&'static str, Pairs)>, malform
 
 #[tokio::test]
 async fn invalid_trailers_are_one_malformed_error_wherever_they_are() {
-    try_all("garbled", garbled(), true, true).await;
+    Box::pin(try_all("garbled", garbled(), true, true)).await;
 }
 
 #[tokio::test]
 async fn invalid_trailers_of_an_untrusted_server_do_not_reach_callers() {
-    try_all("stranger", garbled(), true, false).await;
+    Box::pin(try_all("stranger", garbled(), true, false)).await;
 }
 
 #[tokio::test]
 async fn deliberate_errors_are_not_malformed() {
-    try_all("meant", adoptable(), false, true).await;
+    Box::pin(try_all("meant", adoptable(), false, true)).await;
 }
 
 #[tokio::test]
 async fn deliberate_errors_of_an_untrusted_server_do_not_reach_callers() {
-    try_all("kept", adoptable(), false, false).await;
+    Box::pin(try_all("kept", adoptable(), false, false)).await;
 }
 
 /// Replies with other faults than their trailers, and whether each kind of call must fail.

@@ -111,6 +111,12 @@ impl ControlLoop {
         }
         let new = new.iter().map(|(ward, route)| (*ward, route.as_ref()));
         self.setup.routes.check(host.routes().chain(new))?;
+        if let Some(change) =
+            changes.iter().find(|it| it.noun == "ward" && self.deploys.contains_key(&it.name))
+        {
+            let busy = format!("ward {} is being deployed: try again when that is done", change.name);
+            return Err(NodeError::Unfit(busy).into());
+        }
         let changed = named(changes, "ward", ConfigAction::Changed);
         if let Some(ward) = changed.into_iter().find(|ward| host.slot(ward).is_none()) {
             let gone =
@@ -141,6 +147,10 @@ impl ControlLoop {
             } else if changed.contains(&ward.name())
                 && let Some(slot) = self.setup.host.slot(&name)
             {
+                let is_of_release = |key: &str| matches!(key, "command" | "dir") || key.starts_with("env.");
+                if changes.iter().any(|it| it.noun == "ward" && it.name == name && is_of_release(&it.key)) {
+                    self.setup.host.forget_release(slot);
+                }
                 let before = self.setup.host.services(slot).to_vec();
                 self.setup.host.describe(slot, ward.clone(), self.setup.routes.route(ward)?, restarts(&name));
                 self.reroute(slot, &before)?;

@@ -74,6 +74,14 @@ impl ControlLoop {
                 held
             }
             Some(Kind::ReplaceCopy(replace)) => host.replace_copy(replace.slot, replace.copy),
+            Some(Kind::Trial(order)) => {
+                self.follow(*order);
+                Ok(())
+            }
+            Some(Kind::ForgetRelease(forget)) => {
+                host.forget_release(forget.slot);
+                Ok(())
+            }
             Some(Kind::Drain(drain)) => {
                 self.drain(drain.on);
                 Ok(())
@@ -133,6 +141,8 @@ fn command_name(kind: &v1::command::Kind) -> &'static str {
         Kind::Drain(_) => "drain",
         Kind::Hold(_) => "hold",
         Kind::ReplaceCopy(_) => "replace a copy",
+        Kind::Trial(_) => "deploy",
+        Kind::ForgetRelease(_) => "forget the last good release",
         Kind::ApplyConfig(_) => "apply its configuration",
     }
 }

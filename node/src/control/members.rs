@@ -144,6 +144,7 @@ impl ControlLoop {
     /// Makes the steward in charge forget the ward, then stops it. [`Self::finish_removals`] does the rest.
     pub(crate) fn begin_removal(&mut self, slot: u32) {
         let Some(ward) = self.setup.host.name(slot) else { return };
+        self.setup.host.forget_release(slot);
         self.setup.host.dismiss(slot);
         self.tell_own_steward(Event::WardLeft { ward: WardId::new(self.name(), ward) });
         self.send(Up::WardLeft(v1::WardLeft { slot }));

@@ -14,6 +14,7 @@
 pub(crate) mod active_time;
 pub(crate) mod apply_config;
 pub(crate) mod commands;
+pub(crate) mod deploy;
 #[cfg(any(test, feature = "testing"))]
 pub(crate) mod hooks;
 pub(crate) mod leadership;
@@ -94,6 +95,7 @@ pub(crate) async fn run(setup: Box<Setup>) -> Result<(), Error> {
         applying: None,
         rolling_restart: VecDeque::new(),
         died: None,
+        deploys: deploy::Deploys::new(),
     };
     let ended = control.run(events).await;
     // If all threads of the runtime of the wards are blocked, the server may never end.
@@ -112,7 +114,7 @@ impl ControlLoop {
     async fn run(&mut self, events: mpsc::Sender<SessionEvent>) -> Result<(), Error> {
         let shutdown = self.setup.shutdown.clone();
         let mut is_answered = false;
-        if self.setup.draining.load(Relaxed) {
+        if self.setup.draining.load(Relaxed) || self.setup.info.on_trial {
             self.drain(true);
         }
         if let Some(supervisor) = self.setup.supervisor.clone() {
@@ -280,6 +282,7 @@ impl ControlLoop {
     /// Puts the node's own steward in charge.
     fn take_over(&mut self) {
         self.setup.host.home.asks_to_replace.store(false, Relaxed);
+        self.interrupt_trials();
         let reports = self.setup.host.reports();
         let actions = self.setup.leadership.take_over(self.now(), reports, &self.setup.host.wards);
         self.pending_actions.extend(actions);
@@ -306,6 +309,7 @@ impl ControlLoop {
             self.publish();
             self.send(Up::Usages(usages));
         }
+        self.continue_deploys();
         self.publish_if_due();
         if self.setup.leadership.grace_is_over(now) {
             tracing::warn!(node = %self.name(), "supervisor lost: the node now restarts its own wards");
@@ -339,8 +343,13 @@ impl ControlLoop {
     }
 
     fn drain(&mut self, on: bool) {
+        let on_trial = self.setup.info.on_trial;
+        let (on, why) = (
+            on || on_trial,
+            if on_trial { "the node is on trial" } else { "the node is drained or stopping" },
+        );
         self.setup.draining.store(on, Relaxed);
-        self.setup.health.set_problem(on.then_some("the node is drained or stopping"));
+        self.setup.health.set_problem(on.then_some(why));
         for slot in self.setup.host.slots() {
             if let Some(hosted) = self.setup.host.at(slot) {
                 self.show_health(slot, wire::state(hosted.phase));

@@ -116,7 +116,7 @@ pub(crate) struct Supervisor {
     connector: Connector,
     addresses: Supervisors,
     /// Its certificate is renewed over the connection of the session.
-    tls: Option<Arc<dyn Tls>>,
+    pub(crate) tls: Option<Arc<dyn Tls>>,
 }
 
 impl Supervisor {

@@ -6,6 +6,7 @@ use std::{
     time::Duration,
 };
 
+use arc_swap::ArcSwapOption;
 use tokio::{
     sync::{mpsc, oneshot, watch},
     task::JoinSet,
@@ -20,7 +21,8 @@ use crate::{
     attempts::AttemptRegistry,
     config::{ConfigFile, NodeConfig},
     control::{
-        Leadership, Maintenance, OutputRequests, RuntimeWatch, SessionEvent, SessionLink, Symbolizer, session,
+        Leadership, Maintenance, OutputRequests, RuntimeWatch, SessionEvent, SessionLink, Symbolizer,
+        deploy::Deploys, session,
     },
     reexec,
     request::RouteTable,
@@ -112,6 +114,8 @@ pub(crate) struct Setup {
     pub(crate) leadership: Leadership,
     pub(crate) supervisor: Option<session::Supervisor>,
     pub(crate) draining: Arc<AtomicBool>,
+    /// See [`Routing::shadowed`](crate::request::Routing::shadowed).
+    pub(crate) shadowed: Arc<ArcSwapOption<v1::TrialOrder>>,
     pub(crate) health: Health,
     pub(crate) systemd: Option<Systemd>,
     pub(crate) snapshots: Snapshots,
@@ -169,6 +173,7 @@ pub(crate) struct ControlLoop {
     pub(crate) rolling_restart: VecDeque<String>,
     /// How the process before this one died, if it was working on requests.
     pub(crate) died: Option<v1::DeadProcess>,
+    pub(crate) deploys: Deploys,
 }
 
 /// A configuration file that was read because of a command.

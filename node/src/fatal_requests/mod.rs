@@ -41,7 +41,7 @@ const ENOUGH: usize = 64 * 1024;
 type KeyedHasher = std::hash::SipHasher;
 
 #[expect(deprecated)]
-fn hasher([first, second]: [u64; 2]) -> KeyedHasher {
+pub(crate) fn hasher([first, second]: [u64; 2]) -> KeyedHasher {
     KeyedHasher::new_with_keys(first, second)
 }
 

@@ -20,11 +20,15 @@ pub(crate) mod output;
 pub(crate) mod parent_death;
 pub(crate) mod probe;
 pub(crate) mod program;
+pub(crate) mod release;
+pub(crate) mod releases;
 pub(crate) mod sd_notify;
 pub(crate) mod serve;
 pub(crate) mod start_error;
 pub(crate) mod stats;
 pub(crate) mod subprocess;
 
-pub(crate) use self::{guard::*, last_words::*, output::*, probe::*, sd_notify::*, stats::*};
+pub(crate) use self::{
+    guard::*, last_words::*, output::*, probe::*, release::*, releases::*, sd_notify::*, stats::*,
+};
 pub use self::{program::*, serve::*, start_error::*, subprocess::*};

@@ -29,7 +29,7 @@ use crate::{
 #[derive(Clone, Debug)]
 pub struct Program {
     pub(crate) path: PathBuf,
-    args: Vec<OsString>,
+    pub(crate) args: Vec<OsString>,
     pub(crate) env: BTreeMap<OsString, OsString>,
     pub(crate) dir: Option<PathBuf>,
     pub(crate) notify: bool,

@@ -14,20 +14,25 @@ use wardkeep_server::{
     peer::Peer,
 };
 
-use crate::{overload::ConfiguredLimits, request::routes::RouteTarget, ward::service::method_of};
+use crate::{
+    overload::ConfiguredLimits,
+    request::{routes::RouteTarget, shadowed::Shadowed},
+    ward::service::method_of,
+};
 
 /// The identity with which a request is served.
 pub(crate) fn identity(request: &Request<Body>) -> Option<&Arc<Identity>> {
     request.extensions().get::<Caller>()?.identity()
 }
 
-/// If the supervisor or a proxy calls on behalf of somebody else, makes that one the caller.
+/// If the supervisor, a proxy or a shadowed call is on behalf of somebody else, makes that one the caller.
 pub(crate) fn delegate(request: &mut Request<Body>) {
     let Some(header) = find_header(request.headers(), &ON_BEHALF_OF) else { return };
     let named = header.to_str().ok().and_then(|id| id.parse::<Identity>().ok());
     request.headers_mut().remove(ON_BEHALF_OF);
     let key = match request.extensions().get::<Caller>() {
         Some(Caller::Known { identity, key }) if identity.role() == Role::Supervisor => key.clone(),
+        Some(Caller::Known { key, .. }) if request.extensions().get::<Shadowed>().is_some() => key.clone(),
         Some(Caller::Known { identity, key }) if identity.role() == Role::Proxy => {
             if named.as_ref().is_some_and(|named| named.role() != Role::Client) {
                 request

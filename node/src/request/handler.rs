@@ -66,7 +66,10 @@ impl Call {
         if self.live.forwards {
             request.extensions_mut().insert(guard.progress.clone());
         }
-        let serving = Some(Contained::new(self.live.service.serve(request)));
+        let serving = Some(Contained::new(match self.live.record.interceptor() {
+            Some(interceptor) => interceptor.serve(&self.live, request),
+            None => self.live.service.serve(request),
+        }));
         let (turn, interruption) = Default::default();
         Handler { call: self, serving, guard: Some(guard), turn, interruption }
     }

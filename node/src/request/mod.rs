@@ -15,6 +15,7 @@ pub(crate) mod isolated;
 pub(crate) mod layers;
 pub(crate) mod outcome;
 pub(crate) mod routes;
+pub(crate) mod shadowed;
 
 pub use self::audience::*;
 pub(crate) use self::{body::*, call::*, layers::*, routes::*};
@@ -28,7 +29,7 @@ use std::{
     task::{Context, Poll},
 };
 
-use arc_swap::ArcSwap;
+use arc_swap::{ArcSwap, ArcSwapOption};
 use futures_util::{
     FutureExt as _,
     future::{BoxFuture, Map, ready},
@@ -41,7 +42,7 @@ use uuid::Uuid;
 use wardkeep_proto::{
     call_span,
     context::{self, RequestContext},
-    headers, trace,
+    headers, trace, v1,
 };
 use wardkeep_server::{
     boxed_service::BoxedService,
@@ -53,7 +54,7 @@ use crate::{
     attempts::AttemptRegistry,
     error::NodeError,
     overload::{ConfiguredLimits, Entry, Priority, TenantTable},
-    request::dedupe::Detached,
+    request::{dedupe::Detached, shadowed::Shadowed},
     ward::{CallParts, Live, ReplyCache, Route},
 };
 
@@ -67,6 +68,8 @@ pub(crate) struct Routing {
     pub(crate) place: Place,
     pub(crate) routes: Arc<ArcSwap<Targets>>,
     pub(crate) draining: Arc<AtomicBool>,
+    /// Set while a deploy tries this node, which is drained until then.
+    pub(crate) shadowed: Arc<ArcSwapOption<v1::TrialOrder>>,
     pub(crate) audience: Audience,
     pub(crate) calls: Arc<AttemptRegistry>,
     pub(crate) limits: Arc<ConfiguredLimits>,
@@ -89,9 +92,14 @@ impl Service<Request<Body>> for Router {
     fn call(&mut self, mut request: Request<Body>) -> Self::Future {
         // The reply to a job goes to the supervisor, so this comes before `delegate`.
         let audience = self.0.audience.of(request.extensions().get());
-        access::delegate(&mut request);
         let (routes, place) = (self.0.routes.load(), &self.0.place);
         let target = routes.get(service_of(&request)).or_else(|| routes.get(NOT_KNOWN_YET));
+        if self.0.draining.load(Relaxed)
+            && let Some(order) = &*self.0.shadowed.load()
+        {
+            shadowed::mark(&mut request, target, order);
+        }
+        access::delegate(&mut request);
         if let Err(mut denied) = access::check(&request, target, &self.0.limits) {
             denied.hides_details |= audience == Audience::Untrusted;
             let status = denied.status(&place.served_by.node, &place.error_buffer);
@@ -145,7 +153,8 @@ impl Routing {
     fn call_ward(&self, route: &Route, request: Request<Body>) -> BoxFuture<'static, Response<Body>> {
         // A call that only asks for the reply of an earlier one begins no work.
         let is_join = || Detached::of(request.headers()) == Some(Detached::Join);
-        let refusal = if self.draining.load(Relaxed) && !is_join() {
+        let is_shadowed = || request.extensions().get::<Shadowed>().is_some();
+        let refusal = if self.draining.load(Relaxed) && !is_join() && !is_shadowed() {
             NodeError::Draining(self.place.served_by.node.to_string())
         } else if let Some(live) = route.current.load_full() {
             return serve(live, &self.calls, self.limits.tenants().as_deref(), request);
@@ -160,7 +169,7 @@ impl Routing {
 //
 // Not an `async fn`, so that the ward knows at once of each call that arrives, and not only when its task gets a
 // turn. An overloaded ward would otherwise not notice that many are waiting for one.
-fn serve(
+pub(crate) fn serve(
     live: Arc<Live>,
     calls: &Arc<AttemptRegistry>,
     tenants: Option<&TenantTable>,

@@ -37,7 +37,7 @@ pub(crate) struct RouteTable {
     /// The node's own services.
     built_in: Targets,
     /// Encoded descriptor sets that reflection offers in addition to those of the wards.
-    descriptors: Vec<&'static [u8]>,
+    pub(crate) descriptors: Vec<&'static [u8]>,
 }
 
 impl RouteTable {

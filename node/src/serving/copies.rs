@@ -23,7 +23,7 @@ use super::{
     upstream::{Address, Fault, Upstream},
 };
 use crate::{
-    process::{ProcessStats, Usage},
+    process::{ProcessStats, Release, Usage},
     ward::{
         CallProgress,
         results::{Outcome, Window},
@@ -46,6 +46,7 @@ pub(super) struct Worker {
     pub(super) number: u64,
     pub(super) group: i32,
     pub(super) upstream: Upstream,
+    release: Arc<Release>,
     state: Mutex<State>,
 }
 
@@ -104,8 +105,8 @@ impl State {
 }
 
 impl Worker {
-    pub(super) fn new(number: u64, group: i32, address: Address) -> Arc<Self> {
-        Arc::new(Self { number, group, upstream: Upstream::new(address), state: Mutex::default() })
+    pub(super) fn new(number: u64, group: i32, address: Address, release: Arc<Release>) -> Arc<Self> {
+        Arc::new(Self { number, group, upstream: Upstream::new(address), release, state: Mutex::default() })
     }
 
     pub(super) fn state(&self) -> MutexGuard<'_, State> {
@@ -266,6 +267,11 @@ impl Copies {
             v1::CallResults { name, avoided, ..state.results.close(now, today, max_rate) }
         };
         self.ready.borrow().iter().filter(|ready| ready.len() > 1).flatten().map(describe).collect()
+    }
+
+    /// The release of the oldest copy.
+    pub(crate) fn oldest_release(&self) -> Option<Arc<Release>> {
+        Some(self.ready.borrow().as_ref()?.first()?.release.clone())
     }
 
     /// The process group of the oldest copy.

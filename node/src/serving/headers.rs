@@ -20,7 +20,7 @@ use crate::ward::WardContext;
 const USUAL_LIMIT: usize = 8 << 10;
 
 /// Tells the program who calls, and removes what was meant for the node.
-pub(super) fn prepare(sent: &mut HeaderMap, context: &WardContext) {
+pub(crate) fn prepare(sent: &mut HeaderMap, context: &WardContext) {
     for name in [headers::CALLER, headers::CALL_ID, headers::DETACHED, headers::TIED] {
         sent.remove(name);
     }

@@ -22,7 +22,8 @@ mod upstream;
 
 pub(crate) use self::{
     forward::CallersFault,
+    headers::prepare,
     offer::Offer,
-    pool::{Order, PoolHandle, start},
+    pool::{Order, PoolHandle, Progress, start},
     process::Run,
 };

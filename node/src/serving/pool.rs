@@ -1,5 +1,7 @@
 //! Keeps the copies of one ward running, from one incarnation to the next.
 
+mod trial;
+
 use std::{
     convert::Infallible,
     future::pending,
@@ -14,6 +16,8 @@ use tokio::{
 };
 use wardkeep_proto::v1::{self, ExitKind};
 
+pub(crate) use self::trial::Progress;
+use self::trial::Trial;
 use super::{
     copies::{Copies, Worker},
     forward::Forward,
@@ -24,7 +28,7 @@ use super::{
     upstream::Fault,
 };
 use crate::{
-    process::Listen,
+    process::{Kept, Listen},
     ward::{Ended, Handler, ServiceDescription, WardEvent, open_route},
 };
 
@@ -73,6 +77,11 @@ pub(crate) enum Order {
     NoSuccessor,
     /// The fleet's restart budget allows to replace this copy.
     Replace(u64),
+    /// Start a candidate for a deploy.
+    Try(Arc<Run>, watch::Sender<Progress>),
+    /// Replace the copies with those of another release.
+    Roll(Arc<Run>, watch::Sender<Progress>),
+    EndTrial,
 }
 
 /// When this is dropped, the pool stops its copies and ends.
@@ -113,6 +122,7 @@ pub(crate) fn start(run: Arc<Run>) -> (PoolHandle, impl Future<Output = ()>) {
         worse: None,
         to_replace: None,
         allowed: None,
+        trial: None,
         reported: v1::Copies::default(),
     };
     (handle, pool.run(received))
@@ -132,6 +142,7 @@ enum Phase {
 struct Member {
     worker: Arc<Worker>,
     incarnation: u64,
+    release: Kept,
     stage: Stage,
     /// When it became ready, and what it offers.
     ready: Option<(Instant, Arc<Offer>)>,
@@ -143,6 +154,10 @@ struct Member {
 }
 
 impl Member {
+    fn is_of(&self, run: &Run) -> bool {
+        self.incarnation == run.incarnation.number && Arc::ptr_eq(&self.release, &run.release)
+    }
+
     fn is_stuck(&self) -> bool {
         self.orders.borrow().is_some_and(|leave| leave.is_stuck)
     }
@@ -178,6 +193,7 @@ struct Pool {
     to_replace: Option<(u64, Instant)>,
     /// The copy that the budget allows to replace.
     allowed: Option<u64>,
+    trial: Option<Trial>,
     reported: v1::Copies,
 }
 
@@ -245,6 +261,9 @@ impl Pool {
             }
             Order::NoSuccessor => {}
             Order::Replace(copy) => self.allowed = Some(copy),
+            Order::Try(run, progress) => self.try_out(run, progress),
+            Order::Roll(run, progress) => self.roll(run, progress),
+            Order::EndTrial => self.end_trial(Progress::Down),
         }
     }
 
@@ -265,6 +284,7 @@ impl Pool {
         (self.phase, self.limits) = (Phase::Down, pending().boxed());
         self.run.route.current.store(None);
         self.run.incarnation.stop();
+        self.end_trial(Progress::Down);
         self.publish_ready();
         (0..self.members.len()).for_each(|index| self.retire(index, grace, grace, false));
     }
@@ -307,6 +327,7 @@ impl Pool {
             self.judge_copies();
             self.follow_plan();
         }
+        self.look_at_trial();
         self.report(None);
         if self.phase == Phase::Starting
             && self.ready().next().is_some_and(|oldest| oldest.incarnation == incarnation.number)
@@ -387,10 +408,9 @@ impl Pool {
 
     fn follow_plan(&mut self) {
         while self.is_up() {
-            let Run { serve, spec, incarnation, .. } = &*self.run;
-            let stage = |it: &Member| {
-                (it.stage, it.worn_out.is_some() || it.is_convicted || it.incarnation != incarnation.number)
-            };
+            let Run { serve, spec, .. } = &*self.run;
+            let stage =
+                |it: &Member| (it.stage, it.worn_out.is_some() || it.is_convicted || !it.is_of(&self.run));
             let (stages, exclusive) =
                 (Vec::from_iter(self.members.iter().map(stage)), matches!(serve.listen, Listen::Fixed(_)));
             match plan::next(&stages, serve.copies, exclusive) {
@@ -411,32 +431,39 @@ impl Pool {
     }
 
     fn start_copy(&mut self) {
-        self.started += 1;
-        let (number, (orders, received)) = (self.started, watch::channel(None));
-        match self.run.clone().start(number, received, self.changed.clone()) {
-            Ok((worker, process)) => {
-                let incarnation = self.run.incarnation.number;
-                self.members.push(Member {
-                    worker,
-                    incarnation,
-                    stage: Stage::Starting,
-                    ready: None,
-                    worn_out: None,
-                    is_convicted: false,
-                    orders,
-                });
-                self.processes.push(process.map(move |ended| (number, ended)).boxed());
+        match self.launch(&self.run.clone()) {
+            Ok(member) => self.members.push(member),
+            Err(ended) => {
+                self.ended_in_trial(self.started, &ended);
+                self.copy_failed(v1::CopyExit { copy: self.started, ..Default::default() }, None, ended);
             }
-            Err(ended) => self.copy_failed(v1::CopyExit { copy: number, ..Default::default() }, None, ended),
         }
     }
 
+    fn launch(&mut self, run: &Arc<Run>) -> Result<Member, Ended> {
+        self.started += 1;
+        let (number, (orders, received)) = (self.started, watch::channel(None));
+        let (worker, process) = run.clone().start(number, received, self.changed.clone())?;
+        self.processes.push(process.map(move |ended| (number, ended)).boxed());
+        Ok(Member {
+            worker,
+            incarnation: run.incarnation.number,
+            release: run.release.clone(),
+            stage: Stage::Starting,
+            ready: None,
+            worn_out: None,
+            is_convicted: false,
+            orders,
+        })
+    }
+
     fn copy_ended(&mut self, number: u64, mut ended: Ended) {
+        self.ended_in_trial(number, &ended);
+        self.leftovers.extend(ended.leftover.take());
         let Some(index) = self.members.iter().position(|member| member.worker.number == number) else {
             return;
         };
         let member = self.members.remove(index);
-        self.leftovers.extend(ended.leftover.take());
         self.publish_ready();
         let mut exit = v1::CopyExit { copy: number, ..Default::default() };
         if member.stage == Stage::Leaving && ended.error.is_none() {
@@ -500,8 +527,14 @@ impl Pool {
         let problem = problem.or_else(incident).filter(|_| self.is_up()).unwrap_or_default();
         let cannot_start = is_hopeless == Some(true) && self.is_up();
         let to_replace = self.to_replace.filter(|_| self.is_up()).map_or(0, |(copy, _)| copy);
-        let copies =
-            v1::Copies { wanted: wanted as u32, ready: ready as u32, problem, cannot_start, to_replace };
+        let copies = v1::Copies {
+            wanted: wanted as u32,
+            ready: ready as u32,
+            problem,
+            cannot_start,
+            to_replace,
+            release: None,
+        };
         if self.is_up() {
             let waits_for = of(Stage::Starting).find_map(|it| Some(it.worker.state().unhealthy.clone()?.0));
             self.run.incarnation.set_status(match waits_for.filter(|_| copies.problem.is_empty()) {

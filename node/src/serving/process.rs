@@ -26,7 +26,9 @@ use super::{
 };
 use crate::{
     error::NodeError,
-    process::{Group, LastWords, Listen, Program, Serve, Socket, StartError, Tail, inspect, output},
+    process::{
+        Group, Kept, LastWords, Listen, Program, Release, Serve, Socket, StartError, Tail, inspect, output,
+    },
     ward::{
         Ended, Incarnation, Route,
         process::{FailureReport, Running},
@@ -55,6 +57,7 @@ const LAST_MOMENT: Duration = Duration::from_secs(1);
 pub(crate) struct Run {
     pub(super) incarnation: Arc<Incarnation>,
     program: Arc<Program>,
+    pub(super) release: Kept,
     pub(super) serve: Serve,
     pub(super) spec: Arc<WardSpec>,
     pub(super) route: Arc<Route>,
@@ -82,13 +85,13 @@ impl Run {
     pub(crate) fn new(
         incarnation: Arc<Incarnation>,
         program: Arc<Program>,
+        release: Kept,
         spec: Arc<WardSpec>,
         route: Arc<Route>,
         tail: Arc<Tail>,
     ) -> Arc<Self> {
-        let mut serve = program.serve.clone().unwrap_or_default();
-        serve.descriptors = serve.descriptors.map(|file| program.dir.clone().unwrap_or_default().join(file));
-        Arc::new(Self { incarnation, program, serve, spec, route, tail })
+        let serve = program.serve.clone().unwrap_or_default();
+        Arc::new(Self { incarnation, program, release, serve, spec, route, tail })
     }
 
     fn failure(&self) -> FailureReport<'_> {
@@ -100,9 +103,9 @@ impl Run {
         Ended::new(ExitKind::Failed).with_error(self.failure().with_output(error.into(), output))
     }
 
-    fn reserve(&self) -> io::Result<(Address, Reservation)> {
+    fn reserve(&self, program: &Program) -> io::Result<(Address, Reservation)> {
         Ok(match self.serve.listen {
-            Listen::Socket if !self.program.mentions("{port}") => {
+            Listen::Socket if !program.mentions("{port}") => {
                 // Its folder is private, and is cleaned up even if the node is killed.
                 let neighbour = Socket::open_private()?;
                 (Address::Unix(neighbour.path().with_file_name("grpc")), Box::new(neighbour))
@@ -130,10 +133,16 @@ impl Run {
         orders: Orders,
         changed: Arc<Notify>,
     ) -> Result<(Arc<Worker>, BoxFuture<'static, Ended>), Ended> {
-        let (address, reservation) = self.reserve().map_err(|error| {
+        let (program, release) = match self.release.get() {
+            Some(release) => (release.program(&self.program), release.clone()),
+            None => (Program::clone(&self.program), Arc::new(Release::of(&self.program))),
+        };
+        let mut serve = program.serve.clone().unwrap_or_default();
+        serve.descriptors = serve.descriptors.map(|file| program.dir.clone().unwrap_or_default().join(file));
+        let (address, reservation) = self.reserve(&program).map_err(|error| {
             self.not_serving(format!("has nowhere to listen: {error}"), LastWords::default())
         })?;
-        let program = Program::clone(&self.program).env("WARDKEEP_ADDRESS", address.to_string());
+        let program = program.env("WARDKEEP_ADDRESS", address.to_string());
         let program = match &address {
             Address::Unix(path) => {
                 program.filled("{socket}", &path.to_string_lossy()).env("WARDKEEP_SOCKET", path)
@@ -145,14 +154,16 @@ impl Run {
         let started = self.incarnation.home.guard.start(program.command(None));
         let (child, group) =
             started.map_err(|error| self.failure().start_failed(StartError::new(&program, error)))?;
-        let worker = Worker::new(number, group.id().as_raw(), address);
-        let copy = Process { run: self, worker: worker.clone(), changed };
+        let worker = Worker::new(number, group.id().as_raw(), address, release);
+        let copy = Process { run: self, serve, worker: worker.clone(), changed };
         Ok((worker, copy.run(child, group, orders).inspect(|_| drop(reservation)).boxed()))
     }
 }
 
 struct Process {
     run: Arc<Run>,
+    /// With the paths of its release.
+    serve: Serve,
     worker: Arc<Worker>,
     changed: Arc<Notify>,
 }
@@ -254,7 +265,7 @@ impl Process {
             // calls may be stuck.
             let upstream = Upstream::new(self.worker.upstream.address.clone());
             let known = self.worker.state().offer.clone();
-            let mut asked = offer::ask(&upstream, &self.run.serve, known.clone()).boxed();
+            let mut asked = offer::ask(&upstream, &self.serve, known.clone()).boxed();
             let mut answer = timeout(CHECK_INTERVAL, &mut asked).await;
             if answer.is_err() {
                 unhealthy(Fault::Silent);

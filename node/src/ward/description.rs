@@ -139,12 +139,13 @@ impl Ward {
         }
     }
 
+    pub(crate) fn program(&self) -> Option<&Arc<Program>> {
+        if let Work::Process(program, _) = &self.work { Some(program) } else { None }
+    }
+
     /// Set if it is a program that serves.
     pub(crate) fn serve(&self) -> Option<&Serve> {
-        match &self.work {
-            Work::Process(program, _) => program.serve.as_ref(),
-            _ => None,
-        }
+        self.program()?.serve.as_ref()
     }
 
     pub(crate) fn answers_calls(&self) -> bool {

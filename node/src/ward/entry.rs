@@ -13,8 +13,8 @@ use wardkeep_steward::{Phase, Retry, WardReport};
 
 use crate::{
     error::NodeError,
-    process::{Tail, Usage},
-    serving::{Offer, PoolHandle},
+    process::{Kept, Releases, Tail, Usage},
+    serving::{Offer, PoolHandle, Run},
     ward::{Incarnation, Route, Sweep, Ward, Work, task},
 };
 
@@ -72,6 +72,8 @@ pub(crate) struct More {
     /// The processes of a program that serves. They can outlive an incarnation.
     pub(crate) pool: Option<PoolHandle>,
     pub(crate) copies: Option<v1::Copies>,
+    /// See [`WardTable::releases`](crate::ward::WardTable::releases).
+    pub(crate) releases: Option<Box<Releases>>,
     /// Services of the program that cannot be offered, and why.
     pub(crate) not_offered: Option<(Arc<Offer>, String)>,
 }
@@ -163,12 +165,26 @@ impl HostedWard {
         self.more.as_ref()?.pool.as_ref()
     }
 
+    /// What the pool needs to run copies of a ward's program in the latest incarnation.
+    pub(crate) fn run(&self, ward: &Ward, release: Kept) -> Option<Arc<Run>> {
+        let (more, program) = (self.more.as_ref()?, ward.program()?.clone());
+        Some(Run::new(
+            self.incarnation.clone()?,
+            program,
+            release,
+            ward.spec.clone(),
+            more.route.clone()?,
+            more.tail.clone()?,
+        ))
+    }
+
     /// Set if it is a program that serves.
     pub(crate) fn copies(&self) -> Option<v1::Copies> {
         let more = self.more.as_ref().filter(|more| more.pool.is_some())?;
         let copies = more.copies.clone()?;
         Some(v1::Copies {
             problem: more.not_offered.clone().map_or(copies.problem, |(_, why)| why),
+            release: more.releases.as_ref().and_then(|releases| releases.message()),
             ..copies
         })
     }

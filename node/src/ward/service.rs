@@ -8,15 +8,17 @@ use std::{
     convert::Infallible,
     future::{pending, ready},
     sync::{
-        Arc, Mutex, OnceLock,
-        atomic::{AtomicU64, Ordering::Relaxed},
+        Arc, Mutex, OnceLock, PoisonError,
+        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
     },
     time::Duration,
 };
 
 use arc_swap::{ArcSwap, ArcSwapOption};
-use futures_util::FutureExt as _;
+use futures_util::{FutureExt as _, future::BoxFuture};
+use http::{Request, Response};
 use tokio::time::timeout;
+use tonic::body::Body;
 use wardkeep_proto::{
     descriptors::{Method, Methods},
     v1,
@@ -163,9 +165,28 @@ pub(crate) struct ServiceRecord {
     pub(crate) results: Mutex<Results>,
     /// Those of the ward. A change applies without a restart.
     pub(crate) rules: ArcSwap<Rules>,
+    /// Whether there is an interceptor. Each call looks, so this needs no lock.
+    is_intercepted: AtomicBool,
+    interceptor: Mutex<Option<Arc<dyn Intercept>>>,
+}
+
+/// Gets the admitted calls of a ward in place of its service, during a deploy.
+pub(crate) trait Intercept: Send + Sync {
+    fn serve(self: Arc<Self>, live: &Live, request: Request<Body>) -> BoxFuture<'static, Response<Body>>;
 }
 
 impl ServiceRecord {
+    pub(crate) fn intercept(&self, by: Option<Arc<dyn Intercept>>) {
+        self.is_intercepted.store(by.is_some(), Relaxed);
+        *self.interceptor.lock().unwrap_or_else(PoisonError::into_inner) = by;
+    }
+
+    #[inline]
+    pub(crate) fn interceptor(&self) -> Option<Arc<dyn Intercept>> {
+        let locked = || self.interceptor.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        self.is_intercepted.load(Relaxed).then(locked)?
+    }
+
     pub(crate) fn method(&self, path: &str) -> Option<Method> {
         self.methods.load().get(path).copied()
     }
@@ -188,6 +209,8 @@ impl Route {
             fenced: AtomicU64::new(0),
             results: Mutex::default(),
             rules: ArcSwap::new(Rules::shared()),
+            is_intercepted: AtomicBool::new(false),
+            interceptor: Mutex::default(),
         };
         let allow = AllowList::new(&service.allow).map_err(|why| format!("allow: {why}"))?;
         let methods =

@@ -8,7 +8,7 @@ use wardkeep_proto::{Error, v1};
 use wardkeep_server::panics::Contained;
 use wardkeep_steward::Phase;
 
-use crate::serving::{self, Order, Run};
+use crate::serving::{self, Order};
 use crate::ward::{
     Control, Ended, Incarnation, StopSignal, Sweep, WardEvent, WardTable, Work, process, service,
 };
@@ -21,6 +21,8 @@ impl WardTable {
     /// `after` is not its latest incarnation. So a late or repeated order does nothing.
     pub(crate) fn start(&mut self, slot: u32, after: u64) -> Result<(), Error> {
         let home = self.home.clone();
+        // Reads them at the first start.
+        self.releases(slot);
         let hosted = self.get(slot)?;
         if hosted.leaving || hosted.control.is_some() || hosted.number != after {
             return Err(hosted.other_incarnation(after));
@@ -62,11 +64,11 @@ impl WardTable {
             }
             Work::Process(program, _) if program.serve.is_some() => {
                 hosted.control = Some(Control::Pool);
-                let (spec, more) = (hosted.ward.spec.clone(), hosted.more());
-                let (Some(route), Some(tail)) = (more.route.clone(), more.tail.clone()) else {
-                    return Ok(());
-                };
-                let run = Run::new(incarnation, program, spec, route, tail);
+                let releases = hosted.more().releases.get_or_insert_default();
+                releases.compare(&program);
+                let release = releases.good.clone();
+                let Some(run) = hosted.run(&hosted.ward, release) else { return Ok(()) };
+                let more = hosted.more();
                 if let Some(pool) = &more.pool {
                     pool.order(Order::Start(run));
                 } else {

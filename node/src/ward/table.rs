@@ -16,14 +16,16 @@ use wardkeep_steward::GroupSpec;
 use crate::{
     error::NodeError,
     overload::ConfiguredLimits,
-    process::Tail,
+    process::{Releases, Tail},
     serving::Offer,
+    state_dir::StateDir,
     ward::{Ended, Home, HostedWard, Incarnation, Route, Ward, WardEvent, Work, rules},
 };
 
 /// See the [module](self).
 pub(crate) struct WardTable {
     pub(crate) home: Arc<Home>,
+    pub(crate) state: StateDir,
     /// Ordered by slot, which is also the start order.
     pub(crate) wards: Vec<HostedWard>,
     /// Slot of the next new ward.
@@ -69,6 +71,7 @@ impl WardTable {
         let (home, events) = Home::new(node, runtime, error_buffer, limits);
         Self {
             home,
+            state: StateDir::default(),
             wards,
             next_slot,
             by_name,
@@ -110,6 +113,20 @@ impl WardTable {
             }
         }
         hosted.ward = ward;
+    }
+
+    /// The releases that the node remembers of a program that serves.
+    pub(crate) fn releases(&mut self, slot: u32) -> Option<&mut Releases> {
+        let index = self.index(slot)?;
+        let HostedWard { ward, more, .. } = &mut self.wards[index];
+        ward.serve()?;
+        let load = || Box::new(Releases::load(self.state.file("release", ward.name())));
+        Some(more.as_mut()?.releases.get_or_insert_with(load))
+    }
+
+    /// Lets the next start of a ward use what is in its files.
+    pub(crate) fn forget_release(&mut self, slot: u32) {
+        self.releases(slot).into_iter().for_each(Releases::forget);
     }
 
     /// Sets the services of a program that serves, and returns those that it had.

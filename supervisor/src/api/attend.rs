@@ -192,6 +192,7 @@ fn bounded(mut kind: Up) -> Option<Up> {
         Up::Errors(errors) => truncate::errors(errors),
         Up::Output(output) => truncate::output(output),
         Up::Attempts(found) => truncate::attempts(&mut found.attempts),
+        Up::Trial(trial) => truncate::trial(trial),
         Up::Usages(usages) => truncate::usages(usages),
         Up::Report(report) => {
             let columns = [&report.worked, &report.work_begun, &report.work_ended, &report.oldest_work_ms];

@@ -40,6 +40,10 @@ const REQUESTS: usize = 1_024;
 /// Maximum number of copies with results of their own.
 const COPIES: usize = 512;
 
+/// Maximum number of methods in a stage of a deploy, and of fields in each.
+const TRIAL_METHODS: usize = 65;
+const TRIAL_FIELDS: usize = 33;
+
 /// Maximum number of tenants whose calls wait.
 const TENANTS: usize = 16;
 
@@ -126,10 +130,34 @@ pub(crate) fn output(received: &mut v1::Output) {
     received.error.iter_mut().for_each(error);
 }
 
+fn copies(copies: &mut v1::Copies) {
+    sentence(&mut copies.problem);
+    if let Some(release) = &mut copies.release {
+        id(&mut release.deploy);
+        sentence(&mut release.not_stored);
+    }
+}
+
+/// Limits a node's report about a deploy.
+pub(crate) fn trial(trial: &mut v1::Trial) {
+    [&mut trial.deploy, &mut trial.ward, &mut trial.failure, &mut trial.obstacle]
+        .into_iter()
+        .for_each(sentence);
+    for methods in [&mut trial.shadow, &mut trial.canary, &mut trial.rolled] {
+        methods.truncate(TRIAL_METHODS);
+        for method in methods {
+            sentence(&mut method.name);
+            method.fields.truncate(TRIAL_FIELDS);
+            method.fields.iter_mut().for_each(|field| id(&mut field.name));
+            method.old.iter_mut().chain(&mut method.new).for_each(|calls| calls.buckets.truncate(BUCKETS));
+        }
+    }
+}
+
 /// Limits a change of a ward.
 pub(crate) fn change(change: &mut v1::WardChange) {
     sentence(&mut change.status);
-    change.copies.iter_mut().for_each(|copies| sentence(&mut copies.problem));
+    change.copies.iter_mut().for_each(copies);
     if let Some(exit) = &mut change.copy_exit {
         sentence(&mut exit.text);
         exit.error.iter_mut().for_each(error);
@@ -157,7 +185,7 @@ pub(crate) fn dead_process(died: &mut v1::DeadProcess) {
 /// Limits what a node says about a ward, apart from its spec.
 pub(crate) fn ward(ward: &mut v1::Ward) {
     sentence(&mut ward.status);
-    ward.copies.iter_mut().for_each(|copies| sentence(&mut copies.problem));
+    ward.copies.iter_mut().for_each(copies);
     id(&mut ward.last_error_id);
     ward.results.iter_mut().for_each(results);
 }

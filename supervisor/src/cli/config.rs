@@ -1,6 +1,8 @@
 //! `config apply`: asks daemons to read their configuration files again, shows what would change, and applies
 //! it.
 
+use std::collections::BTreeMap;
+
 use serde_json::{Value as Json, json};
 use wardkeep_proto::v1::{ConfigEffect, ConfigOutcome, ConfigRequest, Fleet, Node};
 use wardkeep_server::config_diff::{refusal, sentence};
@@ -9,6 +11,7 @@ use crate::{
     cli::{
         args::ConfigCommand,
         change::{self, Made, Operation, confirm},
+        deploy,
     },
     operator::{
         exit::{Exit, Failure},
@@ -18,7 +21,7 @@ use crate::{
     },
     report::{
         format::{count, one_line, some},
-        names::name_of,
+        names::{name_of, short_name},
         words::word,
     },
 };
@@ -77,7 +80,7 @@ fn lines((target, outcome): &(String, ConfigOutcome)) -> Vec<String> {
 /// # Errors
 /// Fails if the supervisor does not answer, a file cannot be applied, or the change was refused.
 pub(crate) async fn run(session: &Session, command: &ConfigCommand) -> Result<Exit, Failure> {
-    let ConfigCommand::Apply { targets, dry_run, change } = command;
+    let ConfigCommand::Apply { targets, dry_run, trial, change } = command;
     let (operator, fleet) = session.fleet().await?;
     let apply = async |target: &str, dry_run: bool| {
         let request = session.request(ConfigRequest {
@@ -112,6 +115,9 @@ pub(crate) async fn run(session: &Session, command: &ConfigCommand) -> Result<Ex
     }
     outcomes.iter().flat_map(lines).for_each(|line| session.out.progress(&line));
     confirm(change, "apply the configuration of", &changing).await?;
+    for (ward, nodes) in restarted_services(&fleet, &outcomes).into_iter().filter(|_| *trial) {
+        Box::pin(deploy::ward(session, ward, nodes, &change.reason)).await?;
+    }
     let operation = Operation::new("apply_config", "configuring", change);
     change::each(session, operation, &changing, async |i| {
         let target = &changing[i];
@@ -125,6 +131,21 @@ pub(crate) async fn run(session: &Session, command: &ConfigCommand) -> Result<Ex
         Ok(Made { line, before: None, after: Some(diff(target, &outcome)) })
     })
     .await
+}
+
+/// The programs that serve and would be restarted, each with its nodes.
+fn restarted_services<'a>(
+    fleet: &'a Fleet,
+    outcomes: &[(String, ConfigOutcome)],
+) -> BTreeMap<&'a str, Vec<String>> {
+    let mut found = BTreeMap::<_, Vec<_>>::new();
+    for ward in fleet.wards.iter().filter(|ward| ward.copies.is_some()) {
+        let name = short_name(ward);
+        if outcomes.iter().any(|(node, it)| *node == ward.node && it.restarts.iter().any(|it| it == name)) {
+            found.entry(name).or_default().push(ward.node.clone());
+        }
+    }
+    found
 }
 
 /// The named targets. Without names, all daemons that have a configuration file.

@@ -19,6 +19,7 @@ pub(crate) fn node(node: &v1::Node) -> Json {
         "verdict": word(node.verdict()),
         "attending": node.attending,
         "draining": node.draining,
+        "on_trial": info.on_trial,
         "machine": info.machine,
         "zone": info.zone,
         "labels": BTreeMap::from_iter(info.labels),

@@ -12,6 +12,7 @@ pub(crate) mod call;
 pub(crate) mod call_each;
 pub(crate) mod change;
 pub(crate) mod config;
+pub(crate) mod deploy;
 pub(crate) mod documents;
 pub(crate) mod each;
 pub(crate) mod error;
@@ -129,6 +130,7 @@ async fn dispatch(cli: Cli) -> Result<Exit, Failure> {
         Command::Ward(command) => ward::run(&session, command).await,
         Command::Group(command) => group::run(&session, command).await,
         Command::Config(command) => config::run(&session, command).await,
+        Command::Deploy(args) => Box::pin(deploy::run(&session, args)).await,
         Command::Error(command) => error::run(&session, command).await,
         Command::Explain(args) => explain::run(&session, args).await,
         Command::Events(args) => events::run(&session, args).await,

@@ -5,7 +5,7 @@ use serde_json::{Value as Json, json};
 use wardkeep_proto::v1::{Event, Fleet, WatchEventsRequest};
 
 use crate::{
-    cli::{documents, events, overview::overview},
+    cli::{deploy, documents, events, overview::overview},
     operator::{
         exit::{Exit, Failure},
         options::Format,
@@ -48,6 +48,7 @@ pub(crate) async fn run(session: &Session, all: bool) -> Result<Exit, Failure> {
         "nodes": fleet.nodes.iter().map(documents::node).collect::<Json>(),
         "wards": fleet.wards.iter().map(documents::ward).collect::<Json>(),
         "groups": fleet.groups.iter().map(documents::group).collect::<Json>(),
+        "deploys": fleet.deploys.iter().map(deploy::document).collect::<Json>(),
         "events": events.iter().map(documents::event).collect::<Json>(),
     });
     let mut text = headline(session, &fleet, &findings, all);

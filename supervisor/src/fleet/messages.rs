@@ -164,4 +164,6 @@ pub(crate) enum OperatorRequest {
     ForgetNode(String),
     /// Let nodes accept the blocked requests to the services of a ward again.
     Unblock(WardId),
+    /// The sender gets the ID of the deploy.
+    Deploy(Box<v1::DeployRequest>, oneshot::Sender<String>),
 }

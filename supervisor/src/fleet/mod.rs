@@ -1,8 +1,8 @@
 //! The fleet: one task that owns everything the supervisor knows about nodes and wards. Nodes, operators,
 //! clients and launchers send it messages. It publishes immutable snapshots, which everybody else reads.
 //!
-//! The task itself is spread over four files: its loop is here, [`sessions`] handles what nodes send,
-//! [`requests`] what operators ask for, and [`effects`] carries out what was decided.
+//! The task itself is spread over five files: its loop is here, [`sessions`] handles what nodes send,
+//! [`requests`] what operators ask for, [`deploys`] runs deploys, and [`effects`] carries out what was decided.
 //!
 //! All other files are parts of it. Each owns its state, changes nothing else, and can be read alone:
 //!
@@ -15,6 +15,7 @@
 
 pub(crate) mod clock;
 pub(crate) mod decision;
+pub(crate) mod deploys;
 pub(crate) mod details;
 pub(crate) mod effects;
 pub(crate) mod errors;
@@ -56,6 +57,7 @@ use crate::{
     fleet::{
         clock::Clock,
         decision::Decision,
+        deploys::Deploys,
         errors::ErrorStore,
         fatal_requests::FatalRequests,
         messages::{FleetMessage, Measured},
@@ -125,6 +127,7 @@ impl Fleet {
             lateness: Histogram::new(LATENESS_BUCKETS),
             pending_restarts: PendingRestarts::default(),
             rollouts: Rollouts::default(),
+            deploys: Deploys::recall(&state.decisions, began),
             names: Names::default(),
             namesakes: Namesakes::default(),
             stalls: Stalls::recall(&state.recent),
@@ -161,6 +164,7 @@ impl Fleet {
             let restarts = self.rollouts.advance(&self.nodes, &self.steward);
             self.carry_out(restarts);
             self.replace_failing_wards();
+            self.continue_deploys();
             self.collect_own_errors();
             // The calls above may have drafted more.
             self.outbox.commit();
@@ -259,7 +263,9 @@ impl Fleet {
     /// [`MAX_SLEEP`] is the limit.
     fn idle_for(&self) -> Duration {
         let step = self.steward.next_wake().map(|at| at.saturating_sub(self.now()));
-        let due = [self.snapshots.due(), self.outbox.due(), self.names.due()].into_iter().flatten();
+        let due = [self.snapshots.due(), self.outbox.due(), self.names.due(), self.deploys.due()]
+            .into_iter()
+            .flatten();
         let due = due.map(|at| at.saturating_duration_since(Instant::now()));
         step.into_iter().chain(due).fold(MAX_SLEEP, Duration::min)
     }

@@ -30,6 +30,7 @@ use crate::{
         store::Retention,
     },
     launcher::LauncherCommand,
+    report::format::quoted,
 };
 
 impl Fleet {
@@ -45,7 +46,16 @@ impl Fleet {
         let event = match request {
             OperatorRequest::Ward(ward, event) => {
                 self.check_ward(&ward)?;
-                event(ward, why)
+                let event = event(ward, why);
+                if let Event::RestartWard { ward, .. } = &event {
+                    self.check_not_deployed(&ward.node, &ward.ward)?;
+                    self.forget_release(ward, cause);
+                }
+                event
+            }
+            OperatorRequest::Deploy(request, id) => {
+                let _ = id.send(self.start_deploy(*request, cause, actor)?);
+                return Ok(None);
             }
             OperatorRequest::StartGroup(name) => {
                 let known = self.steward.group(&name, self.now()).map(|view| view.spec.name.clone());
@@ -93,6 +103,11 @@ impl Fleet {
             return Ok(None);
         }
         let node = self.reachable_node(name)?;
+        if aim == CommandKind::Undrain && self.nodes.get(name).is_some_and(|it| it.info.on_trial) {
+            let why =
+                format!("node {name} is on trial; to admit it: wardkeep deploy --node {}", quoted(name));
+            return Err(SupervisorError::NotDeployed(why).into());
+        }
         let drain = wire::to_duration(wanted.drain_timeout).filter(|_| restarts);
         let drain_ms = drain.map(|d| i64::try_from(d.as_millis()).unwrap_or(i64::MAX));
         let incarnation = u64::from(restarts && wanted.keep_drain);
@@ -152,7 +167,7 @@ impl Fleet {
     }
 
     /// Fails if the node is unknown, disconnected or silent. A command would otherwise wait until it answers again.
-    fn reachable_node(&self, name: &str) -> Result<Arc<str>, SupervisorError> {
+    pub(crate) fn reachable_node(&self, name: &str) -> Result<Arc<str>, SupervisorError> {
         match self.nodes.get_key_value(name) {
             Some((name, record)) if record.session.is_some() => match is_unreachable(&self.steward, name) {
                 true => Err(SupervisorError::Silent(name.to_string())),

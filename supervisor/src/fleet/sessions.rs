@@ -43,7 +43,12 @@ impl Fleet {
         self.names.release(&name);
         self.pending_restarts.node_attached(&name);
         self.sessions.insert(session, name.clone());
-        let record = NodeRecord::new(&hello, boot, Session::new(session, down), peer);
+        let mut record = NodeRecord::new(&hello, boot, Session::new(session, down), peer);
+        let has_passed =
+            |before: &NodeRecord| !before.info.on_trial && before.info.release == record.info.release;
+        let passed = (record.info.on_trial && self.nodes.get(&name).is_some_and(has_passed))
+            .then(|| record.info.release.clone());
+        record.info.on_trial &= passed.is_none();
         let before = self.nodes.insert(name.clone(), record);
         if let Some(old) = before.as_ref().and_then(|record| record.session.as_ref()) {
             self.sessions.remove(&old.id);
@@ -67,6 +72,7 @@ impl Fleet {
         };
         // This is still the first message: commands wait until they are written.
         self.send(&name, Down::Welcome(welcome));
+        passed.into_iter().for_each(|release| self.admit_again(&name, release));
         self.outdated_legacies.insert(name);
     }
 
@@ -249,6 +255,9 @@ impl Fleet {
             }
             Up::DrainChange(change) => {
                 record.draining = change.draining;
+                if !change.draining && std::mem::take(&mut record.info.on_trial) {
+                    return self.remember(&name);
+                }
                 let text = if change.draining { "takes no new calls" } else { "takes calls again" };
                 self.outbox.settle(&name, "", Lane::Drain, text);
                 self.record_event(v1::EventKind::NodeDraining, &name, text.to_owned(), "");
@@ -273,6 +282,7 @@ impl Fleet {
             }
             Up::Attempts(found) => record.answer_search(found),
             Up::Output(output) => record.answer_output(output),
+            Up::Trial(trial) => self.trial_reported(&name, trial),
             Up::Usages(usages) => self.usages(&name, usages),
             Up::WardJoined(joined) => self.ward_joined(name, joined),
             Up::WardLeft(left) => self.ward_left(name, left.slot),
@@ -338,6 +348,10 @@ impl Fleet {
     /// Something has died while it worked on requests. If one of them was in progress at other deaths, too, all nodes
     /// have to refuse it.
     fn suspect(&mut self, died: v1::Event, how: &str) {
+        // A candidate that dies is a bad release.
+        if self.nodes.get(&*died.node).is_some_and(|record| record.info.on_trial) {
+            return;
+        }
         let (now, place) = (Utc::now(), fatal_requests::place(&died));
         let Some(fatal) = self.fatal_requests.died(now, &died.boot_id, &place, &died.requests) else {
             return;

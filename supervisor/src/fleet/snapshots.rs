@@ -92,7 +92,7 @@ fn directory_members(fleet: &v1::Fleet, before: &v1::DirectoryView) -> Vec<v1::M
     let methods: BTreeSet<&str> = specs.flat_map(|spec| &spec.methods).map(String::as_str).collect();
     let attended = fleet.nodes.iter().filter_map(|node| Some((node, node.info.as_ref()?)));
     attended
-        .filter(|(_, info)| !info.boot_id.is_empty())
+        .filter(|(_, info)| !info.boot_id.is_empty() && !info.on_trial)
         .filter_map(|(node, info)| {
             if node.verdict() == v1::Verdict::Unspecified {
                 return before.get(&info.name).copied().cloned();

@@ -15,9 +15,9 @@ use wardkeep_steward::Steward;
 use crate::{
     config::file::{ConfigFile, NotifyEntry, SupervisorConfig},
     fleet::{
-        errors::ErrorStore, fatal_requests::FatalRequests, launchers::Launchers, messages::SessionId,
-        names::Names, namesakes::Namesakes, node_record::Nodes, outbox::Outbox, restarts::PendingRestarts,
-        rollout::Rollouts, snapshots::Snapshots, stalls::Stalls, tally::Tally,
+        deploys::Deploys, errors::ErrorStore, fatal_requests::FatalRequests, launchers::Launchers,
+        messages::SessionId, names::Names, namesakes::Namesakes, node_record::Nodes, outbox::Outbox,
+        restarts::PendingRestarts, rollout::Rollouts, snapshots::Snapshots, stalls::Stalls, tally::Tally,
     },
     histogram::Histogram,
     jobs::JobStats,
@@ -59,6 +59,7 @@ pub(crate) struct Fleet {
     pub(crate) lateness: Histogram,
     pub(crate) pending_restarts: PendingRestarts,
     pub(crate) rollouts: Rollouts,
+    pub(crate) deploys: Deploys,
     pub(crate) names: Names,
     pub(crate) namesakes: Namesakes,
     pub(crate) stalls: Stalls,

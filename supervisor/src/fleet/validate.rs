@@ -65,6 +65,7 @@ fn info(info: &v1::NodeInfo) -> Result<(), String> {
         ("machine", &info.machine),
         ("zone", &info.zone),
         ("version", &info.version),
+        ("release", &info.release),
         ("address", &info.uri),
         ("configuration file", &info.config_file),
     ] {

@@ -43,6 +43,7 @@ pub(crate) fn fleet(supervisor: v1::Supervisor, from: &Fleet, now: Time) -> v1::
         nodes: views.values().map(|view| node(view, from)).collect(),
         wards,
         groups: groups(&from.steward, now),
+        deploys: from.deploys.view(),
     }
 }
 

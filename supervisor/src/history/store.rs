@@ -117,8 +117,8 @@ pub(crate) struct State {
     pub(crate) intents: Vec<PendingCommand>,
     /// Wards that are held down, and whether each is quarantined.
     pub(crate) holds: Vec<(HoldKey, bool)>,
-    /// Events of the kinds in [`DECISIONS`], oldest first: restarts, groups that ended, operators' actions
-    /// and nodes that connected.
+    /// Events of the kinds in [`DECISIONS`], oldest first: restarts, groups that ended, operators' actions,
+    /// deploys and nodes that connected.
     pub(crate) decisions: Vec<v1::Event>,
     /// Known nodes, ordered by name.
     pub(crate) nodes: Vec<KnownNode>,
@@ -129,7 +129,8 @@ pub(crate) struct State {
 }
 
 /// Kinds of events in [`State::decisions`].
-pub(crate) const DECISIONS: [v1::EventKind; 8] = [
+pub(crate) const DECISIONS: [v1::EventKind; 9] = [
+    v1::EventKind::Deploy,
     v1::EventKind::NodeRestart,
     v1::EventKind::WardRestart,
     v1::EventKind::WardGaveUp,

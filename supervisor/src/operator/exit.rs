@@ -32,6 +32,8 @@ pub enum Exit {
     Partial = 6,
     /// Not allowed.
     Denied = 7,
+    /// A deploy had too few calls (`deploy` only).
+    NotProven = 8,
     /// No answer, or no effect, within `--timeout`.
     Timeout = 124,
     /// Interrupted by Ctrl-C.

@@ -2,6 +2,7 @@
 //! tables and texts that more than one of them shows.
 
 pub(crate) mod address;
+pub(crate) mod deploy_table;
 pub(crate) mod error_text;
 pub(crate) mod exit;
 pub(crate) mod explanation;

@@ -2,6 +2,7 @@
 //!
 //! It does no I/O, and imports nothing else of this crate.
 
+pub(crate) mod deploys;
 pub(crate) mod figures;
 pub(crate) mod format;
 pub(crate) mod names;

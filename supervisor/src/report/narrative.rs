@@ -82,6 +82,7 @@ fn sentence(event: &Event, before: &[Event]) -> String {
         | EventKind::RequestUnblocked
         | EventKind::Denied
         | EventKind::Certificate
+        | EventKind::Deploy
         | EventKind::Operator
         | EventKind::Steward
         | EventKind::Unspecified => text.clone(),

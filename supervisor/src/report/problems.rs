@@ -6,13 +6,16 @@ use chrono::{DateTime, SecondsFormat, TimeDelta, Utc};
 use prost_types::Timestamp;
 use wardkeep_proto::{
     date,
-    v1::{Fleet, JobState, Leadership, MemoryGrowth, Node, Restart, Ward, WardState},
+    v1::{
+        DeployStage, Fleet, JobState, KeptRelease, Leadership, MemoryGrowth, Node, Restart, Ward, WardState,
+    },
 };
 use wardkeep_steward::{INTENSITY, PERIOD};
 
 use crate::report::{
+    deploys,
     format::{
-        age, blocked_request, bytes, count, job_rate, millis, next_try, now, one_line, quoted, refusal,
+        age, blocked_request, bytes, count, job_rate, list, millis, next_try, now, one_line, quoted, refusal,
         rfc3339, short_duration, some,
     },
     names::{group_name, name_of, path, short_name},
@@ -59,6 +62,8 @@ pub(crate) enum About {
     Group(String),
     Queue(String),
     Certificate(String),
+    /// The ward or node that is deployed.
+    Deploy(String),
     /// The ID of the error with which it was blocked.
     Request(String),
 }
@@ -73,6 +78,7 @@ impl About {
             | Self::Group(name)
             | Self::Queue(name)
             | Self::Certificate(name)
+            | Self::Deploy(name)
             | Self::Request(name) => name,
         }
     }
@@ -100,6 +106,7 @@ pub(crate) fn findings(fleet: &Fleet) -> Findings {
         found.leadership(leadership, now(fleet));
     }
     found.jobs(fleet, now(fleet));
+    found.deploys(fleet);
     if let Some(supervisor) = &fleet.supervisor {
         found
             .notices
@@ -168,6 +175,68 @@ impl Findings {
         if seen.standbys.is_empty() {
             self.notices
                 .push(it.is("standby", "no supervisor stands by; start another with the same --store"));
+        }
+    }
+
+    fn deploys(&mut self, fleet: &Fleet) {
+        let mut running = Vec::new();
+        for deploy in fleet.deploys.iter().filter(|it| it.stage() != DeployStage::End) {
+            let subject = deploys::subject(deploy);
+            let (it, text) = (
+                About::Deploy(subject.to_owned()),
+                format!("deploy of {subject}: {}", deploys::state(deploy)),
+            );
+            running.push(subject);
+            if deploy.stage() == DeployStage::Back && deploy.targets.iter().any(|it| it.rolled) {
+                let nodes = list(deploys::awaited(deploy), 5);
+                self.problems
+                    .push(it.is("deploy", format!("{text}; the old release is not back on {nodes} yet")));
+            } else {
+                self.notices.push(it.is("deploy", text));
+            }
+        }
+        let on_trial = fleet
+            .nodes
+            .iter()
+            .filter(|it| it.attending)
+            .filter_map(|it| it.info.as_ref().filter(|it| it.on_trial));
+        for name in on_trial.map(|info| &*info.name).filter(|name| !running.contains(name)) {
+            let text = format!(
+                "node {name} is on trial, and takes no calls; to try it: wardkeep deploy --node {}",
+                quoted(name)
+            );
+            self.notices.push(About::Deploy(name.to_owned()).is("on_trial", text));
+        }
+        let mut kept = BTreeMap::<_, Vec<_>>::new();
+        for ward in fleet.wards.iter().filter(|it| !running.contains(&short_name(it))) {
+            let release = ward.copies.as_ref().and_then(|copies| copies.release.as_ref());
+            kept.entry(short_name(ward)).or_default().extend(release.map(|release| (&ward.node, release)));
+        }
+        kept.into_iter().for_each(|(ward, releases)| self.releases(ward, &releases));
+    }
+
+    /// Reports how the last good release of a ward stands on its nodes.
+    fn releases(&mut self, ward: &str, releases: &[(&String, &KeptRelease)]) {
+        let (it, deploy) = (About::Deploy(ward.to_owned()), format!("wardkeep deploy {}", quoted(ward)));
+        let on = |is: fn(&KeptRelease) -> bool| {
+            Some(list(releases.iter().filter(|(_, it)| is(it)).map(|(node, _)| *node), 5))
+                .filter(|it| !it.is_empty())
+        };
+        if let Some(nodes) = on(|it| it.overwritten) {
+            self.problems.push(it.is("release_overwritten", format!(
+                "the files of {ward} on {nodes} were overwritten: the old release exists only in copies that still run, and each new copy has the one that did not pass; put good files there, then: {deploy}"
+            )));
+        }
+        if let Some(nodes) = on(|it| it.differs && !it.overwritten) {
+            self.notices.push(it.is("release", format!("{ward} on {nodes} runs its last good release, not the one in its files; to try that: {deploy}")));
+        }
+        if let Some((node, KeptRelease { not_stored, .. })) =
+            releases.iter().find(|(_, it)| !it.not_stored.is_empty())
+        {
+            self.notices.push(it.is(
+                "release_not_stored",
+                format!("node {node} forgets the releases of {ward} when it restarts: {not_stored}"),
+            ));
         }
     }
 

@@ -72,7 +72,11 @@ pub(crate) fn is_failing(ward: &Ward) -> bool {
 
 /// `Method`, of `/package.Service/Method`.
 pub(crate) fn method_name(results: &CallResults) -> &str {
-    some(results.name.rsplit('/').next().unwrap_or_default()).unwrap_or("other methods")
+    short_method(&results.name)
+}
+
+pub(crate) fn short_method(path: &str) -> &str {
+    some(path.rsplit('/').next().unwrap_or_default()).unwrap_or("other methods")
 }
 
 /// The results of several wards together.
@@ -109,7 +113,7 @@ fn percent(part: u64, all: u64) -> String {
     }
 }
 
-fn latency(time: Duration) -> String {
+pub(crate) fn latency(time: Duration) -> String {
     match time.as_secs_f64() {
         seconds @ 1.0.. => format!("{}s", rough(seconds)),
         seconds => format!("{}ms", rough(seconds * 1e3)),

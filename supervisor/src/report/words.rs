@@ -45,6 +45,7 @@ pub(crate) fn node_state(node: &Node) -> (String, Tone) {
     let (state, tone) = match node.verdict() {
         _ if node.left => ("left", Tone::Plain),
         _ if !node.attending => ("missing", Tone::Bad),
+        Verdict::Healthy if node.info.as_ref().is_some_and(|it| it.on_trial) => ("on_trial", Tone::Warn),
         Verdict::Healthy if node.draining => ("draining", Tone::Warn),
         Verdict::Healthy => ("healthy", Tone::Good),
         other => return (word(other), Tone::Bad),

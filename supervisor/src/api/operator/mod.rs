@@ -2,6 +2,7 @@
 //! and the events of the history.
 
 pub(crate) mod config;
+mod deploys;
 pub(crate) mod output;
 pub(crate) mod trends;
 

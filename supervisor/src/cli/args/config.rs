@@ -19,6 +19,9 @@ pub enum ConfigCommand {
         /// Show what would change, and change nothing
         #[arg(long)]
         dry_run: bool,
+        /// Try changed programs that serve as `wardkeep deploy` does, before anything else is applied
+        #[arg(long, conflicts_with_all = ["dry_run", "detach"])]
+        trial: bool,
         /// Options of every change.
         #[command(flatten)]
         change: Change,

@@ -4,6 +4,7 @@
 mod call;
 mod change;
 mod config;
+mod deploy;
 mod error;
 mod events;
 mod group;
@@ -22,6 +23,7 @@ pub use crate::cli::args::{
     call::{CallArgs, HealthArgs},
     change::{Change, Target, Verb},
     config::ConfigCommand,
+    deploy::DeployArgs,
     error::ErrorCommand,
     events::{EventsArgs, ExplainArgs, Since},
     group::GroupCommand,
@@ -47,7 +49,7 @@ You can shorten commands and names while they are unique: `wardkeep n ls`.
 You can leave out `node` or `ward` with restart, start, stop, show and logs: `wardkeep restart NAME`.
 
 Exit codes: 0 ok, 1 failed, 2 wrong usage or refused, 3 no supervisor (status), 4 not found, 5 unreachable, \
-6 partly done, 7 not allowed, 124 timeout, 130 interrupted.";
+6 partly done, 7 not allowed, 8 not proven (deploy), 124 timeout, 130 interrupted.";
 
 /// The request if none is given. The space tells it from a `{}` that the user has typed.
 pub(crate) const NO_REQUEST: &str = "{} ";
@@ -122,6 +124,15 @@ pub enum Command {
     /// Apply changed configuration files
     #[command(subcommand)]
     Config(ConfigCommand),
+    /// Try a new release beside the old one, and roll it out if it is no worse
+    #[command(
+        after_help = "The new release is what a restart would pick up: new files, a moved link, an edited node \
+        file. It first gets copies of calls, then a small share of them, node by node.\n\
+        Exits with 0 if it has passed, 1 if it was stopped, 8 if there were too few calls.\n\n\
+        Examples:\n  wardkeep deploy thumbs\n  wardkeep deploy thumbs --expect-change acme.Thumbs/Resize:width\n  \
+        wardkeep deploy thumbs --undo\n  wardkeep deploy --node shop-4"
+    )]
+    Deploy(DeployArgs),
     /// List errors, and look one up by its ID
     #[command(subcommand)]
     Error(ErrorCommand),

@@ -4,6 +4,7 @@
 //! server-sent events, which carries the blocks that have changed. `live.js` puts them in place.
 
 mod chart;
+mod deploys;
 mod login;
 mod overview;
 mod page;

@@ -5,7 +5,7 @@ use wardkeep_proto::v1;
 use wardkeep_steward::MAX_DEPTH;
 
 use super::{
-    chart,
+    chart, deploys,
     page::{Page, button, link, state, text, time},
     records, service,
 };
@@ -43,6 +43,7 @@ pub(super) async fn page(source: &Source) -> Result<Page, Failure> {
             @if fleet.nodes.is_empty() { p { "Start one with " code { "wardkeep serve node --config FILE --supervisor ADDRESS" } "." } }
         },
         findings(&summary),
+        deploys::list(fleet),
         service::list(&summary),
         html! { @if !supervisor.job_queues.is_empty() { h2 { a href="jobs" { "Queues" } } (records::queues(fleet)) } },
         html! { @if !fleet.groups.is_empty() { h2 { "Groups" } (groups(&summary, &|parent| !is_known(parent), MAX_DEPTH)) } },
@@ -69,7 +70,7 @@ pub(super) fn findings(summary: &Summary) -> Markup {
         About::Service(name) => Some(link("show", &service_path(name))),
         About::Request(id) => Some(link("error", id)),
         About::Queue(_) => Some("jobs".to_owned()),
-        About::Supervisor | About::Group(_) | About::Certificate(_) => None,
+        About::Supervisor | About::Group(_) | About::Certificate(_) | About::Deploy(_) => None,
     };
     html! {
         @for it in &summary.explained {

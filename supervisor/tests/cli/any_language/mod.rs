@@ -2,6 +2,7 @@
 
 mod bad_programs;
 mod copies;
+mod deploys;
 mod load;
 mod members;
 mod proxy;

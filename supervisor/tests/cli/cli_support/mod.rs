@@ -104,6 +104,7 @@ pub fn fleet() -> Fleet {
         }),
         nodes: nodes.map(|(name, pid)| node(name, pid, "http://127.0.0.1:7500")).into(),
         wards,
+        deploys: Vec::new(),
         groups: vec![Group {
             spec: Some(GroupSpec {
                 name: "search".into(),

@@ -6,3 +6,4 @@ mod renewal;
 mod roles;
 mod strangers;
 mod support;
+mod trial;

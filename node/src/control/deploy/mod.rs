@@ -1,0 +1,234 @@
+//! The node's part of deploys. The supervisor says in which stage each has to be, and the node reports how far it is.
+//!
+//! [`ward`] carries out the stages of a program, and [`node`] those of a node that is on trial.
+
+mod node;
+mod ward;
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use tokio::{sync::watch, task::JoinSet, time::Instant};
+use tokio_util::task::AbortOnDropHandle;
+use wardkeep_proto::{
+    descriptors::Methods,
+    fields::Types,
+    v1::{self, DeployStage as Stage, node_message::Kind as Up},
+};
+use wardkeep_server::{boxed_service::BoxedService, wire};
+
+use self::ward::Version;
+use crate::{
+    config::NodeConfig,
+    control::ControlLoop,
+    serving::{Order, Progress},
+    trial::{Mode, Sides, Tap, candidate},
+    ward::{HostedWard, Route},
+};
+
+const REPORT_INTERVAL: Duration = Duration::from_millis(250);
+
+/// By the name of the ward. That of the node itself is empty.
+pub(crate) type Deploys = BTreeMap<String, Part>;
+
+/// This node's part of one deploy.
+#[derive(Default)]
+pub(crate) struct Part {
+    order: v1::TrialOrder,
+    /// Without the counts.
+    report: v1::Trial,
+    next_report: Duration,
+    reading: JoinSet<Result<NodeConfig, String>>,
+    new: Option<Version>,
+    /// Set when the copies are replaced.
+    old: Option<Version>,
+    progress: Option<watch::Receiver<Progress>>,
+    tapped: Option<Tapped>,
+    /// For a node on trial: the sum of its wards' incarnations when they were all ready.
+    incarnations: Option<u64>,
+}
+
+/// A ward's calls go through the tap until this is dropped.
+struct Tapped {
+    tap: Arc<Tap>,
+    route: Arc<Route>,
+    _shadows: AbortOnDropHandle<()>,
+}
+
+impl Drop for Tapped {
+    fn drop(&mut self) {
+        self.route.record.intercept(None);
+    }
+}
+
+impl Part {
+    fn set_mode(&self, mode: Mode) {
+        self.tapped.iter().for_each(|tapped| tapped.tap.set(mode));
+    }
+
+    fn is_stopped(&self) -> bool {
+        !self.report.failure.is_empty() || !self.report.obstacle.is_empty()
+    }
+}
+
+impl ControlLoop {
+    /// Moves a part of a deploy to the stage of an order. A repeated order does nothing.
+    pub(crate) fn follow(&mut self, order: v1::TrialOrder) {
+        let mut known = self.deploys.remove(&order.ward);
+        if let Some(other) =
+            known.take_if(|it| (&it.order.deploy, it.order.attempt) != (&order.deploy, order.attempt))
+        {
+            if order.stage() == Stage::End {
+                self.deploys.insert(order.ward, other);
+                return;
+            }
+            self.end_part(other);
+        }
+        let (is_known, mut part) = (known.is_some(), known.unwrap_or_default());
+        let before = std::mem::replace(&mut part.order, order).stage();
+        let stage = part.order.stage();
+        if stage == Stage::End {
+            return self.end_part(part);
+        }
+        if stage != before {
+            (part.report.reached, part.next_report) = (false, Duration::ZERO);
+            if stage == Stage::Back {
+                part.report = v1::Trial::default();
+            }
+            let begun = match stage {
+                _ if part.is_stopped() => Ok(()),
+                Stage::Roll if part.order.ward.is_empty() => self.admit(&mut part),
+                _ if !is_known && stage != Stage::Prepare && stage != Stage::Back => {
+                    Err("it has restarted".to_owned())
+                }
+                _ if part.order.ward.is_empty() => Ok(()),
+                _ if !part.order.candidate.is_empty() => self.shadow_to_node(&mut part),
+                _ => self.begin_stage(&mut part),
+            };
+            begun.unwrap_or_else(|why| part.report.obstacle = why);
+        }
+        self.deploys.insert(part.order.ward.clone(), part);
+    }
+
+    fn hosted(&mut self, ward: &str) -> Result<&mut HostedWard, String> {
+        let host = &mut self.setup.host;
+        host.slot(ward).and_then(|slot| host.at_mut(slot)).ok_or_else(|| format!("it has no ward {ward}"))
+    }
+
+    /// The part of a ward whose calls are shadowed to another node.
+    fn shadow_to_node(&mut self, part: &mut Part) -> Result<(), String> {
+        part.set_mode(Mode::Pass);
+        if part.order.stage() == Stage::Shadow {
+            let runtime = self.setup.host.home.runtime.clone();
+            let _for_its_tasks = runtime.enter();
+            let tls = self.setup.supervisor.as_ref().and_then(|supervisor| supervisor.tls.clone());
+            let (new, needs_caller) =
+                candidate::connect(&part.order, tls).map_err(|it| it.what().to_owned())?;
+            self.tap(part, new, &Methods::default(), needs_caller)?;
+            part.set_mode(Mode::Shadow);
+        }
+        part.report.reached = true;
+        Ok(())
+    }
+
+    /// Leads the ward's calls through a tap. `theirs` are the candidate's methods.
+    fn tap(
+        &mut self,
+        part: &mut Part,
+        new: BoxedService,
+        theirs: &Methods,
+        needs_caller: bool,
+    ) -> Result<(), String> {
+        let (attempts, runtime) = (self.setup.attempts.clone(), self.setup.host.home.runtime.clone());
+        let (mut types, of_node) = (Types::default(), self.setup.routes.descriptors.clone());
+        let hosted = self.hosted(&part.order.ward)?;
+        let route = hosted.more().route.clone().ok_or("its ward answers no calls")?;
+        for encoded in hosted.ward.described().into_iter().chain(of_node) {
+            types.add(encoded).map_err(|error| error.to_string())?;
+        }
+        let mut methods = Methods::clone(&route.record.methods.load());
+        methods.merge(theirs);
+        let sides = Sides {
+            old: route.clone(),
+            copies: hosted.ward.serve().map_or(1, |serve| serve.copies),
+            attempts,
+            new,
+            needs_caller,
+            methods,
+            types,
+            named: part.order.shadowed_methods.clone(),
+            warm_at: Instant::now() + wire::to_duration(part.order.warm_up).unwrap_or_default(),
+        };
+        part.tapped = None;
+        let (tap, shadows) = Tap::start(sides, &runtime);
+        route.record.intercept(Some(tap.clone()));
+        part.tapped = Some(Tapped { tap, route, _shadows: shadows });
+        Ok(())
+    }
+
+    /// Gives the candidate no more calls, and stops it.
+    fn dismiss(&mut self, part: &mut Part) {
+        part.set_mode(Mode::Pass);
+        part.progress = None;
+        if part.order.ward.is_empty() {
+            self.setup.shadowed.store(None);
+        } else if let Some(pool) = self.hosted(&part.order.ward).ok().and_then(|hosted| hosted.pool()) {
+            pool.order(Order::EndTrial);
+        }
+    }
+
+    fn end_part(&mut self, mut part: Part) {
+        self.dismiss(&mut part);
+        if part.order.candidate.is_empty() {
+            self.conclude(&part);
+        }
+    }
+
+    /// Stops the candidates, because no supervisor judges them any more. Copies that are being replaced go on.
+    pub(crate) fn interrupt_trials(&mut self) {
+        let mut all = std::mem::take(&mut self.deploys);
+        for part in all.values_mut().filter(|it| (Stage::Start..=Stage::Canary).contains(&it.order.stage())) {
+            self.dismiss(part);
+            part.report.interrupted = true;
+        }
+        self.deploys = all;
+    }
+
+    /// Looks how far each part is, and reports that.
+    pub(crate) fn continue_deploys(&mut self) {
+        let (mut all, now) = (std::mem::take(&mut self.deploys), self.now());
+        for part in all.values_mut() {
+            let reached = part.report.reached;
+            let looked = match &*part.order.ward {
+                _ if part.is_stopped() => Ok(()),
+                "" => {
+                    self.look_at_node(part);
+                    Ok(())
+                }
+                _ => self.look_at_ward(part),
+            };
+            looked.unwrap_or_else(|why| part.report.obstacle = why);
+            if part.is_stopped() {
+                part.set_mode(Mode::Pass);
+            }
+            if self.welcomed && (now >= part.next_report || reached != part.report.reached) {
+                part.next_report = now + REPORT_INTERVAL;
+                let v1::TrialOrder { deploy, attempt, ward, stage, .. } = part.order.clone();
+                let v1::Trial { reached, failure, obstacle, interrupted, .. } = part.report.clone();
+                let counts = part.tapped.as_ref().map(|it| it.tap.report()).unwrap_or_default();
+                let trial = v1::Trial {
+                    deploy,
+                    attempt,
+                    ward,
+                    stage,
+                    reached,
+                    failure,
+                    obstacle,
+                    interrupted,
+                    ..counts
+                };
+                self.send(Up::Trial(trial));
+            }
+        }
+        self.deploys = all;
+    }
+}

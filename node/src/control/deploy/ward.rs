@@ -1,0 +1,228 @@
+//! The stages of a program that serves. From its first deploy on, each start uses its last good release.
+
+use std::sync::Arc;
+
+use tokio::sync::watch;
+use wardkeep_proto::v1::{DeployOutcome, DeployStage as Stage};
+use wardkeep_server::config_diff::{self, Entry};
+
+use super::Part;
+use crate::{
+    config::NodeConfig,
+    control::{ControlLoop, check_ward},
+    process::{Listen, Release, Releases, kept},
+    serving::{Order, Progress, Run},
+    trial::Mode,
+    ward::Ward,
+};
+
+/// What a ward is before or after a deploy.
+#[derive(Clone)]
+pub(super) struct Version {
+    ward: Ward,
+    /// What the node's file says about it.
+    entry: Option<Entry>,
+    releases: Releases,
+}
+
+impl ControlLoop {
+    fn version(&mut self, name: &str) -> Result<Version, String> {
+        let entry = self.setup.config.as_ref().and_then(|file| entry_of(&file.now, name));
+        let slot = self.hosted(name)?.slot;
+        let releases = self.setup.host.releases(slot).ok_or("its ward is not a program that serves")?.clone();
+        Ok(Version { ward: self.hosted(name)?.ward.clone(), entry, releases })
+    }
+
+    pub(super) fn begin_stage(&mut self, part: &mut Part) -> Result<(), String> {
+        let name = part.order.ward.clone();
+        let not_prepared = "it has not read its files yet";
+        match part.order.stage() {
+            Stage::Prepare => {
+                let version = self.version(&name)?;
+                check(&version.ward)?;
+                if self.applying.is_some() || self.hosted(&name)?.outdated {
+                    return Err(
+                        "its configuration is being applied; finish `wardkeep config apply` first".to_owned()
+                    );
+                }
+                match self.setup.config.as_ref().filter(|_| version.entry.is_some() && !part.order.undo) {
+                    Some(file) => {
+                        let read = file.read.clone();
+                        part.reading.spawn_blocking(move || read());
+                    }
+                    None => self.prepare(part, None)?,
+                }
+            }
+            Stage::Start => self.order_pool(part, &part.new.clone().ok_or(not_prepared)?, Order::Try)?,
+            stage @ (Stage::Shadow | Stage::Canary) => {
+                let mode = if stage == Stage::Shadow { Mode::Shadow } else { Mode::Canary };
+                part.set_mode(if part.report.interrupted { Mode::Pass } else { mode });
+                part.report.reached = true;
+            }
+            Stage::Roll => {
+                part.set_mode(Mode::Pass);
+                let new = part.new.clone().ok_or(not_prepared)?;
+                part.old = Some(self.version(&name)?);
+                self.switch(part, new)?;
+            }
+            Stage::Back => {
+                self.dismiss(part);
+                // After a restart of the node, only the stored releases say that it had rolled.
+                let mut now =
+                    self.version(&name).ok().filter(|it| it.releases.state.deploy == part.order.deploy);
+                now.iter_mut().for_each(|it| {
+                    it.releases.good = it.releases.previous.take().map(kept).unwrap_or_default();
+                    it.releases.state = Default::default();
+                });
+                match part.old.take().or(now) {
+                    Some(old) => self.switch(part, old)?,
+                    None => part.report.reached = true,
+                }
+                self.conclude(part);
+            }
+            Stage::End | Stage::Unspecified => return Err("it does not know this stage".to_owned()),
+        }
+        Ok(())
+    }
+
+    /// Keeps the release that runs, and finds the new one. `file` is what the node's file says now.
+    fn prepare(&mut self, part: &mut Part, file: Option<NodeConfig>) -> Result<(), String> {
+        let name = &part.order.ward;
+        let mut new = self.version(name)?;
+        if let Some(file) = file {
+            let ward = file
+                .wards
+                .iter()
+                .find(|ward| ward.name() == name)
+                .ok_or("its file no longer has the ward")?;
+            let entry = entry_of(&file, name);
+            let changes = config_diff::diff(new.entry.as_slice(), entry.as_slice());
+            config_diff::refusal(&changes).map_or(Ok(()), Err)?;
+            if ward.spec.group != new.ward.spec.group || ward.rules.after != new.ward.rules.after {
+                return Err(
+                    "a deploy cannot change `group` or `after`; use `wardkeep config apply`".to_owned()
+                );
+            }
+            check(ward)?;
+            (new.ward, new.entry) = (ward.clone(), entry);
+        }
+        let hosted = self.hosted(name)?;
+        let running = hosted.pool().and_then(|pool| pool.copies.oldest_release());
+        let (slot, in_files) =
+            (hosted.slot, new.ward.program().map(|program| Arc::new(Release::of(program))));
+        let old = new.releases.good.get().cloned().or(running).ok_or("no copy of its ward is ready")?;
+        let release =
+            if part.order.undo { to_undo(&new.releases, &old)? } else { in_files.unwrap_or_default() };
+        if let Some(releases) = self.setup.host.releases(slot) {
+            releases.good.get_or_init(|| old.clone());
+            releases.store();
+        }
+        (new.releases.good, new.releases.previous) = (kept(release), Some(old));
+        new.releases.state = Default::default();
+        new.releases.state.deploy.clone_from(&part.order.deploy);
+        (part.new, part.report.reached) = (Some(new), true);
+        Ok(())
+    }
+
+    /// Gives the ward's pool an order about a version.
+    fn order_pool(
+        &mut self,
+        part: &mut Part,
+        version: &Version,
+        order: fn(Arc<Run>, watch::Sender<Progress>) -> Order,
+    ) -> Result<(), String> {
+        let (hosted, (progress, seen)) = (self.hosted(&part.order.ward)?, watch::channel(Progress::Begun));
+        match hosted.pool().zip(hosted.run(&version.ward, version.releases.good.clone())) {
+            Some((pool, run)) if hosted.control.is_some() => pool.order(order(run, progress)),
+            _ => _ = progress.send_replace(Progress::Down),
+        }
+        part.progress = Some(seen);
+        Ok(())
+    }
+
+    /// Makes a version that of the ward, and replaces the copies that have another.
+    fn switch(&mut self, part: &mut Part, mut version: Version) -> Result<(), String> {
+        let (slot, name) = (self.hosted(&part.order.ward)?.slot, &part.order.ward);
+        let route = self.setup.routes.route(&version.ward).map_err(|error| error.what().to_owned())?;
+        version.releases.store();
+        self.setup.host.describe(slot, version.ward.clone(), route, false);
+        self.setup.host.releases(slot).into_iter().for_each(|it| *it = version.releases.clone());
+        if let Some((file, entry)) = self.setup.config.as_mut().zip(version.entry.as_ref()) {
+            file.now.entries.iter_mut().filter(|it| it.is("ward", name)).for_each(|it| it.clone_from(entry));
+        }
+        self.announce_ward(slot);
+        self.order_pool(part, &version, Order::Roll)
+    }
+
+    pub(super) fn look_at_ward(&mut self, part: &mut Part) -> Result<(), String> {
+        if let Some(read) = part.reading.try_join_next() {
+            self.prepare(part, Some(read.map_err(|error| error.to_string())??))?;
+        }
+        let Some(progress) = part.progress.as_ref().map(|it| it.borrow().clone()) else { return Ok(()) };
+        match progress {
+            Progress::Ready(service, offer) if part.tapped.is_none() => {
+                self.tap(part, service, &offer.methods, false)?;
+                part.report.reached = true;
+            }
+            Progress::Begun | Progress::Ready(..) => {}
+            Progress::Rolled => {
+                part.set_mode(if part.order.stage() == Stage::Roll { Mode::Rolled } else { Mode::Pass });
+                part.report.reached = true;
+            }
+            Progress::Failed(why) => part.report.failure = why,
+            // Its next start has the release.
+            Progress::Down if part.order.undo || part.order.stage() == Stage::Back => {
+                part.report.reached = true
+            }
+            Progress::Down => return Err("its ward was stopped or restarted".to_owned()),
+        }
+        Ok(())
+    }
+
+    /// Notes what a deploy has left in the ward's files.
+    pub(super) fn conclude(&mut self, part: &Part) {
+        let Ok(hosted) = self.hosted(&part.order.ward) else { return };
+        let (slot, Some(program)) = (hosted.slot, hosted.ward.program().cloned()) else { return };
+        let Some(releases) = self.setup.host.releases(slot) else { return };
+        let Some(good) = releases.good.get().cloned() else { return };
+        let outcome = part.order.outcome();
+        if outcome == DeployOutcome::Passed && part.order.undo {
+            (releases.previous, releases.state.deploy) = Default::default();
+        }
+        // A worse release in the same place has overwritten some file, whichever that is.
+        let tried = part.new.as_ref().and_then(|new| new.releases.good.get());
+        let is_in_place = outcome == DeployOutcome::Worse && tried.is_some_and(|new| new.has_place_of(&good));
+        releases.state.overwritten |= outcome != DeployOutcome::Passed && (is_in_place || !good.is_intact());
+        releases.compare(&program);
+        releases.store();
+        self.setup.host.note(slot, None);
+    }
+}
+
+fn entry_of(file: &NodeConfig, ward: &str) -> Option<Entry> {
+    file.entries.iter().find(|entry| entry.is("ward", ward)).cloned()
+}
+
+/// Whether two releases of a ward can run side by side.
+fn check(ward: &Ward) -> Result<(), String> {
+    check_ward(ward)?;
+    match ward.serve().map(|serve| serve.listen) {
+        None => Err("its ward needs `serve`".to_owned()),
+        Some(Listen::Fixed(address)) => {
+            Err(format!("two releases cannot both listen on {address}; let the program use WARDKEEP_ADDRESS"))
+        }
+        Some(_) => Ok(()),
+    }
+}
+
+/// The release before the last deploy.
+fn to_undo(releases: &Releases, now: &Release) -> Result<Arc<Release>, String> {
+    let previous = releases.previous.clone().ok_or("it knows no earlier release")?;
+    if !previous.is_intact() || previous.has_place_of(now) {
+        return Err(
+            "the files of the earlier release were overwritten or removed; put them back, and deploy"
+                .to_owned(),
+        );
+    }
+    Ok(previous)
+}

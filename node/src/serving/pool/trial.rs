@@ -1,0 +1,129 @@
+//! The pool's part of a deploy: it runs a candidate beside its copies, or replaces them with another release.
+
+use std::sync::Arc;
+
+use tokio::{sync::watch, time::Instant};
+use wardkeep_server::boxed_service::BoxedService;
+
+use super::{FIRST_PAUSE, LAST_CALLS, Member, Phase, Pool, SLOW_START, wrong_at_start};
+use crate::{
+    serving::{Offer, Run, copies::Copies, forward::Forward, plan::Stage},
+    ward::Ended,
+};
+
+/// How far the pool has come with an order of a deploy.
+#[derive(Clone, Default)]
+pub(crate) enum Progress {
+    #[default]
+    Begun,
+    /// The candidate answers calls to this service.
+    Ready(BoxedService, Arc<Offer>),
+    /// All copies have the release.
+    Rolled,
+    /// A process of the release has failed like this.
+    Failed(String),
+    /// The ward is down, or has another incarnation.
+    Down,
+}
+
+pub(super) struct Trial {
+    run: Arc<Run>,
+    progress: watch::Sender<Progress>,
+    /// With the list by which calls find it. `None` when the copies are replaced.
+    candidate: Option<(Member, Arc<Copies>)>,
+}
+
+impl Pool {
+    /// Starts a candidate. It gets no calls of the ward.
+    pub(super) fn try_out(&mut self, run: Arc<Run>, progress: watch::Sender<Progress>) {
+        self.end_trial(Progress::Down);
+        match self.launch(&run) {
+            Ok(member) => {
+                self.trial = Some(Trial { run, progress, candidate: Some((member, Arc::default())) })
+            }
+            Err(ended) => _ = progress.send_replace(failed(&ended)),
+        }
+    }
+
+    /// Replaces the copies that have another release, one by one. A candidate of this one is the first new copy.
+    pub(super) fn roll(&mut self, run: Arc<Run>, progress: watch::Sender<Progress>) {
+        if !self.is_up() || run.incarnation.number != self.run.incarnation.number {
+            progress.send_replace(Progress::Down);
+            return;
+        }
+        let fits = |trial: &mut Trial| Arc::ptr_eq(&trial.run.release, &run.release);
+        let candidate = self.trial.take_if(fits).and_then(|trial| trial.candidate);
+        self.end_trial(Progress::Down);
+        self.members.extend(candidate.map(|(member, _)| Member { ready: None, ..member }));
+        (self.run, self.failed_start, self.incident) = (run.clone(), None, None);
+        (self.next_start, self.pause) = (Instant::now(), FIRST_PAUSE);
+        self.trial = Some(Trial { run, progress, candidate: None });
+        if self.run.route.current.load().is_some() {
+            self.open();
+        }
+    }
+
+    /// Ends the trial, and lets its candidate finish its calls.
+    pub(super) fn end_trial(&mut self, end: Progress) {
+        let Some(Trial { run, progress, candidate }) = self.trial.take() else { return };
+        progress.send_replace(end);
+        if let Some((member, copies)) = candidate {
+            copies.set(None);
+            self.members.push(member);
+            let patience = if self.phase == Phase::Down { run.spec.grace } else { LAST_CALLS };
+            self.retire(self.members.len() - 1, run.spec.grace, patience, false);
+        }
+    }
+
+    /// Fails the trial if this process was of its release.
+    pub(super) fn ended_in_trial(&mut self, number: u64, ended: &Ended) {
+        let Some(trial) = &mut self.trial else { return };
+        let candidate = trial.candidate.take_if(|(member, _)| member.worker.number == number);
+        candidate.iter().for_each(|(_, copies)| copies.set(None));
+        let is_new = |it: &Member| it.stage != Stage::Leaving && it.is_of(&trial.run);
+        // A copy that could not be started is no member.
+        let member = self.members.iter().find(|member| member.worker.number == number);
+        if candidate.is_some() || trial.candidate.is_none() && member.is_none_or(is_new) {
+            self.end_trial(failed(ended));
+        }
+    }
+
+    pub(super) fn look_at_trial(&mut self) {
+        let is_up = self.is_up();
+        let Some(Trial { run, progress, candidate }) = &mut self.trial else { return };
+        if !is_up || run.incarnation.number != self.run.incarnation.number {
+            return self.end_trial(Progress::Down);
+        }
+        let slow = run.spec.start_timeout.unwrap_or(SLOW_START);
+        let members = || self.members.iter().filter(|it| it.stage != Stage::Leaving);
+        let hopeless = |it: &Member| {
+            let is_starting = it.worker.state().offer.is_none();
+            wrong_at_start(&it.worker, slow).filter(|(_, is_hopeless)| is_starting && *is_hopeless)
+        };
+        let of_candidate = candidate.as_ref().and_then(|(member, _)| hopeless(member));
+        if let Some((why, _)) =
+            of_candidate.or_else(|| members().filter(|it| it.is_of(run)).find_map(hopeless))
+        {
+            return self.end_trial(Progress::Failed(why));
+        }
+        match candidate {
+            Some((member, copies)) if member.ready.is_none() => {
+                let Some(offer) = member.worker.state().offer.clone() else { return };
+                member.ready = Some((Instant::now(), offer.clone()));
+                copies.set(Some(vec![member.worker.clone()]));
+                let service = Forward { copies: copies.clone(), record: run.route.record.clone() };
+                progress.send_replace(Progress::Ready(Arc::new(service), offer));
+            }
+            None if members().all(|it| it.is_of(run))
+                && members().filter(|it| it.stage == Stage::Ready).count() >= run.serve.copies =>
+            {
+                progress.send_replace(Progress::Rolled);
+            }
+            _ => {}
+        }
+    }
+}
+
+fn failed(ended: &Ended) -> Progress {
+    Progress::Failed(format!("{:.400}", ended.error.as_ref().map_or("it exited with code 0", |it| it.what())))
+}

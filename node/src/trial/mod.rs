@@ -1,0 +1,191 @@
+//! The calls of a ward during a deploy. The node only sends and counts them, and its supervisor judges.
+//!
+//! [`Tap`] stands between the request path and the ward. It gives copies of calls to [`shadow`], or a share of them to
+//! the candidate. [`observe`] sees how a call ends, and [`tally`] counts. [`candidate`] is about a whole node on trial.
+
+pub(crate) mod candidate;
+mod observe;
+mod shadow;
+mod tally;
+
+use std::{
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use futures_util::future::BoxFuture;
+use http::{Request, Response};
+use tokio::{runtime::Handle, sync::mpsc, time::Instant};
+use tokio_util::task::AbortOnDropHandle;
+use tonic::body::Body;
+use wardkeep_proto::{descriptors::Methods, error::Code, fields::Types, headers, v1};
+use wardkeep_server::boxed_service::BoxedService;
+
+use self::{
+    observe::{Status, Whole, observed},
+    shadow::{Again, Sample},
+    tally::{Side, Tally},
+};
+use crate::{
+    attempts::AttemptRegistry,
+    ward::{Intercept, Live, Route, WardContext},
+};
+
+/// The candidate gets one call in so many, or fewer if the ward has more copies.
+const CANARY_SHARE: usize = 10;
+
+/// What a [`Tap`] does with calls.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Mode {
+    #[default]
+    Pass,
+    Shadow,
+    Canary,
+    /// All copies have the new release. Their calls are counted.
+    Rolled,
+}
+
+/// The two releases, and what is known about their methods.
+pub(crate) struct Sides {
+    pub(crate) old: Arc<Route>,
+    pub(crate) copies: usize,
+    pub(crate) attempts: Arc<AttemptRegistry>,
+    pub(crate) new: BoxedService,
+    /// Whether `new` is another node, which has to be told who calls.
+    pub(crate) needs_caller: bool,
+    /// What both releases say.
+    pub(crate) methods: Methods,
+    /// Those of the old release, so that a new field is no difference.
+    pub(crate) types: Types,
+    /// Methods that are shadowed on the operator's word.
+    pub(crate) named: Vec<String>,
+    /// The candidate's calls are timed from then on.
+    pub(crate) warm_at: Instant,
+}
+
+/// See the [module](self).
+pub(crate) struct Tap {
+    sides: Sides,
+    state: Mutex<State>,
+    samples: mpsc::Sender<Sample>,
+}
+
+#[derive(Default)]
+struct State {
+    mode: Mode,
+    shadow: Tally,
+    canary: Tally,
+    rolled: Tally,
+    shadowable_calls: u64,
+    other_calls: u64,
+}
+
+impl Tap {
+    /// The handle owns the task that makes shadowed calls.
+    pub(crate) fn start(sides: Sides, runtime: &Handle) -> (Arc<Self>, AbortOnDropHandle<()>) {
+        let (samples, queue) = mpsc::channel(shadow::QUEUE);
+        let tap = Arc::new(Self { sides, state: Mutex::default(), samples });
+        (tap.clone(), AbortOnDropHandle::new(runtime.spawn(shadow::run(tap, queue))))
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn set(&self, mode: Mode) {
+        self.state().mode = mode;
+    }
+
+    /// A report that has only the counts.
+    pub(crate) fn report(&self) -> v1::Trial {
+        let state = self.state();
+        v1::Trial {
+            shadow: state.shadow.message(),
+            canary: state.canary.message(),
+            rolled: state.rolled.message(),
+            shadowable_calls: state.shadowable_calls,
+            other_calls: state.other_calls,
+            ..Default::default()
+        }
+    }
+
+    /// The name under which a method is counted. Callers can send any path.
+    fn name<'a>(&self, path: &'a str) -> &'a str {
+        let is_known = self.sides.methods.get(path).is_some() || self.sides.named.iter().any(|it| it == path);
+        if is_known { path } else { "" }
+    }
+
+    fn is_unary(&self, path: &str) -> bool {
+        self.sides.methods.get(path).is_some_and(|method| !method.streams())
+    }
+
+    /// Makes a call, and counts it for one side of a tally.
+    fn counted(
+        self: &Arc<Self>,
+        service: &BoxedService,
+        request: Request<Body>,
+        (tally, side): (fn(&mut State) -> &mut Tally, Side),
+    ) -> BoxFuture<'static, Response<Body>> {
+        let (tap, path) = (self.clone(), request.uri().path());
+        let (name, is_unary) = (self.name(path).to_owned(), self.is_unary(path));
+        tally(&mut self.state()).of(&name).begin(side);
+        observed(left(&request), 0, service.serve(request), move |ending| {
+            let is_timed = is_unary && Instant::now() >= tap.sides.warm_at;
+            tally(&mut tap.state()).of(&name).end(side, &ending, is_timed);
+        })
+    }
+
+    fn canary(self: Arc<Self>, live: &Live, request: Request<Body>) -> BoxFuture<'static, Response<Body>> {
+        let (path, tally): (_, fn(&mut State) -> &mut Tally) = (request.uri().path(), |it| &mut it.canary);
+        let share = 1.0 / CANARY_SHARE.max(self.sides.copies + 1) as f64;
+        if !self.state().canary.of(self.name(path)).is_candidates_turn(share, self.is_unary(path)) {
+            return self.counted(&live.service, request, (tally, Side::Old));
+        }
+        if !self.is_unary(path) {
+            return self.counted(&self.sides.new, request, (tally, Side::New));
+        }
+        let may_repeat = self.sides.methods.get(path).is_some_and(|method| method.idempotent);
+        let (old, (head, body)) = (live.service.clone(), request.into_parts());
+        Box::pin(async move {
+            let body = match Whole::read(body).await {
+                Ok(body) => body,
+                Err(body) => return old.serve(Request::from_parts(head, body)).await,
+            };
+            let request = || Request::from_parts(head.clone(), body.body());
+            let (head, reply) =
+                self.counted(&self.sides.new, request(), (tally, Side::New)).await.into_parts();
+            let (status, reply) = match Status::of(&head.headers) {
+                Some(status) => (Some(status), reply),
+                None => match Whole::read(reply).await {
+                    Ok(whole) => (whole.trailers.as_ref().and_then(Status::of), whole.body()),
+                    Err(reply) => (None, reply),
+                },
+            };
+            let is_unbegun = head.headers.contains_key(headers::REFUSED);
+            let goes_to_old =
+                |it: Status| it.code == Code::Unimplemented || may_repeat && it.code != Code::Ok;
+            if is_unbegun || status.is_some_and(goes_to_old) {
+                let again = old.serve(request());
+                return again.await;
+            }
+            Response::from_parts(head, reply)
+        })
+    }
+}
+
+/// The time until the deadline of a call.
+fn left(request: &Request<Body>) -> Option<Duration> {
+    request.extensions().get::<WardContext>()?.remaining()
+}
+
+impl Intercept for Tap {
+    fn serve(self: Arc<Self>, live: &Live, request: Request<Body>) -> BoxFuture<'static, Response<Body>> {
+        let mode = if request.extensions().get::<Again>().is_some() { Mode::Pass } else { self.state().mode };
+        match mode {
+            Mode::Pass => live.service.serve(request),
+            Mode::Shadow => self.sample(live, request),
+            Mode::Canary => self.canary(live, request),
+            Mode::Rolled => self.counted(&live.service, request, (|it| &mut it.rolled, Side::New)),
+        }
+    }
+}

@@ -1,0 +1,171 @@
+//! Sees how a call ends, and changes nothing about it.
+
+use std::{
+    pin::Pin,
+    task::{Context, Poll, ready},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use futures_util::{FutureExt as _, StreamExt as _, future::BoxFuture, stream};
+use http::{HeaderMap, Response};
+use http_body::Frame;
+use http_body_util::{BodyExt as _, BodyStream, StreamBody};
+use tokio::time::Instant;
+use tonic::body::Body;
+use wardkeep_proto::{
+    error::Code,
+    framing::{Framing, messages},
+    headers::{GRPC_MESSAGE, GRPC_STATUS, REFUSED, find_header},
+};
+
+use crate::ward::results::Outcome;
+
+/// The status of a reply.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Status {
+    pub(super) code: Code,
+    /// It is the server's fault.
+    pub(super) is_failure: bool,
+}
+
+impl Status {
+    pub(super) const LATE: Self = Self { code: Code::DeadlineExceeded, is_failure: true };
+
+    pub(super) fn of(end: &HeaderMap) -> Option<Self> {
+        let code = tonic::Code::from_bytes(find_header(end, &GRPC_STATUS)?.as_bytes()).into();
+        let message = find_header(end, &GRPC_MESSAGE).map(|text| String::from_utf8_lossy(text.as_bytes()));
+        Some(Self::new(code, &message.unwrap_or_default().replace("%20", " ")))
+    }
+
+    fn new(code: Code, message: &str) -> Self {
+        let outcome = Outcome::of(code, message, Duration::ZERO);
+        Self { code, is_failure: matches!(outcome, Some(Outcome::Failed | Outcome::Late(_))) }
+    }
+}
+
+/// How a call has ended.
+#[derive(Debug, Default)]
+pub(super) struct Ending {
+    /// `None` if it was cancelled, or refused before it began.
+    pub(super) status: Option<Status>,
+    pub(super) took: Duration,
+    /// The body of the reply. `None` if it is longer than what was to be kept.
+    pub(super) body: Option<Vec<u8>>,
+}
+
+impl Ending {
+    /// The message of a unary reply, unless it is compressed or was not kept.
+    pub(super) fn message(&self) -> Option<&[u8]> {
+        messages(self.body.as_deref().filter(|body| body.first() == Some(&0))?).next()
+    }
+}
+
+/// Reports the ending when it is known, or when this is dropped.
+struct Observer<F: FnOnce(Ending)> {
+    begun: Instant,
+    deadline: Option<Instant>,
+    keep: usize,
+    body: Option<Vec<u8>>,
+    report: Option<F>,
+}
+
+impl<F: FnOnce(Ending)> Observer<F> {
+    fn end(&mut self, status: Option<Status>) {
+        if let Some(report) = self.report.take() {
+            report(Ending { status, took: self.begun.elapsed(), body: self.body.take() });
+        }
+    }
+}
+
+impl<F: FnOnce(Ending)> Drop for Observer<F> {
+    fn drop(&mut self) {
+        let left = self.deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()));
+        let is_late = matches!(Outcome::of_dropped(self.begun.elapsed(), left), Outcome::Late(_));
+        self.end(is_late.then_some(Status::LATE));
+    }
+}
+
+/// Calls `report` once, however the call ends. `left` is the time until its deadline. Up to `keep` bytes of the
+/// reply are kept.
+pub(super) fn observed(
+    left: Option<Duration>,
+    keep: usize,
+    reply: BoxFuture<'static, Response<Body>>,
+    report: impl FnOnce(Ending) + Send + Unpin + 'static,
+) -> BoxFuture<'static, Response<Body>> {
+    let begun = Instant::now();
+    let deadline = left.map(|left| begun + left);
+    let mut observer = Observer { begun, deadline, keep, body: Some(Vec::new()), report: Some(report) };
+    Box::pin(reply.map(move |reply| match Status::of(reply.headers()) {
+        Some(status) => {
+            observer.end(Some(status).filter(|_| !reply.headers().contains_key(REFUSED)));
+            reply
+        }
+        None => reply.map(|body| Body::new(Observed { body, observer })),
+    }))
+}
+
+struct Observed<F: FnOnce(Ending)> {
+    body: Body,
+    observer: Observer<F>,
+}
+
+impl<F: FnOnce(Ending) + Unpin> http_body::Body for Observed<F> {
+    type Data = Bytes;
+    type Error = tonic::Status;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
+        let Self { body, observer } = &mut *self;
+        let frame = ready!(Pin::new(body).poll_frame(cx));
+        match &frame {
+            Some(Ok(frame)) => match frame.data_ref() {
+                Some(chunk) => {
+                    observer.body.take_if(|kept| kept.len() + chunk.len() > observer.keep);
+                    observer.body.iter_mut().for_each(|kept| kept.extend_from_slice(chunk));
+                }
+                None => observer.end(frame.trailers_ref().and_then(Status::of)),
+            },
+            Some(Err(status)) => observer.end(Some(Status::new(status.code().into(), status.message()))),
+            None => observer.end(Some(Status::new(Code::Unknown, ""))),
+        }
+        Poll::Ready(frame)
+    }
+}
+
+/// The body of a unary request or reply, in memory.
+pub(super) struct Whole {
+    chunks: Vec<Bytes>,
+    pub(super) trailers: Option<HeaderMap>,
+}
+
+impl Whole {
+    /// If the body has several messages or breaks off, the error is a body that goes on in the same way.
+    pub(super) async fn read(mut body: Body) -> Result<Self, Body> {
+        let (mut whole, mut framing) = (Self { chunks: Vec::new(), trailers: None }, Framing::default());
+        let rest = loop {
+            match body.frame().await.map(|frame| frame.map(Frame::into_data)) {
+                None => return Ok(whole),
+                Some(Ok(Err(frame))) => return Ok(Self { trailers: frame.into_trailers().ok(), ..whole }),
+                Some(Err(status)) => break stream::iter([Err(status)]).left_stream(),
+                Some(Ok(Ok(chunk))) => {
+                    framing.feed(&chunk);
+                    whole.chunks.extend(Some(chunk).filter(|chunk| !chunk.is_empty()));
+                    if framing.begun > 1 {
+                        break BodyStream::new(body).right_stream();
+                    }
+                }
+            }
+        };
+        Err(Body::new(StreamBody::new(BodyStream::new(whole.body()).chain(rest))))
+    }
+
+    pub(super) fn body(&self) -> Body {
+        let frames = self.chunks.clone().into_iter().map(Frame::data);
+        let frames = frames.chain(self.trailers.clone().map(Frame::trailers));
+        Body::new(StreamBody::new(stream::iter(frames.map(Ok::<_, tonic::Status>))))
+    }
+}

@@ -1,0 +1,41 @@
+//! The service that begins deploys.
+
+use tokio::sync::oneshot;
+use tonic::{Request, Response};
+use wardkeep_proto::{Error, v1};
+
+use super::{Api, cause_and_actor};
+use crate::{
+    api::{Answer, truncate},
+    error::SupervisorError,
+    fleet::messages::{FleetMessage, OperatorRequest},
+};
+
+/// Most methods or changes that a request may name.
+const MAX_NAMED: usize = 256;
+
+#[tonic::async_trait]
+impl v1::deploys_server::Deploys for Api {
+    async fn start_deploy(&self, request: Request<v1::DeployRequest>) -> Answer<v1::Deploy> {
+        let mut wanted = request.into_inner();
+        let bad = |why: String| Err(Error::from(SupervisorError::BadRequest(why)).into());
+        if wanted.ward.is_empty() == wanted.candidate.is_empty() {
+            return bad("it has to name either a ward or a node on trial".to_owned());
+        }
+        if wanted.shadowed_methods.len().max(wanted.expected_changes.len()) > MAX_NAMED {
+            return bad(format!("it names more than {MAX_NAMED} methods or changes"));
+        }
+        let lists =
+            wanted.nodes.iter_mut().chain(&mut wanted.shadowed_methods).chain(&mut wanted.expected_changes);
+        lists
+            .chain([&mut wanted.ward, &mut wanted.candidate, &mut wanted.reason])
+            .for_each(truncate::sentence);
+        let ((cause, actor), (begun, id)) =
+            (cause_and_actor(&wanted.reason, &wanted.actor), oneshot::channel());
+        let request = OperatorRequest::Deploy(Box::new(wanted), begun);
+        self.ask(|answer| FleetMessage::Operator { request, cause, actor, answer }).await??;
+        let (id, fleet) = (id.await.unwrap_or_default(), self.fleet_now().await?);
+        let deploy = fleet.deploys.iter().find(|deploy| deploy.id == id).cloned();
+        Ok(Response::new(deploy.ok_or_else(|| Error::from(SupervisorError::ShuttingDown))?))
+    }
+}

@@ -1,0 +1,51 @@
+//! Arguments of `deploy`.
+
+use std::{path::PathBuf, time::Duration};
+
+use clap::Args;
+
+use crate::cli::args::{change::Change, list::OfNodes};
+
+/// Arguments of `deploy`.
+#[derive(Args, Clone, Debug, Default)]
+pub struct DeployArgs {
+    /// A program that serves. Without it, --node names a node that was started with WARDKEEP_TRIAL=1
+    #[arg(value_name = "WARD", required_unless_present = "node")]
+    pub ward: Option<String>,
+    /// Limits the deploy to some nodes.
+    #[command(flatten)]
+    pub of: OfNodes,
+    /// Stop the deploy in progress, or else go back to the release before the last deploy
+    #[arg(long, conflicts_with_all = ["expect_change", "shadow", "requests", "calls", "within", "warm_up", "allow_unproven"])]
+    pub undo: bool,
+    /// A difference that is intended: SERVICE/METHOD, or with :FIELD, :@status or :@latency; can be repeated
+    #[arg(long, value_name = "CHANGE")]
+    pub expect_change: Vec<String>,
+    /// Also shadow this unary method. Both releases then carry out each call; can be repeated
+    #[arg(long, value_name = "SERVICE/METHOD")]
+    pub shadow: Vec<String>,
+    /// Make these calls again and again during the trial: one {"method": ..., "request": ...} on each line
+    #[arg(long, value_name = "FILE", conflicts_with = "detach")]
+    pub requests: Option<PathBuf>,
+    /// How many calls have to be compared [default: 300]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    pub calls: Option<u32>,
+    /// How long a stage may wait for its calls [default: 2m, or 10s with --allow-unproven]
+    #[arg(long, value_name = "DURATION", value_parser = time)]
+    pub within: Option<Duration>,
+    /// Do not time a candidate's calls for so long after its start [default: 2s]
+    #[arg(long, value_name = "DURATION", value_parser = time)]
+    pub warm_up: Option<Duration>,
+    /// Go on if there are too few calls. A release that is seen to be worse is still stopped
+    #[arg(long)]
+    pub allow_unproven: bool,
+    /// Options of every change.
+    #[command(flatten)]
+    pub change: Change,
+}
+
+fn time(text: &str) -> Result<Duration, String> {
+    let time = humantime::parse_duration(text).map_err(|error| error.to_string())?;
+    let is_short = time <= Duration::from_secs(86_400);
+    is_short.then_some(time).ok_or_else(|| "it can be a day at most; minutes are written 5m".to_owned())
+}

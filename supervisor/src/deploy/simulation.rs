@@ -1,0 +1,228 @@
+//! Deploys over three simulated nodes with 100 calls a second, of which a fifth are writes.
+
+use fastrand::Rng;
+use wardkeep_proto::v1::{CallResults, FieldTrial, MethodTrial, TrialCalls};
+use wardkeep_server::latency::Latencies;
+
+use super::*;
+
+const TICK: Duration = Duration::from_millis(250);
+const METHODS: [&str; 2] = ["/a.B/Read", "/a.B/Write"];
+
+/// How a release behaves. The shares are those of reads and of writes.
+#[derive(Clone, Copy, Default)]
+struct Conduct {
+    failures: [f64; 2],
+    slowness: f64,
+    /// The share of calls that take 100 ms more.
+    hiccups: f64,
+    /// The share of replies with a random value in one field.
+    noise: f64,
+    wrong: f64,
+}
+
+impl Conduct {
+    /// An ordinary service, which is not perfect either.
+    fn any(rng: &mut Rng) -> Self {
+        let mut often = |most: f64| if rng.bool() { 0.0 } else { most * rng.f64().powi(2) };
+        Self {
+            failures: [often(0.05), often(0.05)],
+            slowness: 1.0,
+            hiccups: often(0.1),
+            noise: often(1.0),
+            wrong: 0.0,
+        }
+    }
+
+    /// Counts a call. Returns its answer, unless it has failed.
+    fn call(&self, method: usize, calls: &mut Option<TrialCalls>, rng: &mut Rng) -> Option<u8> {
+        let (calls, mut latencies) = (calls.get_or_insert_default(), Latencies::default());
+        let millis = 4.0 * self.slowness * (rng.f64() + rng.f64() - 1.0).exp();
+        let millis = millis + if rng.f64() < self.hiccups { 100.0 } else { 0.0 };
+        latencies.add(Duration::from_secs_f64(millis / 1e3));
+        let CallResults { first_bucket, .. } = latencies.message();
+        calls.buckets.resize(calls.buckets.len().max(first_bucket as usize + 1), 0);
+        calls.buckets[first_bucket as usize] += 1;
+        let has_failed = rng.f64() < self.failures[method];
+        (calls.calls, calls.failures) = (calls.calls + 1, calls.failures + u64::from(has_failed));
+        (!has_failed).then(|| self.answer(rng))
+    }
+
+    fn answer(&self, rng: &mut Rng) -> u8 {
+        if rng.f64() < self.wrong { 9 } else { u8::from(rng.f64() < self.noise && rng.bool()) }
+    }
+}
+
+struct Node {
+    old: Conduct,
+    new: Conduct,
+    trial: Trial,
+    /// Callers that got a failure or a wrong answer from the new release.
+    harmed: u32,
+}
+
+impl Node {
+    fn call(&mut self, rng: &mut Rng) {
+        let (method, Self { old, new, trial, harmed }) = (usize::from(rng.u8(..5) == 0), self);
+        let all = match trial.stage() {
+            Stage::Shadow if method == 1 => return trial.other_calls += 1,
+            Stage::Shadow => &mut trial.shadow,
+            Stage::Canary => &mut trial.canary,
+            Stage::Roll => &mut trial.rolled,
+            _ => return,
+        };
+        if all.is_empty() {
+            *all = METHODS.map(|name| MethodTrial { name: name.to_owned(), ..Default::default() }).into();
+        }
+        let counts = &mut all[method];
+        if trial.stage == Stage::Shadow as i32 {
+            trial.shadowable_calls += 1;
+            let (first, theirs) = (old.call(0, &mut counts.old, rng), new.call(0, &mut counts.new, rng));
+            if let Some((first, theirs)) = first.zip(theirs).filter(|(first, theirs)| first != theirs) {
+                counts.fields.resize(1, FieldTrial { name: "width".into(), ..Default::default() });
+                let (field, is_noise) = (&mut counts.fields[0], old.answer(rng) != first);
+                (field.noise, field.differences) =
+                    (field.noise + u64::from(is_noise), field.differences + u64::from(!is_noise));
+                field.confirmed |=
+                    !is_noise && (0..4).all(|_| new.answer(rng) == theirs && old.answer(rng) == first);
+            }
+        } else if trial.stage == Stage::Roll as i32 || rng.u8(..10) == 0 {
+            let answer = new.call(method, &mut counts.new, rng);
+            // A read that fails in the canary goes to an old copy.
+            *harmed += u32::from(
+                answer == Some(9) || answer.is_none() && (method == 1 || trial.stage == Stage::Roll as i32),
+            );
+        } else {
+            old.call(method, &mut counts.old, rng);
+        }
+    }
+}
+
+struct Run {
+    deploy: Deploy,
+    nodes: Vec<Node>,
+    now: DateTime<Utc>,
+    rng: Rng,
+    calls_per_tick: u32,
+}
+
+impl Run {
+    /// `flaw` makes the new release of the old one, on the node with this index.
+    fn new(seed: u64, is_perfect: bool, flaw: impl Fn(usize, Conduct) -> Conduct) -> Self {
+        let (mut rng, now) = (Rng::with_seed(seed), DateTime::UNIX_EPOCH);
+        let old =
+            if is_perfect { Conduct { slowness: 1.0, ..Default::default() } } else { Conduct::any(&mut rng) };
+        let nodes =
+            (0..3).map(|i| Node { old, new: flaw(i, old), trial: Trial::default(), harmed: 0 }).collect();
+        let targets = ["a", "b", "c"].map(|node| (node.to_owned(), "w".to_owned())).into();
+        Self {
+            deploy: begin("d".into(), DeployRequest::default(), targets, now),
+            nodes,
+            now,
+            rng,
+            calls_per_tick: 25,
+        }
+    }
+
+    /// `silent` is the index of a node that does not report.
+    fn tick(&mut self, silent: Option<usize>) {
+        self.now += TICK;
+        for _ in 0..self.calls_per_tick {
+            self.nodes[self.rng.usize(..3)].call(&mut self.rng);
+        }
+        for (i, Node { trial, .. }) in self.nodes.iter_mut().enumerate().filter(|(i, _)| Some(*i) != silent) {
+            let DeployTarget { node, ward, stage, .. } = self.deploy.targets[i].clone();
+            if trial.attempt != self.deploy.attempt {
+                *trial =
+                    Trial { deploy: "d".into(), attempt: self.deploy.attempt, ward, ..Default::default() };
+            }
+            trial.reached = std::mem::replace(&mut trial.stage, stage) == stage;
+            heard(&mut self.deploy, &node, trial.clone(), self.now);
+        }
+        advance(&mut self.deploy, self.now, |_| false);
+    }
+
+    fn until(&mut self, stage: Stage, current: u32) {
+        while (self.deploy.stage(), self.deploy.current) != (stage, current) {
+            assert_ne!(self.deploy.stage(), Stage::End);
+            self.tick(None);
+        }
+    }
+
+    fn finish(&mut self) -> Outcome {
+        while self.deploy.stage() != Stage::End {
+            assert!(self.seconds() < 1_000, "{:?}", self.deploy.stage());
+            self.tick(None);
+        }
+        self.deploy.outcome()
+    }
+
+    fn seconds(&self) -> i64 {
+        self.now.timestamp()
+    }
+}
+
+#[test]
+fn whatever_happens_to_both_releases_a_good_one_is_rarely_stopped() {
+    let seeds = if wardkeep_kit::long() { 1_000 } else { 40 };
+    let run = |seed| {
+        let mut run = Run::new(seed, false, |_, old| old);
+        (run.finish(), run.seconds(), run.deploy.why)
+    };
+    let mut runs = Vec::from_iter((0..seeds).map(run));
+    runs.sort_by_key(|(_, seconds, _)| *seconds);
+    let stopped = Vec::from_iter(runs.iter().filter(|(outcome, ..)| *outcome != Outcome::Passed));
+    eprintln!(
+        "of {seeds}, with a median of {} s, these have not passed: {stopped:?}",
+        runs[runs.len() / 2].1
+    );
+    assert!(stopped.len() * 100 < runs.len() && runs[runs.len() / 2].1 < 60);
+}
+
+#[test]
+fn bad_releases_are_stopped_and_only_writes_harm_a_few_callers() {
+    type Flaw = fn(usize, Conduct) -> Conduct;
+    let flaws: [(Flaw, &str, u32); 7] = [
+        (|_, old| Conduct { failures: [1.0; 2], ..old }, "fails more calls (Read on a)", 0),
+        (|_, old| Conduct { failures: [0.03, 0.0], ..old }, "fails more calls (Read", 0),
+        (|_, old| Conduct { failures: [0.0, 1.0], ..old }, "fails more calls (Write", 8),
+        (|_, old| Conduct { slowness: 10.0, ..old }, "is slower (Read on a)", 0),
+        (|_, old| Conduct { hiccups: 0.2, ..old }, "is slower (Read on a)", 0),
+        (|_, old| Conduct { wrong: 0.1, ..old }, "answers differently (Read on a)", 0),
+        (|node, old| Conduct { wrong: if node == 2 { 0.3 } else { 0.0 }, ..old }, "(Read on c)", 0),
+    ];
+    for (seed, (flaw, why, harm)) in (0..5).flat_map(|seed| flaws.map(|flaw| (seed, flaw))) {
+        let mut run = Run::new(seed, true, flaw);
+        assert_eq!(run.finish(), Outcome::Worse, "{why}, seed {seed}");
+        let harmed: u32 = run.nodes.iter().map(|node| node.harmed).sum();
+        assert!(run.deploy.why.contains(why) && harmed <= harm, "{}, {harmed}, seed {seed}", run.deploy.why);
+    }
+}
+
+#[test]
+fn without_calls_nothing_is_proven_unless_the_operator_does_not_ask_for_that() {
+    for (allow_unproven, outcome) in [(false, Outcome::NotProven), (true, Outcome::Passed)] {
+        let mut run = Run { calls_per_tick: 0, ..Run::new(0, true, |_, old| old) };
+        run.deploy.request.as_mut().unwrap().allow_unproven = allow_unproven;
+        assert_eq!((run.finish(), run.deploy.unproven), (outcome, allow_unproven));
+    }
+}
+
+#[test]
+fn at_each_stage_a_new_supervisor_goes_on_and_a_lost_node_makes_it_go_back() {
+    for stage in [Stage::Start, Stage::Shadow, Stage::Canary, Stage::Roll] {
+        let mut run = Run::new(0, true, |_, old| old);
+        run.until(stage, 1);
+        run.deploy.targets.iter_mut().for_each(|target| target.trial = None);
+        run.now += 10 * SILENCE;
+        resume(&mut run.deploy, run.now);
+        assert_eq!(run.finish(), Outcome::Passed, "{stage:?}");
+
+        let mut run = Run::new(0, true, |_, old| old);
+        run.until(stage, 1);
+        (0..200).for_each(|_| run.tick(Some(1)));
+        // A node that may have rolled has to come back first.
+        assert_eq!(run.deploy.stage(), if stage == Stage::Roll { Stage::Back } else { Stage::End });
+        assert_eq!((run.finish(), &*run.deploy.why), (Outcome::Aborted, "node b does not answer"));
+    }
+}

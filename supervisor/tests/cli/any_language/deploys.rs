@@ -1,0 +1,235 @@
+//! Deploys of the program in `examples/deploy`. Its `check.py` tries more bad releases, and kills at each stage.
+
+use std::{
+    collections::BTreeSet,
+    fs,
+    os::unix::fs::symlink,
+    sync::{Arc, Mutex},
+};
+
+use tokio::task::JoinSet;
+use v1::{DeployOutcome, DeployStage};
+use wardkeep_kit::within_time;
+
+use super::*;
+
+const EXAMPLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/deploy");
+
+/// A short trial.
+const DEPLOY: &str = "deploy thumbs -y --calls 30 --warm-up 0s";
+
+async fn with_thumbs(test: impl AsyncFnOnce(&mut Lab)) {
+    if let Some(mut lab) = Lab::start().await {
+        lab.release("v1", "none 0");
+        within_time(Duration::from_secs(300), test(&mut lab)).await;
+    }
+}
+
+impl Lab {
+    /// Makes a folder for a release, and moves the link `current` to it.
+    fn release(&self, name: &str, flaw: &str) {
+        fs::create_dir(self.site.path(name)).unwrap();
+        for file in ["thumbs.py", "thumbs.proto"] {
+            fs::copy(format!("{EXAMPLE}/{file}"), self.site.path(&format!("{name}/{file}"))).unwrap();
+        }
+        self.site.write(&format!("{name}/flaw"), flaw);
+        symlink(name, self.site.path("next")).unwrap();
+        fs::rename(self.site.path("next"), self.site.path("current")).unwrap();
+    }
+
+    fn describe_thumbs(&self, node: &str, keys: &str) {
+        let (python, dir) = (&self.python, self.site.path("current"));
+        let ward = format!(
+            "name = 'thumbs'\ndir = {dir:?}\ncommand = [{python:?}, '-B', 'thumbs.py']\nserve = true"
+        );
+        self.site.write(node, &format!("name = {node:?}\n[[ward]]\n{ward}\n{keys}"));
+    }
+
+    async fn thumbs(&mut self, node: &str) -> Client {
+        self.describe_thumbs(node, "");
+        let (config, uri) = (self.site.path(node), self.site.uri());
+        self.processes.push(daemon(&[
+            "node",
+            "--config",
+            &config,
+            "--listen",
+            "127.0.0.1:0",
+            "--supervisor",
+            &uri,
+        ]));
+        let (view, pid) = (self.site.view().await, self.processes.last().unwrap().pid());
+        let info = view.node(node, |it| it.attending && it.info.as_ref().unwrap().pid == pid).await.info;
+        view.runs(node, "thumbs", 1).await;
+        Client::to(info.unwrap().uri)
+    }
+
+    /// Waits until the latest deploy is in this stage, at the target with this index.
+    async fn reaches(&self, stage: DeployStage, current: Option<u32>) -> v1::Deploy {
+        loop {
+            let deploy = self.site.fleet().await.deploys.pop().unwrap();
+            if deploy.stage() == stage && current.is_none_or(|it| it == deploy.current) {
+                return deploy;
+            }
+            assert_ne!(deploy.stage(), DeployStage::End, "{}", deploy.why);
+            sleep(Duration::from_millis(50)).await;
+        }
+    }
+
+    async fn ends(&self, line: &str, code: i32, parts: &[&str]) {
+        let (exit, text) = self.run(line).await;
+        assert!(exit == code && parts.iter().all(|part| text.contains(part)), "{line}: {exit}, {text}");
+    }
+}
+
+impl Client {
+    /// The release that answers, or what was wrong.
+    async fn thumb(&self, method: &str) -> String {
+        let (path, mut grpc) = (format!("/acme.Thumbs/{method}").parse().unwrap(), self.grpc().await);
+        match grpc.unary::<u32, u32, _>(Request::new(10), path, ProstCodec::default()).await {
+            Ok(reply) if *reply.get_ref() != 5 => "wrong".to_owned(),
+            Ok(reply) => reply.metadata().get("release").unwrap().to_str().unwrap().to_owned(),
+            Err(_) => "failed".to_owned(),
+        }
+    }
+}
+
+/// Calls to some nodes, until this is dropped.
+struct Load(Arc<Mutex<BTreeSet<String>>>, #[expect(dead_code, reason = "it owns the callers")] JoinSet<()>);
+
+impl Load {
+    fn on(nodes: &[&Client], method: &'static str) -> Self {
+        let (answers, mut callers) = (Arc::<Mutex<BTreeSet<_>>>::default(), JoinSet::new());
+        for node in nodes {
+            let (node, answers) = (Client::clone(node), answers.clone());
+            callers.spawn(async move {
+                loop {
+                    let answer = node.thumb(method).await;
+                    answers.lock().unwrap().insert(answer);
+                    sleep(Duration::from_millis(10)).await;
+                }
+            });
+        }
+        Self(answers, callers)
+    }
+
+    fn answers(self) -> Vec<String> {
+        self.0.lock().unwrap().iter().cloned().collect()
+    }
+}
+
+#[tokio::test]
+async fn a_wrong_release_reaches_no_caller_and_the_old_one_outlives_its_processes() {
+    with_thumbs(async |lab| {
+        let node = lab.thumbs("n").await;
+        let load = Load::on(&[&node], "Resize");
+        lab.release("v2", "wrong 0.3");
+        let hint = "intended: wardkeep deploy thumbs --expect-change acme.Thumbs/Resize:width\n";
+        lab.ends(
+            DEPLOY,
+            1,
+            &["answers differently", "in `width`; noise in `id`, `made_at`", "No caller got", hint],
+        )
+        .await;
+        assert_eq!(load.answers(), ["v1"]);
+        lab.ends("status", 0, &["runs its last good release, not the one in its files"]).await;
+
+        let view = lab.site.view().await;
+        signal(view.ward("n", "thumbs", |it| it.usage.is_some()).await.usage.unwrap().pid, Signal::SIGKILL);
+        view.runs("n", "thumbs", 2).await;
+        assert_eq!(node.thumb("Resize").await, "v1");
+        lab.processes.pop().unwrap().killed().await;
+        let node = lab.thumbs("n").await;
+        assert_eq!(node.thumb("Resize").await, "v1");
+
+        let load = Load::on(&[&node], "Resize");
+        let line = format!("{DEPLOY} --expect-change acme.Thumbs/Resize:width --reason rounding");
+        lab.ends(&line, 0, &["(expected)", "Not tried: Save", "passed: the new release runs on 1 node."])
+            .await;
+        lab.ends("deploy thumbs --undo -y", 0, &["undone"]).await;
+        assert_eq!(load.answers(), ["v1", "v2", "wrong"]);
+        assert_eq!(node.thumb("Resize").await, "v1");
+        lab.ends("deploy thumbs --undo -y", 2, &["thumbs has no deploy to undo"]).await;
+        lab.ends("events", 0, &["deploy of thumbs: requested by", ": rounding"]).await;
+
+        lab.release("v3", "none 0");
+        lab.ok("ward restart thumbs -y").await;
+        assert_eq!(node.thumb("Resize").await, "v3");
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn without_calls_a_release_is_not_proven_and_the_operator_can_supply_them() {
+    with_thumbs(async |lab| {
+        let node = lab.thumbs("n").await;
+        lab.release("v2", "none 0");
+        lab.ends(&format!("{DEPLOY} --within 1s"), 8, &["not proven: 0 of the 30 calls"]).await;
+        let line = format!("{DEPLOY} --requests {}", lab.site.path("calls"));
+        for (call, why) in
+            [("{\"width\": 1}", "line 1: write {"), ("{\"method\": \"acme.Thumbs/Save\"}", "pass --shadow")]
+        {
+            lab.site.write("calls", call);
+            lab.ends(&line, 2, &[why]).await;
+        }
+        lab.ends(&format!("{DEPLOY} --shadow acme.Thumbs/Crop"), 2, &["has no method acme.Thumbs/Crop"])
+            .await;
+        assert_eq!(node.thumb("Resize").await, "v1");
+        lab.site
+            .write("calls", "\u{feff}{\"method\": \"acme.Thumbs/Resize\", \"request\": {\"width\": 8}}\r\n");
+        lab.describe_thumbs("n", "copies = 2");
+        lab.ends(
+            &format!("{line} -o json"),
+            0,
+            &[r#""outcome":"passed""#, r#""not_tried":["/acme.Thumbs/Save"]"#],
+        )
+        .await;
+        assert_eq!(node.thumb("Resize").await, "v2");
+        lab.ends("config apply n -y", 0, &["nothing has changed"]).await;
+        assert_eq!(lab.site.fleet().await.wards[0].copies.as_ref().unwrap().ready, 2);
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_release_that_has_overwritten_the_old_one_is_a_problem_until_it_is_mended() {
+    with_thumbs(async |lab| {
+        let node = lab.thumbs("n").await;
+        lab.site.write("v1/flaw", "exits 0");
+        lab.ends(DEPLOY, 1, &["has failed on n", "cannot load libjpeg"]).await;
+        lab.ends("status", 1, &["the old release exists only in copies that still run"]).await;
+        lab.describe_thumbs("n", "env = { NEW = '1' }");
+        lab.ends("config apply n -y --trial", 1, &["the rest is not applied"]).await;
+        lab.site.write("v1/flaw", "writes-fail 1");
+        let load = Load::on(&[&node], "Save");
+        lab.ends(DEPLOY, 1, &["fails more calls (Save on n)", "real calls"]).await;
+        drop(load);
+        lab.site.write("v1/flaw", "none 0");
+        lab.ends(&format!("{DEPLOY} --allow-unproven --within 1s"), 0, &["deployed without proof"]).await;
+        lab.ok("status").await;
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_deploy_goes_on_after_its_supervisor_is_killed_and_goes_back_after_a_node_is() {
+    with_thumbs(async |lab| {
+        let (a, b) = (lab.thumbs("a").await, lab.thumbs("b").await);
+        lab.release("v2", "none 0");
+        lab.ok(&format!("{DEPLOY} --detach --allow-unproven --within 1s")).await;
+        lab.ends(DEPLOY, 2, &["a deploy of thumbs is in progress"]).await;
+        lab.ends("ward restart a/thumbs -y", 2, &["wardkeep deploy thumbs --undo"]).await;
+        lab.reaches(DeployStage::Shadow, None).await;
+        lab.processes.remove(0).killed().await;
+        lab.processes.insert(0, daemon(&["supervisor", "--config", &lab.site.path("supervisor.toml")]));
+
+        assert_eq!(lab.reaches(DeployStage::Roll, Some(1)).await.attempt, 2);
+        assert_eq!(a.thumb("Resize").await, "v2");
+        lab.processes.remove(1).killed().await;
+        lab.reaches(DeployStage::Back, None).await;
+        lab.ends("status", 1, &["node a does not answer; the old release is not back on a"]).await;
+        let a = lab.thumbs("a").await;
+        assert_eq!(lab.reaches(DeployStage::End, None).await.outcome(), DeployOutcome::Aborted);
+        assert_eq!([a.thumb("Resize").await, b.thumb("Resize").await], ["v1"; 2]);
+    })
+    .await;
+}
