@@ -876,7 +876,7 @@ _wardkeep() {
             return 0
             ;;
         wardkeep__subcmd__deploy)
-            opts="-l -y -o -v -h --node --label --undo --expect-change --shadow --requests --calls --within --warm-up --allow-unproven --reason --detach --yes --supervisor --output --tls-dir --timeout --log-format --verbose --help"
+            opts="-l -y -o -v -h --node --label --undo --further --expect-change --shadow --requests --calls --within --warm-up --allow-unproven --reason --detach --yes --supervisor --output --tls-dir --timeout --log-format --verbose --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0

@@ -495,6 +495,7 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand deploy" -l timeout -d 
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand deploy" -l log-format -d 'Format of log lines' -r -f -a "text\t'Plain text'
 json\t'One JSON object per line'"
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand deploy" -l undo -d 'Stop the deploy in progress, or else go back to the release before the last deploy'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand deploy" -l further -d 'Undo the last deploy that has passed, even if a later one was stopped'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand deploy" -l allow-unproven -d 'Go on if there are too few calls. A release that is seen to be worse is still stopped'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand deploy" -l detach -d 'Return at once, without waiting for the change to take effect'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand deploy" -s y -l yes -d 'Skip the confirmation prompt'

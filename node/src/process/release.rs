@@ -49,6 +49,9 @@ struct Link {
     /// See [`steps`].
     #[prost(string, repeated, tag = "2")]
     steps: Vec<String>,
+    /// It is part of the command, and something was there. The release is lost without that.
+    #[prost(bool, tag = "3")]
+    is_needed: bool,
 }
 
 fn bytes(text: impl AsRef<OsStr>) -> Vec<u8> {
@@ -87,7 +90,7 @@ impl Link {
         let steps = steps(path);
         // Links in /proc lead elsewhere for each process.
         let counts = steps.len() > 1 && !steps.iter().any(|step| step.starts_with("/proc/"));
-        counts.then(|| Self { text: text.to_owned(), steps })
+        counts.then(|| Self { text: text.to_owned(), steps, is_needed: path.exists() })
     }
 
     /// Another way to where it led. `None` if it still leads there, or if nothing is left there.
@@ -107,12 +110,27 @@ impl Release {
         let executable = executable(program, &real_dir);
         let mut links = Vec::from_iter(Link::of(&program.path.to_string_lossy(), &executable));
         links.extend(program.dir.as_ref().and_then(|text| Link::of(text.to_str()?, &dir)));
-        let texts = program.args.iter().chain(program.env.values()).map(OsString::as_os_str);
-        let texts = texts.chain(descriptors.map(|it| it.as_os_str())).filter_map(OsStr::to_str);
-        let parts = texts.flat_map(|text| text.split(SEPARATORS).chain([text]));
-        // A word that names a folder may as well be a module or a command.
-        let paths = parts.filter(|it| it.contains('/') || real_dir.join(it).is_file());
-        links.extend(paths.filter_map(|text| Link::of(text, &real_dir.join(text))));
+        let in_text = |text: &OsStr| {
+            let parts = text.to_str().into_iter().flat_map(|text| text.split(SEPARATORS).chain([text]));
+            // A word that names a folder may as well be a module or a command.
+            let paths = parts.filter(|it| it.contains('/') || real_dir.join(it).is_file());
+            Vec::from_iter(paths.filter_map(|text| Link::of(text, &real_dir.join(text))))
+        };
+        links.extend(
+            program
+                .args
+                .iter()
+                .map(OsString::as_os_str)
+                .chain(descriptors.map(|it| it.as_os_str()))
+                .flat_map(in_text),
+        );
+        links.extend(
+            program
+                .env
+                .values()
+                .flat_map(|value| in_text(value))
+                .map(|link| Link { is_needed: false, ..link }),
+        );
         links.dedup();
         // Files that options name may be logs or data.
         let script = program.args.iter().find(|arg| !arg.as_bytes().starts_with(b"-"));
@@ -155,14 +173,17 @@ impl Release {
         program
     }
 
-    /// Whether its main file is as it was.
+    /// Whether its main file is as it was, and its other files and folders are still there.
     pub(crate) fn is_intact(&self) -> bool {
-        stamp(text(&self.main_file).as_ref()) == self.stamp
+        let is_gone =
+            |link: &Link| link.is_needed && link.steps.last().is_some_and(|it| !Path::new(it).exists());
+        stamp(text(&self.main_file).as_ref()) == self.stamp && !self.links.iter().any(is_gone)
     }
 
     /// Whether both have the same command and the same paths. If they differ, files were overwritten.
     pub(crate) fn has_place_of(&self, other: &Self) -> bool {
-        *self == Self { stamp: self.stamp.clone(), ..other.clone() }
+        let [ours, theirs] = [self, other].map(|it| (&it.command, &it.env, &it.dir, &it.descriptors));
+        ours == theirs && self.links.iter().map(|it| &it.steps).eq(other.links.iter().map(|it| &it.steps))
     }
 }
 
@@ -208,6 +229,7 @@ mod tests {
         let indirect = root.join("indirect");
         let program = at("current").arg(&indirect);
         let release = Release::of(&program);
+        let of_module = Release::of(&Program::new("sh").dir(root.join("current")));
         let restored = || format!("{:?}", release.program(&Program::new("other")));
         assert_eq!(restored(), format!("{program:?}"));
         point(&root.join("current"), "2");
@@ -215,7 +237,7 @@ mod tests {
         assert!(release.is_intact() && !release.has_place_of(&Release::of(&program)));
         fs::remove_dir_all(root.join("1")).unwrap();
         assert_eq!(restored(), format!("{program:?}"));
-        assert!(!release.is_intact());
+        assert!(!release.is_intact() && !of_module.is_intact());
     }
 
     #[test]

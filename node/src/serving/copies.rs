@@ -46,7 +46,7 @@ pub(super) struct Worker {
     pub(super) number: u64,
     pub(super) group: i32,
     pub(super) upstream: Upstream,
-    release: Arc<Release>,
+    pub(super) release: Arc<Release>,
     state: Mutex<State>,
 }
 
@@ -269,9 +269,9 @@ impl Copies {
         self.ready.borrow().iter().filter(|ready| ready.len() > 1).flatten().map(describe).collect()
     }
 
-    /// The release of the oldest copy.
-    pub(crate) fn oldest_release(&self) -> Option<Arc<Release>> {
-        Some(self.ready.borrow().as_ref()?.first()?.release.clone())
+    /// The release of each copy, the oldest first.
+    pub(crate) fn releases(&self) -> Vec<Arc<Release>> {
+        self.ready.borrow().iter().flatten().map(|worker| worker.release.clone()).collect()
     }
 
     /// The process group of the oldest copy.

@@ -155,7 +155,9 @@ struct Member {
 
 impl Member {
     fn is_of(&self, run: &Run) -> bool {
-        self.incarnation == run.incarnation.number && Arc::ptr_eq(&self.release, &run.release)
+        // Until a release is kept, copies of one generation may have started from different files.
+        let is_kept = run.release.get().is_none_or(|kept| kept.has_place_of(&self.worker.release));
+        self.incarnation == run.incarnation.number && Arc::ptr_eq(&self.release, &run.release) && is_kept
     }
 
     fn is_stuck(&self) -> bool {

@@ -41,7 +41,7 @@ pub(crate) enum Mode {
     Pass,
     Shadow,
     Canary,
-    /// All copies have the new release. Their calls are counted.
+    /// The copies get the new release, or have it. All calls count for it.
     Rolled,
 }
 

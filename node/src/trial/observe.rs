@@ -47,7 +47,7 @@ impl Status {
 /// How a call has ended.
 #[derive(Debug, Default)]
 pub(super) struct Ending {
-    /// `None` if it was cancelled, or refused before it began.
+    /// `None` if it was cancelled, or refused for the moment before it began.
     pub(super) status: Option<Status>,
     pub(super) took: Duration,
     /// The body of the reply. `None` if it is longer than what was to be kept.
@@ -99,7 +99,9 @@ pub(super) fn observed(
     let mut observer = Observer { begun, deadline, keep, body: Some(Vec::new()), report: Some(report) };
     Box::pin(reply.map(move |reply| match Status::of(reply.headers()) {
         Some(status) => {
-            observer.end(Some(status).filter(|_| !reply.headers().contains_key(REFUSED)));
+            // That a caller or a service is refused is an answer.
+            let may_pass = matches!(status.code, Code::Unavailable | Code::ResourceExhausted);
+            observer.end(Some(status).filter(|_| !(may_pass && reply.headers().contains_key(REFUSED))));
             reply
         }
         None => reply.map(|body| Body::new(Observed { body, observer })),

@@ -11,7 +11,7 @@ use wardkeep_proto::v1::{Deploy, DeployStage, MethodTrial, TrialCalls};
 use wardkeep_server::wire::to_duration;
 
 use crate::report::{
-    deploys::{is_expected, latencies, sides},
+    deploys::{is_expected, latencies, sides, sum},
     services::short_method,
 };
 
@@ -39,6 +39,10 @@ const TAIL_MARGIN: Duration = Duration::from_millis(50);
 
 /// A confirmed difference counts once its method has had so many calls without noise in that field.
 const CALLS_WITHOUT_NOISE: u64 = 20;
+
+/// Stands for the old release in the roll, if it has had fewer calls of a method.
+const ASSUMED: TrialCalls =
+    TrialCalls { calls: 20, failures: 2, refusals: 0, first_bucket: 0, buckets: Vec::new() };
 
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Finding {
@@ -131,17 +135,25 @@ pub(crate) fn of(deploy: &Deploy) -> Finding {
         );
     };
     let trials = || deploy.targets.iter().filter_map(|it| Some((&*it.node, it, it.trial.as_ref()?)));
+    let current = deploy.targets.get(deploy.current as usize).map(|it| &*it.node);
     let of_nodes = trials().map(|(node, _, it)| (node, &it.shadow, &it.canary));
     for (node, shadow, canary) in
         of_nodes.filter(|_| request.candidate.is_empty()).chain([("", &deploy.shadow, &deploy.canary)])
     {
-        shadow.iter().for_each(|method| add(node, method, signs(method, true, margin)));
+        // No further call could clear a doubt about a shadow that has ended.
+        let is_open = deploy.stage() == DeployStage::Shadow && (node.is_empty() || Some(node) == current);
+        let counts = |sign: &Sign| is_open || sign.odds >= SURE;
+        shadow.iter().for_each(|method| {
+            add(node, method, signs(method, true, margin).into_iter().filter(counts).collect())
+        });
         canary.iter().for_each(|method| add(node, method, signs(method, false, margin)));
     }
-    // No old copy is left there, so these are compared with calls of another time. Only failures count.
+    // The old copies end there, so these are compared with calls of another time. Only failures count.
     for (node, _, trial) in trials().filter(|(_, target, _)| target.stage() == DeployStage::Roll) {
         for method in &trial.rolled {
-            let old = deploy.canary.iter().find(|it| it.name == method.name).and_then(|it| it.old.clone());
+            let earlier = sum(deploy.shadow.iter().chain(&deploy.canary).filter(|it| it.name == method.name));
+            let old = earlier.first().and_then(|it| it.old.clone()).filter(|it| it.calls >= ASSUMED.calls);
+            let old = old.or(Some(ASSUMED));
             let signs = signs(&MethodTrial { old, ..method.clone() }, false, margin);
             add(node, method, signs.into_iter().filter(|it| it.what == FAILS).collect());
         }

@@ -127,6 +127,16 @@ fn is_of_node(deploy: &Deploy) -> bool {
     deploy.request.as_ref().is_some_and(|request| !request.candidate.is_empty())
 }
 
+/// Whether a node on trial has been told that it has passed. That is final.
+pub(crate) fn is_admitting(deploy: &Deploy) -> bool {
+    is_of_node(deploy) && deploy.stage() == Stage::Roll
+}
+
+/// The targets that still matter.
+fn needed(deploy: &Deploy) -> impl Iterator<Item = &DeployTarget> {
+    deploy.targets.iter().take(if is_admitting(deploy) { 1 } else { usize::MAX })
+}
+
 fn enter(deploy: &mut Deploy, stage: Stage, current: usize, now: DateTime<Utc>) {
     deploy.set_stage(stage);
     (deploy.current, deploy.stage_since) = (current as u32, Some(timestamp(now)));
@@ -174,6 +184,7 @@ fn go_on(deploy: &mut Deploy, now: DateTime<Utc>) -> Result<(), Stop> {
         (deploy.stage(), deploy.current as usize, deploy.request.clone().unwrap_or_default());
     check_nodes(deploy, now)?;
     let doubt = match evidence::of(deploy) {
+        _ if is_admitting(deploy) => None,
         Finding::Worse { why, changes } => {
             deploy.unexpected_changes = changes;
             return Err(Stop(Outcome::Worse, why));
@@ -181,7 +192,7 @@ fn go_on(deploy: &mut Deploy, now: DateTime<Utc>) -> Result<(), Stop> {
         Finding::Doubt(doubt) => Some(doubt),
         Finding::Fine => None,
     };
-    let targets = || deploy.targets.iter();
+    let targets = || needed(deploy);
     if stage < Stage::Roll && targets().any(|it| it.trial.as_ref().is_some_and(|it| it.interrupted)) {
         if deploy.attempt >= MAX_ATTEMPTS {
             return Err(Stop(Outcome::Aborted, "nodes keep losing their supervisor".to_owned()));
@@ -226,9 +237,7 @@ fn go_on(deploy: &mut Deploy, now: DateTime<Utc>) -> Result<(), Stop> {
 
 /// Fails if a process of the new release has, or if a node cannot take part.
 fn check_nodes(deploy: &Deploy, now: DateTime<Utc>) -> Result<(), Stop> {
-    // A node that is being admitted needs the others no more.
-    let needed = if is_of_node(deploy) && deploy.stage() == Stage::Roll { 1 } else { usize::MAX };
-    for DeployTarget { node, trial, heard_at, .. } in deploy.targets.iter().take(needed) {
+    for DeployTarget { node, trial, heard_at, .. } in needed(deploy) {
         match trial {
             Some(Trial { failure, .. }) if !failure.is_empty() => {
                 return Err(Stop(Outcome::Worse, format!("the new release has failed on {node}: {failure}")));

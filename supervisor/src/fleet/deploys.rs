@@ -101,7 +101,12 @@ impl Fleet {
         let now = self.deploy_time();
         if let Some(index) = self.deploys.running(&request.candidate, &request.ward).filter(|_| request.undo)
         {
-            if self.deploys.all[index].stage() != Stage::Back {
+            if deploy::is_admitting(&self.deploys.all[index]) {
+                return Err(refused(format!(
+                    "node {} has passed; to take it out of service, drain it",
+                    request.candidate
+                )));
+            } else if self.deploys.all[index].stage() != Stage::Back {
                 deploy::stop(
                     &mut self.deploys.all[index],
                     Outcome::Aborted,
@@ -187,6 +192,18 @@ impl Fleet {
             // IDs begin with their time.
             let last = wards.iter().filter_map(|(_, ward)| made_by(ward)).max();
             wards.retain(|(_, ward)| last.is_some() && made_by(ward) == last);
+            let is_of_ward =
+                |it: &&v1::Deploy| it.request.as_ref().is_some_and(|it| it.ward == *name && !it.undo);
+            let latest = self.deploys.all.iter().rfind(is_of_ward);
+            if !wards.is_empty()
+                && !request.further
+                && latest.is_some_and(|it| it.outcome() != Outcome::Passed)
+            {
+                let how = "to undo the deploy before that one, add --further";
+                return Err(refused(format!(
+                    "the last deploy of {name} was stopped, and has gone back already; {how}"
+                )));
+            }
         }
         if wards.is_empty() {
             return Err(refused(if request.undo {
@@ -259,6 +276,7 @@ impl Fleet {
         let now = self.deploy_time();
         for index in 0..self.deploys.all.len() {
             if !is_running(&self.deploys.all[index]) {
+                self.take_back(index);
                 continue;
             }
             self.snapshots.counters_changed = true;
@@ -279,6 +297,23 @@ impl Fleet {
             }
         }
         self.deploys.next_look = Some(Instant::now() + INTERVAL);
+    }
+
+    /// Makes a node go back that was forgotten during a deploy, and has returned with its release.
+    fn take_back(&mut self, index: usize) {
+        let deploy = &self.deploys.all[index];
+        let has_it = |it: &&v1::DeployTarget| {
+            let release = self
+                .nodes
+                .get(&*it.node)
+                .and_then(|node| node.ward(&it.ward)?.copies.as_ref()?.release.as_ref());
+            release.is_some_and(|release| release.deploy == deploy.id)
+                && self.deploys.running(&it.node, &it.ward).is_none()
+        };
+        if let Some(target) = deploy.targets.iter().filter(|_| !deploy.not_back.is_empty()).find(has_it) {
+            let order = v1::TrialOrder { stage: Stage::Back.into(), ..self.order_for(deploy, target) };
+            self.order_trial(&target.node.clone(), order);
+        }
     }
 
     fn order_for(&self, deploy: &v1::Deploy, target: &v1::DeployTarget) -> v1::TrialOrder {

@@ -43,6 +43,12 @@ pub(crate) struct Part {
     old: Option<Version>,
     progress: Option<watch::Receiver<Progress>>,
     tapped: Option<Tapped>,
+    /// A process of the new release was started here.
+    has_tried: bool,
+    /// How often a copy of the earlier release has failed while the ward went back to it.
+    setbacks: u32,
+    /// When the latest order came.
+    ordered_at: Duration,
     /// For a node on trial: the sum of its wards' incarnations when they were all ready.
     incarnations: Option<u64>,
 }
@@ -90,7 +96,7 @@ impl ControlLoop {
             return self.end_part(part);
         }
         if stage != before {
-            (part.report.reached, part.next_report) = (false, Duration::ZERO);
+            (part.report.reached, part.next_report, part.ordered_at) = (false, Duration::ZERO, self.now());
             if stage == Stage::Back {
                 part.report = v1::Trial::default();
             }

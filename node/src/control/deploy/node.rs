@@ -1,12 +1,15 @@
 //! The stages of a node that is on trial. Until it is admitted it is drained, except for shadowed calls.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use wardkeep_proto::v1::DeployStage as Stage;
 use wardkeep_steward::Phase;
 
 use super::Part;
 use crate::{control::ControlLoop, trial::candidate, ward::HostedWard};
+
+/// How long a deploy waits for a ward that has no start timeout.
+const SLOW_START: Duration = Duration::from_secs(60);
 
 impl ControlLoop {
     /// Accepts shadowed calls once all wards that answer calls are ready. The release has failed if any ward does.
@@ -25,12 +28,17 @@ impl ControlLoop {
         let is_all_ready = serving().all(is_ready);
         // A ward that is restarted at once may never be seen down.
         let has_failed = |it: &&HostedWard| it.failed || it.copies().is_some_and(|it| it.cannot_start);
+        let waited = self.now().saturating_sub(part.ordered_at);
+        let is_late =
+            |it: &&HostedWard| !is_ready(it) && waited > it.ward.spec.start_timeout.unwrap_or(SLOW_START);
         if let Some(failed) = wards.iter().find(has_failed) {
             let why = failed.copies().map(|it| it.problem).filter(|it| !it.is_empty());
             let why = why.or_else(|| Some(failed.more.as_ref()?.status.clone())).unwrap_or_default();
             part.report.failure = format!("ward {}: {why}", failed.ward.name());
         } else if part.incarnations.is_some_and(|before| before != incarnations || !is_all_ready) {
             part.report.failure = "a ward or one of its copies has ended".to_owned();
+        } else if let Some(late) = serving().find(is_late) {
+            part.report.failure = format!("ward {} does not become ready", late.ward.name());
         } else if is_all_ready && !part.report.interrupted && !part.report.reached {
             (part.incarnations, part.report.reached) = (Some(incarnations), true);
             self.setup.shadowed.store(Some(Arc::new(part.order.clone())));

@@ -16,6 +16,9 @@ use crate::{
     ward::Ward,
 };
 
+/// A copy of the earlier release may fail so often before going back has failed.
+const MAX_SETBACKS: u32 = 2;
+
 /// What a ward is before or after a deploy.
 #[derive(Clone)]
 pub(super) struct Version {
@@ -53,14 +56,17 @@ impl ControlLoop {
                     None => self.prepare(part, None)?,
                 }
             }
-            Stage::Start => self.order_pool(part, &part.new.clone().ok_or(not_prepared)?, Order::Try)?,
+            Stage::Start => {
+                part.has_tried = true;
+                self.order_pool(part, &part.new.clone().ok_or(not_prepared)?, Order::Try)?;
+            }
             stage @ (Stage::Shadow | Stage::Canary) => {
                 let mode = if stage == Stage::Shadow { Mode::Shadow } else { Mode::Canary };
                 part.set_mode(if part.report.interrupted { Mode::Pass } else { mode });
                 part.report.reached = true;
             }
             Stage::Roll => {
-                part.set_mode(Mode::Pass);
+                part.set_mode(Mode::Rolled);
                 let new = part.new.clone().ok_or(not_prepared)?;
                 part.old = Some(self.version(&name)?);
                 self.switch(part, new)?;
@@ -74,11 +80,13 @@ impl ControlLoop {
                     it.releases.good = it.releases.previous.take().map(kept).unwrap_or_default();
                     it.releases.state = Default::default();
                 });
-                match part.old.take().or(now) {
-                    Some(old) => self.switch(part, old)?,
-                    None => part.report.reached = true,
-                }
+                let old = part.old.take().or(now);
+                part.report.reached = old.is_none();
+                old.map_or(Ok(()), |old| self.switch(part, old))?;
                 self.conclude(part);
+                if !part.report.reached && self.version(&name)?.releases.state.overwritten {
+                    return Err("its files were overwritten or removed".to_owned());
+                }
             }
             Stage::End | Stage::Unspecified => return Err("it does not know this stage".to_owned()),
         }
@@ -107,21 +115,33 @@ impl ControlLoop {
             (new.ward, new.entry) = (ward.clone(), entry);
         }
         let hosted = self.hosted(name)?;
-        let running = hosted.pool().and_then(|pool| pool.copies.oldest_release());
+        let running = hosted.pool().map(|pool| pool.copies.releases()).unwrap_or_default();
         let (slot, in_files) =
             (hosted.slot, new.ward.program().map(|program| Arc::new(Release::of(program))));
-        let old = new.releases.good.get().cloned().or(running).ok_or("no copy of its ward is ready")?;
+        let old =
+            new.releases.good.get().or(running.first()).cloned().ok_or("no copy of its ward is ready")?;
         let release =
             if part.order.undo { to_undo(&new.releases, &old)? } else { in_files.unwrap_or_default() };
         if let Some(releases) = self.setup.host.releases(slot) {
             releases.good.get_or_init(|| old.clone());
             releases.store();
         }
-        (new.releases.good, new.releases.previous) = (kept(release), Some(old));
-        new.releases.state = Default::default();
-        new.releases.state.deploy.clone_from(&part.order.deploy);
-        (part.new, part.report.reached) = (Some(new), true);
-        Ok(())
+        let is_mixed = !part.order.undo && running.iter().any(|it| !it.has_place_of(&old));
+        // If the same release is deployed again, an undo still leads to the one before it.
+        let mut deploy = std::mem::take(&mut new.releases.state).deploy;
+        if release != old {
+            (new.releases.previous, deploy) = (Some(old), part.order.deploy.clone());
+        }
+        (new.releases.good, new.releases.state.deploy) = (kept(release), deploy);
+        (part.new, part.report.reached) = (Some(new), !is_mixed);
+        // Copies that were started since the files have changed must not count as old ones.
+        if is_mixed { self.replace_others(part) } else { Ok(()) }
+    }
+
+    /// Replaces the copies that do not have the last good release.
+    fn replace_others(&mut self, part: &mut Part) -> Result<(), String> {
+        let version = self.version(&part.order.ward)?;
+        self.order_pool(part, &version, Order::Roll)
     }
 
     /// Gives the ward's pool an order about a version.
@@ -159,21 +179,25 @@ impl ControlLoop {
             self.prepare(part, Some(read.map_err(|error| error.to_string())??))?;
         }
         let Some(progress) = part.progress.as_ref().map(|it| it.borrow().clone()) else { return Ok(()) };
+        let stage = part.order.stage();
+        let is_earlier = part.order.undo || stage == Stage::Back;
         match progress {
             Progress::Ready(service, offer) if part.tapped.is_none() => {
                 self.tap(part, service, &offer.methods, false)?;
                 part.report.reached = true;
             }
             Progress::Begun | Progress::Ready(..) => {}
-            Progress::Rolled => {
-                part.set_mode(if part.order.stage() == Stage::Roll { Mode::Rolled } else { Mode::Pass });
-                part.report.reached = true;
+            Progress::Rolled => part.report.reached = true,
+            Progress::Failed(_) if is_earlier && part.setbacks < MAX_SETBACKS => {
+                part.setbacks += 1;
+                self.replace_others(part)?;
+            }
+            Progress::Failed(why) if stage == Stage::Prepare => {
+                return Err(format!("its old release fails: {why}"));
             }
             Progress::Failed(why) => part.report.failure = why,
             // Its next start has the release.
-            Progress::Down if part.order.undo || part.order.stage() == Stage::Back => {
-                part.report.reached = true
-            }
+            Progress::Down if is_earlier => part.report.reached = true,
             Progress::Down => return Err("its ward was stopped or restarted".to_owned()),
         }
         Ok(())
@@ -190,7 +214,7 @@ impl ControlLoop {
             (releases.previous, releases.state.deploy) = Default::default();
         }
         // A worse release in the same place has overwritten some file, whichever that is.
-        let tried = part.new.as_ref().and_then(|new| new.releases.good.get());
+        let tried = part.new.as_ref().filter(|_| part.has_tried).and_then(|new| new.releases.good.get());
         let is_in_place = outcome == DeployOutcome::Worse && tried.is_some_and(|new| new.has_place_of(&good));
         releases.state.overwritten |= outcome != DeployOutcome::Passed && (is_in_place || !good.is_intact());
         releases.compare(&program);

@@ -1,15 +1,18 @@
 //! The pool's part of a deploy: it runs a candidate beside its copies, or replaces them with another release.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use tokio::{sync::watch, time::Instant};
 use wardkeep_server::boxed_service::BoxedService;
 
-use super::{FIRST_PAUSE, LAST_CALLS, Member, Phase, Pool, SLOW_START, wrong_at_start};
+use super::{FIRST_PAUSE, Member, Phase, Pool, SLOW_START, wrong_at_start};
 use crate::{
     serving::{Offer, Run, copies::Copies, forward::Forward, plan::Stage},
     ward::Ended,
 };
+
+/// How long a candidate that is not wanted may work on its last calls, at least. Its callers may have no deadline.
+const LAST_CALLS: Duration = Duration::from_secs(30);
 
 /// How far the pool has come with an order of a deploy.
 #[derive(Clone, Default)]
@@ -70,7 +73,8 @@ impl Pool {
         if let Some((member, copies)) = candidate {
             copies.set(None);
             self.members.push(member);
-            let patience = if self.phase == Phase::Down { run.spec.grace } else { LAST_CALLS };
+            let patience =
+                if self.phase == Phase::Down { run.spec.grace } else { LAST_CALLS.max(run.spec.grace) };
             self.retire(self.members.len() - 1, run.spec.grace, patience, false);
         }
     }

@@ -18,6 +18,9 @@ pub struct DeployArgs {
     /// Stop the deploy in progress, or else go back to the release before the last deploy
     #[arg(long, conflicts_with_all = ["expect_change", "shadow", "requests", "calls", "within", "warm_up", "allow_unproven"])]
     pub undo: bool,
+    /// Undo the last deploy that has passed, even if a later one was stopped
+    #[arg(long, requires = "undo")]
+    pub further: bool,
     /// A difference that is intended: SERVICE/METHOD, or with :FIELD, :@status or :@latency; can be repeated
     #[arg(long, value_name = "CHANGE")]
     pub expect_change: Vec<String>,

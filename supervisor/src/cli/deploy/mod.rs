@@ -126,6 +126,7 @@ fn request(fleet: &Fleet, args: &DeployArgs) -> Result<(DeployRequest, String), 
     };
     let mut request = DeployRequest {
         undo: args.undo,
+        further: args.further,
         shadowed_methods: paths(&args.shadow)?,
         expected_changes: paths(&args.expect_change)?,
         calls: args.calls.unwrap_or_default(),

@@ -46,7 +46,11 @@ impl Lab {
     }
 
     async fn thumbs(&mut self, node: &str) -> Client {
-        self.describe_thumbs(node, "");
+        self.thumbs_with(node, "").await
+    }
+
+    async fn thumbs_with(&mut self, node: &str, keys: &str) -> Client {
+        self.describe_thumbs(node, keys);
         let (config, uri) = (self.site.path(node), self.site.uri());
         self.processes.push(daemon(&[
             "node",
@@ -145,7 +149,10 @@ async fn a_wrong_release_reaches_no_caller_and_the_old_one_outlives_its_processe
         let line = format!("{DEPLOY} --expect-change acme.Thumbs/Resize:width --reason rounding");
         lab.ends(&line, 0, &["(expected)", "Not tried: Save", "passed: the new release runs on 1 node."])
             .await;
-        lab.ends("deploy thumbs --undo -y", 0, &["undone"]).await;
+        lab.release("v2.1", "exits 0");
+        lab.ends(DEPLOY, 1, &["cannot load libjpeg"]).await;
+        lab.ends("deploy thumbs --undo -y", 2, &["has gone back already"]).await;
+        lab.ends("deploy thumbs --undo --further -y", 0, &["undone"]).await;
         assert_eq!(load.answers(), ["v1", "v2", "wrong"]);
         assert_eq!(node.thumb("Resize").await, "v1");
         lab.ends("deploy thumbs --undo -y", 2, &["thumbs has no deploy to undo"]).await;
@@ -154,6 +161,26 @@ async fn a_wrong_release_reaches_no_caller_and_the_old_one_outlives_its_processe
         lab.release("v3", "none 0");
         lab.ok("ward restart thumbs -y").await;
         assert_eq!(node.thumb("Resize").await, "v3");
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_copy_that_has_started_with_the_new_files_does_not_count_as_an_old_one() {
+    with_thumbs(async |lab| {
+        let node = lab.thumbs_with("n", "copies = 2").await;
+        let view = lab.site.view().await;
+        let is_whole =
+            |it: &v1::Ward| it.copies.as_ref().is_some_and(|it| it.ready == 2) && it.usage.is_some();
+        let pid = view.ward("n", "thumbs", is_whole).await.usage.unwrap().pid;
+        lab.release("v2", "wrong 1");
+        signal(pid, Signal::SIGKILL);
+        while node.thumb("Resize").await != "wrong" {}
+        let _load = Load::on(&[&node], "Resize");
+        lab.ends(DEPLOY, 1, &["answers differently"]).await;
+        for _ in 0..10 {
+            assert_eq!(node.thumb("Resize").await, "v1");
+        }
     })
     .await;
 }
@@ -230,6 +257,47 @@ async fn a_deploy_goes_on_after_its_supervisor_is_killed_and_goes_back_after_a_n
         let a = lab.thumbs("a").await;
         assert_eq!(lab.reaches(DeployStage::End, None).await.outcome(), DeployOutcome::Aborted);
         assert_eq!([a.thumb("Resize").await, b.thumb("Resize").await], ["v1"; 2]);
+    })
+    .await;
+}
+
+#[cfg(feature = "postgres")]
+#[tokio::test]
+async fn whatever_happens_to_the_leader_the_next_one_finishes_its_deploy() {
+    let Some(postgres) = wardkeep_kit::Postgres::start() else { return };
+    with_thumbs(async |lab| {
+        let start = async |address: &str, does: &str| {
+            let args = ["supervisor", "--store", &postgres.url(), "--listen", address];
+            let mut supervisor = Process::start(&mut binary::serve(&args));
+            supervisor.err.says(&format!("this supervisor {does}")).await;
+            supervisor
+        };
+        lab.processes.remove(0).killed().await;
+        let (other, mut node) = (wardkeep_kit::free_address(), None);
+        let all = [DeployStage::Canary, DeployStage::Start, DeployStage::Shadow, DeployStage::Roll];
+        for (number, stage) in (2..).zip(all).take(if wardkeep_kit::long() { all.len() } else { 1 }) {
+            // The node and the commands know only the standby.
+            let (leader, mut standby) =
+                (start(&other, "leads").await, start(&lab.site.address, "stands by").await);
+            if node.is_none() {
+                node = Some(lab.thumbs("n").await);
+            }
+            lab.site.view().await.runs("n", "thumbs", 1).await;
+            let (node, release) = (node.as_ref().unwrap(), format!("v{number}"));
+            let load = Load::on(&[node], "Resize");
+            lab.release(&release, "none 0");
+            lab.ok(&format!("{DEPLOY} --detach")).await;
+            lab.reaches(stage, None).await;
+            leader.killed().await;
+            standby.err.says("this supervisor leads").await;
+            assert_eq!(
+                lab.reaches(DeployStage::End, None).await.outcome(),
+                DeployOutcome::Passed,
+                "{stage:?}"
+            );
+            assert_eq!(load.answers(), [format!("v{}", number - 1), release]);
+            standby.killed().await;
+        }
     })
     .await;
 }
