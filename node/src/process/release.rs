@@ -93,11 +93,23 @@ impl Link {
         counts.then(|| Self { text: text.to_owned(), steps, is_needed: path.exists() })
     }
 
+    /// The first of its steps that still leads where it did. `None` if nothing is left there.
+    fn way(&self) -> Option<usize> {
+        for (i, step) in self.steps.iter().enumerate() {
+            match steps(step.as_ref()) {
+                now if now == self.steps[i..] => return Path::new(step).exists().then_some(i),
+                // A link inside the release has gone with it.
+                now if now.len() == 1 && i > 0 => return None,
+                _ => {}
+            }
+        }
+        None
+    }
+
     /// Another way to where it led. `None` if it still leads there, or if nothing is left there.
     fn moved(&self) -> Option<String> {
-        let from = (0..self.steps.len()).find(|&i| steps(self.steps[i].as_ref()) == self.steps[i..])?;
-        let (path, end) = (&self.steps[from], if self.text.ends_with('/') { "/" } else { "" });
-        (from > 0 && Path::new(path).exists()).then(|| format!("{path}{end}"))
+        let end = if self.text.ends_with('/') { "/" } else { "" };
+        self.way().filter(|&i| i > 0).map(|i| format!("{}{end}", self.steps[i]))
     }
 }
 
@@ -175,8 +187,7 @@ impl Release {
 
     /// Whether its main file is as it was, and its other files and folders are still there.
     pub(crate) fn is_intact(&self) -> bool {
-        let is_gone =
-            |link: &Link| link.is_needed && link.steps.last().is_some_and(|it| !Path::new(it).exists());
+        let is_gone = |link: &Link| link.is_needed && link.way().is_none();
         stamp(text(&self.main_file).as_ref()) == self.stamp && !self.links.iter().any(is_gone)
     }
 

@@ -145,10 +145,10 @@ pub(crate) fn verdict(deploy: &Deploy) -> String {
     }
     let callers = match new_calls(&deploy.canary) {
         _ if deploy.attempt > 1 || deploy.targets.iter().any(|it| it.rolled) => {
-            "It has had real calls.".to_owned()
+            "The new release has had real calls.".to_owned()
         }
         0 if deploy.canary.is_empty() => "No caller got an answer from the new release.".to_owned(),
-        calls => format!("It has had {}.", count(calls, "real call")),
+        calls => format!("The new release has had {}.", count(calls, "real call")),
     };
     match &deploy.not_back[..] {
         [] => format!("{verdict} {callers} The old release keeps serving."),

@@ -4,7 +4,7 @@
 #     testing/interop/docker/compose.sh
 #
 # Uses the existing images, or builds them with images.sh. First it tests the default supervisor, with two
-# nodes of one kind. Then it tests the supervisor that has access to the engine's socket: containers that are
+# nodes of one kind, and deploys a bad and a good image. Then it tests the supervisor that has access to the engine's socket: containers that are
 # killed or paused must be restarted, while calls still get answers. Last, it pauses the leader of three
 # supervisors. Stops with status 1 at the first failure.
 # Needs docker-compose or its plugin.
@@ -18,6 +18,9 @@ export DOCKER_GID
 readonly QUERY='{"query":"fn main","limit":3}'
 # Time limit of each check, in seconds.
 readonly PATIENCE=${PATIENCE:-90}
+# The image of a new release.
+readonly NEXT=$COMPOSE_PROJECT_NAME-next
+work=$(mktemp -d)
 
 compose() {
   if command -v docker-compose >/dev/null; then
@@ -37,6 +40,8 @@ cleanup() {
   trap - EXIT
   [[ $code == 0 ]] || compose logs --tail 20 >&2 || true
   compose down --volumes --timeout 5 >/dev/null 2>&1 || true
+  docker rmi --force "$NEXT" >/dev/null 2>&1 || true
+  rm -rf "$work"
   exit "$code"
 }
 trap cleanup EXIT
@@ -81,6 +86,21 @@ is_explained() {
   wardkeep explain "$(node "$1")" | grep -q "its launcher's container"
 }
 
+# Starts a candidate from a new image, which has a file with this text in its corpus, and deploys it.
+deploy() {
+  local method=wardkeep.examples.v1.Search/Search
+  echo "$1" >"$work/0.rs"
+  printf 'FROM wardkeep-code-search\nCOPY 0.rs /corpus/\n' >"$work/Dockerfile"
+  docker build --quiet --tag "$NEXT" "$work" >/dev/null
+  echo "services: {trigram: {image: $NEXT}}" >"$work/next.yml"
+  candidate=$(COMPOSE_FILE=docker-compose.yml:$work/next.yml compose run --detach --no-deps -e WARDKEEP_TRIAL=1 trigram 2>/dev/null)
+  candidate=$(docker inspect --format '{{.Config.Hostname}}' "$candidate")
+  until_so "a node on trial" wardkeep node show "trigram-$candidate"
+  # The nodes are unlike on purpose.
+  echo "{\"method\": \"$method\", \"request\": $QUERY}" | wardkeep deploy --node "trigram-$candidate" -y --calls 30 \
+    --requests /dev/stdin --expect-change "$method:data_path" --expect-change "$method:@latency"
+}
+
 docker info >/dev/null 2>&1 || { echo "skipped: Docker does not answer"; exit 0; }
 docker image inspect wardkeep wardkeep-code-search >/dev/null 2>&1 || testing/interop/docker/images.sh
 
@@ -92,6 +112,13 @@ until_so "a call through the sidecar, without a certificate" docker run --rm --n
   wardkeep call wardkeep.examples.v1.Search/Search "$QUERY" --address http://127.0.0.1:7600
 wardkeep status
 [[ $(wardkeep tls ls -o name | grep -c '^node/') == 4 ]] || fail "not all four nodes have a certificate"
+deploy "fn main, a hit that the old release does not have" >"$work/said" && fail "an image with other answers has passed"
+grep "answers differently" "$work/said" || fail "a bad image: $(cat "$work/said")"
+docker stop "$candidate" >/dev/null && docker rm --volumes "$candidate" >/dev/null
+deploy "no hit" || fail "a good image has not passed"
+docker restart "$candidate" >/dev/null
+until_so "the new node, admitted also after a restart" docker exec "$candidate" /wardkeep health --address http://127.0.0.1:7500
+docker stop "$candidate" >/dev/null && docker rm --volumes "$candidate" >/dev/null
 compose stop --timeout 20 supervisor >/dev/null 2>&1
 compose rm --force supervisor >/dev/null 2>&1
 

@@ -15,8 +15,8 @@ use super::*;
 
 const EXAMPLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/deploy");
 
-/// A short trial.
-const DEPLOY: &str = "deploy thumbs -y --calls 30 --warm-up 0s";
+/// A short trial. Other tests may take the processor from one release and not from the other.
+const DEPLOY: &str = "deploy thumbs -y --calls 30 --warm-up 0s --expect-change acme.Thumbs/Resize:@latency";
 
 async fn with_thumbs(test: impl AsyncFnOnce(&mut Lab)) {
     if let Some(mut lab) = Lab::start().await {
@@ -127,7 +127,7 @@ async fn a_wrong_release_reaches_no_caller_and_the_old_one_outlives_its_processe
         let node = lab.thumbs("n").await;
         let load = Load::on(&[&node], "Resize");
         lab.release("v2", "wrong 0.3");
-        let hint = "intended: wardkeep deploy thumbs --expect-change acme.Thumbs/Resize:width\n";
+        let hint = ":@latency --expect-change acme.Thumbs/Resize:width\n";
         lab.ends(
             DEPLOY,
             1,
@@ -296,6 +296,7 @@ async fn whatever_happens_to_the_leader_the_next_one_finishes_its_deploy() {
                 "{stage:?}"
             );
             assert_eq!(load.answers(), [format!("v{}", number - 1), release]);
+            lab.shows("events -n 3", "passed: the new release").await;
             standby.killed().await;
         }
     })

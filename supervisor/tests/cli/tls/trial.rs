@@ -9,7 +9,8 @@ use wardkeep_kit::LocalNode;
 use super::support::{Fleet, WHO, call, channel, who};
 use crate::binary::within;
 
-const DEPLOY: &str = "deploy --node new -y --shadow test.Who/Ask --calls 20 --warm-up 0s";
+/// On a busy machine, the hop to the candidate takes far longer than this handler.
+const DEPLOY: &str = "deploy --node new -y --shadow test.Who/Ask --expect-change test.Who/Ask:@latency --calls 20 --warm-up 0s";
 
 async fn candidate(fleet: &Fleet, allow: &str, release: &str, state: &str) -> LocalNode {
     let (ward, state) = (who().allow([allow]), fleet.site.path(state));
@@ -58,7 +59,7 @@ async fn a_node_on_trial_takes_only_shadowed_calls_until_it_has_passed_and_stays
             new.stop().await;
         }
         let new = candidate(&fleet, "client/web", "3", "state").await;
-        fleet.shows("node ls", "on_trial").await;
+        fleet.shows("status", "node new is on trial").await;
         assert_eq!(ask(&new).await.unwrap_err().code(), Code::Unavailable);
     };
     within(test).await;
