@@ -56,7 +56,7 @@ impl Releases {
         }
     }
 
-    /// Stores the releases. If that fails, they last as long as the process, and operators are told.
+    /// Writes the releases to their file. If that fails, they are lost when the node restarts, and `status` warns.
     pub(crate) fn store(&mut self) {
         let stored = Stored {
             good: self.good.get().map(|it| Release::clone(it)),

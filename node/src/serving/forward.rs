@@ -34,7 +34,7 @@ use wardkeep_server::{
 
 use super::{
     copies::{CallInProgress, Copies, Lease},
-    headers::{are_odd, are_refusable, prepare, remove_odd_details},
+    headers::{are_odd, are_refusable, prepare, remove_odd_details, status_of},
     upstream::{Fault, ReplyBody},
 };
 use crate::{
@@ -331,10 +331,8 @@ fn check_end(end: &mut HeaderMap, seen: &Framing) -> Result<(), Fault> {
 /// Counts a call for its copy, by the valid headers or trailers that end it.
 fn count_end(lease: &mut Lease, end: &HeaderMap) {
     lease.count(|worked| {
-        let code = tonic::Code::from_bytes(find_header(end, &GRPC_STATUS)?.as_bytes());
-        let message =
-            find_header(end, &headers::GRPC_MESSAGE).map(|text| String::from_utf8_lossy(text.as_bytes()));
-        Outcome::of(code.into(), &message.unwrap_or_default().replace("%20", " "), worked)
+        let (code, message) = status_of(end)?;
+        Outcome::of(code, &message, worked)
     });
 }
 

@@ -8,9 +8,9 @@ use http::{
 use tonic::metadata::{KeyAndValueRef, MetadataMap};
 use wardkeep_proto::{
     context::parse_timeout,
-    error::read_headers,
+    error::{Code, read_headers},
     framing::encoding,
-    headers::{self, GRPC_DETAILS, GRPC_TIMEOUT, find_header},
+    headers::{self, GRPC_DETAILS, GRPC_MESSAGE, GRPC_STATUS, GRPC_TIMEOUT, find_header},
     trace,
 };
 
@@ -34,6 +34,13 @@ pub(crate) fn prepare(sent: &mut HeaderMap, context: &WardContext) {
             !(name == TE && value == "trailers" || name == CONTENT_TYPE && value == "application/grpc"),
         );
     }
+}
+
+/// The code and the message with which a reply ends. Of the message, only the spaces are decoded.
+pub(crate) fn status_of(end: &HeaderMap) -> Option<(Code, String)> {
+    let code = tonic::Code::from_bytes(find_header(end, &GRPC_STATUS)?.as_bytes());
+    let message = find_header(end, &GRPC_MESSAGE).map(|text| String::from_utf8_lossy(text.as_bytes()));
+    Some((code.into(), message.unwrap_or_default().replace("%20", " ")))
 }
 
 /// Whether a good server may reset a request, or answer it without gRPC, for its headers alone.

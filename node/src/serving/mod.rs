@@ -22,8 +22,8 @@ mod upstream;
 
 pub(crate) use self::{
     forward::CallersFault,
-    headers::prepare,
+    headers::{prepare, status_of},
     offer::Offer,
-    pool::{Order, PoolHandle, Progress, start},
+    pool::{Order, PoolHandle, Progress, SLOW_START, start},
     process::Run,
 };

@@ -14,7 +14,10 @@ use tokio::{
     sync::{Notify, mpsc, watch},
     time::{Instant, sleep},
 };
-use wardkeep_proto::v1::{self, ExitKind};
+use wardkeep_proto::{
+    Error,
+    v1::{self, ExitKind},
+};
 
 pub(crate) use self::trial::Progress;
 use self::trial::Trial;
@@ -57,7 +60,7 @@ const SHOWN_AFTER: Duration = Duration::from_secs(2);
 const BUSY_FOR: Duration = Duration::from_secs(15);
 
 /// How long a start may take before it is a problem, if the ward has no start timeout.
-const SLOW_START: Duration = Duration::from_secs(60);
+pub(crate) const SLOW_START: Duration = Duration::from_secs(60);
 
 /// Time between two requests for the fleet's restart budget.
 const ASK_INTERVAL: Duration = Duration::from_secs(1);
@@ -495,7 +498,7 @@ impl Pool {
         let (now, of) = (Instant::now(), &self.run.incarnation);
         let error = ended.error.map(|error| error.at(&of.home.node, &of.ward, of.number));
         error.iter().for_each(|error| of.home.error_buffer.write(error));
-        let what = error.as_ref().map_or("it exited with code 0", |error| error.what());
+        let what = why_ended(error.as_ref());
         exit.text = format!("copy {} has failed, and is replaced: {what:.400}", exit.copy);
         if ready_since.is_none() {
             self.failed_start = Some(format!("new copies fail to start: {what:.400}"));
@@ -560,6 +563,11 @@ impl Pool {
             });
         }
     }
+}
+
+/// Why a copy has ended without being stopped.
+fn why_ended(error: Option<&Error>) -> &str {
+    error.map_or("it exited with code 0", Error::what)
 }
 
 /// What is wrong with a copy that starts, and whether it is hopeless to wait for it.

@@ -16,10 +16,10 @@ use tonic::body::Body;
 use wardkeep_proto::{
     error::Code,
     framing::{Framing, messages},
-    headers::{GRPC_MESSAGE, GRPC_STATUS, REFUSED, find_header},
+    headers::REFUSED,
 };
 
-use crate::ward::results::Outcome;
+use crate::{serving::status_of, ward::results::Outcome};
 
 /// The status of a reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,9 +33,7 @@ impl Status {
     pub(super) const LATE: Self = Self { code: Code::DeadlineExceeded, is_failure: true };
 
     pub(super) fn of(end: &HeaderMap) -> Option<Self> {
-        let code = tonic::Code::from_bytes(find_header(end, &GRPC_STATUS)?.as_bytes()).into();
-        let message = find_header(end, &GRPC_MESSAGE).map(|text| String::from_utf8_lossy(text.as_bytes()));
-        Some(Self::new(code, &message.unwrap_or_default().replace("%20", " ")))
+        status_of(end).map(|(code, message)| Self::new(code, &message))
     }
 
     fn new(code: Code, message: &str) -> Self {

@@ -16,7 +16,7 @@ use crate::{
         args::{CallArgs, PolicyArg},
         call_each::call_each,
         each::request,
-        method::{at_address, find, in_directory, is_idempotent, split},
+        method::{at_address, find, in_directory, is_idempotent, path, split},
         protobuf::{dynamic::DynamicCodec, json, types::Types},
     },
     operator::{
@@ -51,7 +51,7 @@ pub(crate) async fn run(session: &Session, args: &CallArgs) -> Result<Exit, Fail
         )));
     }
     let mut types = Types::of(&method, session, target.described_by);
-    let path = format!("/{}/{}", target.service.full_name(), method.name());
+    let path = path(&method);
     let credentials =
         target.members.iter().find_map(|it| session.credentials(&it.uri).transpose()).transpose()?;
     let mut builder = Replicated::builder()

@@ -30,6 +30,11 @@ pub(crate) fn split(name: &str) -> Result<(&str, &str), Failure> {
     }
 }
 
+/// The path of its calls: `/SERVICE/METHOD`.
+pub(crate) fn path(method: &MethodDescriptor) -> String {
+    format!("/{}/{}", method.parent_service().full_name(), method.name())
+}
+
 pub(crate) fn is_idempotent(method: &MethodDescriptor) -> bool {
     use prost_types::method_options::IdempotencyLevel;
     let options = method.method_descriptor_proto().options.as_ref();

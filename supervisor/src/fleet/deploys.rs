@@ -356,7 +356,7 @@ impl Fleet {
     /// Takes a node's report. If its deploy is over or unknown, the node goes back, unless that deploy has passed.
     pub(crate) fn trial_reported(&mut self, node: &str, trial: v1::Trial) {
         let now = self.deploy_time();
-        let v1::Trial { deploy, attempt, ward, .. } = trial.clone();
+        let (deploy, attempt, ward) = (trial.deploy.clone(), trial.attempt, trial.ward.clone());
         let is_back = trial.stage() == Stage::Back
             && (trial.reached || !trial.failure.is_empty() || !trial.obstacle.is_empty());
         if let Some(index) = self.deploys.running(node, &ward)

@@ -166,7 +166,7 @@ fn is_noise(field: &FieldTrial) -> bool {
     field.noise > 0 && field.differences <= field.noise.saturating_mul(3)
 }
 
-/// The fields in which the replies of a method differ: "9 in `width`; noise: `id`".
+/// The fields in which the replies of a method differ: "9 in `width`; noise in `id`".
 pub(crate) fn differences(deploy: &Deploy, method: &MethodTrial) -> String {
     let expected = deploy.request.as_ref().map_or(&[][..], |it| &it.expected_changes);
     let (noise, real): (Vec<_>, Vec<_>) =

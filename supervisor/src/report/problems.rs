@@ -209,8 +209,9 @@ impl Findings {
         }
         let mut kept = BTreeMap::<_, Vec<_>>::new();
         for ward in fleet.wards.iter().filter(|it| !running.contains(&short_name(it))) {
-            let release = ward.copies.as_ref().and_then(|copies| copies.release.as_ref());
-            kept.entry(short_name(ward)).or_default().extend(release.map(|release| (&ward.node, release)));
+            if let Some(release) = ward.copies.as_ref().and_then(|copies| copies.release.as_ref()) {
+                kept.entry(short_name(ward)).or_default().push((&ward.node, release));
+            }
         }
         kept.into_iter().for_each(|(ward, releases)| self.releases(ward, &releases));
     }

@@ -4,9 +4,9 @@
 #     testing/interop/docker/compose.sh
 #
 # Uses the existing images, or builds them with images.sh. First it tests the default supervisor, with two
-# nodes of one kind, and deploys a bad and a good image. Then it tests the supervisor that has access to the engine's socket: containers that are
-# killed or paused must be restarted, while calls still get answers. Last, it pauses the leader of three
-# supervisors. Stops with status 1 at the first failure.
+# nodes of one kind, and deploys a bad and a good image. Then it tests the supervisor that has access to the
+# engine's socket: containers that are killed or paused must be restarted, while calls still get answers. Last,
+# it pauses the leader of three supervisors. Stops with status 1 at the first failure.
 # Needs docker-compose or its plugin.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../../.."

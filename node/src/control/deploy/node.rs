@@ -1,15 +1,12 @@
 //! The stages of a node that is on trial. Until it is admitted it is drained, except for shadowed calls.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use wardkeep_proto::v1::DeployStage as Stage;
 use wardkeep_steward::Phase;
 
 use super::Part;
-use crate::{control::ControlLoop, trial::candidate, ward::HostedWard};
-
-/// How long a deploy waits for a ward that has no start timeout.
-const SLOW_START: Duration = Duration::from_secs(60);
+use crate::{control::ControlLoop, serving::SLOW_START, trial::candidate, ward::HostedWard};
 
 impl ControlLoop {
     /// Accepts shadowed calls once all wards that answer calls are ready. The release has failed if any ward does.

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use tokio::{sync::watch, time::Instant};
 use wardkeep_server::boxed_service::BoxedService;
 
-use super::{FIRST_PAUSE, Member, Phase, Pool, SLOW_START, wrong_at_start};
+use super::{FIRST_PAUSE, Member, Phase, Pool, SLOW_START, why_ended, wrong_at_start};
 use crate::{
     serving::{Offer, Run, copies::Copies, forward::Forward, plan::Stage},
     ward::Ended,
@@ -129,5 +129,5 @@ impl Pool {
 }
 
 fn failed(ended: &Ended) -> Progress {
-    Progress::Failed(format!("{:.400}", ended.error.as_ref().map_or("it exited with code 0", |it| it.what())))
+    Progress::Failed(format!("{:.400}", why_ended(ended.error.as_ref())))
 }

@@ -17,7 +17,7 @@ use wardkeep_proto::v1::{Deploy, DeployStage, Fleet};
 
 use crate::{
     cli::{
-        method::{find, in_directory, split},
+        method::{find, in_directory, path, split},
         protobuf::{dynamic::DynamicCodec, types::Types},
     },
     input::{self, Requests},
@@ -49,10 +49,6 @@ pub(super) struct Supplied {
     sent: usize,
     /// How many have failed, and why the last one did.
     failed: (usize, String),
-}
-
-fn path(method: &MethodDescriptor) -> String {
-    format!("/{}/{}", method.parent_service().full_name(), method.name())
 }
 
 impl Supplied {
