@@ -12,7 +12,7 @@ use super::{
 };
 use crate::report::{Goal, Report, Row, Spread, Table};
 
-const WAYS: [Way; 5] = [Way::Proxy, Way::Relay, Way::HaProxy, Way::Nginx, Way::Envoy];
+const WAYS: [Way; 6] = [Way::Proxy, Way::Node, Way::Relay, Way::HaProxy, Way::Nginx, Way::Envoy];
 const TURN: Duration = Duration::from_secs(1);
 
 /// A kind of load, and its goal: at most `times` the CPU of the best of `peers`.
@@ -41,24 +41,21 @@ const MIB: f64 = 25.0;
 pub(super) fn measure(rig: &Rig, report: &mut Report) -> Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let table = runtime.block_on(table(rig))?;
-    for (column, Load { name, times, peers, .. }) in LOADS.iter().enumerate() {
-        let each = peers.iter().map(|peer| (table.median(peer.name(), column), peer.name()));
-        let best = each.filter(|(cpu, _)| cpu.is_finite()).min_by(|a, b| a.0.total_cmp(&b.0));
-        report.goals.extend(best.map(|(cpu, peer)| {
-            let ratio = table.median(Way::Proxy.name(), column) / cpu;
-            Goal {
-                what: format!(
-                    "with {name}, the proxy uses at most {times} times the CPU of {peer}: {ratio:.2}"
-                ),
-                met: ratio <= *times,
-            }
-        }));
+    for (way, who) in [(Way::Proxy, "the proxy"), (Way::Node, Way::Node.name())] {
+        for (column, Load { name, times, peers, .. }) in LOADS.iter().enumerate() {
+            let each = peers.iter().map(|peer| (table.median(peer.name(), column), peer.name()));
+            let best = each.filter(|(cpu, _)| cpu.is_finite()).min_by(|a, b| a.0.total_cmp(&b.0));
+            report.goals.extend(best.map(|(cpu, peer)| {
+                let ratio = table.median(way.name(), column) / cpu;
+                let what =
+                    format!("with {name}, {who} uses at most {times} times the CPU of {peer}: {ratio:.2}");
+                Goal { what, met: ratio <= *times }
+            }));
+        }
+        let mib = table.median(way.name(), LOADS.len());
+        let what = format!("with 64 in flight, {who} has at most {MIB} MiB: {mib:.1}");
+        report.goals.push(Goal { what, met: mib <= MIB });
     }
-    let mib = table.median(Way::Proxy.name(), LOADS.len());
-    report.goals.push(Goal {
-        what: format!("with 64 in flight, it has at most {MIB} MiB: {mib:.1}"),
-        met: mib <= MIB,
-    });
     report.tables.push(table);
     Ok(())
 }
@@ -100,7 +97,8 @@ async fn table(rig: &Rig) -> Result<Table> {
     Ok(Table {
         name: "Proxies: CPU for a call".into(),
         about: "A tonic client keeps calls in flight to three plain tonic servers, which send each request back at once. A request has \
-            100 bytes, or 1 MB. The proxies take turns of a second. The relay only passes streams on, and has one thread."
+            100 bytes, or 1 MB. The proxies take turns of a second. The relay only passes streams on, and has one thread. The node has three \
+            such servers as its copies, and reaches them over Unix sockets."
             .into(),
         columns: columns.chain(["MiB with 64 in flight".to_owned()]).collect(),
         baseline: String::new(),

@@ -30,7 +30,7 @@ pub struct Rig {
     pub calls: u32,
     /// Rounds of the hop.
     pub rounds: usize,
-    /// If not empty: only the troubles and ways whose names contain one of these words, and the hop if it is named.
+    /// If not empty: only the tables, troubles and ways whose names contain one of these words, and the hop if it is named.
     pub only: Vec<String>,
 }
 

@@ -4,7 +4,9 @@
 use std::{
     collections::HashMap,
     convert::Infallible,
+    fs,
     ops::Range,
+    path::Path,
     process::Command,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     task::{Context, Poll},
@@ -12,9 +14,13 @@ use std::{
 };
 
 use bytes::Bytes;
-use futures_util::future::BoxFuture;
+use futures_util::{future::BoxFuture, stream};
+use prost::Message as _;
+use prost_types::{
+    DescriptorProto, FileDescriptorProto, FileDescriptorSet, MethodDescriptorProto, ServiceDescriptorProto,
+};
 use serde::{Deserialize, Serialize};
-use tokio::{sync::Semaphore, time::sleep};
+use tokio::{net::UnixListener, sync::Semaphore, time::sleep};
 use tonic::{
     Request, Response, Status,
     body::Body,
@@ -67,13 +73,25 @@ impl Conduct {
         })
     }
 
-    /// Starts a Python server, for calls of these seconds. Only `slowness` applies.
-    pub(super) fn start_in_python(&self, seconds: f64) -> Result<Process> {
+    /// Starts a Python server, for calls of these seconds. Only `slowness` and `is_node` apply. A node's file goes into `dir`.
+    pub(super) fn start_in_python(&self, rig: &Rig, seconds: f64, dir: &Path) -> Result<Process> {
+        let (scripts, slower) = (report::path("testing/interop/python"), seconds * (self.slowness - 1.0));
         Process::start(|address| {
             let mut python = python();
-            python.args(["-B", "worker.py", address]).current_dir(report::path("testing/interop/python"));
-            python.env("SLOWER", (seconds * (self.slowness - 1.0)).to_string());
-            Ok(python)
+            if !self.is_node {
+                python
+                    .args(["-B", "worker.py", address])
+                    .current_dir(scripts)
+                    .env("SLOWER", slower.to_string());
+                return Ok(python);
+            }
+            let (file, python) = (format!("{}/{}.toml", dir.display(), self.seed), python.get_program());
+            let ward = format!(
+                "[[ward]]\nname = 'work'\ncommand = [{python:?}, '-B', 'worker.py', 'unix:{{socket}}']\n\
+                dir = {scripts:?}\nenv = {{ SLOWER = '{slower}' }}\nserve = true"
+            );
+            fs::write(&file, ward)?;
+            Ok(node_command(rig, &file, address))
         })
     }
 
@@ -91,6 +109,33 @@ pub(super) fn python() -> Command {
     Command::new(std::env::var_os("WARDKEEP_PYTHON").unwrap_or_else(|| "python3".into()))
 }
 
+pub(super) fn node_command(rig: &Rig, file: &str, address: &str) -> Command {
+    (rig.job)(&format!("wardkeep wardkeep serve node --config {file} --listen {address}"))
+}
+
+/// The file of a node with three copies of a plain server. Their descriptors go into `dir`.
+pub(super) fn node(dir: &Path) -> Result<String> {
+    let text = |it: &str| Some(it.to_owned());
+    let (input_type, output_type) = (text(".test.Text"), text(".test.Text"));
+    let method =
+        vec![MethodDescriptorProto { name: text("Do"), input_type, output_type, ..Default::default() }];
+    let file = vec![FileDescriptorProto {
+        name: text("work.proto"),
+        package: text("test"),
+        message_type: vec![DescriptorProto { name: text("Text"), ..Default::default() }],
+        service: vec![ServiceDescriptorProto { name: text("Work"), method, options: None }],
+        ..Default::default()
+    }];
+    let (descriptors, us) = (dir.join("work.bin"), std::env::current_exe()?);
+    fs::write(&descriptors, FileDescriptorSet { file }.encode_to_vec())?;
+    let job = format!("proxies {{socket}} {}", serde_json::to_string(&Conduct::default())?);
+    Ok(format!(
+        "[[ward]]\nname = 'work'\ncommand = [{us:?}]\nenv = {{ WARDKEEP_BENCH_JOB = '{job}' }}\ncopies = 3\n\
+        serve = {{ descriptors = {descriptors:?} }}"
+    ))
+}
+
+/// `address` may be the path of a Unix socket.
 pub(super) async fn run(address: &str, conduct: Conduct) -> Result<()> {
     let (places, is_node) = (Semaphore::new(conduct.places), conduct.is_node);
     let work = Work(Arc::new(State { conduct, places, arrived: Mutex::default() }));
@@ -99,7 +144,15 @@ pub(super) async fn run(address: &str, conduct: Conduct) -> Result<()> {
         node.bind(address).await?.run_until(std::future::pending()).await?;
     } else {
         let (_reporter, health) = tonic_health::server::health_reporter();
-        Server::builder().add_service(health).add_service(work).serve(address.parse()?).await?;
+        let server = Server::builder().add_service(health).add_service(work);
+        if address.starts_with('/') {
+            let listener = UnixListener::bind(address)?;
+            let incoming =
+                stream::poll_fn(|cx| listener.poll_accept(cx).map_ok(|(stream, _)| stream).map(Some));
+            server.serve_with_incoming(incoming).await?;
+        } else {
+            server.serve(address.parse()?).await?;
+        }
     }
     Ok(())
 }

@@ -1,9 +1,11 @@
 //! The slowest calls of each way in each trouble.
 
-use std::time::Duration;
+use std::{thread, time::Duration};
 
 use nix::{sys::signal::kill, unistd::Pid};
+use tempfile::TempDir;
 use tokio::{
+    runtime::Builder,
     task::JoinSet,
     time::{Instant, sleep_until, timeout_at},
 };
@@ -19,15 +21,16 @@ use crate::report::{Goal, Report, Row, Spread, Table, number};
 
 /// Calls in this time do not count.
 const WARM_UP: Duration = Duration::from_secs(2);
-/// A run is disturbed if the host of a virtual machine withholds more than this share of one core. That delays all processes
+/// Each way of a field begins this much later than the one before. Otherwise their calls would be due at the same moments.
+const STAGGER: Duration = Duration::from_millis(37);
+/// The report says so if the host of a virtual machine withholds more than this share of one core. That delays all processes
 /// at once, and can make a tail several times as long.
 const MAX_STOLEN: f64 = 0.05;
-/// How often a disturbed run is repeated.
-const REPEATS: u32 = 2;
 
-/// Ways that are compared with each other.
+/// Ways that are compared with each other. They run at the same time, so a stall of the machine hits all of them.
 struct Field {
     name: &'static str,
+    has_nodes: bool,
     ours: &'static [Way],
     /// Shown, but not held to the goals.
     others: &'static [Way],
@@ -36,16 +39,24 @@ struct Field {
 
 const PROXIES: Field = Field {
     name: "Proxies",
-    ours: &[Way::Proxy, Way::ProxyToNodes],
+    has_nodes: false,
+    ours: &[Way::Proxy],
     others: &[],
     peers: &[Way::EnvoyHedged, Way::Envoy, Way::HaProxy, Way::Nginx],
 };
 const CLIENTS: Field = Field {
     name: "Clients",
-    ours: &[Way::All, Way::AllToNodes, Way::Hedged],
+    has_nodes: false,
+    ours: &[Way::All, Way::Hedged],
     others: &[Way::Single],
     peers: &[Way::Tower],
 };
+const FIELDS: [Field; 4] = [
+    PROXIES,
+    CLIENTS,
+    Field { name: "Proxies in front of nodes", has_nodes: true, ..PROXIES },
+    Field { name: "Clients of nodes", has_nodes: true, ..CLIENTS },
+];
 
 impl Field {
     fn ways(&self) -> Vec<Way> {
@@ -62,7 +73,7 @@ struct Figures {
     attempts: f64,
 }
 
-/// The figures of one trouble.
+/// The figures of one field in one trouble.
 struct Played {
     trouble: Trouble,
     name: &'static str,
@@ -82,49 +93,60 @@ impl Played {
 }
 
 pub(super) fn measure(rig: &Rig, report: &mut Report) -> Result<()> {
-    let mut ways = rig.chosen(&[PROXIES.ways(), CLIENTS.ways()].concat(), |way| way.name());
-    ways.retain(|way| way.version().is_some());
-    let has_python = python()
-        .args(["-c", "import grpc_reflection, grpc_tools"])
-        .output()
-        .is_ok_and(|it| it.status.success());
-    let mut rows = Vec::new();
-    for (trouble, name) in rig.chosen(&trouble::ALL, |(_, name)| name) {
-        if trouble == Trouble::Python && !has_python {
-            report.notes.push("Skipped: Python servers, because Python has no grpcio.".to_owned());
-            continue;
-        }
-        eprintln!("{name}");
-        let mut row = Played { trouble, name, ways: Vec::new() };
-        for way in ways.iter().filter(|way| trouble != Trouble::Python || !way.has_nodes()) {
-            let figures @ Figures { tail: [p999, p99], failed, .. } = play_undisturbed(rig, trouble, *way)?;
-            eprintln!("  {:16} p99 {p99:6.1}  p99.9 {p999:6.1}  failed {failed}", way.name());
-            row.ways.push((*way, figures));
-        }
-        rows.push(row);
+    let mut chosen = rig.chosen(&[PROXIES.ways(), CLIENTS.ways()].concat(), |way| way.name());
+    chosen.retain(|way| way.version().is_some());
+    let mut troubles = rig.chosen(&trouble::ALL, |(_, name)| name);
+    let imports = python().args(["-c", "import grpc_reflection, grpc_tools"]).output();
+    if !imports.is_ok_and(|it| it.status.success()) {
+        report.notes.push("Skipped: Python servers, because Python has no grpcio.".to_owned());
+        troubles.retain(|(trouble, _)| *trouble != Trouble::Python);
     }
-    report.tables.extend([PROXIES, CLIENTS].iter().flat_map(|field| tables(rig, field, &rows)));
-    report.goals.extend(goals(rig, &rows));
+    let mut disturbed = Vec::new();
+    for field in rig.chosen(&FIELDS.each_ref(), |field| field.name) {
+        let ways = Vec::from_iter(field.ways().into_iter().filter(|way| chosen.contains(way)));
+        let mut rows = Vec::new();
+        for &(trouble, name) in troubles.iter().filter(|_| !ways.is_empty()) {
+            eprintln!("{}: {name}", field.name);
+            let (figures, stolen) = play(rig, trouble, &ways, field.has_nodes)?;
+            for (way, Figures { tail: [p999, p99], failed, .. }) in ways.iter().zip(&figures) {
+                eprintln!("  {:16} p99 {p99:6.1}  p99.9 {p999:6.1}  failed {failed}", way.name());
+            }
+            if stolen > MAX_STOLEN {
+                eprintln!("  the host withheld {:.0} % of a core", stolen * 100.0);
+                disturbed.push(format!("{}, *{name}* ({:.0} %)", field.name, stolen * 100.0));
+            }
+            rows.push(Played { trouble, name, ways: ways.iter().copied().zip(figures).collect() });
+        }
+        report.tables.extend(tables(rig, field, &rows));
+        report.goals.extend(goals(rig, field, &rows));
+    }
+    if !disturbed.is_empty() {
+        let rows = disturbed.join("; ");
+        report.notes.push(format!(
+            "The host of this virtual machine withheld a part of a core in these rows: {rows}."
+        ));
+    }
     Ok(())
 }
 
-/// Plays again after a disturbed run, whatever its figures are. The last run counts.
-fn play_undisturbed(rig: &Rig, trouble: Trouble, way: Way) -> Result<Figures> {
-    let mut repeats = 0;
-    loop {
-        let (before, begin) = (stolen_seconds()?, Instant::now());
-        // A runtime of its own, so that no task of one run lives on into the next.
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        let figures = runtime.block_on(play(rig, trouble, way))?;
-        let stolen = (stolen_seconds()? - before) / begin.elapsed().as_secs_f64();
-        if stolen > MAX_STOLEN {
-            eprintln!("  {:16} disturbed: the host withheld {:.0} % of a core", way.name(), stolen * 100.0);
-        }
-        if stolen <= MAX_STOLEN || repeats == REPEATS {
-            return Ok(figures);
-        }
-        repeats += 1;
+/// Runs the ways at the same time, each with its own servers and its own thread. Also returns the share of a core that the host
+/// has withheld meanwhile.
+fn play(rig: &Rig, trouble: Trouble, ways: &[Way], has_nodes: bool) -> Result<(Vec<Figures>, f64)> {
+    let mut stages = Vec::new();
+    for way in ways {
+        let runtime = Builder::new_current_thread().enable_all().build()?;
+        stages.push((runtime.block_on(Stage::set(rig, trouble, *way, has_nodes))?, runtime));
     }
+    let (before, begin) = (stolen_seconds()?, Instant::now());
+    let figures = thread::scope(|scope| {
+        let threads = Vec::from_iter((0..).zip(&stages).map(|(at, (stage, runtime))| {
+            scope.spawn(move || {
+                runtime.block_on(stage.play(rig, begin + STAGGER * at)).map_err(|it| it.to_string())
+            })
+        }));
+        threads.into_iter().map(|it| Ok(it.join().map_err(|_| "a run has panicked")??)).collect::<Result<_>>()
+    })?;
+    Ok((figures, (stolen_seconds()? - before) / begin.elapsed().as_secs_f64()))
 }
 
 /// The time for which the host has withheld cores since the machine started. proc_stat(5) has it in hundredths of a second.
@@ -133,36 +155,58 @@ fn stolen_seconds() -> Result<f64> {
     Ok(text.split_whitespace().nth(8).ok_or("/proc/stat has no steal time")?.parse::<f64>()? / 100.0)
 }
 
-async fn play(rig: &Rig, trouble: Trouble, way: Way) -> Result<Figures> {
-    let (dir, lasts) = (tempfile::tempdir()?, Duration::from_secs_f64(f64::from(rig.calls) / trouble.rate()));
-    let start = |conduct| match trouble {
-        Trouble::Python => Conduct::start_in_python(&conduct, trouble.seconds()),
-        _ => Conduct { is_node: way.has_nodes(), ..conduct }.start(rig),
-    };
-    let servers = trouble.servers(WARM_UP, lasts).into_iter().map(start).collect::<Result<Vec<_>>>()?;
-    let (members, mut asides) = (addresses(&servers), Vec::new());
-    for member in &members {
-        asides.push(direct(member).await?);
+/// The processes of one way in one trouble.
+struct Stage {
+    trouble: Trouble,
+    lasts: Duration,
+    callers: Vec<Caller>,
+    /// Straight to each server.
+    asides: Vec<Caller>,
+    _proxies: Vec<Process>,
+    servers: Vec<Process>,
+    _dir: TempDir,
+}
+
+impl Stage {
+    async fn set(rig: &Rig, trouble: Trouble, way: Way, has_nodes: bool) -> Result<Self> {
+        let (dir, lasts) =
+            (tempfile::tempdir()?, Duration::from_secs_f64(f64::from(rig.calls) / trouble.rate()));
+        let start = |conduct| {
+            let conduct = Conduct { is_node: has_nodes, ..conduct };
+            match trouble {
+                Trouble::Python => conduct.start_in_python(rig, trouble.seconds(), dir.path()),
+                _ => conduct.start(rig),
+            }
+        };
+        let servers = trouble.servers(WARM_UP, lasts).into_iter().map(start).collect::<Result<Vec<_>>>()?;
+        let (members, mut asides) = (addresses(&servers), Vec::new());
+        for member in &members {
+            asides.push(direct(member).await?);
+        }
+        let has_health = has_nodes || trouble != Trouble::Python;
+        let setup = Setup { members: &members, clients: trouble.clients(), has_health, dir: dir.path() };
+        let (callers, _proxies) = way.open(rig, &setup).await?;
+        Ok(Self { trouble, lasts, callers, asides, _proxies, servers, _dir: dir })
     }
-    let has_health = trouble != Trouble::Python;
-    let setup = Setup { members: &members, clients: trouble.clients(), has_health, dir: dir.path() };
-    let (callers, _proxies) = way.open(rig, &setup).await?;
-    let begin = Instant::now();
-    let ((mut took, calls), signalled) = tokio::join!(
-        open_loop(rig, trouble, &callers, begin),
-        signal(trouble, &servers, begin + WARM_UP, lasts)
-    );
-    signalled?;
-    let mut arrived = if trouble == Trouble::Calm { 0.0 } else { f64::NAN };
-    for aside in asides.iter().filter(|_| trouble == Trouble::Calm) {
-        arrived += str::from_utf8(&aside((METHOD, "count".into())).await?)?.parse::<f64>()?;
+
+    async fn play(&self, rig: &Rig, begin: Instant) -> Result<Figures> {
+        let Self { trouble, lasts, .. } = *self;
+        let ((mut took, calls), signalled) = tokio::join!(
+            open_loop(rig, trouble, &self.callers, begin),
+            signal(trouble, &self.servers, begin + WARM_UP, lasts)
+        );
+        signalled?;
+        let mut arrived = if trouble == Trouble::Calm { 0.0 } else { f64::NAN };
+        for aside in self.asides.iter().filter(|_| trouble == Trouble::Calm) {
+            arrived += str::from_utf8(&aside((METHOD, "count".into())).await?)?.parse::<f64>()?;
+        }
+        took.sort();
+        Ok(Figures {
+            tail: [999, 990].map(|part| took[took.len() * part / 1_000].as_secs_f64() * 1e3),
+            failed: took.iter().filter(|took| **took >= DEADLINE).count() as f64,
+            attempts: arrived / calls,
+        })
     }
-    took.sort();
-    Ok(Figures {
-        tail: [999, 990].map(|part| took[took.len() * part / 1_000].as_secs_f64() * 1e3),
-        failed: took.iter().filter(|took| **took >= DEADLINE).count() as f64,
-        attempts: arrived / calls,
-    })
 }
 
 /// Makes the calls. Returns the times of those that count, from when each was due, and the number of all. A call that
@@ -211,12 +255,14 @@ fn tables(rig: &Rig, field: &Field, rows: &[Played]) -> [Table; 3] {
         })),
     };
     let calls = number(rig.calls.into());
-    let about = if field.name == PROXIES.name {
+    let about = if field.has_nodes {
+        "The same, but each server is a node. Its ward has no limit, and the node is not told how many places it has.".to_owned()
+    } else if field.name == PROXIES.name {
         format!(
-            "Each cell is one run of {calls} calls after 2 s of warm-up, with new processes and the same seeds. A run is repeated, \
-            up to {REPEATS} times, if the host of a virtual machine withholds its cores. Calls arrive at random, \
-            and are timed from when they were due. A call that fails counts with its deadline of 1 s. {} The servers are plain tonic, or \
-            with *nodes* wards that have no limit. wardkeep has its default settings. Envoy has least-request, retries, outlier \
+            "Each row is one run of {calls} calls after 2 s of warm-up, with new processes. The proxies of a row run at the same time, \
+            each with its own servers and the same seeds, so a stall of the machine hits all of them. Calls arrive at random, \
+            and are timed from when they were due. A call that fails counts with its deadline of 1 s. {} The servers are plain tonic. \
+            wardkeep has its default settings. Envoy has least-request, retries, outlier \
             detection and health checks; *hedged* also has a hedge after 12 ms.",
             trouble::ABOUT
         )
@@ -232,7 +278,7 @@ fn tables(rig: &Rig, field: &Field, rows: &[Played]) -> [Table; 3] {
     ]
 }
 
-fn goals(rig: &Rig, rows: &[Played]) -> Vec<Goal> {
+fn goals(rig: &Rig, field: &Field, rows: &[Played]) -> Vec<Goal> {
     let below = || rows.iter().filter(|row| row.trouble != Trouble::Overload);
     // A goal of each row below capacity. `holds` is `None` if the row lacks a figure.
     let in_each_row = |what: String, holds: &dyn Fn(&Played) -> Option<bool>| {
@@ -244,14 +290,10 @@ fn goals(rig: &Rig, rows: &[Played]) -> Vec<Goal> {
         Some(row.ratio(way, others, |it| it.tail[0])?.max(row.ratio(way, others, |it| it.tail[1])?) <= 1.1)
     };
     let find = |trouble| rows.iter().find(|row| row.trouble == trouble);
-    let mut goals = Vec::new();
-    let ours = [PROXIES.ours, CLIENTS.ours].concat();
-    goals.extend(in_each_row("below capacity, no call of wardkeep fails".into(), &|row| {
-        Some(ours.iter().filter_map(|way| row.of(*way)).all(|it| it.failed == 0.0))
+    let mut goals = Vec::from_iter(in_each_row("below capacity, no call of wardkeep fails".into(), &|row| {
+        Some(field.ours.iter().filter_map(|way| row.of(*way)).all(|it| it.failed == 0.0))
     }));
-    for (field, way) in
-        [&PROXIES, &CLIENTS].iter().flat_map(|field| field.ours.iter().map(move |way| (field, *way)))
-    {
+    for &way in field.ours {
         let what = format!("*{}* has a p99 and a p99.9 of at most 1.1 times the best peer's", way.name());
         goals.extend(in_each_row(what, &|row| is_near(row, way, field.peers)));
     }
@@ -259,13 +301,13 @@ fn goals(rig: &Rig, rows: &[Played]) -> Vec<Goal> {
         is_near(row, Way::All, &[Way::Single])
     }));
     let basic = trouble::ALL[..trouble::BASIC].iter();
-    let ratios = basic.map(|(trouble, _)| find(*trouble)?.ratio(Way::Proxy, PROXIES.peers, |it| it.tail[0]));
+    let ratios = basic.map(|(trouble, _)| find(*trouble)?.ratio(Way::Proxy, field.peers, |it| it.tail[0]));
     goals.extend(ratios.product::<Option<f64>>().map(|product| {
         let mean = product.powf(1.0 / trouble::BASIC as f64);
         let what = format!("over the first nine rows, the proxy's p99.9 is at most 0.85 of the best peer's, as a geometric mean: {mean:.2}");
         Goal { what, met: mean <= 0.85 }
     }));
-    for (field, way) in [(PROXIES, Way::Proxy), (CLIENTS, Way::Hedged)] {
+    for way in [Way::Proxy, Way::Hedged] {
         goals.extend(find(Trouble::Calm).and_then(|row| row.of(way)).map(|Figures { attempts, .. }| Goal {
             what: format!("when calm, *{}* makes at most 1.1 attempts a call: {attempts:.2}", way.name()),
             met: attempts <= 1.1,
@@ -279,4 +321,7 @@ fn goals(rig: &Rig, rows: &[Played]) -> Vec<Goal> {
         }));
     }
     goals
+        .into_iter()
+        .map(|goal| Goal { what: format!("{}: {}", field.name.to_lowercase(), goal.what), ..goal })
+        .collect()
 }

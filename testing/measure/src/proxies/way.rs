@@ -17,7 +17,10 @@ use tonic::{
 use tonic_prost::ProstCodec;
 use wardkeep_client::{HedgeDelay, Member, Replicated, ReplicationPolicy};
 
-use super::{Process, Result, Rig};
+use super::{
+    Process, Result, Rig,
+    server::{node, node_command},
+};
 
 pub(super) const DEADLINE: Duration = Duration::from_secs(1);
 pub(super) const METHOD: &str = "/test.Work/Do";
@@ -59,14 +62,14 @@ pub(super) async fn direct(address: &str) -> Result<Caller> {
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Way {
     Proxy,
-    ProxyToNodes,
+    /// A node that starts three servers of its own.
+    Node,
     EnvoyHedged,
     Envoy,
     HaProxy,
     Nginx,
     Relay,
     All,
-    AllToNodes,
     Hedged,
     Single,
     Tower,
@@ -76,22 +79,17 @@ impl Way {
     pub(super) fn name(self) -> &'static str {
         match self {
             Self::Proxy => "wardkeep",
-            Self::ProxyToNodes => "wardkeep, nodes",
+            Self::Node => "a node in front of a program",
             Self::EnvoyHedged => "Envoy, hedged",
             Self::Envoy => "Envoy",
             Self::HaProxy => "HAProxy",
             Self::Nginx => "nginx",
             Self::Relay => "a bare relay on h2",
             Self::All => "All(2)",
-            Self::AllToNodes => "All(2), nodes",
             Self::Hedged => "Hedged",
             Self::Single => "Single",
             Self::Tower => "tower",
         }
-    }
-
-    pub(super) fn has_nodes(self) -> bool {
-        matches!(self, Self::ProxyToNodes | Self::AllToNodes)
     }
 
     /// The version of its program, or `None` if that is not installed. Empty if it needs none.
@@ -112,7 +110,7 @@ impl Way {
         let (mut callers, mut proxies) = (Vec::new(), Vec::new());
         for _ in 0..setup.clients {
             match self {
-                Self::All | Self::AllToNodes => callers.push(client(setup, ReplicationPolicy::All(2))?),
+                Self::All => callers.push(client(setup, ReplicationPolicy::All(2))?),
                 Self::Hedged => {
                     let policy = ReplicationPolicy::Hedged { delay: HedgeDelay::Adaptive, max_attempts: 4 };
                     callers.push(client(setup, policy)?);
@@ -146,6 +144,7 @@ impl Way {
             Self::Relay => {
                 (String::new(), (rig.job)(&format!("proxies relay {address} {}", setup.members.join(" "))))
             }
+            Self::Node => (node(setup.dir)?, node_command(rig, path, address)),
             _ => (ours(setup, address), (rig.job)(&format!("wardkeep wardkeep proxy --config {path}"))),
         };
         fs::write(&file, config)?;
