@@ -17,6 +17,11 @@ const WEIGHT: f64 = 1.0 / 32.0;
 const IDLE_BEATS: f64 = 0.25;
 /// A wait of this many seconds may be noise of the caller's own machine.
 const NOISE: f64 = 0.001;
+/// A queue that grows from the start would raise both medians alike. So until they move apart, the first attempts are the measure:
+/// there is a queue if as many in a row take [`CLEARLY`] longer than the slowest of them. Chance does that less than once in 900 times.
+const FIRST: u32 = 6;
+const EARLY: u32 = 50;
+const CLEARLY: f64 = 1.25;
 /// The floor doubles in this time, because the member may have become slower for good.
 const DOUBLING: Duration = Duration::from_secs(60);
 
@@ -29,6 +34,9 @@ pub(crate) struct Queueing {
     /// The share of recent attempts that were faster than the floor. Those that have waited rarely are.
     beaten: f64,
     seen: u32,
+    /// The slowest of the first attempts, in seconds, and how many of the latest in a row were clearly slower.
+    first: f64,
+    slower: u32,
 }
 
 impl Queueing {
@@ -42,6 +50,7 @@ impl Queueing {
             (self.medians, self.floor, self.beaten) = ([took; 2], f64::INFINITY, IDLE_BEATS);
         }
         self.seen = self.seen.saturating_add(1);
+        self.compare_with_first(took);
         let seen = f64::from(self.seen);
         for (median, step) in self.medians.iter_mut().zip(STEPS) {
             let step = step.max(1.0 + 1.0 / seen);
@@ -51,6 +60,18 @@ impl Queueing {
         let risen = now.saturating_sub(self.floor_at).div_duration_f64(DOUBLING).exp2();
         (self.floor, self.floor_at) = ((self.floor * risen).min(usual), now);
         self.beaten += (f64::from(u8::from(took < self.floor)) - self.beaten) * WEIGHT;
+    }
+
+    fn compare_with_first(&mut self, took: f64) {
+        if self.seen <= FIRST {
+            self.first = self.first.max(took);
+        } else if self.seen < EARLY {
+            self.slower = if took > self.first * CLEARLY + NOISE { self.slower + 1 } else { 0 };
+            if self.slower == FIRST {
+                (self.medians, self.beaten, self.seen) = ([took, self.first], 0.0, EARLY);
+                self.floor = self.floor.min(self.first);
+            }
+        }
     }
 
     /// From 0 to 1. `None` if too few attempts are known.
@@ -80,6 +101,11 @@ mod tests {
         assert_eq!(after([20_000; 60]), Some(0.0));
         let busy = after([20_000; 900].into_iter().chain([80_000; 100])).unwrap();
         assert!((0.7..0.8).contains(&busy), "{busy}");
+    }
+
+    #[test]
+    fn a_queue_that_grows_from_the_start_is_noticed_within_twenty_attempts() {
+        assert!(after((0..19).map(|i| 40_000 + i * 20_000)) > Some(0.33));
     }
 
     #[test]

@@ -34,7 +34,7 @@ enum Trouble {
     OneFreezes,
     /// The servers have 1, 2 and 4 places, take 8 ms, and are this busy.
     Unlike(f64),
-    /// 24 clients share 12 servers, which have 2 places, take 16 ms, and are this busy.
+    /// 24 clients share 12 servers, which have 2 places, take 40 ms, and are this busy.
     Crowd(f64),
     /// Every fourth call is of a method that takes 50 times as long. Only the others are counted.
     TwoMethods,
@@ -63,7 +63,7 @@ fn play(trouble: Trouble, policy: ReplicationPolicy) -> Figures {
 fn play_with(trouble: Trouble, policy: ReplicationPolicy, limits: HedgingLimits) -> Figures {
     let (slots, median, rate, clients) = match trouble {
         Trouble::Unlike(busy) => (vec![1, 2, 4], 8, 837.0 * busy, 1),
-        Trouble::Crowd(busy) => (vec![2; 12], 16, 1_434.0 * busy, 24),
+        Trouble::Crowd(busy) => (vec![2; 12], 40, 574.0 * busy, 24),
         _ => (vec![64; 3], 4, 500.0, 1),
     };
     let mut dice = Dice::new(7);
@@ -135,8 +135,9 @@ fn all_is_no_worse_than_single_at_busy_servers_that_do_not_report_their_load() {
 
 #[test]
 fn many_clients_that_begin_with_too_many_copies_lose_no_call() {
-    let all = play(Trouble::Crowd(0.85), ALL);
-    assert!(all.failed == 0 && all.tail[1] < 250.0);
+    let [all, single] = [ALL, SINGLE].map(|policy| play(Trouble::Crowd(0.85), policy));
+    // The queues of the first seconds make the difference.
+    assert!(all.failed == 0 && all.tail[1] < 1.4 * single.tail[1]);
 }
 
 #[test]
