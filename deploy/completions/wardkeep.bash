@@ -274,6 +274,9 @@ _wardkeep() {
             wardkeep__subcmd__help__subcmd__job,retry)
                 cmd="wardkeep__subcmd__help__subcmd__job__subcmd__retry"
                 ;;
+            wardkeep__subcmd__help__subcmd__job,schedules)
+                cmd="wardkeep__subcmd__help__subcmd__job__subcmd__schedules"
+                ;;
             wardkeep__subcmd__help__subcmd__job,show)
                 cmd="wardkeep__subcmd__help__subcmd__job__subcmd__show"
                 ;;
@@ -379,6 +382,9 @@ _wardkeep() {
             wardkeep__subcmd__job,retry)
                 cmd="wardkeep__subcmd__job__subcmd__retry"
                 ;;
+            wardkeep__subcmd__job,schedules)
+                cmd="wardkeep__subcmd__job__subcmd__schedules"
+                ;;
             wardkeep__subcmd__job,show)
                 cmd="wardkeep__subcmd__job__subcmd__show"
                 ;;
@@ -411,6 +417,9 @@ _wardkeep() {
                 ;;
             wardkeep__subcmd__job__subcmd__help,retry)
                 cmd="wardkeep__subcmd__job__subcmd__help__subcmd__retry"
+                ;;
+            wardkeep__subcmd__job__subcmd__help,schedules)
+                cmd="wardkeep__subcmd__job__subcmd__help__subcmd__schedules"
                 ;;
             wardkeep__subcmd__job__subcmd__help,show)
                 cmd="wardkeep__subcmd__job__subcmd__help__subcmd__show"
@@ -1860,7 +1869,7 @@ _wardkeep() {
             return 0
             ;;
         wardkeep__subcmd__help__subcmd__job)
-            opts="add ls show retry cancel purge queues pause resume limit"
+            opts="add ls show retry cancel purge queues schedules pause resume limit"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 3 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -1986,6 +1995,20 @@ _wardkeep() {
             return 0
             ;;
         wardkeep__subcmd__help__subcmd__job__subcmd__retry)
+            opts=""
+            if [[ ${cur} == -* || ${COMP_CWORD} -eq 4 ]] ; then
+                COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
+                return 0
+            fi
+            case "${prev}" in
+                *)
+                    COMPREPLY=()
+                    ;;
+            esac
+            COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
+            return 0
+            ;;
+        wardkeep__subcmd__help__subcmd__job__subcmd__schedules)
             opts=""
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 4 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
@@ -2546,7 +2569,7 @@ _wardkeep() {
             return 0
             ;;
         wardkeep__subcmd__job)
-            opts="-o -v -h --supervisor --output --tls-dir --timeout --log-format --verbose --help add ls show retry cancel purge queues pause resume limit help"
+            opts="-o -v -h --supervisor --output --tls-dir --timeout --log-format --verbose --help add ls show retry cancel purge queues schedules pause resume limit help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -2708,7 +2731,7 @@ _wardkeep() {
             return 0
             ;;
         wardkeep__subcmd__job__subcmd__help)
-            opts="add ls show retry cancel purge queues pause resume limit help"
+            opts="add ls show retry cancel purge queues schedules pause resume limit help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 3 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -2848,6 +2871,20 @@ _wardkeep() {
             return 0
             ;;
         wardkeep__subcmd__job__subcmd__help__subcmd__retry)
+            opts=""
+            if [[ ${cur} == -* || ${COMP_CWORD} -eq 4 ]] ; then
+                COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
+                return 0
+            fi
+            case "${prev}" in
+                *)
+                    COMPREPLY=()
+                    ;;
+            esac
+            COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
+            return 0
+            ;;
+        wardkeep__subcmd__job__subcmd__help__subcmd__schedules)
             opts=""
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 4 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
@@ -3166,6 +3203,44 @@ _wardkeep() {
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
+                --supervisor)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --output)
+                    COMPREPLY=($(compgen -W "table wide json jsonl name" -- "${cur}"))
+                    return 0
+                    ;;
+                -o)
+                    COMPREPLY=($(compgen -W "table wide json jsonl name" -- "${cur}"))
+                    return 0
+                    ;;
+                --tls-dir)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --timeout)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --log-format)
+                    COMPREPLY=($(compgen -W "text json" -- "${cur}"))
+                    return 0
+                    ;;
+                *)
+                    COMPREPLY=()
+                    ;;
+            esac
+            COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
+            return 0
+            ;;
+        wardkeep__subcmd__job__subcmd__schedules)
+            opts="-o -v -h --supervisor --output --tls-dir --timeout --log-format --verbose --help"
+            if [[ ${cur} == -* || ${COMP_CWORD} -eq 3 ]] ; then
+                COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
+                return 0
+            fi
+            case "${prev}" in
                 --supervisor)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
@@ -5212,12 +5287,28 @@ _wardkeep() {
             return 0
             ;;
         wardkeep__subcmd__ward__subcmd__logs)
-            opts="-f -n -o -v -h --follow --limit --supervisor --output --tls-dir --timeout --log-format --verbose --help"
+            opts="-l -f -n -o -v -h --node --label --since --follow --limit --supervisor --output --tls-dir --timeout --log-format --verbose --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 3 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
             fi
             case "${prev}" in
+                --node)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --label)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                -l)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --since)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
                 --limit)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0

@@ -318,7 +318,10 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from stop" -s y -l yes -d 'Skip the confirmation prompt'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from stop" -s v -l verbose -d 'Log more; -vv logs everything'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from stop" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from logs" -s n -l limit -d 'Begin with the newest N lines' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from logs" -l node -d 'Only this node, or nodes whose names begin with NODE; can be repeated' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from logs" -s l -l label -d 'Only nodes with this label, zone or machine; can be repeated' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from logs" -l since -d 'Begin at this time, also with lines that the node has on disk: 1d, 10m or 2026-01-31T12:00:00Z' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from logs" -s n -l limit -d 'Begin with the newest N lines of each node' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from logs" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from logs" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
@@ -622,29 +625,30 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand call" -l unordered -d 
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand call" -l idempotent -d 'Allow sending the request more than once, although the method is not declared idempotent'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand call" -s v -l verbose -d 'Log more; -vv logs everything'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand call" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and not __fish_seen_subcommand_from add ls show retry cancel purge queues pause resume limit help" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and not __fish_seen_subcommand_from add ls show retry cancel purge queues pause resume limit help" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and not __fish_seen_subcommand_from add ls show retry cancel purge queues schedules pause resume limit help" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and not __fish_seen_subcommand_from add ls show retry cancel purge queues schedules pause resume limit help" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
 jsonl\t'One JSON document per line'
 name\t'Only names, one per line'"
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and not __fish_seen_subcommand_from add ls show retry cancel purge queues pause resume limit help" -l tls-dir -d 'Directory with your certificate [default: ~/.config/wardkeep/tls; for root /etc/wardkeep/tls]' -r -F
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and not __fish_seen_subcommand_from add ls show retry cancel purge queues pause resume limit help" -l timeout -d 'How long to wait for an answer, or for a change to take effect (500ms, 30s, 2m)' -r
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and not __fish_seen_subcommand_from add ls show retry cancel purge queues pause resume limit help" -l log-format -d 'Format of log lines' -r -f -a "text\t'Plain text'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and not __fish_seen_subcommand_from add ls show retry cancel purge queues schedules pause resume limit help" -l tls-dir -d 'Directory with your certificate [default: ~/.config/wardkeep/tls; for root /etc/wardkeep/tls]' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and not __fish_seen_subcommand_from add ls show retry cancel purge queues schedules pause resume limit help" -l timeout -d 'How long to wait for an answer, or for a change to take effect (500ms, 30s, 2m)' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and not __fish_seen_subcommand_from add ls show retry cancel purge queues schedules pause resume limit help" -l log-format -d 'Format of log lines' -r -f -a "text\t'Plain text'
 json\t'One JSON object per line'"
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and not __fish_seen_subcommand_from add ls show retry cancel purge queues pause resume limit help" -s v -l verbose -d 'Log more; -vv logs everything'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and not __fish_seen_subcommand_from add ls show retry cancel purge queues pause resume limit help" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and not __fish_seen_subcommand_from add ls show retry cancel purge queues pause resume limit help" -f -a "add" -d 'Store a call to any unary gRPC method; a node carries it out as soon as one is ready'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and not __fish_seen_subcommand_from add ls show retry cancel purge queues pause resume limit help" -f -a "ls" -d 'List jobs, the newest first'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and not __fish_seen_subcommand_from add ls show retry cancel purge queues pause resume limit help" -f -a "show" -d 'Show one job, and its reply if it is done'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and not __fish_seen_subcommand_from add ls show retry cancel purge queues pause resume limit help" -f -a "retry" -d 'Run jobs again, even those that are done; running ones are left alone'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and not __fish_seen_subcommand_from add ls show retry cancel purge queues pause resume limit help" -f -a "cancel" -d 'End jobs; what is running is cancelled'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and not __fish_seen_subcommand_from add ls show retry cancel purge queues pause resume limit help" -f -a "purge" -d 'Remove jobs that are done, dead or cancelled, with their requests and replies'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and not __fish_seen_subcommand_from add ls show retry cancel purge queues pause resume limit help" -f -a "queues" -d 'List queues, their limits, and how many jobs they have'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and not __fish_seen_subcommand_from add ls show retry cancel purge queues pause resume limit help" -f -a "pause" -d 'Let no more jobs of a queue begin'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and not __fish_seen_subcommand_from add ls show retry cancel purge queues pause resume limit help" -f -a "resume" -d 'Let the jobs of a paused queue begin again'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and not __fish_seen_subcommand_from add ls show retry cancel purge queues pause resume limit help" -f -a "limit" -d 'Limit how many jobs of a queue run at the same time or begin in a period, and set their tries and times'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and not __fish_seen_subcommand_from add ls show retry cancel purge queues pause resume limit help" -f -a "help" -d 'Print this message or the help of the given subcommand(s)'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and not __fish_seen_subcommand_from add ls show retry cancel purge queues schedules pause resume limit help" -s v -l verbose -d 'Log more; -vv logs everything'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and not __fish_seen_subcommand_from add ls show retry cancel purge queues schedules pause resume limit help" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and not __fish_seen_subcommand_from add ls show retry cancel purge queues schedules pause resume limit help" -f -a "add" -d 'Store a call to any unary gRPC method; a node carries it out as soon as one is ready'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and not __fish_seen_subcommand_from add ls show retry cancel purge queues schedules pause resume limit help" -f -a "ls" -d 'List jobs, the newest first'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and not __fish_seen_subcommand_from add ls show retry cancel purge queues schedules pause resume limit help" -f -a "show" -d 'Show one job, and its reply if it is done'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and not __fish_seen_subcommand_from add ls show retry cancel purge queues schedules pause resume limit help" -f -a "retry" -d 'Run jobs again, even those that are done; running ones are left alone'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and not __fish_seen_subcommand_from add ls show retry cancel purge queues schedules pause resume limit help" -f -a "cancel" -d 'End jobs; what is running is cancelled'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and not __fish_seen_subcommand_from add ls show retry cancel purge queues schedules pause resume limit help" -f -a "purge" -d 'Remove jobs that are done, dead or cancelled, with their requests and replies'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and not __fish_seen_subcommand_from add ls show retry cancel purge queues schedules pause resume limit help" -f -a "queues" -d 'List queues, their limits, and how many jobs they have'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and not __fish_seen_subcommand_from add ls show retry cancel purge queues schedules pause resume limit help" -f -a "schedules" -d 'List the schedules of the supervisor\'s file, with their last result and their next time'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and not __fish_seen_subcommand_from add ls show retry cancel purge queues schedules pause resume limit help" -f -a "pause" -d 'Let no more jobs of a queue begin'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and not __fish_seen_subcommand_from add ls show retry cancel purge queues schedules pause resume limit help" -f -a "resume" -d 'Let the jobs of a paused queue begin again'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and not __fish_seen_subcommand_from add ls show retry cancel purge queues schedules pause resume limit help" -f -a "limit" -d 'Limit how many jobs of a queue run at the same time or begin in a period, and set their tries and times'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and not __fish_seen_subcommand_from add ls show retry cancel purge queues schedules pause resume limit help" -f -a "help" -d 'Print this message or the help of the given subcommand(s)'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from add" -l each -d 'Add one job for each line of this file; `-` reads standard input' -r -F
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from add" -l skip -d 'With --each: leave out the first N requests' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from add" -l id -d 'A UUID or any text; if you repeat the command with it, nothing is added twice' -r
@@ -783,6 +787,18 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_s
 json\t'One JSON object per line'"
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from queues" -s v -l verbose -d 'Log more; -vv logs everything'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from queues" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from schedules" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from schedules" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
+wide\t'A table with all columns'
+json\t'One JSON document'
+jsonl\t'One JSON document per line'
+name\t'Only names, one per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from schedules" -l tls-dir -d 'Directory with your certificate [default: ~/.config/wardkeep/tls; for root /etc/wardkeep/tls]' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from schedules" -l timeout -d 'How long to wait for an answer, or for a change to take effect (500ms, 30s, 2m)' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from schedules" -l log-format -d 'Format of log lines' -r -f -a "text\t'Plain text'
+json\t'One JSON object per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from schedules" -s v -l verbose -d 'Log more; -vv logs everything'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from schedules" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from pause" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from pause" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
@@ -832,6 +848,7 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_s
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from help" -f -a "cancel" -d 'End jobs; what is running is cancelled'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from help" -f -a "purge" -d 'Remove jobs that are done, dead or cancelled, with their requests and replies'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from help" -f -a "queues" -d 'List queues, their limits, and how many jobs they have'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from help" -f -a "schedules" -d 'List the schedules of the supervisor\'s file, with their last result and their next time'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from help" -f -a "pause" -d 'Let no more jobs of a queue begin'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from help" -f -a "resume" -d 'Let the jobs of a paused queue begin again'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from help" -f -a "limit" -d 'Limit how many jobs of a queue run at the same time or begin in a period, and set their tries and times'
@@ -1284,6 +1301,7 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and __fish_seen_
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and __fish_seen_subcommand_from job" -f -a "cancel" -d 'End jobs; what is running is cancelled'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and __fish_seen_subcommand_from job" -f -a "purge" -d 'Remove jobs that are done, dead or cancelled, with their requests and replies'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and __fish_seen_subcommand_from job" -f -a "queues" -d 'List queues, their limits, and how many jobs they have'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and __fish_seen_subcommand_from job" -f -a "schedules" -d 'List the schedules of the supervisor\'s file, with their last result and their next time'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and __fish_seen_subcommand_from job" -f -a "pause" -d 'Let no more jobs of a queue begin'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and __fish_seen_subcommand_from job" -f -a "resume" -d 'Let the jobs of a paused queue begin again'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and __fish_seen_subcommand_from job" -f -a "limit" -d 'Limit how many jobs of a queue run at the same time or begin in a period, and set their tries and times'

@@ -45,6 +45,7 @@ use crate::{
     error::NodeError,
     node::{Node, NodeHandle, OWNER_REQUEST_QUEUE},
     overload::{ConfiguredLimits, Tenants},
+    process::output_files,
     reexec,
     request::{Audience, NodeLayer, RouteTable, Routing, layers},
     state_dir::StateDir,
@@ -75,6 +76,7 @@ pub struct NodeBuilder {
     config: Option<ConfigFile>,
     trial: String,
     state_dir: Option<std::path::PathBuf>,
+    output_dir: Option<std::path::PathBuf>,
     #[cfg(any(test, feature = "testing"))]
     pub(crate) hooks: crate::control::hooks::Hooks,
 }
@@ -253,6 +255,13 @@ impl NodeBuilder {
         self
     }
 
+    /// Keeps the output of programs on disk, in `NODE/WARD.log` in this folder, so that `wardkeep ward logs --since` finds it
+    /// after a restart of the node. [`Program::keeps_output_on_disk`](crate::Program::keeps_output_on_disk) sets how much.
+    pub fn output_dir(mut self, dir: impl Into<std::path::PathBuf>) -> Self {
+        self.output_dir = Some(dir.into());
+        self
+    }
+
     /// Lets the supervisor restart this process in place: after a drain, the same program starts with the
     /// same arguments and PID. The supervisor does so when a group of this node's wards has used up its
     /// restarts, or when the node has leaked too many threads. See [`Escalate`](wardkeep_steward::Escalate).
@@ -413,6 +422,10 @@ impl NodeBuilder {
         let mut host =
             WardTable::new(name.clone(), Handle::current(), wards, error_buffer.clone(), call_limits);
         host.state = state;
+        if let Some(dir) = self.output_dir.map(|dir| dir.join(&*name)) {
+            output_files::check(&dir).map_err(NodeError::Misconfigured)?;
+            host.keep_output_in(dir);
+        }
         let setup = Box::new(Setup {
             host,
             shadowed,
@@ -552,6 +565,7 @@ impl Node {
             config: None,
             trial: std::env::var(candidate::VARIABLE).unwrap_or_default(),
             state_dir: None,
+            output_dir: None,
             #[cfg(any(test, feature = "testing"))]
             hooks: Default::default(),
         }

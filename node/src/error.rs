@@ -194,6 +194,16 @@ pub enum NodeError {
         /// The grace period.
         grace: Duration,
     },
+    /// A program had more memory than its [limit](crate::Program::max_memory), and was stopped.
+    #[error("{program} used {} MiB of memory, and its max_memory is {} MiB", used.div_ceil(1 << 20), limit >> 20)]
+    OverMemory {
+        /// The program.
+        program: String,
+        /// Its resident memory, in bytes.
+        used: u64,
+        /// Its limit, in bytes.
+        limit: u64,
+    },
     /// A thread of the node itself could not be started. For programs, see [`StartError`](crate::StartError).
     #[error("cannot start {program}")]
     CannotStart {
@@ -301,6 +311,7 @@ impl NodeError {
             Self::NotServing { .. } => ("NOT_SERVING", Code::Unavailable),
             Self::Stalled(_) => ("STALLED", Code::Unavailable),
             Self::RestartWanted { .. } => ("RESTART_WANTED", Code::Unavailable),
+            Self::OverMemory { .. } => ("OVER_MEMORY", Code::Unavailable),
             Self::Overstayed { .. } => ("OVERSTAYED", Code::Unavailable),
             Self::CannotStart { .. } => ("CANNOT_START", Code::Unavailable),
             Self::Misconfigured(_) => ("MISCONFIGURED", Code::InvalidArgument),

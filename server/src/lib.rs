@@ -61,6 +61,7 @@ pub mod systemd;
 pub mod telemetry;
 #[doc(hidden)]
 pub mod throttle;
+pub mod variables;
 pub mod well_formed;
 #[doc(hidden)]
 pub mod wire;

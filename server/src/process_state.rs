@@ -10,7 +10,7 @@ use nix::{
         signal::SigSet,
         stat::{Mode, umask},
     },
-    unistd::setsid,
+    unistd::{Gid, Uid, setgid, setgroups, setsid, setuid},
 };
 
 /// The soft and the hard limit of open files, before [`raise_file_limit`].
@@ -62,6 +62,19 @@ pub fn start_clean(command: &mut Command) {
     };
     // SAFETY: between fork and exec, the closure must neither allocate nor lock. It only makes system calls.
     unsafe { command.pre_exec(clean) };
+}
+
+/// Makes the program run as another user. It gets its output streams, so that it can open `/dev/stdout`.
+pub fn switch_user(command: &mut Command, user: Uid, group: Gid, groups: Vec<Gid>) {
+    let switch = move || {
+        for stream in [libc::STDOUT_FILENO, libc::STDERR_FILENO] {
+            // SAFETY: this only changes the owner of a pipe.
+            unsafe { libc::fchown(stream, user.as_raw(), group.as_raw()) };
+        }
+        Ok(setgroups(&groups).and_then(|()| setgid(group)).and_then(|()| setuid(user))?)
+    };
+    // SAFETY: between fork and exec, the closure must neither allocate nor lock. It only makes system calls.
+    unsafe { command.pre_exec(switch) };
 }
 
 /// Files that this process has opened itself are marked already. Those that it has inherited are not.

@@ -287,6 +287,7 @@ pub fn node(args: ServeNode, log_args: &LogArgs) -> LocalBoxFuture<'_, Result<()
         builder = with(builder, file.advertise, NodeBuilder::advertise);
         builder = with(builder, file.machine, NodeBuilder::machine);
         builder = with(builder, file.zone, NodeBuilder::zone);
+        builder = with(builder, file.output_dir, NodeBuilder::output_dir);
         for (key, value) in file.labels {
             builder = builder.label(key, value);
         }

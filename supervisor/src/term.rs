@@ -9,6 +9,7 @@ use std::{
     sync::{Arc, Mutex, PoisonError},
 };
 
+use futures_util::FutureExt as _;
 use tokio::{
     sync::{Notify, Semaphore, mpsc, watch},
     task::{JoinError, JoinSet},
@@ -124,6 +125,7 @@ impl Term {
         let (trends, notify_failures) = (watch::Sender::default(), watch::Sender::default());
         let notify = watch::Sender::new(config.notify.clone());
         let queues = watch::Sender::new(config.limits.queues.clone());
+        let schedules = watch::Sender::new(config.limits.schedules.clone());
         let operator = operator::Api {
             trends: trends.subscribe(),
             notify_failures: notify_failures.subscribe(),
@@ -147,7 +149,7 @@ impl Term {
             notify_failures,
             error_buffer.clone(),
         );
-        let limits = Some(config.limits.clone());
+        let limits = Some(v1::CallLimits { schedules: Vec::new(), ..config.limits.clone() });
         let rules = watch::Sender::new(v1::RequestRules { key: request_key, blocked: Vec::new(), limits });
         let attend =
             attend::Attend::new(to_fleet.clone(), lasting.sessions, error_buffer.clone(), rules.subscribe());
@@ -177,6 +179,13 @@ impl Term {
         ));
         if let Some((jobs, dispatch)) = jobs.zip(dispatch) {
             let credentials = lasting.certificates.as_ref().map(|it| it.own.clone());
+            let scheduling = jobs::schedules::run(
+                jobs.clone(),
+                schedules.subscribe(),
+                lasting.view.subscribe(),
+                credentials.clone(),
+            );
+            tasks.spawn(stop.clone().run_until_cancelled_owned(scheduling).map(drop));
             tasks.spawn(jobs::deliver::run(
                 jobs,
                 dispatch,
@@ -198,6 +207,7 @@ impl Term {
             jobs: job_stats,
             notify,
             queues,
+            schedules,
         };
         let outbox = Outbox::new(history, followers, &state, path, max_bytes, lease);
         let snapshots = Snapshots::new(picture, lasting.view.clone());

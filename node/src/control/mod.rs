@@ -153,6 +153,7 @@ impl ControlLoop {
                 Some(event) = self.session_events.recv() => self.on_event(event),
                 noticed = self.setup.host.noticed() => self.setup.host.settle(noticed),
                 Some(Ok(asked)) = self.config_reads.join_next() => self.apply(asked),
+                Some(Ok(output)) = self.output_requests.reads.join_next() => self.send(Up::Output(output)),
                 Some(Ok(tried)) = self.restart_checks.join_next() => {
                     if let Some(restart) = self.finish_restart_check(tried) {
                         break Some(restart);
@@ -309,6 +310,7 @@ impl ControlLoop {
             self.publish();
             self.send(Up::Usages(usages));
         }
+        self.output_requests.write(&self.setup.host);
         self.continue_deploys();
         self.publish_if_due();
         if self.setup.leadership.grace_is_over(now) {

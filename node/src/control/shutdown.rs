@@ -6,7 +6,9 @@ use tokio::time::{Instant, sleep_until, timeout};
 use wardkeep_proto::v1::{self, node_message::Kind as Up, steward_message::Kind as Down};
 use wardkeep_server::{systemd::Systemd, wire::EXTRA_STOP_TIME};
 
-use crate::control::{ControlLoop, GOODBYE_TIMEOUT, SERVER_STOP_TIMEOUT, SessionEvent, sweep_timer};
+use crate::control::{
+    ControlLoop, GOODBYE_TIMEOUT, OWN_TASKS_TIMEOUT, SERVER_STOP_TIMEOUT, SessionEvent, sweep_timer,
+};
 
 impl ControlLoop {
     /// How long all wards together may take to stop, unless an operator says otherwise.
@@ -65,6 +67,7 @@ impl ControlLoop {
         // No sweep feeds the watchdog from here on.
         self.setup.systemd.iter().for_each(Systemd::pulse);
         let _ = timeout(left, self.setup.host.close_pools()).await;
+        let _ = timeout(OWN_TASKS_TIMEOUT, self.output_requests.finish_writing(&self.setup.host)).await;
         // The last snapshot does not wait.
         self.setup.snapshots.next = Instant::now();
         self.publish();

@@ -19,12 +19,12 @@ use tokio::{
     task::spawn_blocking,
     time::{Instant, sleep_until, timeout_at},
 };
-use wardkeep_proto::{text::clean, v1::Activity};
-
-use crate::process::{
-    output::{Source, Tail},
-    program::Program,
+use wardkeep_proto::{
+    text::clean,
+    v1::{Activity, ReadOutput},
 };
+
+use crate::process::{Tail, output::Source, program::Program};
 
 /// How long a stalled ward is looked at before it is stopped.
 pub(crate) const INSPECTION_TIME: Duration = Duration::from_millis(100);
@@ -96,7 +96,10 @@ pub(crate) async fn program(
         is_asked = is_asked || signal.is_some_and(|signal| kill(Pid::from_raw(pid), signal).is_ok());
     }
     let stacks = || {
-        let lines = tail.read(before, 0, (usize::MAX, usize::MAX)).lines.into_iter();
+        let lines = tail
+            .read(&ReadOutput { after_sequence: before, ..Default::default() }, (usize::MAX, usize::MAX))
+            .lines
+            .into_iter();
         python_stacks(&Vec::from_iter(lines.filter(|line| line.copy == source.copy).map(|line| line.text)))
     };
     let mut activities = stacks();

@@ -3,9 +3,10 @@
 //!
 //! * [`program`] describes what to run, and [`serve`] how it serves gRPC. [`start_error`] explains why it could not start, and [`last_words`]
 //!   why it failed.
+//! * [`env_file`] and [`user`] give it its variables and its rights.
 //! * [`guard`] and [`parent_death`] make sure that a program, and everything it has started, ends with its
 //!   node, however the node ends.
-//! * [`output`] reads both output streams at a bounded pace into bounded memory.
+//! * [`output`] reads both output streams at a bounded pace into a [`tail`], which also keeps them in [`output_files`].
 //! * [`sd_notify`] and [`probe`] receive what a program reports about its health.
 //! * [`inspect`] finds out what a stuck program is doing.
 //! * [`subprocess`] runs a program for a single request.
@@ -13,10 +14,12 @@
 //!   processes that it cannot have started itself: to wait for any child would steal exit codes from other
 //!   code in this process.
 
+pub(crate) mod env_file;
 pub(crate) mod guard;
 pub(crate) mod inspect;
 pub(crate) mod last_words;
 pub(crate) mod output;
+pub(crate) mod output_files;
 pub(crate) mod parent_death;
 pub(crate) mod probe;
 pub(crate) mod program;
@@ -27,8 +30,10 @@ pub(crate) mod serve;
 pub(crate) mod start_error;
 pub(crate) mod stats;
 pub(crate) mod subprocess;
+pub(crate) mod tail;
+pub(crate) mod user;
 
 pub(crate) use self::{
-    guard::*, last_words::*, output::*, probe::*, release::*, releases::*, sd_notify::*, stats::*,
+    guard::*, last_words::*, probe::*, release::*, releases::*, sd_notify::*, stats::*, tail::*,
 };
 pub use self::{program::*, serve::*, start_error::*, subprocess::*};

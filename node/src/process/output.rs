@@ -4,11 +4,7 @@
 //! limited pace, so the program has to wait when its pipe is full. If it prints too many lines at once, some
 //! of them are not logged.
 
-use std::{
-    collections::VecDeque,
-    sync::{Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::time::Duration;
 
 use chrono::Utc;
 use futures_util::{
@@ -22,7 +18,7 @@ use tokio::{
 };
 use wardkeep_proto::{cut, text::clean, timestamp, v1};
 
-use crate::process::LastWords;
+use crate::process::Tail;
 
 /// Longest line, in bytes. Longer ones are cut.
 const MAX_LINE_LEN: usize = 4_096;
@@ -43,123 +39,6 @@ const MAX_LOGGED_PER_INTERVAL: usize = 100;
 
 /// Output without a line end counts as a line after this time. It may be a question that waits for an answer.
 const PARTIAL_LINE_DELAY: Duration = Duration::from_millis(500);
-
-/// How much of a program's output is kept.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct OutputLimits {
-    pub(crate) lines: usize,
-    /// Includes the memory that a line needs besides its text.
-    pub(crate) bytes: usize,
-}
-
-impl Default for OutputLimits {
-    fn default() -> Self {
-        Self { lines: 1_000, bytes: 256 * 1_024 }
-    }
-}
-
-/// The latest lines that the programs of a ward have printed, across its incarnations.
-#[derive(Debug, Default)]
-pub(crate) struct Tail {
-    kept: Mutex<Kept>,
-}
-
-#[derive(Debug, Default)]
-struct Kept {
-    limits: OutputLimits,
-    lines: VecDeque<v1::OutputLine>,
-    bytes: usize,
-    /// Sequence number of the newest line, even if that is no longer kept.
-    newest: u64,
-}
-
-/// The memory that a line needs.
-fn size(line: &v1::OutputLine) -> usize {
-    line.text.len() + size_of::<v1::OutputLine>()
-}
-
-impl Kept {
-    /// Drops the oldest lines until the limits are met.
-    fn trim(&mut self) {
-        while self.lines.len() > self.limits.lines || self.bytes > self.limits.bytes {
-            let Some(oldest) = self.lines.pop_front() else { break };
-            self.bytes -= size(&oldest);
-        }
-    }
-}
-
-impl Tail {
-    pub(crate) fn new(limits: OutputLimits) -> Self {
-        Self { kept: Mutex::new(Kept { limits, ..Kept::default() }) }
-    }
-
-    /// Changes how much is kept.
-    pub(crate) fn limit(&self, limits: OutputLimits) {
-        let kept = &mut *self.kept();
-        kept.limits = limits;
-        kept.trim();
-    }
-
-    fn kept(&self) -> MutexGuard<'_, Kept> {
-        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn push(&self, line: v1::OutputLine) {
-        let kept = &mut *self.kept();
-        kept.newest += 1;
-        kept.bytes += size(&line);
-        kept.lines.push_back(v1::OutputLine { sequence: kept.newest, ..line });
-        kept.trim();
-    }
-
-    /// Sequence number of the newest line, or 0 if there has been none.
-    pub(crate) fn newest(&self) -> u64 {
-        self.kept().newest
-    }
-
-    /// The last lines that an incarnation printed to standard error, or to standard output if standard error
-    /// is empty.
-    pub(crate) fn last_words(&self, source: Source<'_>) -> LastWords {
-        let kept = self.kept();
-        let of = |stream| {
-            let lines = kept.lines.iter().rev();
-            let its = lines.filter(|line| {
-                (line.incarnation, line.copy) == (source.incarnation, source.copy) && line.stream() == stream
-            });
-            LastWords::new(its.map(|line| &*line.text))
-        };
-        let errors = of(v1::OutputStream::Stderr);
-        if errors == LastWords::default() { of(v1::OutputStream::Stdout) } else { errors }
-    }
-
-    /// Returns lines with a sequence number above `after`. If `newest` is not 0, returns only that many of
-    /// the newest ones.
-    ///
-    /// `most` limits the number of lines and of bytes. If there are more, the first ones are returned, and
-    /// the caller asks again for the rest. At least one line is returned, whatever its length.
-    pub(crate) fn read(&self, after: u64, newest: u64, most: (usize, usize)) -> v1::Output {
-        let kept = self.kept();
-        let first = kept.newest + 1 - kept.lines.len() as u64;
-        let mut begin = after.saturating_add(1);
-        if newest > 0 {
-            // Only the newest lines were asked for, so older ones do not count as dropped.
-            begin = begin.max(first).max((kept.newest + 1).saturating_sub(newest));
-        }
-        let skipped = kept.lines.partition_point(|line| line.sequence < begin);
-        let mut bytes = 0;
-        let fits = |(n, line): &(usize, &v1::OutputLine)| {
-            bytes += size(line);
-            *n == 0 || bytes <= most.1
-        };
-        let lines = kept.lines.range(skipped..).take(most.0).enumerate().take_while(fits);
-        v1::Output {
-            lines: lines.map(|(_, line)| line.clone()).collect(),
-            dropped: first.saturating_sub(begin),
-            newest_sequence: kept.newest,
-            ..Default::default()
-        }
-    }
-}
 
 /// The ward and incarnation whose output is read.
 #[derive(Clone, Copy)]
@@ -369,82 +248,5 @@ fn name(stream: v1::OutputStream) -> &'static str {
         v1::OutputStream::Stdout => "stdout",
         v1::OutputStream::Stderr => "stderr",
         v1::OutputStream::Unspecified => "?",
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use proptest::prelude::*;
-
-    use super::*;
-
-    const MOST: (usize, usize) = (500, 64 * 1_024);
-
-    fn tail(lines: usize, bytes: usize) -> Tail {
-        Tail::new(OutputLimits { lines, bytes })
-    }
-
-    fn print(tail: &Tail, text: &str) {
-        tail.push(v1::OutputLine { text: text.into(), ..Default::default() });
-    }
-
-    fn texts(page: &v1::Output) -> Vec<&str> {
-        page.lines.iter().map(|line| line.text.as_str()).collect()
-    }
-
-    #[test]
-    fn the_newest_lines_are_kept_and_those_that_are_gone_are_counted() {
-        let tail = tail(3, 10_000);
-        for n in 1..=5 {
-            print(&tail, &n.to_string());
-        }
-        let all = tail.read(0, 0, MOST);
-        assert_eq!((texts(&all), all.dropped, all.newest_sequence), (vec!["3", "4", "5"], 2, 5));
-        assert_eq!(all.lines.iter().map(|line| line.sequence).collect::<Vec<_>>(), [3, 4, 5]);
-        let newest = tail.read(0, 2, MOST);
-        assert_eq!((texts(&newest), newest.dropped), (vec!["4", "5"], 0));
-        let more_than_there_are = tail.read(0, 9, MOST);
-        assert_eq!((texts(&more_than_there_are), more_than_there_are.dropped), (vec!["3", "4", "5"], 0));
-        let after = tail.read(4, 0, MOST);
-        assert_eq!((texts(&after), after.dropped), (vec!["5"], 0));
-        assert!(tail.read(5, 0, MOST).lines.is_empty());
-        // A client may still have a sequence number from before a restart of the node.
-        assert!(tail.read(u64::MAX, 0, MOST).lines.is_empty());
-    }
-
-    #[test]
-    fn no_lines_are_kept_if_the_limit_is_zero() {
-        let tail = tail(0, 10_000);
-        print(&tail, "secret");
-        let page = tail.read(0, 0, MOST);
-        assert_eq!((page.lines.len(), page.dropped, page.newest_sequence), (0, 1, 1));
-    }
-
-    proptest! {
-        #[test]
-        fn a_tail_stays_within_its_limits_and_pages_add_up(
-            sizes in proptest::collection::vec(0_usize..300, 0..60),
-            lines in 0_usize..20,
-            bytes in 0_usize..4_000,
-            most in 1_usize..7,
-        ) {
-            let tail = tail(lines, bytes);
-            for size in &sizes {
-                print(&tail, &"x".repeat(*size));
-            }
-            prop_assert!(tail.kept().bytes <= bytes && tail.kept().lines.len() <= lines);
-            let counted: usize = tail.kept().lines.iter().map(size).sum();
-            prop_assert_eq!(counted, tail.kept().bytes);
-            let (mut after, mut seen, mut dropped) = (0, 0, 0);
-            loop {
-                let page = tail.read(after, 0, (most, 500));
-                dropped += page.dropped;
-                let Some(last) = page.lines.last() else { break };
-                prop_assert!(page.lines.len() <= most);
-                prop_assert_eq!(page.lines[0].sequence, after + page.dropped + 1);
-                (after, seen) = (last.sequence, seen + page.lines.len() as u64);
-            }
-            prop_assert_eq!(seen + dropped, sizes.len() as u64);
-        }
     }
 }

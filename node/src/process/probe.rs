@@ -1,32 +1,93 @@
-//! Asks a program for its health over gRPC (`grpc.health.v1`).
+//! Asks a program for its health: over gRPC (`grpc.health.v1`), HTTP or TCP, or with a command.
 
-use std::{error::Error as _, time::Duration};
+use std::{error::Error as _, ffi::OsString, fmt, future::pending, sync::Arc, time::Duration};
 
-use tokio::time::timeout;
-use tonic::{
-    Request,
-    transport::{Channel, Endpoint},
-};
+use bytes::Bytes;
+use http::{Uri, header};
+use http_body_util::{BodyExt as _, Empty, Limited};
+use hyper_util::rt::TokioIo;
+use tokio::{net::TcpStream, time::timeout};
+use tonic::transport::{Channel, Endpoint};
 use tonic_health::pb::{
     HealthCheckRequest, health_check_response::ServingStatus, health_client::HealthClient,
 };
-use wardkeep_proto::{Error, endpoint::endpoint, error::Code};
+use wardkeep_proto::{
+    Error,
+    endpoint::{endpoint, port},
+    error::Code,
+    text::clean,
+};
 
-use crate::error::root_cause;
+use crate::{
+    error::root_cause,
+    process::{Guard, Program, subprocess},
+};
 
-/// The address and service to ask, and how often.
+/// Bytes of an answer that are read. Many servers log an error if their answer is not read.
+const MAX_ANSWER_BYTES: usize = 64 << 10;
+
+/// What to ask, and how often.
 #[derive(Clone, Debug)]
 pub(crate) struct Probe {
-    pub(crate) endpoint: Endpoint,
-    service: String,
+    /// If there are several, the first one that succeeds is kept.
+    ways: Vec<Way>,
     pub(crate) interval: Duration,
     pub(crate) timeout: Duration,
 }
 
+#[derive(Clone, Debug)]
+enum Way {
+    Grpc {
+        endpoint: Box<Endpoint>,
+        service: String,
+    },
+    Http(Uri),
+    /// `host:port`.
+    Tcp(String),
+    /// A program and its arguments.
+    Command(OsString, Vec<OsString>),
+}
+
 impl Probe {
-    pub(crate) fn new(uri: &str, service: String) -> Result<Self, Error> {
-        let endpoint = endpoint(uri)?;
-        Ok(Self { endpoint, service, interval: Duration::from_secs(1), timeout: Duration::from_millis(500) })
+    fn of(way: Way) -> Self {
+        Self { ways: vec![way], interval: Duration::from_secs(1), timeout: Duration::from_secs(2) }
+    }
+
+    pub(crate) fn grpc(uri: &str, service: String) -> Result<Self, Error> {
+        let endpoint = Box::new(endpoint(uri)?);
+        // A path suggests HTTP. But a gRPC server at such an address has to work, too.
+        let http =
+            (service.is_empty() && endpoint.uri().path() != "/").then(|| Way::Http(endpoint.uri().clone()));
+        let ways = http.into_iter().chain([Way::Grpc { endpoint, service }]).collect();
+        Ok(Self { ways, interval: Duration::from_secs(1), timeout: Duration::from_millis(500) })
+    }
+
+    pub(crate) fn http(url: &str) -> Result<Self, String> {
+        if url.starts_with("https://") {
+            return Err(
+                "http has no TLS; use the program's plain port, `tcp`, or a `command` such as curl".into()
+            );
+        }
+        let is_plain = |uri: &Uri| uri.scheme_str() == Some("http") && has_host_and_port(uri, Some(80));
+        let uri = url.parse().ok().filter(is_plain);
+        uri.map(|uri| Self::of(Way::Http(uri))).ok_or_else(|| {
+            "http needs a URL without a user, such as \"http://127.0.0.1:8000/healthz\"".into()
+        })
+    }
+
+    pub(crate) fn tcp(address: &str) -> Result<Self, String> {
+        let plain = address.trim_start_matches("tcp://");
+        match plain.parse::<Uri>() {
+            Ok(uri) if uri.scheme().is_none() && has_host_and_port(&uri, None) => {
+                Ok(Self::of(Way::Tcp(plain.into())))
+            }
+            _ => Err(format!("tcp needs a host and a port, such as \"127.0.0.1:6379\", not {address:?}")),
+        }
+    }
+
+    pub(crate) fn command(mut words: impl Iterator<Item = OsString>) -> Result<Self, String> {
+        let path = words.next().ok_or("command names no program")?;
+        Ok(Self::of(Way::Command(path, words.collect())))
     }
 
     /// Longest time between two pulses of a healthy program.
@@ -34,27 +95,140 @@ impl Probe {
         self.interval.saturating_add(self.timeout)
     }
 
-    /// Asks once. The error says in words why the program is not healthy.
-    pub(crate) async fn ask(&self, client: &mut HealthClient<Channel>) -> Result<(), String> {
-        let request = Request::new(HealthCheckRequest { service: self.service.clone() });
-        match timeout(self.timeout, client.check(request)).await {
-            Ok(Ok(answer)) => match answer.into_inner().status() {
-                ServingStatus::Serving => Ok(()),
-                other => Err(other.as_str_name().to_owned()),
-            },
-            Ok(Err(status)) => Err(match Code::from(status.code()) {
-                Code::NotFound => {
-                    format!("it has no service {:?}; correct the probe's service", self.service)
-                }
-                Code::Unimplemented => {
-                    "it does not serve grpc.health.v1; check the probe's address".to_owned()
-                }
-                _ => match status.source() {
-                    Some(cause) => root_cause(cause),
-                    None => Error::from_status(&status).what().to_owned(),
-                },
-            }),
-            Err(_) => Err(format!("no answer within {:?}", self.timeout)),
+    /// The program that is run to check `of`, if this is a command.
+    pub(crate) fn program(&self, of: &Program) -> Option<Program> {
+        let [Way::Command(path, args)] = &self.ways[..] else { return None };
+        Some(of.beside(path, args).captures(MAX_ANSWER_BYTES))
+    }
+}
+
+fn has_host_and_port(uri: &Uri, default: Option<u16>) -> bool {
+    let (Some(host), Some(all)) = (uri.host(), uri.authority()) else { return false };
+    let port = if all.as_str() == host { default } else { uri.port_u16() };
+    !host.is_empty() && !all.as_str().contains('@') && port.is_some_and(|port| port > 0)
+}
+
+/// A probe of one run of a program.
+pub(crate) struct Prober {
+    probe: Probe,
+    command: Option<Program>,
+    guard: Arc<Guard>,
+    client: Option<HealthClient<Channel>>,
+}
+
+impl fmt::Display for Prober {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        // A query or an argument may be a secret.
+        match &self.probe.ways[0] {
+            Way::Grpc { endpoint, .. } => endpoint.uri().fmt(f),
+            Way::Http(uri) => write!(f, "http://{}{}", host_and_port(uri), uri.path()),
+            Way::Tcp(address) => address.fmt(f),
+            Way::Command(path, _) => path.display().fmt(f),
         }
     }
+}
+
+impl Prober {
+    pub(crate) fn new(probe: &Probe, of: &Program, guard: Arc<Guard>) -> Self {
+        Self { probe: probe.clone(), command: probe.program(of), guard, client: None }
+    }
+
+    /// Asks once. The error says in words why the program is not healthy.
+    pub(crate) async fn ask(&mut self) -> Result<(), String> {
+        let (mut first, limit) = (None, self.probe.timeout);
+        for way in self.probe.ways.clone() {
+            match timeout(limit, self.ask_by(&way)).await {
+                Ok(Ok(())) => {
+                    self.probe.ways = vec![way];
+                    return Ok(());
+                }
+                Ok(Err(why)) => first = first.or(Some(why)),
+                Err(_) => first = first.or_else(|| Some(format!("no answer within {limit:?}"))),
+            }
+        }
+        Err(first.unwrap_or_default())
+    }
+
+    async fn ask_by(&mut self, way: &Way) -> Result<(), String> {
+        match way {
+            Way::Grpc { endpoint, service } => {
+                let connect =
+                    || wardkeep_server::accepting_compressed!(HealthClient::new(endpoint.connect_lazy()));
+                grpc(self.client.get_or_insert_with(connect), service).await
+            }
+            Way::Http(uri) => get(uri).await.map_err(|error| root_cause(&*error)),
+            Way::Tcp(address) => {
+                TcpStream::connect(address).await.map(drop).map_err(|error| error.to_string())
+            }
+            Way::Command(..) => match &self.command {
+                Some(program) => run(program, &self.guard).await,
+                None => Err("it has no command".into()),
+            },
+        }
+    }
+}
+
+async fn grpc(client: &mut HealthClient<Channel>, service: &str) -> Result<(), String> {
+    let status = match client.check(HealthCheckRequest { service: service.to_owned() }).await {
+        Ok(answer) if answer.get_ref().status() == ServingStatus::Serving => return Ok(()),
+        Ok(answer) => return Err(answer.get_ref().status().as_str_name().to_owned()),
+        Err(status) => status,
+    };
+    Err(match (Code::from(status.code()), status.source().map(root_cause)) {
+        (Code::NotFound, _) => format!("it has no service {service:?}; correct the probe's service"),
+        (Code::Unimplemented, _) => "it does not serve grpc.health.v1; check the probe's address".to_owned(),
+        (Code::Unavailable, Some(cause)) => cause,
+        (_, Some(cause)) => {
+            format!("{cause}; if it is no gRPC server, use `http`, `tcp` or `command` in the probe")
+        }
+        (_, None) => Error::from_status(&status).what().to_owned(),
+    })
+}
+
+fn host_and_port(uri: &Uri) -> String {
+    format!("{}:{}", uri.host().unwrap_or_default(), port(uri))
+}
+
+/// Succeeds with a status from 200 to 399, as in Kubernetes.
+async fn get(uri: &Uri) -> Result<(), tower::BoxError> {
+    let stream = TokioIo::new(TcpStream::connect(host_and_port(uri)).await?);
+    let (mut sender, connection) = hyper::client::conn::http1::handshake(stream).await?;
+    let query = uri.query().map(|query| format!("?{query}")).unwrap_or_default();
+    let request = http::Request::get(format!("{}{query}", uri.path()))
+        .header(header::HOST, host_and_port(uri))
+        .header(header::USER_AGENT, "wardkeep-probe")
+        .header(header::CONNECTION, "close")
+        .body(Empty::<Bytes>::new())?;
+    let answer = async move {
+        let (head, body) = sender.send_request(request).await?.into_parts();
+        // The body may never end.
+        let _ = timeout(Duration::from_millis(100), Limited::new(body, MAX_ANSWER_BYTES).collect()).await;
+        match head.status.as_u16() {
+            200..400 => Ok(()),
+            _ => Err(head.status.to_string().into()),
+        }
+    };
+    let driven = async {
+        // Its error is that of the request.
+        let _ = connection.await;
+        pending().await
+    };
+    tokio::select! {
+        answer = answer => answer,
+        never = driven => never,
+    }
+}
+
+/// Succeeds if the program exits with 0. It is killed when this is dropped.
+async fn run(program: &Program, guard: &Arc<Guard>) -> Result<(), String> {
+    let output =
+        subprocess::run(program, guard, None, pending()).await.map_err(|error| error.what().to_owned())?;
+    if output.status.success() {
+        return Ok(());
+    }
+    let printed = [&output.stderr, &output.stdout].map(|bytes| String::from_utf8_lossy(bytes));
+    Err(match printed.iter().find_map(|text| text.trim().lines().last()) {
+        Some(line) => format!("{:.200} ({})", clean(line), output.status),
+        None => output.status.to_string(),
+    })
 }

@@ -16,7 +16,13 @@ use wardkeep_server::process_state::start_clean;
 
 use crate::{
     error::NodeError,
-    process::{Listen, OutputLimits, Probe, Serve, parent_death, sd_notify},
+    process::{
+        Listen, OutputLimits, Probe, Serve, StartError,
+        env_file::{EnvFile, Variables},
+        output_files::MIN_DISK_BYTES,
+        parent_death, sd_notify, start_error,
+        user::User,
+    },
 };
 
 /// An external program and how to run it, for [`Ward::process`](crate::Ward::process) and
@@ -31,7 +37,10 @@ pub struct Program {
     pub(crate) path: PathBuf,
     pub(crate) args: Vec<OsString>,
     pub(crate) env: BTreeMap<OsString, OsString>,
+    pub(crate) env_files: Vec<EnvFile>,
     pub(crate) dir: Option<PathBuf>,
+    pub(crate) user: Option<User>,
+    pub(crate) max_memory: Option<u64>,
     pub(crate) notify: bool,
     /// The pulse timeout that the program finds in `WATCHDOG_USEC`, as under systemd.
     pub(crate) watchdog: Option<Duration>,
@@ -62,6 +71,14 @@ const NOT_INHERITED: [&str; 8] = [
     crate::reexec::HELD_VARIABLE,
 ];
 
+/// No program runs in less. A smaller limit has lost its unit.
+const MIN_MEMORY: u64 = 1 << 20;
+
+/// The error for a wrong value of a setting.
+fn wrong(key: &str, what: &str) -> Error {
+    NodeError::Misconfigured(format!("{key}: {what}")).into()
+}
+
 /// Parses the name of a signal that ends programs, with or without `SIG`.
 fn signal(name: &str) -> Result<Signal, Error> {
     let full = if name.starts_with("SIG") { name.to_owned() } else { format!("SIG{name}") };
@@ -79,7 +96,10 @@ impl Program {
             path: path.into(),
             args: Vec::new(),
             env: BTreeMap::new(),
+            env_files: Vec::new(),
             dir: None,
+            user: None,
+            max_memory: None,
             notify: false,
             watchdog: None,
             stop_signal: Signal::SIGTERM,
@@ -111,6 +131,72 @@ impl Program {
     #[must_use]
     pub fn env(mut self, key: impl Into<OsString>, value: impl Into<OsString>) -> Self {
         self.env.insert(key.into(), value.into());
+        self
+    }
+
+    /// Adds a file with environment variables, in the format of docker-compose's `env_file`. It is read at each start. A
+    /// relative path begins in the [working directory](Self::dir). Later files win over earlier ones, and [`env`](Self::env) over all.
+    #[must_use]
+    pub fn env_file(mut self, path: impl Into<PathBuf>) -> Self {
+        self.env_files.push(EnvFile { path: path.into(), is_required: true });
+        self
+    }
+
+    /// Like [`env_file`](Self::env_file), for a file that may be missing.
+    #[must_use]
+    pub fn optional_env_file(mut self, path: impl Into<PathBuf>) -> Self {
+        self.env_files.push(EnvFile { path: path.into(), is_required: false });
+        self
+    }
+
+    /// The variables that a start would add to those of the node now.
+    ///
+    /// # Errors
+    /// Fails with [`StartError::EnvFile`] if a file cannot be read.
+    pub fn variables(&self) -> Result<BTreeMap<OsString, OsString>, StartError> {
+        let outer = |name: &str| {
+            let value = self.env.get(OsStr::new(name)).cloned().or_else(|| std::env::var_os(name))?;
+            value.into_string().ok()
+        };
+        let (mut read, dir) = (Variables::new(), self.dir.clone().unwrap_or_default());
+        for file in &self.env_files {
+            file.read(&dir, &outer, &mut read)
+                .map_err(|what| StartError::EnvFile { program: self.name(), what })?;
+        }
+        Ok(read
+            .into_iter()
+            .map(|(name, value)| (name.into(), value.into()))
+            .chain(self.env.clone())
+            .collect())
+    }
+
+    /// The same program, with the variables that its files have now.
+    pub(crate) fn resolved(&self) -> Result<Self, StartError> {
+        Ok(Self { env: self.variables()?, env_files: Vec::new(), ..self.clone() })
+    }
+
+    /// Another program with the variables, the directory and the user of this one.
+    pub(crate) fn beside(&self, path: &OsStr, args: &[OsString]) -> Self {
+        let Self { env, env_files, dir, user, .. } = self.clone();
+        Self { env, env_files, dir, user, ..Self::new(path).args(args) }
+    }
+
+    /// Runs the program as another user: `"postgres"`, `"app:www-data"` or `"1000:1000"`. It gets that user's groups, and
+    /// `HOME`, `USER` and `LOGNAME`.
+    ///
+    /// # Errors
+    /// Fails with [`NodeError::Misconfigured`] if `/etc/passwd` or `/etc/group` has no such name, or if this process may not
+    /// switch users.
+    pub fn user(mut self, user: &str) -> Result<Self, Error> {
+        self.user = Some(User::named(user).map_err(|what| wrong("user", &what))?);
+        Ok(self)
+    }
+
+    /// Restarts the ward in order when its processes together have more resident memory than this. If it
+    /// [serves](Self::serves), the limit is for each copy. Memory is measured about every 2 s, so this is no hard limit.
+    #[must_use]
+    pub fn max_memory(mut self, bytes: u64) -> Self {
+        self.max_memory = Some(bytes);
         self
     }
 
@@ -175,7 +261,15 @@ impl Program {
     /// `bytes` includes some overhead for each line.
     #[must_use]
     pub fn keeps_output(mut self, lines: usize, bytes: usize) -> Self {
-        self.output = OutputLimits { lines, bytes };
+        self.output = OutputLimits { lines, bytes, ..self.output };
+        self
+    }
+
+    /// Sets how many bytes of the output are kept on disk if the node has a [folder](crate::NodeBuilder::output_dir) for
+    /// it, by default 16 MiB. 0: none.
+    #[must_use]
+    pub fn keeps_output_on_disk(mut self, bytes: u64) -> Self {
+        self.output.disk = bytes;
         self
     }
 
@@ -197,8 +291,40 @@ impl Program {
     /// # Errors
     /// Fails if `uri` is invalid.
     pub fn probe(mut self, uri: &str, service: impl Into<String>) -> Result<Self, Error> {
-        self.probe = Some(Probe::new(uri, service.into())?);
+        self.probe = Some(Probe::grpc(uri, service.into())?);
         Ok(self)
+    }
+
+    /// Like [`probe`](Self::probe), with `GET` for this URL. A status from 200 to 399 is a success. The node waits up to 2 s.
+    ///
+    /// # Errors
+    /// Fails with [`NodeError::Misconfigured`] unless `url` is like `http://host:port/path`.
+    pub fn probe_http(self, url: &str) -> Result<Self, Error> {
+        self.with_probe(Probe::http(url))
+    }
+
+    /// Like [`probe`](Self::probe). It is a success if `address` accepts a connection within 2 s.
+    ///
+    /// # Errors
+    /// Fails with [`NodeError::Misconfigured`] unless `address` is like `host:port`.
+    pub fn probe_tcp(self, address: &str) -> Result<Self, Error> {
+        self.with_probe(Probe::tcp(address))
+    }
+
+    /// Like [`probe`](Self::probe). It is a success if this command exits with 0 within 2 s. The command has the variables, the
+    /// directory and the user of the program.
+    ///
+    /// # Errors
+    /// Fails with [`NodeError::Misconfigured`] if `command` is empty.
+    pub fn probe_command(
+        self,
+        command: impl IntoIterator<Item = impl Into<OsString>>,
+    ) -> Result<Self, Error> {
+        self.with_probe(Probe::command(command.into_iter().map(Into::into)))
+    }
+
+    fn with_probe(self, probe: Result<Probe, String>) -> Result<Self, Error> {
+        Ok(Self { probe: Some(probe.map_err(|what| wrong("probe", &what))?), ..self })
     }
 
     /// Sets how often the [probe](Self::probe) asks, and how long it waits for an answer.
@@ -281,6 +407,16 @@ impl Program {
     /// Checks the settings, also against the pulse timeout of the ward.
     pub(crate) fn check(&self, pulse_timeout: Option<Duration>) -> Result<(), String> {
         self.check_strings()?;
+        if let Some(bytes @ ..MIN_MEMORY) = self.max_memory {
+            return Err(format!("max_memory is {bytes} bytes; add a unit, as in \"512MiB\""));
+        }
+        if (1..MIN_DISK_BYTES).contains(&self.output.disk) {
+            return Err("output: disk must be 0, or at least \"64KiB\"".into());
+        }
+        let resolved = self.resolved().map_err(|error| match error {
+            StartError::EnvFile { what, .. } => format!("env_file: {what}"),
+            other => other.to_string(),
+        })?;
         if let Some(serve) = &self.serve {
             if self.notify || self.probe.is_some() {
                 return Err(
@@ -299,6 +435,15 @@ impl Program {
             return Err(
                 "it has a probe and notifies, but only one of them can say when it is ready".to_owned()
             );
+        }
+        if let Some(command) = probe.program(&resolved) {
+            command.check_strings().map_err(|what| format!("probe: {what}"))?;
+            if start_error::file(&command).is_none() {
+                return Err(format!(
+                    "probe: there is no program {}; install it, or write its whole path",
+                    command.name()
+                ));
+            }
         }
         let pause = probe.max_pulse_gap();
         match pulse_timeout {
@@ -335,12 +480,15 @@ impl Program {
         for key in NOT_INHERITED {
             command.env_remove(key);
         }
+        start_clean(command.as_std_mut());
+        if let Some(user) = &self.user {
+            user.apply(&mut command);
+        }
         command.args(&self.args).envs(&self.env).stdin(Stdio::null());
         command.stdout(Stdio::piped()).stderr(Stdio::piped());
         if let Some(dir) = &self.dir {
             command.current_dir(dir);
         }
-        start_clean(command.as_std_mut());
         command
     }
 

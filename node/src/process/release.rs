@@ -114,7 +114,7 @@ impl Link {
 }
 
 impl Release {
-    /// The release that a start of this program would run now.
+    /// The release that a start of this program would run now. The program must be [resolved](Program::resolved).
     pub(crate) fn of(program: &Program) -> Self {
         let dir = std::env::current_dir().unwrap_or_default().join(program.dir.clone().unwrap_or_default());
         let real_dir = dir.canonicalize().unwrap_or_else(|_| dir.clone());
@@ -178,6 +178,7 @@ impl Release {
         program.args = command.collect();
         program.env =
             self.env.as_chunks().0.iter().map(|[name, value]| (text(name), restored(value))).collect();
+        program.env_files.clear();
         program.dir = self.dir.as_ref().map(|dir| restored(dir).into());
         if let Some(serve) = &mut program.serve {
             serve.descriptors = self.descriptors.as_ref().map(|file| restored(file).into());

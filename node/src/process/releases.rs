@@ -77,7 +77,9 @@ impl Releases {
 
     /// Finds out whether the files have another release than the good one.
     pub(crate) fn compare(&mut self, program: &Program) {
-        self.state.differs = self.good.get().is_some_and(|good| !good.has_place_of(&Release::of(program)));
+        let is_in_files =
+            |good: &Arc<Release>| program.resolved().is_ok_and(|it| good.has_place_of(&Release::of(&it)));
+        self.state.differs = !self.good.get().is_none_or(is_in_files);
     }
 
     pub(crate) fn message(&self) -> Option<v1::KeptRelease> {

@@ -107,6 +107,24 @@ pub enum StartError {
         /// The error for the first of these places.
         source: io::Error,
     },
+    /// A file with its environment variables cannot be read.
+    #[error("cannot start {program}: {what}")]
+    EnvFile {
+        /// The program.
+        program: String,
+        /// The file, the line, and what is wrong there.
+        what: String,
+    },
+    /// The user that the program runs as may not execute it.
+    #[error("cannot start {program}: its user {user} may not execute {} or its interpreter; check their modes and the folders above them", file.display())]
+    NotPermittedForUser {
+        /// The program.
+        program: String,
+        /// The name or number of the user.
+        user: String,
+        /// Its file.
+        file: PathBuf,
+    },
     /// Any other cause.
     #[error("cannot start {program}: {source}")]
     Other {
@@ -138,7 +156,8 @@ impl Kind for StartError {
             Self::NoProgram { .. } => "NO_SUCH_PROGRAM",
             Self::IsDirectory { .. } => "PROGRAM_IS_DIRECTORY",
             Self::NotExecutable { .. } => "NOT_EXECUTABLE",
-            Self::NotPermitted { .. } => "PROGRAM_NOT_PERMITTED",
+            Self::NotPermitted { .. } | Self::NotPermittedForUser { .. } => "PROGRAM_NOT_PERMITTED",
+            Self::EnvFile { .. } => "BAD_ENV_FILE",
             Self::CarriageReturn { .. } => "SCRIPT_WITH_CRLF",
             Self::NoInterpreter { .. } => "NO_SUCH_INTERPRETER",
             Self::NoLoader { .. } => "NO_SUCH_LOADER",
@@ -184,6 +203,9 @@ impl StartError {
             Ok(_) if may_execute(&file) => {}
             _ => return Self::NotPermitted { program: name, file },
         }
+        if let Some(user) = program.user.as_ref().filter(|_| source.kind() == ErrorKind::PermissionDenied) {
+            return Self::NotPermittedForUser { program: name, user: user.name.clone(), file };
+        }
         // The program can be executed, so what is missing is its interpreter or its loader.
         let head = head(&file);
         let Some(line) = head.strip_prefix(b"#!") else { return Self::NoLoader { program: name } };
@@ -211,7 +233,7 @@ fn is_other_architecture(program: &Program) -> bool {
 }
 
 /// The file that is executed. Looks it up as execvp(3) does, from the working directory of the program.
-fn file(program: &Program) -> Option<PathBuf> {
+pub(super) fn file(program: &Program) -> Option<PathBuf> {
     let here = |path: PathBuf| program.dir.as_ref().map_or(path.clone(), |dir| dir.join(path));
     if program.path.as_os_str().as_bytes().contains(&b'/') {
         return Some(here(program.path.clone())).filter(|file| file.symlink_metadata().is_ok());

@@ -94,6 +94,7 @@ pub(crate) async fn run(
     cancelled: impl Future<Output = ()>,
 ) -> Result<ProgramOutput, Error> {
     let mut cancelled = pin!(cancelled);
+    let program = &program.resolved()?;
     let cannot = |source| Error::from(StartError::new(program, source));
     // Before the program starts, so that SIGCHLD is not missed.
     let mut child_signals = signal(SignalKind::child()).map_err(cannot)?;

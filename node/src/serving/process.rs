@@ -53,6 +53,9 @@ const WRONG_PORT_AFTER: Duration = Duration::from_secs(3);
 /// Time to exit for a copy whose calls have used up its grace.
 const LAST_MOMENT: Duration = Duration::from_secs(1);
 
+/// A copy is not replaced for its `max_memory` before it has been ready for this long.
+const MIN_AGE_AT_LIMIT: Duration = Duration::from_secs(10);
+
 /// An incarnation of a program that serves.
 pub(crate) struct Run {
     pub(super) incarnation: Arc<Incarnation>,
@@ -94,6 +97,15 @@ impl Run {
         Arc::new(Self { incarnation, program, release, serve, spec, route, tail })
     }
 
+    /// Why a copy has to be replaced, if it has to.
+    pub(super) fn worn_out(&self, memory: u64, calls: u64, age: Duration) -> Option<String> {
+        // If the limit is too low for a new copy, that must not keep the machine busy with starts.
+        let limit = self.program.max_memory.filter(|limit| memory > *limit && age >= MIN_AGE_AT_LIMIT);
+        let over = limit
+            .map(|limit| NodeError::OverMemory { program: "it".into(), used: memory, limit }.to_string());
+        over.or_else(|| self.serve.recycle.reason(memory, calls, age))
+    }
+
     fn failure(&self) -> FailureReport<'_> {
         FailureReport { program: &self.program, incarnation: &self.incarnation }
     }
@@ -108,7 +120,11 @@ impl Run {
             Listen::Socket if !program.mentions("{port}") => {
                 // Its folder is private, and is cleaned up even if the node is killed.
                 let neighbour = Socket::open_private()?;
-                (Address::Unix(neighbour.path().with_file_name("grpc")), Box::new(neighbour))
+                let path = neighbour.path().with_file_name("grpc");
+                if let Some((user, folder)) = program.user.as_ref().zip(path.parent()) {
+                    std::os::unix::fs::chown(folder, Some(user.uid), Some(user.gid))?;
+                }
+                (Address::Unix(path), Box::new(neighbour))
             }
             Listen::Socket | Listen::Port => {
                 // The program can bind this port, but the system gives it to nobody else.
@@ -135,7 +151,11 @@ impl Run {
     ) -> Result<(Arc<Worker>, BoxFuture<'static, Ended>), Ended> {
         let (program, release) = match self.release.get() {
             Some(release) => (release.program(&self.program), release.clone()),
-            None => (Program::clone(&self.program), Arc::new(Release::of(&self.program))),
+            None => {
+                let program = self.program.resolved().map_err(|error| self.failure().start_failed(error))?;
+                let release = Arc::new(Release::of(&program));
+                (program, release)
+            }
         };
         let mut serve = program.serve.clone().unwrap_or_default();
         serve.descriptors = serve.descriptors.map(|file| program.dir.clone().unwrap_or_default().join(file));

@@ -1,6 +1,7 @@
 //! The state of one ward.
 
 use std::{
+    path::Path,
     sync::{Arc, atomic::Ordering::Relaxed},
     time::Duration,
 };
@@ -13,7 +14,7 @@ use wardkeep_steward::{Phase, Retry, WardReport};
 
 use crate::{
     error::NodeError,
-    process::{Kept, Releases, Tail, Usage},
+    process::{Kept, Releases, Tail, Usage, output_files::OutputFiles},
     serving::{Offer, PoolHandle, Run},
     ward::{Incarnation, Route, Sweep, Ward, Work, task},
 };
@@ -135,6 +136,12 @@ impl HostedWard {
             number: 0,
             started_at: 0,
             more: more.then(|| Box::new(More { route, tail, ..More::default() })),
+        }
+    }
+
+    pub(crate) fn keep_output_in(&self, dir: &Path) {
+        if let Some(tail) = self.more.as_ref().and_then(|more| more.tail.as_ref()) {
+            tail.attach(OutputFiles::new(dir, self.ward.name()));
         }
     }
 

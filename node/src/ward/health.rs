@@ -1,15 +1,14 @@
-//! Asks a program for its gRPC health (`grpc.health.v1`).
+//! Probes a program again and again.
 //!
-//! The ward is ready at the first SERVING, and every SERVING counts as a pulse. Any other answer, or none,
-//! does not. If that goes on, the ward's pulse timeout gets it restarted.
+//! The ward is ready at the first success, and every success counts as a pulse. If failures go on, the ward's pulse
+//! timeout gets it restarted.
 
 use std::{sync::Arc, time::Duration};
 
 use tokio::time::sleep;
-use tonic_health::pb::health_client::HealthClient;
 
 use crate::{
-    process::Probe,
+    process::{Probe, Prober, Program},
     ward::{Incarnation, time_text},
 };
 
@@ -17,17 +16,17 @@ use crate::{
 const MAX_INTERVAL_AT_START: Duration = Duration::from_millis(200);
 
 /// Probes until this future is dropped.
-pub(crate) async fn watch(probe: &Probe, incarnation: &Arc<Incarnation>) {
-    let mut client = wardkeep_server::accepting_compressed!(HealthClient::new(probe.endpoint.connect_lazy()));
+pub(crate) async fn watch(probe: &Probe, program: &Program, incarnation: &Arc<Incarnation>) {
+    let mut prober = Prober::new(probe, program, incarnation.home.guard.clone());
+    let address = prober.to_string();
     let (mut ready, mut healthy, since) = (false, true, time_text());
     let show_not_ready = |why: &str| {
-        let address = probe.endpoint.uri();
         incarnation.set_status(format!("not ready since {since}: its health probe ({address}) says: {why}"));
     };
     show_not_ready("no answer yet");
     loop {
         sleep(if ready { probe.interval } else { probe.interval.min(MAX_INTERVAL_AT_START) }).await;
-        match probe.ask(&mut client).await {
+        match prober.ask().await {
             Ok(()) => {
                 incarnation.heart.pulse();
                 if !std::mem::replace(&mut ready, true) {

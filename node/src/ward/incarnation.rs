@@ -151,6 +151,8 @@ struct LazyParts {
     status: Mutex<String>,
     /// The process group of the ward's program, if it has started one.
     program_group: OnceLock<i32>,
+    /// The memory of the program and its limit, once it has exceeded that.
+    over_memory: SetOnce<(u64, u64)>,
     /// How much longer the program wants its start to take, in milliseconds. 0 if it has asked for nothing
     /// since the last look.
     start_extension: AtomicU64,
@@ -203,6 +205,7 @@ impl Incarnation {
                 cut_off: OnceLock::new(),
                 status: Mutex::default(),
                 program_group: OnceLock::new(),
+                over_memory: SetOnce::new(),
                 start_extension: AtomicU64::new(0),
             })
         })
@@ -357,6 +360,16 @@ impl Incarnation {
     /// The process group of the ward's program, if it has started one.
     pub(crate) fn program_group(&self) -> Option<i32> {
         self.parts.get()?.program_group.get().copied()
+    }
+
+    /// Has the program stopped because it uses more memory than its limit.
+    pub(crate) fn exceeds_memory(&self, used: u64, limit: u64) {
+        let _ = self.parts().over_memory.set((used, limit));
+    }
+
+    /// Waits for [`Incarnation::exceeds_memory`].
+    pub(crate) async fn over_memory(&self) -> (u64, u64) {
+        *self.parts().over_memory.wait().await
     }
 
     /// Records that the start of the program takes this much longer, from now on.

@@ -56,6 +56,12 @@ pub(crate) async fn run(
     tail: Arc<Tail>,
     grace: Duration,
 ) -> Ended {
+    let program = match program.resolved() {
+        Ok(resolved) => resolved,
+        Err(error) => {
+            return FailureReport { program: &program, incarnation: &incarnation }.start_failed(error);
+        }
+    };
     let failure = FailureReport { program: &program, incarnation: &incarnation };
     let socket = match Socket::open() {
         Ok(socket) => Some(socket),
@@ -77,10 +83,10 @@ pub(crate) async fn run(
     let mut state = NotifyState::new(&incarnation, &program);
     let probing = async {
         if let Some(probe) = &program.probe {
-            health::watch(probe, &incarnation).await;
+            health::watch(probe, &program, &incarnation).await;
         }
     };
-    let mut probing = std::pin::pin!(probing.fuse());
+    let mut probing = Box::pin(probing.fuse());
     let mut running = Running { program: &program, incarnation: &incarnation, child, group, socket };
     // Set when the program sends `STOPPING=1`: the time by which it must have exited.
     let mut exit_deadline: Option<Instant> = None;
@@ -110,9 +116,14 @@ pub(crate) async fn run(
             }
             () = &mut output => {}
             () = &mut probing => {}
+            (used, limit) = incarnation.over_memory() => {
+                break Outcome::Failed(NodeError::OverMemory { program: program.name(), used, limit });
+            }
             order = stop_order(&mut stop) => break Outcome::Stop(order),
         }
     };
+    // Its command or its connection must not hold up a program that stops.
+    drop(probing);
     match outcome {
         Outcome::Ended(status) => {
             running.finish(output).await;

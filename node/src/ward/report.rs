@@ -24,6 +24,12 @@ impl WardTable {
             let slot = hosted.slot;
             let mut usage =
                 hosted.pool().map_or_else(|| stats.usage(group), |pool| pool.copies.measure(stats));
+            let limit =
+                hosted.ward.program().and_then(|it| it.max_memory).filter(|limit| usage.resident > *limit);
+            // A pool looks at each of its copies.
+            if let (Some(limit), Some(incarnation), None) = (limit, &hosted.incarnation, hosted.pool()) {
+                incarnation.exceeds_memory(usage.resident, limit);
+            }
             let more = hosted.more();
             // The total must not fall: the CPU time of a process is lost if it exits and nobody waits for it.
             usage.cpu = usage.cpu.max(more.usage.map(|(before, _)| before.cpu).unwrap_or_default());

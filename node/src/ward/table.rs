@@ -4,6 +4,7 @@
 
 use std::{
     collections::HashMap,
+    path::PathBuf,
     sync::{Arc, atomic::Ordering::Relaxed},
     time::Duration,
 };
@@ -26,6 +27,8 @@ use crate::{
 pub(crate) struct WardTable {
     pub(crate) home: Arc<Home>,
     pub(crate) state: StateDir,
+    /// The folder for the output of this node's programs.
+    output_dir: Option<PathBuf>,
     /// Ordered by slot, which is also the start order.
     pub(crate) wards: Vec<HostedWard>,
     /// Slot of the next new ward.
@@ -72,6 +75,7 @@ impl WardTable {
         Self {
             home,
             state: StateDir::default(),
+            output_dir: None,
             wards,
             next_slot,
             by_name,
@@ -93,8 +97,26 @@ impl WardTable {
         self.next_slot += 1;
         let (Ok(at) | Err(at)) = self.name_position(ward.name());
         self.by_name.insert(at, slot);
-        self.wards.push(HostedWard::new(slot, ward, route));
+        let hosted = HostedWard::new(slot, ward, route);
+        self.output_dir.iter().for_each(|dir| hosted.keep_output_in(dir));
+        self.wards.push(hosted);
         slot
+    }
+
+    /// Keeps the output of all programs in this folder, too. Call it before the first start.
+    pub(crate) fn keep_output_in(&mut self, dir: PathBuf) {
+        self.wards.iter().for_each(|hosted| hosted.keep_output_in(&dir));
+        self.output_dir = Some(dir);
+    }
+
+    /// The tails that have lines for the disk.
+    pub(crate) fn unwritten_output(&self) -> Vec<Arc<Tail>> {
+        let wards = self.output_dir.iter().flat_map(|_| &self.wards);
+        wards
+            .filter_map(|hosted| hosted.more.as_ref()?.tail.as_ref())
+            .filter(|tail| tail.has_unwritten())
+            .cloned()
+            .collect()
     }
 
     /// Replaces the description of a ward. A changed program takes effect with the next incarnation,
@@ -231,8 +253,8 @@ impl WardTable {
     }
 
     /// The latest output of a ward's program; `None` if it is not a process ward.
-    pub(crate) fn output(&self, slot: u32) -> Option<&Tail> {
-        self.at(slot)?.more.as_ref()?.tail.as_deref()
+    pub(crate) fn output(&self, slot: u32) -> Option<&Arc<Tail>> {
+        self.at(slot)?.more.as_ref()?.tail.as_ref()
     }
 
     pub(crate) fn runs_programs(&self) -> bool {

@@ -16,13 +16,14 @@ use crate::{
         args::{CallArgs, PolicyArg},
         call_each::call_each,
         each::request,
-        method::{at_address, find, in_directory, is_idempotent, path, split},
-        protobuf::{dynamic::DynamicCodec, json, types::Types},
+        method::{at_address, find, in_directory, path, split},
+        protobuf::types::Types,
     },
     operator::{
         exit::{Exit, Failure},
         session::{MAX_REPLY_BYTES, Session},
     },
+    protobuf::{dynamic::DynamicCodec, is_idempotent, json},
     report::format::count,
 };
 

@@ -21,13 +21,13 @@ use crate::{
     cli::{
         args::CallArgs,
         each::{Lines, MAX_REQUEST_BYTES, Progress, Signals, lines},
-        method::is_idempotent,
-        protobuf::{dynamic::DynamicCodec, json, types::Types},
+        protobuf::types::Types,
     },
     operator::{
         exit::{Exit, Failure},
         session::{MAX_REPLY_BYTES, Session},
     },
+    protobuf::{dynamic::DynamicCodec, is_idempotent, json},
     report::format::{count, list, quoted},
 };
 

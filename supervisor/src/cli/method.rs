@@ -35,12 +35,6 @@ pub(crate) fn path(method: &MethodDescriptor) -> String {
     format!("/{}/{}", method.parent_service().full_name(), method.name())
 }
 
-pub(crate) fn is_idempotent(method: &MethodDescriptor) -> bool {
-    use prost_types::method_options::IdempotencyLevel;
-    let options = method.method_descriptor_proto().options.as_ref();
-    options.is_some_and(|o| o.idempotency_level() != IdempotencyLevel::IdempotencyUnknown)
-}
-
 pub(crate) fn find(service: &ServiceDescriptor, wanted: &str) -> Result<MethodDescriptor, Failure> {
     let methods = || service.methods();
     methods().find(|m| m.name() == wanted).ok_or_else(|| {

@@ -24,10 +24,11 @@ use wardkeep_steward::{Config, MAX_DEPTH};
 use crate::{
     config::file::{
         self, ConcurrencyValue, ConcurrencyWord, GoodExit, GroupEntry, HistoryEntry, LaunchEntry, MAX_OUTPUT,
-        MIN_HISTORY_BYTES, MIN_MEMORY_WINDOW, NodeFile, OutputEntry, PROBE_INTERVAL, PROBE_TIMEOUT,
-        RateEntry, ServiceEntry, StopTo, SupervisorFile, TenantEntry, WardEntry,
+        MIN_HISTORY_BYTES, MIN_MEMORY_WINDOW, NodeFile, OutputEntry, RateEntry, ServiceEntry, StopTo,
+        SupervisorFile, TenantEntry, WardEntry,
     },
     config::queues::{MOST_QUEUES, QueueEntry},
+    config::schedules::{MOST_SCHEDULES, ScheduleEntry},
     launcher::spec::check_shared,
     launcher::{
         COMMAND_TIMEOUT,
@@ -205,6 +206,11 @@ impl SupervisorFile {
         }
         if self.store.is_some() || given.contains(&"store") {
             check_shared(&self.launches()?)?;
+        } else if let Some(first) =
+            self.schedule.first().filter(|_| self.data_dir.is_none() && !given.contains(&"data_dir"))
+        {
+            let what = format!("schedule {}: its jobs have to be stored; set data_dir or store", first.name);
+            return Err(Invalid { entry: Some(("schedule", 0)), what });
         }
         Ok(())
     }
@@ -286,7 +292,16 @@ impl SupervisorFile {
         if queues.len() > MOST_QUEUES {
             return Err(format!("queue: there can be {MOST_QUEUES} queues, not {}", queues.len()).into());
         }
-        Ok(v1::CallLimits { tenants, services, queues, ..limits })
+        let schedules =
+            convert(("schedule", "schedules"), &self.schedule, |entry| &entry.name, ScheduleEntry::schedule)?;
+        if schedules.len() > MOST_SCHEDULES {
+            return Err(format!(
+                "schedule: there can be {MOST_SCHEDULES} schedules, not {}",
+                schedules.len()
+            )
+            .into());
+        }
+        Ok(v1::CallLimits { tenants, services, queues, schedules, ..limits })
     }
 }
 
@@ -444,19 +459,22 @@ impl LaunchEntry {
 }
 
 impl WardEntry {
+    /// The program with its command, its directory and its variables.
+    pub(super) fn program(&self) -> Result<Program, String> {
+        let Some((path, args)) = self.command.split_first() else {
+            return Err(format!("ward {}: command names no program", self.name));
+        };
+        let program = with(Program::new(path).args(args), self.dir.as_ref(), Program::dir);
+        let program = self.env.iter().fold(program, |program, (name, value)| program.env(name, value));
+        Ok(self.env_file.iter().fold(program, |program, file| file.add_to(program)))
+    }
+
     /// Converts the entry to a ward.
     ///
     /// # Errors
     /// Fails with one line if there is no program, or a value is invalid.
     pub fn ward(&self) -> Result<Ward, String> {
-        let Some((path, args)) = self.command.split_first() else {
-            return Err(format!("ward {}: command names no program", self.name));
-        };
-        let mut program = Program::new(path).args(args);
-        for (key, value) in &self.env {
-            program = program.env(key, value);
-        }
-        program = with(program, self.dir.as_ref(), Program::dir);
+        let mut program = self.program()?;
         if self.notify {
             program = program.notifies();
         }
@@ -482,9 +500,13 @@ impl WardEntry {
         ward.check().map(|()| ward)
     }
 
-    /// Applies the settings for stopping, exit statuses, output and probes.
+    /// Applies the settings for the user, memory, stopping, exit statuses, output and probes.
     fn settings(&self, mut program: Program) -> Result<Program, String> {
         let wrong = |error: wardkeep_proto::Error| error.what().to_owned();
+        if let Some(user) = &self.user {
+            program = program.user(user).map_err(wrong)?;
+        }
+        program = with(program, self.max_memory, Program::max_memory);
         if let Some(signal) = &self.stop_signal {
             program = program.stop_signal(signal).map_err(wrong)?;
         }
@@ -497,17 +519,13 @@ impl WardEntry {
         if matches!(self.stop_to, StopTo::Program) {
             program = program.stops_its_children();
         }
-        let OutputEntry { lines, bytes } = self.output;
-        let OutputEntry { lines: most_lines, bytes: most_bytes } = MAX_OUTPUT;
+        let (OutputEntry { lines, bytes, disk }, (most_lines, most_bytes)) = (self.output, MAX_OUTPUT);
         if lines > most_lines || bytes > most_bytes {
             return Err(format!("output is kept in memory: {most_lines} lines, {most_bytes} bytes at most"));
         }
-        program = program.keeps_output(lines, bytes as usize);
+        program = program.keeps_output(lines, bytes as usize).keeps_output_on_disk(disk);
         if let Some(probe) = &self.probe {
-            program = program.probe(&probe.address, probe.service.as_str()).map_err(wrong)?;
-            let interval = probe.interval.unwrap_or(PROBE_INTERVAL);
-            let timeout = probe.timeout.unwrap_or(PROBE_TIMEOUT);
-            program = program.probes_every(interval, timeout).map_err(wrong)?;
+            program = probe.add_to(program)?;
         }
         Ok(with(program, self.serve()?, Program::serves))
     }

@@ -3,29 +3,32 @@
 use std::time::Duration;
 
 use humantime::format_duration;
-use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher, Hash};
 
 use serde::Serialize;
 use serde_json::{Value, json};
 use wardkeep_node::Rate;
-use wardkeep_proto::v1::ConfigEffect::{self, Live, Refused, Restarts};
+use wardkeep_proto::v1::{
+    self,
+    ConfigEffect::{self, Live, Refused, Restarts},
+};
 use wardkeep_server::{config_diff::Entry, wire::MAX_FAILURE_RATE};
 use wardkeep_steward::{Config, GroupSpec, WardSpec};
 
 use crate::{
     config::file::{
         BLOCK_AFTER_DEATHS, Given, GoodExit, GroupEntry, HTTP_ADDRESS, LaunchEntry, MANDATE_GRACE,
-        MEMORY_WINDOW, NODE_ADDRESS, NodeFile, NotifyEntry, OutputEntry, PROBE_INTERVAL, PROBE_TIMEOUT,
-        ProbeEntry, RateEntry, SUPERVISOR_ADDRESS, ServiceEntry, SupervisorFile, TenantEntry, WardEntry,
+        MEMORY_WINDOW, NODE_ADDRESS, NodeFile, NotifyEntry, OutputEntry, RateEntry, SUPERVISOR_ADDRESS,
+        ServiceEntry, SupervisorFile, TenantEntry, WardEntry,
     },
-    config::queues::QueueEntry,
+    config::{queues::QueueEntry, schedules::ScheduleEntry},
     launcher::{COMMAND_TIMEOUT, docker::SOCKET, spec::LaunchKind},
 };
 
 /// What a change to a key does: the part of a file, the effect, and the keys that have it.
-const ON_CHANGE: [(&str, ConfigEffect, &[&str]); 23] = [
+const ON_CHANGE: [(&str, ConfigEffect, &[&str]); 25] = [
     ("node", Refused, &["name", "listen", "supervisor", "advertise", "insecure"]),
-    ("node", Refused, &["machine", "zone", "labels"]),
+    ("node", Refused, &["machine", "zone", "labels", "output_dir"]),
     (
         "supervisor",
         Refused,
@@ -41,17 +44,19 @@ const ON_CHANGE: [(&str, ConfigEffect, &[&str]); 23] = [
     ("notify", Live, &["command", "after", "pause", "timeout"]),
     ("tenant", Live, &["share", "concurrency", "rates"]),
     ("queue", Live, &["concurrency", "rate", "key_rate", "tries", "try_timeout", "keep"]),
+    ("schedule", Live, &["method", "request", "cron", "time_zone", "queue", "repeatable"]),
     ("service", Live, &["concurrency", "queue", "priority", "allow", "allow_method"]),
     ("ward", Restarts, &["command", "env", "dir", "notify", "probe", "stop_signal", "stop_to"]),
     ("ward", Restarts, &["success_exit_status", "serve", "copies", "recycle", "stall_timeout"]),
+    ("ward", Restarts, &["user"]),
     ("ward", Refused, &["dedupe", "allow", "allow_method"]),
     ("ward", Live, &["output", "group", "restart", "manual_start", "significant"]),
     ("ward", Live, &["after", "quarantine_retry", "max_failure_rate", "replace_failing", "replace_frozen"]),
     // The program finds its pulse timeout in its environment.
     ("ward with notify", Restarts, &["pulse_timeout"]),
-    ("ward without notify", Live, &["pulse_timeout", "start_timeout", "grace"]),
-    ("ward with notify", Live, &["start_timeout", "grace"]),
-    ("ward that serves", Restarts, &["pulse_timeout", "start_timeout", "grace"]),
+    ("ward without notify", Live, &["pulse_timeout", "start_timeout", "grace", "max_memory"]),
+    ("ward with notify", Live, &["start_timeout", "grace", "max_memory"]),
+    ("ward that serves", Restarts, &["pulse_timeout", "start_timeout", "grace", "max_memory"]),
 ];
 
 /// Adds the keys of a part of a file to an entry. `unset` has the values of keys that the file leaves out, so
@@ -104,16 +109,17 @@ fn ward(entry: &WardEntry) -> Result<Entry, String> {
     let mut keys = values(entry)?;
     keys["command"] = format!("{:?}", entry.command).into();
     // Taken apart, so that a new key does not compile until it is shown here.
-    let OutputEntry { lines, bytes } = &entry.output;
-    keys["output"] = format!("{lines} lines, {bytes} bytes").into();
+    let OutputEntry { lines, bytes, disk } = entry.output;
+    let disk = (disk != OutputEntry::default().disk).then(|| format!(", {disk} bytes on disk"));
+    keys["output"] = format!("{lines} lines, {bytes} bytes{}", disk.unwrap_or_default()).into();
+    let variables = entry.program()?.variables().map_err(|error| error.to_string())?;
+    keys["env"] =
+        variables.iter().map(|(name, value)| (name.to_string_lossy(), value.to_string_lossy())).collect();
     if let Some(signal) = &entry.stop_signal {
         keys["stop_signal"] = format!("SIG{}", signal.strip_prefix("SIG").unwrap_or(signal)).into();
     }
     if let Some(probe) = &entry.probe {
-        let ProbeEntry { address, service, interval, timeout } = probe;
-        let interval = time(interval.unwrap_or(PROBE_INTERVAL));
-        let timeout = time(timeout.unwrap_or(PROBE_TIMEOUT));
-        keys["probe"] = format!("{address} {service:?} every {interval} within {timeout}").into();
+        keys["probe"] = probe.text().into();
     }
     for key in ["serve", "recycle"] {
         if let Value::Object(table) = &mut keys[key] {
@@ -129,6 +135,7 @@ fn ward(entry: &WardEntry) -> Result<Entry, String> {
     keys["success_exit_status"] = exits.join(", ").into();
     let unset = json!({
         "dir": "the node's",
+        "user": "the node's",
         "copies": 1,
         "quarantine_retry": true,
         "max_failure_rate": MAX_FAILURE_RATE,
@@ -176,13 +183,30 @@ fn tenant(entry: &TenantEntry) -> Result<Entry, String> {
     Ok(with_keys(Entry::new("tenant", &entry.name), "tenant", &keys, &json!({ "share": 1.0 })))
 }
 
+/// Stands for a value that must not be shown.
+fn hashed(value: &impl Hash) -> String {
+    format!("#{:08x}", BuildHasherDefault::<DefaultHasher>::new().hash_one(value) >> 32)
+}
+
+fn schedule(entry: &ScheduleEntry) -> Result<Entry, String> {
+    let v1::Schedule { name, method, request, cron, time_zone, queue, repeatable } = entry.schedule()?;
+    let keys = json!({
+        "method": method,
+        "request": hashed(&request),
+        "cron": cron,
+        "time_zone": time_zone,
+        "queue": queue,
+        "repeatable": repeatable,
+    });
+    let shown = Entry::new("schedule", name).notes("", "", "its last job stays");
+    Ok(with_keys(shown, "schedule", &keys, &Value::Null))
+}
+
 fn notify(entry: &NotifyEntry) -> Result<Entry, String> {
     let mut keys = values(entry)?;
     // Changes go into the history, and the address of a web hook is a secret.
-    let (program, hash) =
-        (entry.command.first(), BuildHasherDefault::<DefaultHasher>::new().hash_one(&entry.command));
-    keys["command"] =
-        format!("{} (arguments #{:08x})", program.map_or("", String::as_str), hash >> 32).into();
+    let program = entry.command.first().map_or("", String::as_str);
+    keys["command"] = format!("{program} (arguments {})", hashed(&entry.command)).into();
     Ok(with_keys(Entry::new("notify", &entry.name), "notify", &keys, &Value::Null))
 }
 
@@ -201,6 +225,9 @@ fn queue(entry: &QueueEntry) -> Result<Entry, String> {
 impl NodeFile {
     /// Returns all keys of the file with their values, except those in `given`.
     pub(crate) fn entries(&self, given: Given<'_>) -> Result<Vec<Entry>, String> {
+        if let Some(shown) = &self.shown {
+            return shown.entries(given);
+        }
         let unset = json!({
             "name": "the machine's",
             "listen": NODE_ADDRESS,
@@ -241,7 +268,7 @@ impl SupervisorFile {
         let own = own.into_iter().zip(parts).map(|(entry, part)| with_keys(entry, part, &keys, &unset));
         let entries = self.group.iter().map(group).chain(self.node.iter().map(launch));
         let limits = self.tenant.iter().map(tenant).chain(self.service.iter().map(service));
-        let limits = limits.chain(self.queue.iter().map(queue));
+        let limits = limits.chain(self.queue.iter().map(queue)).chain(self.schedule.iter().map(schedule));
         let entries = entries.chain(limits).chain(self.notify.iter().map(notify));
         own.map(|entry| Ok(entry.without(given))).chain(entries).collect()
     }

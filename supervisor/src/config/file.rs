@@ -9,8 +9,10 @@ use wardkeep_steward::{AutoShutdown, Config, Escalate, GroupSpec, Restart, Strat
 
 use crate::{
     config::{
+        program::{EnvFileEntry, ProbeEntry, env_files},
         queues::QueueEntry,
-        values::{bytes, command, listen, texts},
+        schedules::ScheduleEntry,
+        values::{bytes, command, listen, text, texts},
     },
     launcher::spec::Launch,
 };
@@ -91,6 +93,9 @@ pub struct SupervisorFile {
     /// Settings of job queues.
     #[serde(skip_serializing)]
     pub queue: Vec<QueueEntry>,
+    /// Jobs that are added at fixed times.
+    #[serde(skip_serializing)]
+    pub schedule: Vec<ScheduleEntry>,
 }
 
 /// A `[[notify]]` in a supervisor's file.
@@ -219,6 +224,14 @@ pub struct NodeFile {
     /// Free-form labels.
     #[serde(deserialize_with = "texts")]
     pub labels: BTreeMap<String, String>,
+    /// The folder for the output of programs.
+    pub output_dir: Option<PathBuf>,
+    /// `${NAME}` in the texts of this file is replaced by the node's variable.
+    #[serde(skip_serializing)]
+    pub interpolate: bool,
+    /// The same file without the values of variables that may be secrets, if it has variables.
+    #[serde(skip)]
+    pub(crate) shown: Option<Box<NodeFile>>,
     /// Settings of groups.
     #[serde(skip_serializing)]
     pub group: Vec<GroupEntry>,
@@ -291,7 +304,14 @@ pub struct WardEntry {
     pub(crate) command: Vec<String>,
     #[serde(default, deserialize_with = "texts")]
     pub(crate) env: BTreeMap<String, String>,
+    /// Its variables count as keys of `env`.
+    #[serde(default, deserialize_with = "env_files", skip_serializing)]
+    pub(crate) env_file: Vec<EnvFileEntry>,
     pub(crate) dir: Option<PathBuf>,
+    #[serde(default, deserialize_with = "text")]
+    pub(crate) user: Option<String>,
+    #[serde(default, deserialize_with = "bytes")]
+    pub(crate) max_memory: Option<u64>,
     /// The program uses sd_notify: it is ready when it says so.
     #[serde(default)]
     pub(crate) notify: bool,
@@ -383,20 +403,6 @@ pub(crate) struct RecycleEntry {
     pub(crate) age: Option<Duration>,
 }
 
-/// The key `probe` of a ward.
-#[derive(Debug, Deserialize, Serialize)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct ProbeEntry {
-    /// The address to probe, as `http://host:port`.
-    pub(crate) address: String,
-    #[serde(default)]
-    pub(crate) service: String,
-    #[serde(default, with = "duration")]
-    pub(crate) interval: Option<Duration>,
-    #[serde(default, with = "duration")]
-    pub(crate) timeout: Option<Duration>,
-}
-
 /// An item of `success_exit_status`.
 #[derive(Debug, Deserialize, Serialize)]
 #[serde(untagged, expecting = "an exit status such as 143 or the name of a signal such as \"SIGTERM\"")]
@@ -406,28 +412,24 @@ pub(crate) enum GoodExit {
 }
 
 /// The key `output` of a ward.
-#[derive(Debug, Deserialize, Serialize)]
+#[derive(Clone, Copy, Debug, Deserialize, Serialize)]
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct OutputEntry {
     pub(crate) lines: usize,
     #[serde(deserialize_with = "bytes")]
     pub(crate) bytes: u64,
+    #[serde(deserialize_with = "bytes")]
+    pub(crate) disk: u64,
 }
 
 impl Default for OutputEntry {
     fn default() -> Self {
-        Self { lines: 1_000, bytes: 256 * 1_024 }
+        Self { lines: 1_000, bytes: 256 * 1_024, disk: 16 << 20 }
     }
 }
 
-/// Default interval between probes.
-pub(crate) const PROBE_INTERVAL: Duration = Duration::from_secs(1);
-
-/// How long a probe may take by default.
-pub(crate) const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
-
-/// Upper limit for `output`, which is kept in memory.
-pub(crate) const MAX_OUTPUT: OutputEntry = OutputEntry { lines: 1_000_000, bytes: 256 * 1_024 * 1_024 };
+/// Most lines and bytes of output in memory.
+pub(crate) const MAX_OUTPUT: (usize, u64) = (1_000_000, 256 << 20);
 
 /// Who gets the stop signal: the whole process group, or only the program itself.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Serialize)]

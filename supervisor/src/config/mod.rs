@@ -4,8 +4,11 @@
 pub mod convert;
 pub(crate) mod entries;
 pub mod file;
+mod interpolate;
+mod program;
 pub mod proxy;
 pub mod queues;
+pub mod schedules;
 mod values;
 
 pub use file::{NodeFile, SupervisorFile};
@@ -32,7 +35,7 @@ use crate::{
 /// Fails with one line: the file, the line number, what is wrong, and the nearest existing key if one is
 /// misspelled.
 pub fn read<T: DeserializeOwned>(path: &Path) -> Result<T, String> {
-    load(path, |_| Ok(())).map(|(file, ())| file)
+    load(path, parse, |_| Ok(())).map(|(file, ())| file)
 }
 
 /// Reads a node's file, and converts it to a configuration. Keys in `given` are not checked, because
@@ -41,7 +44,8 @@ pub fn read<T: DeserializeOwned>(path: &Path) -> Result<T, String> {
 /// # Errors
 /// Fails with one line: the file, the line number if there is one, and what is wrong.
 pub fn node(path: &Path, given: Given<'_>) -> Result<(NodeFile, NodeConfig), String> {
-    load(path, |file: &NodeFile| file.configuration(given))
+    let parse = |text: &str| interpolate::node_file(text, &|name| std::env::var(name).ok());
+    load(path, parse, |file: &NodeFile| file.configuration(given))
 }
 
 /// Reads a supervisor's file, and converts it to a configuration.
@@ -49,21 +53,38 @@ pub fn node(path: &Path, given: Given<'_>) -> Result<(NodeFile, NodeConfig), Str
 /// # Errors
 /// As [`node`].
 pub fn supervisor(path: &Path, given: Given<'_>) -> Result<(SupervisorFile, file::SupervisorConfig), String> {
-    load(path, |file: &SupervisorFile| file.configuration(given))
+    load(path, parse, |file: &SupervisorFile| file.configuration(given))
 }
 
-fn load<F: DeserializeOwned, C>(
+fn parse<F: DeserializeOwned>(text: &str) -> Result<F, String> {
+    toml::from_str(text).map_err(|error| explain(text, &error))
+}
+
+fn load<F, C>(
     path: &Path,
+    parse: impl FnOnce(&str) -> Result<F, String>,
     convert: impl FnOnce(&F) -> Result<C, Invalid>,
 ) -> Result<(F, C), String> {
     let shown = path.display();
     let text = input::file(path)?;
-    let file = toml::from_str(&text).map_err(|e| format!("{shown}:{}", explain(&text, &e)))?;
+    let file = parse(&text).map_err(|wrong| format!("{shown}:{wrong}"))?;
     let converted = convert(&file).map_err(|wrong| match find(&text, &wrong) {
         Some(start) => format!("{shown}:{}: {wrong}", line(&text, start)),
         None => format!("{shown}: {wrong}"),
     })?;
-    let free = ["name", "command", "launch", "env", "labels", "memory", "bytes", "max_bytes"];
+    let free = [
+        "name",
+        "command",
+        "launch",
+        "env",
+        "labels",
+        "memory",
+        "bytes",
+        "max_bytes",
+        "max_memory",
+        "disk",
+        "request",
+    ];
     for (key, span) in
         keys(&text).into_iter().filter(|(key, _)| !key.split('.').any(|key| free.contains(&key)))
     {

@@ -34,6 +34,13 @@ fn plain(value: Value) -> Option<String> {
     }
 }
 
+/// A text, or a whole number without quotes.
+pub(super) fn text<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<String>, D::Error> {
+    plain(Value::deserialize(deserializer)?)
+        .map(Some)
+        .ok_or_else(|| D::Error::custom("this must be a text in quotes"))
+}
+
 /// A table of texts, such as `env`. Whole numbers, `true` and `false` need no quotes.
 pub(super) fn texts<'de, D: Deserializer<'de>>(
     deserializer: D,

@@ -147,6 +147,8 @@ pub(crate) struct OutputRequest {
     pub(crate) after: u64,
     /// At most this many lines, the newest ones. 0: all.
     pub(crate) newest: u32,
+    /// Only lines from this time on are wanted.
+    pub(crate) since: Option<prost_types::Timestamp>,
     /// How long the node may wait for new lines if it has none.
     pub(crate) wait: Duration,
 }

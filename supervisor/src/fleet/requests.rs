@@ -236,7 +236,8 @@ impl Fleet {
         self.fatal_requests.deaths = now.block_after_deaths;
         self.settings.notify.send_replace(now.notify);
         self.settings.queues.send_replace(now.limits.queues.clone());
-        if self.fatal_requests.set_limits(now.limits) {
+        self.settings.schedules.send_replace(now.limits.schedules.clone());
+        if self.fatal_requests.set_limits(v1::CallLimits { schedules: Vec::new(), ..now.limits }) {
             self.send_rules();
         }
         self.groups_changed(&before.groups, &now.groups, None);
@@ -315,5 +316,5 @@ fn output_question<'a>(
     let (after_sequence, newest) = if same_boot { (wanted.after, wanted.newest) } else { (0, 0) };
     let session = record.session.as_mut().ok_or(SupervisorError::NotAttending(node))?;
     let wait = Some(duration(wanted.wait));
-    Ok((session, v1::ReadOutput { id: 0, slot, after_sequence, newest, wait }))
+    Ok((session, v1::ReadOutput { id: 0, slot, after_sequence, newest, wait, since: wanted.since }))
 }

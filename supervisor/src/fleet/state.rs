@@ -40,6 +40,8 @@ pub(crate) struct Settings {
     pub(crate) notify: watch::Sender<Vec<NotifyEntry>>,
     /// Passes on changes of `[[queue]]`.
     pub(crate) queues: watch::Sender<Vec<wardkeep_proto::v1::ChangeQueueRequest>>,
+    /// The same for its schedules.
+    pub(crate) schedules: watch::Sender<Vec<wardkeep_proto::v1::Schedule>>,
     pub(crate) jobs: watch::Receiver<JobStats>,
 }
 

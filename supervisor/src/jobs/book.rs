@@ -4,6 +4,7 @@
 
 mod lists;
 mod queues;
+pub(crate) mod schedules;
 #[cfg(test)]
 mod simulation;
 mod summary;
@@ -219,7 +220,7 @@ impl JobBook {
         let add = |new: v1::NewJob| {
             let job = match known.entry(new.id.clone()) {
                 Entry::Occupied(known) => return Ok(known.get().clone()),
-                Entry::Vacant(unknown) => unknown.insert(self.insert(new, now)?),
+                Entry::Vacant(unknown) => unknown.insert(self.insert(new, v1::Job::default(), now)?),
             };
             if !job.key.is_empty()
                 && let Some(mut replaced) = waiting.insert(key_of(job), job.clone())
@@ -233,7 +234,13 @@ impl JobBook {
         Ok(v1::JobList { jobs, known: were_known, ..Default::default() })
     }
 
-    fn insert(&mut self, new: v1::NewJob, now: DateTime<Utc>) -> Result<v1::Job, StoreError> {
+    /// `origin` has the fields that no caller may set.
+    fn insert(
+        &mut self,
+        new: v1::NewJob,
+        origin: v1::Job,
+        now: DateTime<Utc>,
+    ) -> Result<v1::Job, StoreError> {
         let later = date(new.not_before).is_some_and(|at| at > now);
         let job = v1::Job {
             id: new.id,
@@ -250,7 +257,7 @@ impl JobBook {
             priority: new.priority,
             tries: new.tries,
             keep: new.keep,
-            ..Default::default()
+            ..origin
         };
         let ready = self.update_summary(None, &job, now);
         self.store.insert(&job, ready, new.request)?;
@@ -272,7 +279,8 @@ impl JobBook {
     ) -> Result<(), StoreError> {
         job.kept_until = self.kept_until(job)?;
         let ready = self.update_summary(Some(before), job, now);
-        self.store.update(job, ready, reply)
+        self.store.update(job, ready, reply)?;
+        if job.schedule.is_empty() { Ok(()) } else { self.note_run(job, now) }
     }
 
     /// Notes that a job is about to be stored. Returns since when it is ready, if it is.

@@ -65,16 +65,20 @@ struct Link {
     given_up: CancellationToken,
 }
 
+/// A channel to one node.
+pub(super) fn channel_to(node: &v1::NodeInfo, tls: Option<Credentials>) -> Replicated {
+    let member = [Member::from(node.clone())];
+    // A call that is dropped must not be withdrawn: that would end its job.
+    let limits = HedgingLimits::default().withdraw_in_band(false);
+    let builder = Replicated::builder().members(member.clone()).hedging_limits(limits);
+    let built = with(builder, tls, |builder, tls| builder.tls(tls)).build();
+    // Building fails only if the address is not valid. Then each call fails, and says so.
+    built.unwrap_or_else(|_| Replicated::from_static_members(member))
+}
+
 impl Link {
     fn to(node: &v1::NodeInfo, tls: Option<Credentials>) -> Self {
-        let member = [Member::from(node.clone())];
-        // A call that is dropped must not be withdrawn: that would end its job.
-        let limits = HedgingLimits::default().withdraw_in_band(false);
-        let builder = Replicated::builder().members(member.clone()).hedging_limits(limits);
-        let built = with(builder, tls, |builder, tls| builder.tls(tls)).build();
-        // Building fails only if the address is not valid. Then each call fails, and says so.
-        let channel = built.unwrap_or_else(|_| Replicated::from_static_members(member));
-        Self { node: node.clone(), channel, given_up: CancellationToken::new() }
+        Self { node: node.clone(), channel: channel_to(node, tls), given_up: CancellationToken::new() }
     }
 
     /// Sends a job, and waits for its reply for as long as the node answers the steward.
@@ -400,6 +404,9 @@ async fn call(channel: Replicated, job: &v1::Job, message: Vec<u8>) -> Result<Ou
     headers.insert("wardkeep-delivery", job.deliveries.into());
     if !job.owner.is_empty() {
         headers.insert("wardkeep-on-behalf-of", id(&job.owner)?);
+    }
+    if let Some(at) = date(job.scheduled_at) {
+        headers.insert("wardkeep-scheduled-at", id(&at.to_rfc3339_opts(chrono::SecondsFormat::Secs, true))?);
     }
     let begins = if job.may_run { "join" } else { "run" };
     headers.insert("wardkeep-detached", MetadataValue::from_static(begins));

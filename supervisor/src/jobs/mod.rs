@@ -3,7 +3,7 @@
 //! * [`store`]: what a storage engine has to do. [`sql`] does it for SQLite and PostgreSQL.
 //! * [`book`]: what happens to jobs. [`retry`] decides what follows a failure, and [`rate`]
 //!   how many may begin.
-//! * [`deliver`]: sends jobs to nodes.
+//! * [`deliver`]: sends jobs to nodes. [`schedules`] adds them at fixed times.
 //! * This module: a thread that writes what many callers ask for in one transaction. If that has changed
 //!   something, it also takes the jobs that can run, so that they need no transaction of their own.
 
@@ -12,6 +12,7 @@ mod codec;
 pub(crate) mod deliver;
 mod rate;
 mod retry;
+pub(crate) mod schedules;
 pub(crate) mod sql;
 pub(crate) mod store;
 

@@ -12,7 +12,9 @@ use crate::{
 };
 
 pub(crate) fn line_text(line: &OutputLine, out: &Out) -> String {
-    let at = if out.format == Format::Wide {
+    // A time alone would be taken for one of today.
+    let is_old = date(line.at).is_some_and(|at| chrono::Utc::now() - at > chrono::TimeDelta::hours(12));
+    let at = if out.format == Format::Wide || is_old {
         rfc3339(line.at).unwrap_or_default()
     } else {
         date(line.at).map(|at| at.format("%H:%M:%S%.3fZ").to_string()).unwrap_or_default()

@@ -8,5 +8,6 @@ pub(crate) mod format;
 pub(crate) mod names;
 pub(crate) mod narrative;
 pub(crate) mod problems;
+pub(crate) mod schedules;
 pub(crate) mod services;
 pub(crate) mod words;

@@ -19,6 +19,7 @@ use crate::report::{
         rfc3339, short_duration, some,
     },
     names::{group_name, name_of, path, short_name},
+    schedules,
     services::services,
     words::{Tone, node_state, state_phrase, ward_state, word},
 };
@@ -61,6 +62,7 @@ pub(crate) enum About {
     Service(String),
     Group(String),
     Queue(String),
+    Schedule(String),
     Certificate(String),
     /// The ward or node that is deployed.
     Deploy(String),
@@ -77,6 +79,7 @@ impl About {
             | Self::Service(name)
             | Self::Group(name)
             | Self::Queue(name)
+            | Self::Schedule(name)
             | Self::Certificate(name)
             | Self::Deploy(name)
             | Self::Request(name) => name,
@@ -106,6 +109,7 @@ pub(crate) fn findings(fleet: &Fleet) -> Findings {
         found.leadership(leadership, now(fleet));
     }
     found.jobs(fleet, now(fleet));
+    found.schedules(fleet, now(fleet));
     found.deploys(fleet);
     if let Some(supervisor) = &fleet.supervisor {
         found
@@ -313,6 +317,16 @@ impl Findings {
                     format!("queue {name} falls behind, its oldest job has waited for {oldest}: {why}"),
                 ));
             }
+        }
+    }
+
+    fn schedules(&mut self, fleet: &Fleet, now: DateTime<Utc>) {
+        for (schedule, state) in fleet.supervisor.iter().flat_map(|it| schedules::all(&it.job_queues)) {
+            let (name, it) = (&schedule.name, About::Schedule(schedule.name.clone()));
+            let finding = |kind, text| it.is(kind, format!("schedule {name} {text}"));
+            self.problems
+                .extend(schedules::problem(schedule, state, now).map(|text| finding("schedule", text)));
+            self.notices.extend(schedules::held_up(state).map(|text| finding("skipped_runs", text)));
         }
     }
 

@@ -19,6 +19,7 @@ mod jobs;
 mod linux;
 mod look;
 mod otlp;
+mod programs;
 mod restarts;
 mod serve;
 mod several_wards;

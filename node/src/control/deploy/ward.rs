@@ -116,8 +116,9 @@ impl ControlLoop {
         }
         let hosted = self.hosted(name)?;
         let running = hosted.pool().map(|pool| pool.copies.releases()).unwrap_or_default();
-        let (slot, in_files) =
-            (hosted.slot, new.ward.program().map(|program| Arc::new(Release::of(program))));
+        let resolved = new.ward.program().filter(|_| !part.order.undo).map(|program| program.resolved());
+        let resolved = resolved.transpose().map_err(|error| error.to_string())?;
+        let (slot, in_files) = (hosted.slot, resolved.map(|program| Arc::new(Release::of(&program))));
         let old =
             new.releases.good.get().or(running.first()).cloned().ok_or("no copy of its ward is ready")?;
         let release =

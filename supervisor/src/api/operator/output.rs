@@ -40,10 +40,10 @@ impl Reader {
         request: v1::WatchOutputRequest,
         seat: OwnedSemaphorePermit,
     ) -> Self {
-        let v1::WatchOutputRequest { node, ward, follow, newest, after_sequence, boot_id } = request;
+        let v1::WatchOutputRequest { node, ward, follow, newest, after_sequence, boot_id, since } = request;
         let boot = boot_id.parse().ok();
         let after = if boot.is_some() { after_sequence } else { 0 };
-        let wanted = OutputRequest { node, ward, newest, boot, after, ..OutputRequest::default() };
+        let wanted = OutputRequest { node, ward, newest, boot, after, since, ..OutputRequest::default() };
         Self { fleet, resumed: wanted.boot.is_some(), wanted, follow, until: None, _seat: seat }
     }
 
@@ -71,6 +71,7 @@ impl Reader {
             }
             (self.wanted.newest, self.wanted.wait) =
                 (0, if self.follow { LONG_POLL } else { Duration::ZERO });
+            self.wanted.since = None;
             let last = output.lines.last().map(|line| line.sequence);
             self.wanted.after = last.unwrap_or(output.newest_sequence);
             if !self.follow {

@@ -20,6 +20,7 @@ pub enum JobCommand {
     #[command(after_help = "Example:\n  wardkeep job ls --state dead,failed")]
     Ls(JobListArgs),
     /// Show one job, and its reply if it is done
+    #[command(alias = "s")]
     Show {
         /// ID of the job, or its beginning
         id: String,
@@ -38,6 +39,8 @@ pub enum JobCommand {
     Purge(JobMatchArgs),
     /// List queues, their limits, and how many jobs they have
     Queues,
+    /// List the schedules of the supervisor's file, with their last result and their next time
+    Schedules,
     /// Let no more jobs of a queue begin
     #[command(alias = "p")]
     Pause {

@@ -27,7 +27,7 @@ pub enum WardCommand {
     Stop(WardTarget),
     /// Print the latest output of a process ward (an external program)
     #[command(after_help = "-o name prints the lines without time and incarnation.\n\nExamples:\n  \
-        wardkeep ward logs vacuum -n 20\n  wardkeep ward logs trigram/vacuum -f -o jsonl")]
+        wardkeep ward logs vacuum -n 20\n  wardkeep ward logs vacuum --since 1d\n  wardkeep ward logs trigram/vacuum -f -o jsonl")]
     Logs(LogsArgs),
     /// Restart wards
     #[command(
@@ -48,12 +48,18 @@ pub enum WardCommand {
 /// Arguments of `ward logs`.
 #[derive(Args, Debug)]
 pub struct LogsArgs {
-    /// NODE/WARD, or WARD if only one node has it
+    /// NODE/WARD, or WARD for all nodes that have it
     pub ward: String,
+    /// Limits it to some nodes.
+    #[command(flatten)]
+    pub of: super::OfNodes,
+    /// Begin at this time, also with lines that the node has on disk: 1d, 10m or 2026-01-31T12:00:00Z
+    #[arg(long, value_name = "WHEN", value_parser = super::events::since)]
+    pub since: Option<super::Since>,
     /// Keep printing new lines until Ctrl-C, also after restarts
     #[arg(short = 'f', long)]
     pub follow: bool,
-    /// Begin with the newest N lines
+    /// Begin with the newest N lines of each node
     #[arg(short = 'n', long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     pub limit: Option<u32>,
 }

@@ -18,13 +18,14 @@ use wardkeep_proto::v1::{Deploy, DeployStage, Fleet};
 use crate::{
     cli::{
         method::{find, in_directory, path, split},
-        protobuf::{dynamic::DynamicCodec, types::Types},
+        protobuf::types::Types,
     },
     input::{self, Requests},
     operator::{
         exit::Failure,
         session::{CheckedChannel, MAX_REPLY_BYTES, Session},
     },
+    protobuf::dynamic::DynamicCodec,
     report::format::{count, one_line},
 };
 

@@ -19,13 +19,14 @@ use crate::{
     cli::{
         args::{JobAddArgs, JobPriorityArg},
         each::request,
-        method::{find, in_directory, is_idempotent, split},
+        method::{find, in_directory, split},
         protobuf::types::Types,
     },
     operator::{
         exit::{Exit, Failure},
         session::Session,
     },
+    protobuf::is_idempotent,
 };
 
 /// How long a request is repeated while nobody knows whether it was stored, unless `--timeout` is shorter.

@@ -5,6 +5,7 @@ mod change;
 mod each;
 mod queues;
 mod resume;
+mod schedules;
 mod show;
 
 use wardkeep_proto::v1::{self, JobAction, JobState, jobs_client::JobsClient};
@@ -34,6 +35,7 @@ pub(crate) async fn run(session: &Session, command: &JobCommand) -> Result<Exit,
         JobCommand::Cancel(jobs) => change::run(session, client, JobAction::Cancel, jobs).await,
         JobCommand::Purge(matching) => change::matching(session, client, JobAction::Purge, matching).await,
         JobCommand::Queues => queues::show(session, &queues::all(session, client).await?),
+        JobCommand::Schedules => schedules::show(session, &queues::all(session, client).await?),
         JobCommand::Pause { queue } => queues::pause(session, client, queue, true).await,
         JobCommand::Resume { queue } => queues::pause(session, client, queue, false).await,
         JobCommand::Limit(args) => queues::limit(session, client, args).await,

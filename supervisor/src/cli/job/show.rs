@@ -16,7 +16,7 @@ use crate::{
         args::JobListArgs,
         documents,
         method::{find, in_directory, split},
-        protobuf::{json, types::Types},
+        protobuf::types::Types,
     },
     operator::{
         exit::{Exit, Failure},
@@ -24,6 +24,7 @@ use crate::{
         session::Session,
         table::{Table, state_cell},
     },
+    protobuf::json,
     report::{
         format::{age, exact, millis, rfc3339, some},
         words::{Tone, code_name, in_each_state, job_state, runs},
@@ -164,6 +165,8 @@ pub(super) fn document(job: &v1::Job) -> Json {
         "id": job.id,
         "method": job.method,
         "key": some(&job.key),
+        "schedule": some(&job.schedule),
+        "scheduled_at": rfc3339(job.scheduled_at),
         "queue": job.queue,
         "priority": priority(job).unwrap_or("normal"),
         "state": state(job.state()).0,
@@ -198,6 +201,10 @@ pub(super) async fn one(session: &Session, record: v1::JobRecord) -> Result<Exit
     facts.fact("method", &job.method);
     facts.fact("state", state_cell(state(job.state())));
     facts.fact("key", &job.key);
+    facts.fact(
+        "schedule",
+        rfc3339(job.scheduled_at).map(|at| format!("{}, for {at}", job.schedule)).unwrap_or_default(),
+    );
     facts.fact("queue", if job.method.starts_with(&format!("{}/", job.queue)) { "" } else { &job.queue });
     facts.fact("priority", priority(&job).unwrap_or_default());
     facts.fact("added", rfc3339(job.added_at).unwrap_or_default());

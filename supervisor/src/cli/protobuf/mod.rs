@@ -1,8 +1,4 @@
-//! Messages whose types are known only at run time: gets the types from a server, and converts from and to JSON.
+//! Gets the types of messages from a server.
 
-pub(crate) mod dynamic;
-pub(crate) mod editions;
-pub(crate) mod json;
-mod mapping;
 pub(crate) mod reflect;
 pub(crate) mod types;

@@ -1,7 +1,5 @@
 //! Asks a server for the types of its services, through gRPC server reflection.
 
-use std::panic::{self, AssertUnwindSafe, catch_unwind};
-
 use prost_reflect::{DescriptorPool, ServiceDescriptor};
 use prost_types::FileDescriptorProto;
 use tokio::time::{error::Elapsed, timeout};
@@ -9,12 +7,12 @@ use tonic::{Code, Status, client::Grpc};
 use wardkeep_proto::reflection;
 
 use crate::{
-    cli::protobuf::editions,
     operator::{
         exit::Failure,
         resolve,
         session::{CheckedChannel, Session},
     },
+    protobuf::{self, grown},
 };
 
 /// A connection to the reflection service of a server.
@@ -70,19 +68,7 @@ impl<'a> Reflection<'a> {
         let sent = timeout(self.session.timeout, self.server.defining(&[name.to_owned()]))
             .await
             .unwrap_or_else(late)?;
-        let files: Result<Vec<_>, _> = sent.encoded.iter().map(|bytes| editions::decode(bytes)).collect();
-        let mut files = files
-            .map_err(|e| Status::internal(format!("it sent descriptors that cannot be decoded: {e}")))?;
-        // Many servers do not serve the well-known types, but we have those.
-        let is_missing = |files: &[FileDescriptorProto], name: &str| {
-            files.iter().all(|file| file.name() != name)
-                && files.iter().flat_map(|file| &file.dependency).any(|import| import == name)
-        };
-        let well_known = DescriptorPool::global();
-        while let Some(file) = well_known.files().find(|file| is_missing(&files, file.name())) {
-            files.push(file.file_descriptor_proto().clone());
-        }
-        Ok(files)
+        protobuf::decoded(&sent)
     }
 
     fn failure(&self, status: &Status) -> Failure {
@@ -92,27 +78,6 @@ impl<'a> Reflection<'a> {
             failure.what = None;
         }
         failure
-    }
-}
-
-/// A copy of the pool with more files.
-///
-/// # Errors
-/// One line that says what is wrong with the files.
-pub(crate) fn grown(
-    known: &DescriptorPool,
-    files: Vec<FileDescriptorProto>,
-) -> Result<DescriptorPool, String> {
-    let mut pool = known.clone();
-    // prost-reflect panics on some invalid descriptors. Catch that, and keep its message off stderr.
-    let hook = panic::take_hook();
-    panic::set_hook(Box::new(|_| {}));
-    let added = catch_unwind(AssertUnwindSafe(|| pool.add_file_descriptor_protos(files)));
-    panic::set_hook(hook);
-    match added {
-        Ok(Ok(())) => Ok(pool),
-        Ok(Err(error)) => Err(error.to_string()),
-        Err(_) => Err("prost-reflect cannot read them".to_owned()),
     }
 }
 

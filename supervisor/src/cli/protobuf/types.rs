@@ -10,12 +10,9 @@ use serde_json::Value as Json;
 use tonic::Status;
 
 use crate::{
-    cli::protobuf::{
-        dynamic,
-        json::Writer,
-        reflect::{Reflection, grown},
-    },
+    cli::protobuf::reflect::Reflection,
     operator::{exit::Failure, session::Session},
+    protobuf::{dynamic, grown, json::Writer, mapping},
 };
 
 /// Maximum number of types that are looked up for one command. Other `Any`s are shown as base64.
@@ -124,7 +121,7 @@ fn has_negative_zero(json: &Json) -> bool {
     match json {
         Json::Array(items) => items.iter().any(has_negative_zero),
         Json::Object(fields) => fields.values().any(has_negative_zero),
-        _ => super::mapping::is_negative_zero(json),
+        _ => mapping::is_negative_zero(json),
     }
 }
 

@@ -69,7 +69,7 @@ pub(super) fn findings(summary: &Summary) -> Markup {
         About::Node(name) | About::Ward(name) => Some(link("show", name)),
         About::Service(name) => Some(link("show", &service_path(name))),
         About::Request(id) => Some(link("error", id)),
-        About::Queue(_) => Some("jobs".to_owned()),
+        About::Queue(_) | About::Schedule(_) => Some("jobs".to_owned()),
         About::Supervisor | About::Group(_) | About::Certificate(_) | About::Deploy(_) => None,
     };
     html! {

@@ -151,7 +151,7 @@ impl JobBook {
     }
 
     /// Stores the settings of a queue, and applies them to the jobs that it has.
-    fn set_queue(&mut self, queue: &v1::JobQueue, now: DateTime<Utc>) -> Result<(), StoreError> {
+    pub(super) fn set_queue(&mut self, queue: &v1::JobQueue, now: DateTime<Utc>) -> Result<(), StoreError> {
         let (name, old) = (&queue.name, self.summary()?.queue(&queue.name));
         self.changes += 1;
         self.store.set_queue(name, (*queue != default_queue(name)).then_some(queue))?;

@@ -242,3 +242,19 @@ async fn exceptions_of_one_method_are_grouped_by_cause_and_not_by_the_values_in_
     })
     .await;
 }
+
+#[tokio::test]
+async fn a_copy_over_its_max_memory_is_replaced_by_one_with_the_variables_of_now() {
+    with_lab(async |lab| {
+        lab.site.write("env", "VERSION=old");
+        let keys = format!("serve = true\nmax_memory = '200MiB'\nenv_file = {:?}", lab.site.path("env"));
+        let node = lab.node("n", WORKER, &keys).await;
+        assert_eq!(node.ask("grow").await.version, "old");
+        lab.site.write("env", "VERSION=new");
+        while node.ask("").await.version != "new" {
+            sleep(Duration::from_millis(50)).await;
+        }
+        lab.shows("explain work -o json", "and its max_memory is 200 MiB").await;
+    })
+    .await;
+}

@@ -8,6 +8,7 @@ mod members;
 mod proxy;
 mod results;
 mod rollout;
+mod schedules;
 mod transparent;
 
 use std::{process::Stdio, time::Duration};

@@ -93,7 +93,7 @@ fn restore_value(json: &Json, value: &mut Value) {
     }
 }
 
-pub(super) fn is_negative_zero(json: &Json) -> bool {
+pub(crate) fn is_negative_zero(json: &Json) -> bool {
     let number = json.as_f64().or_else(|| json.as_str()?.parse().ok());
     number.is_some_and(|it| it == 0.0 && it.is_sign_negative())
 }

@@ -1,0 +1,101 @@
+//! The keys `env_file` and `probe` of a ward.
+
+use std::{path::PathBuf, time::Duration};
+
+use humantime::format_duration;
+use serde::{Deserialize, Deserializer, Serialize, de::Error as _};
+use toml::Value;
+use wardkeep_node::Program;
+
+use crate::config::{file::duration, values::command};
+
+/// An item of `env_file`.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct EnvFileEntry {
+    path: PathBuf,
+    required: Option<bool>,
+}
+
+impl EnvFileEntry {
+    pub(super) fn add_to(&self, program: Program) -> Program {
+        if self.required == Some(false) {
+            program.optional_env_file(&self.path)
+        } else {
+            program.env_file(&self.path)
+        }
+    }
+}
+
+/// A path, a table with `path` and `required`, or a list of these.
+pub(super) fn env_files<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<EnvFileEntry>, D::Error> {
+    let wrong = "env_file is a path or a list of paths; one that may be missing is { path = \".env\", required = false }";
+    let entry = |item| match item {
+        Value::String(path) => Ok(EnvFileEntry { path: path.into(), required: None }),
+        other => other.try_into().map_err(|_| D::Error::custom(wrong)),
+    };
+    match Value::deserialize(deserializer)? {
+        Value::Array(items) => items.into_iter().map(entry).collect(),
+        one => Ok(vec![entry(one)?]),
+    }
+}
+
+/// The key `probe`. Exactly one of the first four keys is set.
+#[derive(Debug, Default, Deserialize, Serialize)]
+#[serde(deny_unknown_fields, default)]
+pub(crate) struct ProbeEntry {
+    /// The address of a gRPC server, as `http://host:port`.
+    address: Option<String>,
+    http: Option<String>,
+    tcp: Option<String>,
+    #[serde(deserialize_with = "command")]
+    command: Option<Vec<String>>,
+    service: String,
+    #[serde(with = "duration")]
+    interval: Option<Duration>,
+    #[serde(with = "duration")]
+    timeout: Option<Duration>,
+}
+
+impl ProbeEntry {
+    /// The interval and the timeout.
+    fn times(&self) -> (Duration, Duration) {
+        let timeout = Duration::from_millis(if self.address.is_some() { 500 } else { 2_000 });
+        (self.interval.unwrap_or(Duration::from_secs(1)), self.timeout.unwrap_or(timeout))
+    }
+
+    pub(super) fn add_to(&self, program: Program) -> Result<Program, String> {
+        let probed = match (&self.address, &self.http, &self.tcp, &self.command) {
+            (Some(address), None, None, None) => program.probe(address, &self.service),
+            (None, ..) if !self.service.is_empty() => {
+                return Err("probe: service is for gRPC, so it needs `address`".into());
+            }
+            (None, Some(url), None, None) => program.probe_http(url),
+            (None, None, Some(address), None) => program.probe_tcp(address),
+            (None, None, None, Some(command)) => program.probe_command(command),
+            _ => {
+                return Err(
+                    "probe needs exactly one of `http`, `tcp`, `command` and `address` (for gRPC)".into()
+                );
+            }
+        };
+        let (interval, timeout) = self.times();
+        probed
+            .and_then(|program| program.probes_every(interval, timeout))
+            .map_err(|error| error.what().to_owned())
+    }
+
+    /// As `config apply` shows it.
+    pub(super) fn text(&self) -> String {
+        // Taken apart, so that a new key does not compile until it is shown here.
+        let Self { address, http, tcp, command, service, interval: _, timeout: _ } = self;
+        let ways = [
+            address.as_ref().map(|address| format!("{address} {service:?}")),
+            http.as_ref().map(|url| format!("GET {url}")),
+            tcp.as_ref().map(|address| format!("TCP {address}")),
+            command.as_ref().map(|command| format!("{command:?}")),
+        ];
+        let (way, (interval, timeout)) = (String::from_iter(ways.into_iter().flatten()), self.times());
+        format!("{way} every {} within {}", format_duration(interval), format_duration(timeout))
+    }
+}

@@ -1,0 +1,188 @@
+//! `[[schedule]]` in a supervisor's file, and the times that it means.
+
+use chrono::{DateTime, Utc};
+use croner::{
+    Cron,
+    parser::{CronParser, FixedTimeRule},
+};
+use jiff::{Timestamp, ZonedDateTime, tz::TimeZone};
+use serde::Deserialize;
+use serde_json::Value as Json;
+use toml::Value;
+use wardkeep_proto::{text::clean, v1};
+use wardkeep_server::wire::check_name;
+
+use crate::config::queues;
+
+/// Most schedules. Their states are in each snapshot of the fleet.
+pub(crate) const MOST_SCHEDULES: usize = 200;
+
+/// A `[[schedule]]` in a supervisor's file.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ScheduleEntry {
+    pub(crate) name: String,
+    method: String,
+    request: Option<Value>,
+    cron: String,
+    time_zone: Option<String>,
+    queue: Option<String>,
+    #[serde(default)]
+    repeatable: bool,
+}
+
+fn json(value: &Value) -> Json {
+    match value {
+        Value::Table(table) => table.iter().map(|(key, value)| (key.clone(), json(value))).collect(),
+        Value::Array(items) => items.iter().map(json).collect(),
+        Value::Datetime(at) => at.to_string().into(),
+        other => serde_json::to_value(other).unwrap_or_default(),
+    }
+}
+
+impl ScheduleEntry {
+    pub(super) fn schedule(&self) -> Result<v1::Schedule, String> {
+        check_name("schedule", &self.name)?;
+        let wrong = |what: &str| format!("schedule {}: {what}", self.name);
+        let method = self.method.trim_start_matches('/');
+        let is_name = |part: &str| {
+            !part.is_empty() && part.chars().all(|c| c.is_ascii_alphanumeric() || "._".contains(c))
+        };
+        let parts = method.split_once('/').filter(|(service, name)| is_name(service) && is_name(name));
+        let (service, _) =
+            parts.ok_or_else(|| wrong(&format!("method is {method:?}; write package.Service/Method")))?;
+        let request = match &self.request {
+            None => Json::Object(Default::default()),
+            Some(Value::String(text)) => serde_json::from_str(text).map_err(|why| {
+                wrong(&format!("request is no JSON ({why}); write a table such as {{ kind = \"daily\" }}"))
+            })?,
+            Some(other) => json(other),
+        };
+        let schedule = v1::Schedule {
+            name: self.name.clone(),
+            method: method.to_owned(),
+            request: request.to_string(),
+            cron: self.cron.clone(),
+            time_zone: self.time_zone.clone().unwrap_or_else(|| "UTC".into()),
+            queue: self.queue.clone().unwrap_or_else(|| service.to_owned()),
+            repeatable: self.repeatable,
+        };
+        let queue = v1::ChangeQueueRequest { name: schedule.queue.clone(), ..Default::default() };
+        queues::check(&queue).map_err(|what| wrong(&format!("queue: {what}")))?;
+        // From the past, so that a file stays valid after the last run of a schedule with a year.
+        let first = Timetable::of(&schedule).map_err(|what| wrong(&what))?.after(DateTime::UNIX_EPOCH);
+        first
+            .map(|_| schedule)
+            .ok_or_else(|| wrong("cron names a day that no month has; correct the day or the month"))
+    }
+}
+
+/// The times of a schedule.
+#[derive(Clone, Debug)]
+pub(crate) struct Timetable {
+    cron: Cron,
+    zone: TimeZone,
+}
+
+impl Timetable {
+    /// The error is one line that begins with the key that is wrong.
+    pub(crate) fn of(schedule: &v1::Schedule) -> Result<Self, String> {
+        let parser = CronParser::builder().fixed_time_rule(FixedTimeRule::NoWildcard).build();
+        let cron = parser.parse(&schedule.cron).map_err(|why| {
+            let why = why.to_string();
+            format!(
+                "cron {:?} is not valid ({}); write minute, hour, day, month and weekday, as in \"0 3 * * *\"",
+                schedule.cron,
+                clean(why.trim_end_matches('.'))
+            )
+        })?;
+        let name = &schedule.time_zone;
+        let zone = TimeZone::get(name).ok().filter(|zone| !zone.is_unknown()).ok_or_else(|| {
+            let (all, wanted) = (jiff::tz::db().available().map(|it| it.to_string()), name.to_lowercase());
+            let distance = |zone: &str| {
+                let zone = zone.to_lowercase();
+                let city = zone.rsplit('/').next().unwrap_or(&zone);
+                strsim::damerau_levenshtein(&zone, &wanted).min(strsim::damerau_levenshtein(city, &wanted))
+            };
+            match all
+                .map(|zone| (distance(&zone), zone))
+                .min()
+                .filter(|(distance, _)| *distance <= wanted.len() / 5)
+            {
+                Some((_, zone)) => format!("time_zone {name:?} does not exist; did you mean {zone:?}?"),
+                None => format!("time_zone {name:?} does not exist; write a name such as \"Europe/Berlin\""),
+            }
+        })?;
+        Ok(Self { cron, zone })
+    }
+
+    fn local(&self, at: DateTime<Utc>) -> Option<ZonedDateTime> {
+        Some(Timestamp::from_second(at.timestamp()).ok()?.to_zoned_datetime(self.zone.clone()))
+    }
+
+    /// The first time after `at`.
+    pub(crate) fn after(&self, at: DateTime<Utc>) -> Option<DateTime<Utc>> {
+        utc(&self.cron.find_next_occurrence(&self.local(at)?, false).ok()?)
+    }
+
+    /// The last time that is not after `at`.
+    pub(crate) fn until(&self, at: DateTime<Utc>) -> Option<DateTime<Utc>> {
+        utc(&self.cron.find_previous_occurrence(&self.local(at)?, true).ok()?)
+    }
+
+    /// A time as the clocks in its zone show it.
+    pub(crate) fn text(&self, at: DateTime<Utc>) -> Option<String> {
+        Some(self.local(at)?.strftime("%Y-%m-%d %H:%M:%S %Z").to_string())
+    }
+}
+
+fn utc(at: &ZonedDateTime) -> Option<DateTime<Utc>> {
+    DateTime::from_timestamp(at.timestamp().as_second(), 0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn read(keys: &str) -> Result<v1::Schedule, String> {
+        let defaults =
+            ["method = 'a.B/C'", "cron = '0 3 * * *'"].into_iter().filter(|it| !keys.starts_with(&it[..4]));
+        let text = defaults.fold(format!("name = 's'\n{keys}\n"), |text, line| text + line + "\n");
+        toml::from_str::<ScheduleEntry>(&text).unwrap().schedule()
+    }
+
+    #[test]
+    fn a_request_is_a_table_or_json_and_the_usual_cron_lines_work() {
+        let table = read("request = { at = 2026-01-31T12:00:00Z, n = [1, 2] }").unwrap();
+        assert_eq!(table.request, r#"{"at":"2026-01-31T12:00:00Z","n":[1,2]}"#);
+        assert_eq!(read(&format!("request = '{}'", table.request)), Ok(table));
+        for cron in [
+            "@daily",
+            "*/5 * * * *",
+            "0 9-17 * * mon-fri",
+            "0 0 L * *",
+            "* * * * * *",
+            "0 0 29 2 *",
+            "0 0 * * 7",
+        ] {
+            assert!(read(&format!("cron = '{cron}'")).is_ok(), "{cron}");
+        }
+    }
+
+    #[test]
+    fn what_cannot_work_is_refused_with_its_key_and_a_remedy() {
+        for (keys, says) in [
+            ("cron = '0 25 * * *'", "cron \"0 25 * * *\" is not valid"),
+            ("cron = '0 3 * *'", "cron \"0 3 * *\" is not valid"),
+            ("cron = '@reboot'", "cron \"@reboot\" is not valid"),
+            ("cron = '0 0 30 2 *'", "cron names a day that no month has"),
+            ("time_zone = 'Berlin'", "time_zone \"Berlin\" does not exist; did you mean \"Europe/Berlin\"?"),
+            ("time_zone = '+02:00'", "time_zone \"+02:00\" does not exist; write a name"),
+            ("method = 'Build'", "method is \"Build\"; write package.Service/Method"),
+            ("request = 'daily'", "request is no JSON"),
+            ("queue = ''", "queue: the name of the queue"),
+        ] {
+            assert!(read(keys).unwrap_err().starts_with(&format!("schedule s: {says}")), "{:?}", read(keys));
+        }
+    }
+}
