@@ -31,6 +31,8 @@ pub(crate) struct Look {
     /// The fraction of its normal share of calls that it gets.
     pub(crate) share: f64,
     pub(crate) reported_load: Option<f64>,
+    /// The same, but it fades as the report gets older.
+    pub(crate) fresh_load: f64,
     pub(crate) utilisation: Option<f64>,
 }
 
@@ -52,7 +54,7 @@ pub(crate) fn costs(looks: &[Look], at: Duration, turn: u64) -> impl Iterator<It
             (None, None) => 1.0,
         };
         // An estimate is made from the latency, which counts already.
-        let free = 1.0 - look.reported_load.unwrap_or_default().clamp(0.0, 0.9);
+        let free = 1.0 - look.fresh_load.min(0.9);
         let held_back = if drawn < look.share { 1.0 } else { SLOW_START_PENALTY };
         // `as` is exact for any realistic number of calls.
         slowness * (look.in_flight as f64 + 1.0) * held_back / free

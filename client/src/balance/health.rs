@@ -27,6 +27,9 @@ const INITIAL_SHARE: f64 = 0.25;
 const STALE_AFTER: Duration = Duration::from_secs(5);
 /// How long a load is used.
 const LOAD_VALID_FOR: Duration = Duration::from_secs(5);
+/// In the choice of a member, its report counts half after this time. Many clients that each call it rarely would otherwise
+/// all act on a state that has passed, and swing between the members together.
+const LOAD_HALF_LIFE: Duration = Duration::from_millis(250);
 /// Methods that are judged one by one. A further one replaces the method that was not called for longest.
 const MAX_METHODS: usize = 32;
 /// The weight of one attempt's method in the estimated load.
@@ -204,6 +207,9 @@ impl MemberHealth {
             of_method: own.map(|it| it.pace),
             share: self.share(at),
             reported_load: valid(self.load, at),
+            fresh_load: self.load.map_or(0.0, |(load, told)| {
+                load.clamp(0.0, 1.0) / at.saturating_sub(told).div_duration_f64(LOAD_HALF_LIFE).exp2()
+            }),
             utilisation: self.utilisation(at),
         }
     }

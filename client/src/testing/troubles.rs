@@ -36,6 +36,8 @@ enum Trouble {
     Unlike(f64),
     /// 24 clients share 12 servers, which have 2 places, take 40 ms, and are this busy.
     Crowd(f64),
+    /// The same at 85 %, and the servers report their load.
+    InformedCrowd,
     /// Every fourth call is of a method that takes 50 times as long. Only the others are counted.
     TwoMethods,
 }
@@ -64,6 +66,7 @@ fn play_with(trouble: Trouble, policy: ReplicationPolicy, limits: HedgingLimits)
     let (slots, median, rate, clients) = match trouble {
         Trouble::Unlike(busy) => (vec![1, 2, 4], 8, 837.0 * busy, 1),
         Trouble::Crowd(busy) => (vec![2; 12], 40, 574.0 * busy, 24),
+        Trouble::InformedCrowd => (vec![2; 12], 40, 574.0 * 0.85, 24),
         _ => (vec![64; 3], 4, 500.0, 1),
     };
     let mut dice = Dice::new(7);
@@ -75,7 +78,8 @@ fn play_with(trouble: Trouble, policy: ReplicationPolicy, limits: HedgingLimits)
             _ => took,
         }
     };
-    let servers = slots.iter().map(|slots| Server { slots: *slots, queue: usize::MAX, tells_load: false });
+    let tells_load = trouble == Trouble::InformedCrowd;
+    let servers = slots.iter().map(|slots| Server { slots: *slots, queue: usize::MAX, tells_load });
     let mut world = World::new(servers, MS / 10, service);
     (0..clients).for_each(|_| world.add(Pilot::new(policy, limits, slots.len()), (0..slots.len()).collect()));
     match trouble {
@@ -131,6 +135,12 @@ fn all_is_no_worse_than_single_at_busy_servers_that_do_not_report_their_load() {
     for trouble in [Trouble::Unlike(0.5), Trouble::Unlike(0.8), Trouble::Crowd(0.6)] {
         assert!(play(trouble, ALL).is_near(&play(trouble, SINGLE)), "{trouble:?}");
     }
+}
+
+#[test]
+fn many_clients_do_not_herd_on_old_reports_of_load() {
+    let [informed, blind] = [Trouble::InformedCrowd, Trouble::Crowd(0.85)].map(|it| play(it, SINGLE));
+    assert!(informed.tail[0] < 1.1 * blind.tail[0]);
 }
 
 #[test]
