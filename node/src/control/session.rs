@@ -102,7 +102,7 @@ pub(crate) enum SessionEvent {
     /// The node is connected. The control loop has to send a Hello first. Dropping the link ends the session.
     Connected(SessionLink),
     /// A message from the supervisor.
-    Down(StewardMessage),
+    Down(Box<StewardMessage>),
     /// The session has ended, or the connection failed. Has the reason.
     Lost(String),
 }
@@ -275,7 +275,7 @@ async fn attend(
             let message = message.map_err(|_| End::Silent(patience))?.map_err(describe)?;
             let message = message.ok_or_else(|| End::Other("the supervisor ended the session".to_owned()))?;
             *welcomed = true;
-            events.send(SessionEvent::Down(message)).await.map_err(node_has_ended)?;
+            events.send(SessionEvent::Down(Box::new(message))).await.map_err(node_has_ended)?;
         }
     };
     let left = async {
