@@ -22,7 +22,6 @@ BAD = [
     ("fails only in writes", "writes-fail 1", 8),
     ("is wrong on one node only", "wrong 0.3 n3", 0),
 ]
-STAGES = ["start", "shadow", "canary", "roll"]
 broken: list[str] = []
 
 
@@ -69,30 +68,6 @@ def good(fleet: Fleet, number: int) -> None:
         row(now == {name} and harm(fleet) == before, name, deploy["text"], f"{took:.1f} s", harm(fleet) - before)
 
 
-def kill(fleet: Fleet, victim: str, stage: str) -> None:
-    old, before, name = serving(fleet), harm(fleet), fleet.release("none 0")
-    node = fleet.json("deploy", "thumbs", "-y", "--detach", "--calls", "60")["nodes"][0]["node"]
-    until(lambda: latest(fleet).get("stage") == stage, stage)
-    process = fleet.processes[node if victim == "node" else victim]
-    process.kill()
-    process.wait()
-    time.sleep(3)
-    fleet.start_node(node) if victim == "node" else fleet.start_supervisor()
-    until(lambda: latest(fleet).get("stage") == "end", "the end of the deploy")
-    fleet.wait_until_ready()
-    deploy, now, harmed = latest(fleet), serving(fleet), harm(fleet) - before
-    # A write that a killed node was working on has an unknown outcome.
-    is_kept = now == old and harmed <= 2 if victim == "node" else now == {name} and harmed == 0
-    row(is_kept, victim, stage, deploy["text"], harmed)
-
-
-def kills(fleet: Fleet) -> None:
-    print("\n| killed for 3 s | in the stage | outcome | calls harmed |\n|---|---|---|--:|")
-    for victim in ["supervisor", "node"]:
-        for stage in STAGES:
-            kill(fleet, victim, stage)
-
-
 def latency(fleet: Fleet) -> None:
     """Compares callers' p99 with and without shadowing, in turns."""
     times: list[list[float]] = [[], []]
@@ -112,12 +87,12 @@ def latency(fleet: Fleet) -> None:
 
 
 parser = argparse.ArgumentParser(description=__doc__)
-parser.add_argument("parts", nargs="+", choices=["bad", "good", "kills", "latency"])
+parser.add_argument("parts", nargs="+", choices=["bad", "good", "latency"])
 parser.add_argument("--wardkeep", help="path of the command [default: cargo builds it]")
 parser.add_argument("-n", type=int, default=1, help="number of good releases")
 args = parser.parse_args()
 with Fleet(program(args.wardkeep)) as running:
     running.begin()
     for part in args.parts:
-        good(running, args.n) if part == "good" else {"bad": bad, "kills": kills, "latency": latency}[part](running)
+        good(running, args.n) if part == "good" else {"bad": bad, "latency": latency}[part](running)
 sys.exit("\n".join(["broken:", *broken]) if broken else 0)

@@ -18,7 +18,7 @@ use tonic::transport::Channel;
 use wardkeep_client::{Member, Replicated};
 use wardkeep_proto::{
     supervisors::Supervisors,
-    v1::{self, Verdict, WardState, operator_client::OperatorClient},
+    v1::{self, Verdict, WardState, deploys_client::DeploysClient, operator_client::OperatorClient},
 };
 
 use crate::{
@@ -51,6 +51,12 @@ pub struct Options {
     pub env: Vec<(String, String)>,
     /// Additional lines for the supervisor's configuration file.
     pub config: String,
+}
+
+impl Options {
+    fn args_of(&self, path: Path) -> impl Iterator<Item = String> {
+        self.node_args.iter().filter(move |(of, _)| *of == path).map(|(_, arg)| arg.clone())
+    }
 }
 
 /// Where a node can be reached.
@@ -188,8 +194,13 @@ impl Cluster {
     ///
     /// # Errors
     /// Fails if the cluster does not start.
-    pub async fn start_shared(program: &FilePath, store: Store, seed: u64) -> Outcome<Self> {
-        let mut cluster = Self::prepare(program, Options::default(), seed).await?;
+    pub async fn start_shared(
+        program: &FilePath,
+        options: Options,
+        store: Store,
+        seed: u64,
+    ) -> Outcome<Self> {
+        let mut cluster = Self::prepare(program, options, seed).await?;
         let mut ports = Ports(cluster.ports());
         cluster.shared =
             Some(Shared::prepare(store, [ports.free()?, ports.free()?, ports.free()?], seed).await?);
@@ -202,6 +213,7 @@ impl Cluster {
         let start = |place: &Place| {
             let mut command = cluster.command(&format!("{}.log", place.path))?;
             command.args(["node", &format!("--path={}", place.path), &format!("--listen={}", place.address)]);
+            command.args(cluster.options.args_of(place.path));
             command.args(["--supervisor", &supervisors]).spawn().context("a node")
         };
         cluster.shared()?.nodes = cluster.nodes.iter().map(start).collect::<Outcome<_>>()?;
@@ -327,6 +339,7 @@ impl Cluster {
         command
             .env(MARK, &self.run)
             .env("WARDKEEP_TLS_DIR", "/nonexistent")
+            .env("XDG_STATE_HOME", self.dir.path())
             .env("WARDKEEP_HTTP_LISTEN", "off")
             .env(PARENT, std::process::id().to_string())
             .envs(self.options.env.iter().cloned())
@@ -357,8 +370,7 @@ impl Cluster {
             if self.options.restart_on_panic {
                 launch.push("--restart-on-panic".to_owned());
             }
-            let more = self.options.node_args.iter().filter(|(of, _)| *of == place.path);
-            launch.extend(more.map(|(_, arg)| arg.clone()));
+            launch.extend(self.options.args_of(place.path));
             text.push_str(&format!("[[node]]\nname = {path:?}\nlaunch = {launch:?}\n"));
         }
         text
@@ -432,6 +444,11 @@ impl Cluster {
     /// A client of the supervisor's operator API.
     pub fn operator(&self) -> OperatorClient<Channel> {
         OperatorClient::new(self.channel.clone())
+    }
+
+    /// A client of the supervisor's API for deploys.
+    pub fn deploys(&self) -> DeploysClient<Channel> {
+        DeploysClient::new(self.channel.clone())
     }
 
     /// The fleet as the supervisor sees it.

@@ -33,6 +33,9 @@ use crate::{
 /// it starts, and the copies of a program that serves exit at once.
 pub const FAIL_IF_EXISTS: &str = "FAULTS_LACKS";
 
+/// With this environment variable, the copies of a program that serves take a second to start.
+pub const STARTS_SLOWLY: &str = "FAULTS_SLOW_START";
+
 /// Reason of the error that all calls get during an outage.
 pub const OUTAGE: &str = "OUTAGE";
 
@@ -186,6 +189,9 @@ fn descriptor_file() -> std::io::Result<tempfile::NamedTempFile> {
 /// # Errors
 /// Fails if it cannot listen, or when the file named by [`FAIL_IF_EXISTS`] exists.
 pub async fn copy(path: Path, port: u16) -> crate::Outcome<()> {
+    if std::env::var_os(STARTS_SLOWLY).is_some() {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    }
     let away = async {
         while !std::env::var_os(FAIL_IF_EXISTS).is_some_and(|file| std::path::Path::new(&file).exists()) {
             tokio::time::sleep(Duration::from_millis(50)).await;

@@ -197,7 +197,7 @@ async fn kill_one(scene: &mut Scene, n: usize) -> Outcome<()> {
     process.kill().await.context("a supervisor")
 }
 
-async fn one_leads(scene: &mut Scene, patience: Duration) -> Outcome<usize> {
+pub(super) async fn one_leads(scene: &mut Scene, patience: Duration) -> Outcome<usize> {
     Ok(scene.cluster.shared()?.until(patience, |leaders| leaders.len() == 1).await?[0])
 }
 
@@ -218,7 +218,7 @@ async fn nobody_leads(scene: &mut Scene) -> Outcome<Finding> {
     Ok(found)
 }
 
-async fn kill(scene: &mut Scene, leader: usize) -> Outcome<Finding> {
+pub(super) async fn kill(scene: &mut Scene, leader: usize) -> Outcome<Finding> {
     kill_one(scene, leader).await?;
     another_leads(scene, leader).await
 }

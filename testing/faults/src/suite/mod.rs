@@ -1,6 +1,7 @@
 //! The faults, what is promised about each of them, and how the suite checks it.
 
 mod containers;
+mod deploys;
 mod leaders;
 mod network;
 mod nodes;
@@ -217,6 +218,7 @@ pub fn all() -> Vec<Fault> {
         results::FAULTS,
         supervisors::FAULTS,
         leaders::FAULTS,
+        deploys::FAULTS,
         network::FAULTS,
         strangers::FAULTS,
     ];
@@ -249,7 +251,9 @@ impl Fault {
 
     async fn scene(&self, program: &FilePath, capabilities: Capabilities, seed: u64) -> Outcome<Scene> {
         let cluster = match (self.cluster_kind, self.store) {
-            (_, Some(store)) => Cluster::start_shared(program, store, seed).await?,
+            (_, Some(store)) => {
+                Cluster::start_shared(program, (self.cluster)(capabilities), store, seed).await?
+            }
             (ClusterKind::Process, None) => {
                 Cluster::start(program, (self.cluster)(capabilities), seed).await?
             }

@@ -71,7 +71,7 @@ pub(super) const FAULTS: &[Fault] = &[
     },
 ];
 
-fn with_copies(nodes: &[Path], copies: usize) -> Options {
+pub(super) fn with_copies(nodes: &[Path], copies: usize) -> Options {
     Options {
         node_args: nodes.iter().map(|path| (*path, format!("--copies={copies}"))).collect(),
         ..Options::default()
