@@ -107,7 +107,16 @@ pub(super) fn measure(rig: &Rig, report: &mut Report) -> Result<()> {
         let mut rows = Vec::new();
         for &(trouble, name) in troubles.iter().filter(|_| !ways.is_empty()) {
             eprintln!("{}: {name}", field.name);
-            let (figures, stolen) = play(rig, trouble, &ways, field.has_nodes)?;
+            // Two cores cannot run 24 of each proxy at once, or 15 Python servers. So the Envoys get a turn of their own.
+            let is_heavy = trouble.clients() > 1 || trouble == Trouble::Python;
+            let is_apart = |way: &Way| is_heavy && matches!(way, Way::Envoy | Way::EnvoyHedged);
+            let (first, second): (Vec<_>, Vec<_>) = ways.iter().copied().partition(|way| !is_apart(way));
+            let (mut figures, mut stolen) = play(rig, trouble, &first, field.has_nodes)?;
+            if !second.is_empty() {
+                let (more, also_stolen) = play(rig, trouble, &second, field.has_nodes)?;
+                (figures, stolen) = ([figures, more].concat(), stolen.max(also_stolen));
+            }
+            let ways = [first, second].concat();
             for (way, Figures { tail: [p999, p99], failed, .. }) in ways.iter().zip(&figures) {
                 eprintln!("  {:16} p99 {p99:6.1}  p99.9 {p999:6.1}  failed {failed}", way.name());
             }
@@ -260,7 +269,8 @@ fn tables(rig: &Rig, field: &Field, rows: &[Played]) -> [Table; 3] {
     } else if field.name == PROXIES.name {
         format!(
             "Each row is one run of {calls} calls after 2 s of warm-up, with new processes. The proxies of a row run at the same time, \
-            each with its own servers and the same seeds, so a stall of the machine hits all of them. Calls arrive at random, \
+            each with its own servers and the same seeds, so a stall of the machine hits all of them. With 24 clients and with Python, the Envoys \
+            run after the others. Calls arrive at random, \
             and are timed from when they were due. A call that fails counts with its deadline of 1 s. {} The servers are plain tonic. \
             wardkeep has its default settings. Envoy has least-request, retries, outlier \
             detection and health checks; *hedged* also has a hedge after 12 ms.",
