@@ -1,128 +1,83 @@
-# A supervisor and three nodes that answer the same code searches in three different ways.
+# A supervisor and three nodes with mutual TLS. docs/compose.md has a tour, the profiles, and a smaller start for your own project.
 #
 #     docker-compose up --build -d              (or: docker compose ...)
 #     docker-compose exec supervisor /wardkeep status
-#     docker-compose exec supervisor /wardkeep call wardkeep.examples.v1.Search/Search '{"query":"fn main","limit":3}' -n 3
 #     docker-compose down -v
-#
-# With a dashboard (Grafana at http://localhost:3000), traces (Jaeger, port 16686) and metrics (Prometheus,
-# port 9090):
-#
-#     docker-compose --env-file deploy/obs/obs.env --profile obs up --build -d
-#
-# To run more nodes of one kind, add for example --scale scan=2. The name of each node contains the name of
-# its container.
-#
-# Nodes and supervisor use mutual TLS. The service `tls-init` creates the authority once, and at each `up` a
-# token with which nodes can join for an hour. Metrics are open to this network and to the host.
-#
-# The host reaches the supervisor at 127.0.0.1:7400, once it has joined (see docs/compose.md). The nodes can
-# only be reached from the network below. That is why the calls above run in a container.
-#
-# To let the supervisor restart the containers of nodes that do not answer (docs/compose.md says what access
-# this gives away):
-#
-#     export DOCKER_GID=$(stat -c %g /var/run/docker.sock)
-#     docker-compose --profile docker-launcher up --build -d supervisor-with-docker
-#     docker-compose exec supervisor-with-docker /wardkeep status
-#     docker-compose --profile docker-launcher down -v
-#
-# Three supervisors that share a PostgreSQL database, with nodes of their own (docs/high-availability.md):
-#
-#     docker-compose --profile ha up --build -d ha-scan ha-trigram ha-sqlite
-#     docker-compose exec supervisors /wardkeep status
-#     docker-compose --profile ha down -v
-
-x-hardened: &hardened
-  restart: unless-stopped
-  read_only: true
-  cap_drop: [ALL]
-  security_opt: ["no-new-privileges:true"]
-  pids_limit: 256
-  stop_grace_period: 20s
-  networks: [wardkeep]
-
-# By default no traces are exported, because nothing receives them. deploy/obs/obs.env sets the collector of
-# the profile "obs". The profile has no store for logs. Read them with `docker-compose logs`.
-x-telemetry: &telemetry
-  OTEL_EXPORTER_OTLP_ENDPOINT: ${OTEL_EXPORTER_OTLP_ENDPOINT:-}
-  OTEL_LOGS_EXPORTER: none
-
-# Services of the profile "obs". Their ports are open to the host only.
-x-obs: &obs
-  <<: *hardened
-  profiles: [obs]
-
-x-node: &node
-  <<: *hardened
-  image: wardkeep-code-search
-  build:
-    context: .
-    target: code-search
-  mem_limit: 1g
-  environment:
-    <<: *telemetry
-    WARDKEEP_SUPERVISOR: https://supervisor:7400
-    WARDKEEP_TOKEN_FILE: /join/token
-  volumes: ["join:/join:ro"]
-  depends_on: &after-init
-    tls-init: {condition: service_completed_successfully}
-  tmpfs: ["/tmp:mode=1777,size=64m"]
-
-x-supervisor: &supervisor
-  <<: *hardened
-  image: wardkeep
-  build:
-    context: .
-    target: wardkeep
-  environment: *telemetry
-  mem_limit: 256m
-  ports: ["127.0.0.1:7400:7400", "127.0.0.1:7480:7480"]
-  tmpfs: ["/tmp:mode=1777,size=16m"]
-
-# Services of the profile "ha". The name `supervisors` has a record for each of the three.
-x-ha-supervisor: &ha-supervisor
-  <<: *supervisor
-  profiles: [ha]
-  ports: []
-  environment:
-    <<: *telemetry
-    WARDKEEP_STORE: postgres://wardkeep@postgres/fleet
-    WARDKEEP_STORE_PASSWORD_FILE: /secrets/password
-    WARDKEEP_STORE_SECRET_FILE: /secrets/authority
-
-x-ha-node: &ha-node
-  <<: *node
-  profiles: [ha]
-  environment:
-    <<: *telemetry
-    WARDKEEP_SUPERVISOR: https://supervisors:7400
-    WARDKEEP_TOKEN_FILE: /join/token
-  volumes: ["ha-join:/join:ro"]
-  depends_on:
-    supervisors: {condition: service_started}
-
-x-postgres: &postgres
-  <<: *hardened
-  profiles: [ha]
-  image: postgres:15-bookworm
 
 services:
-  tls-init:
-    <<: *supervisor
+  # Creates the certificate authority once, and at each `up` a token with which nodes can join for an hour.
+  tls-init: &one-shot
+    <<: &hardened
+      {read_only: true, cap_drop: [ALL], security_opt: ["no-new-privileges:true"], pids_limit: 256, networks: [wardkeep]}
+    image: wardkeep
+    build: {context: ., target: wardkeep}
     command: [tls, init, --name, supervisor, --ttl, 1h, --token-file, /join/token]
-    restart: "no"
-    ports: []
     healthcheck: {disable: true}
     volumes: ["supervisor:/data", "join:/join"]
+    tmpfs: ["/tmp:mode=1777,size=16m"]
 
-  supervisor:
-    <<: *supervisor
-    depends_on: *after-init
+  supervisor: &supervisor
+    <<: *hardened
+    image: wardkeep
+    build: {context: ., target: wardkeep}
     command: [serve, supervisor, --listen, "0.0.0.0:7400", --http-listen, "0.0.0.0:7480", --public-metrics, --data-dir, /data]
+    ports: ["127.0.0.1:7400:7400", "127.0.0.1:7480:7480"]
     volumes: ["supervisor:/data"]
+    depends_on: &after-init {tls-init: {condition: service_completed_successfully}}
+    restart: unless-stopped
+    environment: &telemetry {OTEL_EXPORTER_OTLP_ENDPOINT: "${OTEL_EXPORTER_OTLP_ENDPOINT:-}", OTEL_LOGS_EXPORTER: none}
+    tmpfs: ["/tmp:mode=1777,size=16m"]
+    mem_limit: 256m
+    stop_grace_period: 20s
 
-  # Replaces the service above. Anyone who can use the engine's socket is root on this machine.
+  # A node. For your own, copy this and change image, build and command. `--scale scan=2` runs more of them.
+  scan: &node
+    <<: *hardened
+    image: wardkeep-code-search
+    build: {context: ., target: code-search}
+    command: [--path, scan, --name, "scan-{hostname}", --zone, a, --machine, machine-1, --listen, "0.0.0.0:7500"]
+    environment:
+      <<: *telemetry
+      WARDKEEP_SUPERVISOR: https://supervisor:7400
+      WARDKEEP_TOKEN_FILE: /join/token
+    volumes: ["join:/join:ro"]
+    depends_on: *after-init
+    restart: unless-stopped
+    tmpfs: ["/tmp:mode=1777,size=64m"]
+    mem_limit: 1g
+    stop_grace_period: 20s
+
+  trigram:
+    <<: *node
+    command: [--path, trigram, --name, "trigram-{hostname}", --zone, b, --machine, machine-2, --listen, "0.0.0.0:7500"]
+
+  sqlite:
+    <<: *node
+    command: [--path, sqlite, --name, "sqlite-{hostname}", --zone, c, --machine, machine-3, --listen, "0.0.0.0:7500"]
+
+  # A sidecar for callers in any language. Give your container `network_mode: service:proxy`, and call
+  # 127.0.0.1:7600. `--insecure` lets every user there call with the proxy's certificate.
+  proxy:
+    <<: *supervisor
+    command: [proxy, --insecure, --token-file, /join/token]
+    ports: []
+    stop_grace_period: 35s
+    volumes: ["join-as-client:/join:ro"]
+    healthcheck: {test: [CMD, /wardkeep, health, --address, "http://127.0.0.1:7600", --timeout, 2s]}
+    depends_on:
+      proxy-token: {condition: service_completed_successfully}
+
+  proxy-token:
+    <<: *one-shot
+    command: [tls, token, --role, client, --ttl, 1h, --token-file, /join/token]
+    volumes: ["supervisor:/data", "join-as-client:/join"]
+    depends_on: *after-init
+
+  # The profile "docker-launcher" replaces `supervisor` with one that restarts the containers of nodes that do not answer.
+  # Anyone who can use the engine's socket is root on this machine.
+  #
+  #     export DOCKER_GID=$(stat -c %g /var/run/docker.sock)
+  #     docker-compose --profile docker-launcher up --build -d supervisor-with-docker
   supervisor-with-docker:
     <<: *supervisor
     profiles: [docker-launcher]
@@ -138,46 +93,14 @@ services:
         aliases: [supervisor]
     depends_on: [scan, trigram, sqlite]
 
-  scan:
-    <<: *node
-    command: [--path, scan, --name, "scan-{hostname}", --zone, a, --machine, machine-1,
-      --listen, "0.0.0.0:7500"]
-
-  trigram:
-    <<: *node
-    command: [--path, trigram, --name, "trigram-{hostname}", --zone, b, --machine, machine-2,
-      --listen, "0.0.0.0:7500"]
-
-  sqlite:
-    <<: *node
-    command: [--path, sqlite, --name, "sqlite-{hostname}", --zone, c, --machine, machine-3,
-      --listen, "0.0.0.0:7500"]
-
-  # A sidecar for callers in any language. Give your container `network_mode: service:proxy`, and call
-  # 127.0.0.1:7600. `--insecure` lets every user there call with the proxy's certificate.
-  proxy:
-    <<: *supervisor
-    command: [proxy, --insecure, --token-file, /join/token]
-    ports: []
-    stop_grace_period: 35s
-    volumes: ["join-as-client:/join:ro"]
-    healthcheck: {test: [CMD, /wardkeep, health, --address, "http://127.0.0.1:7600", --timeout, 2s]}
-    depends_on:
-      proxy-token: {condition: service_completed_successfully}
-
-  proxy-token:
-    <<: *supervisor
-    command: [tls, token, --role, client, --ttl, 1h, --token-file, /join/token]
-    restart: "no"
-    ports: []
-    healthcheck: {disable: true}
-    volumes: ["supervisor:/data", "join-as-client:/join"]
-    depends_on: *after-init
-
-  # Makes the database's password and the secret for the authority, once.
+  # The profile "ha" has three supervisors that share a PostgreSQL database, and nodes of its own (docs/high-availability.md).
+  #
+  #     docker-compose --profile ha up --build -d ha-scan ha-trigram ha-sqlite
+  #     docker-compose exec supervisors /wardkeep status
+  #
+  # This makes the database's password and the secret for the authority, once.
   ha-secrets:
-    <<: *postgres
-    restart: "no"
+    <<: &postgres {<<: *hardened, profiles: [ha], image: "postgres:15-bookworm"}
     entrypoint: [sh, -ec, 'for name in password authority; do
       [ -s /secrets/$$name ] || od -An -N32 -tx1 /dev/urandom | tr -dc 0-9a-f >/secrets/$$name; done']
     volumes: ["ha-secrets:/secrets"]
@@ -185,6 +108,8 @@ services:
   postgres:
     <<: *postgres
     user: postgres
+    restart: unless-stopped
+    stop_grace_period: 20s
     environment: {POSTGRES_USER: wardkeep, POSTGRES_DB: fleet, POSTGRES_PASSWORD_FILE: /secrets/password}
     healthcheck: {test: [CMD, pg_isready, -h, 127.0.0.1, -U, wardkeep, -d, fleet], interval: 1s, retries: 60}
     mem_limit: 512m
@@ -194,24 +119,40 @@ services:
       ha-secrets: {condition: service_completed_successfully}
 
   ha-tls-init:
-    <<: *ha-supervisor
+    <<: *one-shot
+    profiles: [ha]
     command: [tls, init, --name, supervisors, --ttl, 1h, --token-file, /join/token]
-    restart: "no"
-    healthcheck: {disable: true}
+    environment: &store
+      <<: *telemetry
+      WARDKEEP_STORE: postgres://wardkeep@postgres/fleet
+      WARDKEEP_STORE_PASSWORD_FILE: /secrets/password
+      WARDKEEP_STORE_SECRET_FILE: /secrets/authority
     volumes: ["ha-secrets:/secrets:ro", "ha-join:/join"]
     depends_on:
       postgres: {condition: service_healthy}
 
+  # This name has a record for each of the three.
   supervisors:
-    <<: *ha-supervisor
+    <<: *supervisor
+    profiles: [ha]
+    ports: []
+    environment: *store
     command: [serve, supervisor, --listen, "0.0.0.0:7400", --http-listen, "0.0.0.0:7480", --public-metrics]
     deploy: {replicas: 3}
     volumes: ["ha-secrets:/secrets:ro"]
     depends_on:
       ha-tls-init: {condition: service_completed_successfully}
 
-  ha-scan:
-    <<: *ha-node
+  ha-scan: &ha-node
+    <<: *node
+    profiles: [ha]
+    environment:
+      <<: *telemetry
+      WARDKEEP_SUPERVISOR: https://supervisors:7400
+      WARDKEEP_TOKEN_FILE: /join/token
+    volumes: ["ha-join:/join:ro"]
+    depends_on:
+      supervisors: {condition: service_started}
     command: [--path, scan, --name, "scan-{hostname}", --zone, a, --machine, machine-1, --listen, "0.0.0.0:7500"]
 
   ha-trigram:
@@ -222,8 +163,12 @@ services:
     <<: *ha-node
     command: [--path, sqlite, --name, "sqlite-{hostname}", --zone, c, --machine, machine-3, --listen, "0.0.0.0:7500"]
 
+  # The profile "obs" has Grafana at http://localhost:3000, Jaeger at port 16686 and Prometheus at port 9090. Its file sets
+  # the collector, without which no traces are exported. There is no store for logs: use `docker-compose logs`.
+  #
+  #     docker-compose --env-file deploy/obs/obs.env --profile obs up --build -d
   collector:
-    <<: *obs
+    <<: &obs {<<: *hardened, profiles: [obs], restart: unless-stopped, stop_grace_period: 20s}
     image: otel/opentelemetry-collector-contrib:0.139.0
     command: [--config, /etc/otelcol/config.yaml]
     mem_limit: 256m

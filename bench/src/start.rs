@@ -226,7 +226,7 @@ fn size(wardkeep: &Path, folder: &Path) -> Result<Table> {
     let with = mib(wardkeep)?;
     let contestants = vec![
         Contestant::new("wardkeep, stripped", move || vec![without]),
-        Contestant::new("wardkeep, with line numbers for stacks", move || vec![with]),
+        Contestant::new("wardkeep, as it is installed", move || vec![with]),
     ];
     let about = "One binary contains the supervisor, the node and the command.";
     Ok(side_by_side(("Size of the binary", about), &["size in MiB"], "wardkeep, stripped", 1, contestants))

@@ -4,12 +4,12 @@
 #     testing/interop/docker/postgres-image.sh
 #
 # If it cannot be pulled, the script builds a replacement with the same name from Debian's PostgreSQL on this machine.
-# That understands only the variables that docker-compose.yml uses. It has the label `wardkeep.stand-in`.
+# That understands only the variables that our compose files use. It has the label `wardkeep.stand-in`.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../../.."
 exec </dev/null
 
-image=$(grep -om 1 'postgres:[0-9][^ ]*' <(grep 'image:' docker-compose.yml))
+image=$(grep -om 1 'postgres:[0-9][^ "]*' <(grep 'image:' docker-compose.yml))
 if docker image inspect "$image" >/dev/null 2>&1 ||
   { timeout 20 docker manifest inspect "$image" >/dev/null 2>&1 && timeout 900 docker pull --quiet "$image"; }; then
   exit 0
@@ -19,18 +19,21 @@ own=$(find /usr/lib/postgresql -mindepth 1 -maxdepth 1 2>/dev/null | sort -V | t
 
 root=$(mktemp -d)
 trap 'rm -rf "$root"' EXIT
-programs=("$own"/bin/{initdb,postgres,pg_isready} "$own"/lib/{plpgsql,dict_snowball}.so /bin/{sh,od,tr})
+programs=("$own"/bin/{initdb,postgres,pg_isready} "$own"/lib/{plpgsql,dict_snowball}.so /bin/{sh,od,tr,setpriv})
 {
   printf '%s\n' "${programs[@]}" /usr/share/postgresql /usr/share/zoneinfo/UTC
   ldd "${programs[@]}" | grep -o '/[^ ]* (' | cut -d ' ' -f 1
 } | sort -u | tar -c --dereference -T - 2>/dev/null | tar -C "$root" -x
-mkdir -p "$root"/{etc,var/lib/postgresql/data}
+mkdir -p "$root"/{etc,tmp,var/lib/postgresql/data,var/run/postgresql}
 chown 999:999 "$root/var/lib/postgresql/data"
+chmod 1777 "$root"/{tmp,var/run/postgresql}
 printf 'root:x:0:0::/:/bin/sh\npostgres:x:999:999::/var/lib/postgresql:/bin/sh\n' >"$root/etc/passwd"
 cat >"$root/entrypoint" <<'EOF'
 #!/bin/sh -e
+[ ! -O /etc/passwd ] || exec setpriv --reuid 999 --regid 999 --clear-groups /entrypoint
 if [ ! -e "$PGDATA/PG_VERSION" ]; then
-  initdb -U "$POSTGRES_USER" --pwfile "$POSTGRES_PASSWORD_FILE" --auth scram-sha-256 -E UTF8 --locale C
+  echo "$POSTGRES_PASSWORD" >/tmp/password
+  initdb -U "$POSTGRES_USER" --pwfile "${POSTGRES_PASSWORD_FILE:-/tmp/password}" --auth scram-sha-256 -E UTF8 --locale C
   echo "CREATE DATABASE $POSTGRES_DB" | postgres --single postgres
   echo "host all all all scram-sha-256" >>"$PGDATA/pg_hba.conf"
 fi

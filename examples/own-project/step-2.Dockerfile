@@ -1,0 +1,3 @@
+COPY --from=wardkeep /wardkeep /usr/local/bin/
+COPY node.toml .
+CMD ["wardkeep", "serve", "node", "--config", "node.toml"]
