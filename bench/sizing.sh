@@ -13,7 +13,7 @@ export WARDKEEP_TLS_DIR=$work XDG_STATE_HOME=$work
 
 "$wardkeep" serve supervisor --data-dir data --listen 127.0.0.1:0 --http-listen off &>supervisor.log &
 pids+=($!)
-until grep -q 'supervisor up' supervisor.log; do sleep 0.1; done
+until grep -qs 'supervisor up' supervisor.log; do sleep 0.1; done
 WARDKEEP_SUPERVISOR=http://$(sed -n 's/.*supervisor up.* address=\([^ ]*\).*/\1/p' supervisor.log)
 export WARDKEEP_SUPERVISOR
 for ((ward = 0; ward < wards; ward++)); do
