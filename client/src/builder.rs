@@ -19,7 +19,7 @@ use crate::{
     balance::{Diversity, Members, Wiring},
     call::{KnownMethods, Settings, Shared, body},
     connection::{AnyChannel, BoxError, Dial, Dialer, Pool, Tasks, dial_with, endpoint::Pings},
-    policy::{HedgingLimits, HedgingState, Methods, ReplicationPolicy, Throttle, service_config},
+    policy::{AttemptBudget, HedgingLimits, Methods, ReplicationPolicy, Throttle, service_config},
     roster::{
         Roster,
         directory::Follower,
@@ -394,7 +394,7 @@ impl ReplicatedBuilder {
             members,
             source: roster.source.subscribe(),
             settings,
-            hedging_state: HedgingState::new(&limits, self.throttle, stats.clone()),
+            budget: AttemptBudget::new(limits, self.throttle).into(),
             stats,
             methods: KnownMethods { called: Default::default(), declared: self.methods }.into(),
             tasks,

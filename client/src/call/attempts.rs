@@ -136,10 +136,12 @@ impl RunningAttempts {
             };
             let now = Instant::now();
             let passed = now.saturating_duration_since(self.call.started);
-            let hedging = &self.call.shared.hedging_state;
+            let shared = &self.call.shared;
             let condition = |link: &Arc<Subchannel>| link.condition(now);
-            decision =
-                event.map_or(Decision::Wait, |event| self.race.step(passed, event, hedging, condition));
+            decision = match event {
+                Some(event) => self.race.step(passed, event, &mut shared.budget(), &shared.stats, condition),
+                None => Decision::Wait,
+            };
         }
     }
 

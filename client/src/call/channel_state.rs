@@ -2,7 +2,7 @@
 
 use std::{
     collections::HashMap,
-    sync::{Arc, Mutex, PoisonError, RwLock},
+    sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock},
     time::Duration,
 };
 
@@ -17,7 +17,7 @@ use crate::{
     balance::{Asking, CallTargets, Members, Source, affinity},
     call::{Timings, Window},
     connection::{Tasks, endpoint::CONNECT_TIMEOUT},
-    policy::{HedgingLimits, HedgingState, Methods, Plan},
+    policy::{AttemptBudget, HedgingLimits, Methods, Plan},
 };
 
 /// Default limit for a request that is buffered to be replicated, and for the part of a reply that is
@@ -85,11 +85,16 @@ pub(crate) struct Shared {
     pub(crate) settings: Settings,
     pub(crate) stats: Arc<Stats>,
     pub(crate) methods: RwLock<KnownMethods>,
-    pub(crate) hedging_state: HedgingState,
+    pub(crate) budget: Mutex<AttemptBudget>,
     pub(crate) tasks: Tasks,
 }
 
 impl Shared {
+    /// Lock it before the health of a member.
+    pub(crate) fn budget(&self) -> MutexGuard<'_, AttemptBudget> {
+        self.budget.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     pub(crate) fn method(&self, path: &str) -> Arc<Method> {
         if let Some(known) = self.methods.read().unwrap_or_else(PoisonError::into_inner).called.get(path) {
             return known.clone();

@@ -36,7 +36,7 @@ use wardkeep_proto::{
 use crate::{
     CallError, CallSummary, Ending, Report,
     call::identify::TIMER_SKEW,
-    policy::{Rules, rules},
+    policy::{Load, Rules, rules},
 };
 
 /// Carries out a call.
@@ -82,9 +82,8 @@ pub(crate) fn call(
         // 3. How many copies are allowed. There are fewer while the members are busy.
         let at = shared.members.wiring.since_created(started);
         let latencies = || timings.lock().unwrap_or_else(PoisonError::into_inner);
-        let level = shared
-            .hedging_state
-            .call(at, targets.utilisation, plan.policy.width().0, || latencies().estimated_load());
+        let load = Load { of_members: targets.utilisation, of_method: latencies().estimated_load() };
+        let level = shared.budget().begin_call(at, load, plan.policy.width().0);
         let rules = Rules {
             rounds: settings.hedging_limits.rounds,
             spread: spread(context.request_id),

@@ -1,19 +1,8 @@
-//! Limits replication, so that it never makes overload worse: the user's settings, and the state that all
-//! calls of a channel share.
+//! The user's limits for replication. [`AttemptBudget`](super::AttemptBudget) keeps them.
 
-use std::{
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::time::Duration;
 
-use crate::{
-    Stats,
-    connection::{ACCEPTED_AFTER, CancelLimits},
-    policy::{CopyPause, HedgeBudget, LoadLevel, Throttle},
-};
-
-/// What a call adds to the default budget beyond its ratio, if its policy spends idle time.
-const IDLE_RATIO: f64 = 0.04;
+use crate::connection::{ACCEPTED_AFTER, CancelLimits};
 
 /// Limits for replication, so that it does not overload the members or harm connections. The defaults suit
 /// most services.
@@ -116,91 +105,5 @@ impl HedgingLimits {
     pub fn renew_after(mut self, cancels: u64) -> Self {
         self.cancels.renew_after = cancels;
         self
-    }
-}
-
-/// The budgets and load levels that all calls of a channel share.
-pub(crate) struct HedgingState {
-    state: Mutex<State>,
-    throttle: Option<Mutex<Throttle>>,
-    step_down: bool,
-    is_budget_fixed: bool,
-    pub(crate) stats: Arc<Stats>,
-}
-
-struct State {
-    budget: HedgeBudget,
-    /// For each number of copies that a policy sends at once: one, two, three, and more.
-    levels: [LoadLevel; 4],
-    pause: CopyPause,
-}
-
-impl HedgingState {
-    pub(crate) fn new(hedging_limits: &HedgingLimits, throttle: Option<Throttle>, stats: Arc<Stats>) -> Self {
-        let budget = HedgeBudget::new(hedging_limits.hedge_ratio, hedging_limits.hedge_burst);
-        Self {
-            state: Mutex::new(State { budget, levels: [LoadLevel::Full; 4], pause: CopyPause::default() }),
-            throttle: throttle.map(Mutex::new),
-            step_down: hedging_limits.step_down,
-            is_budget_fixed: hedging_limits.is_budget_fixed,
-            stats,
-        }
-    }
-
-    /// Counts a call that begins, and returns how much of its policy may be carried out. `utilisation` says how busy
-    /// the members are, from 0 to 1, and `estimated` what the latencies of the method show. `at_once` is the number of copies
-    /// that the policy sends at once.
-    pub(crate) fn call(
-        &self,
-        now: Duration,
-        utilisation: f64,
-        at_once: usize,
-        estimated: impl FnOnce() -> f64,
-    ) -> LoadLevel {
-        let State { budget, levels, pause } = &mut *self.state();
-        budget.call();
-        if !self.step_down {
-            return LoadLevel::Full;
-        }
-        let level = &mut levels[at_once.clamp(1, 4) - 1];
-        *level = level.at(utilisation, at_once);
-        if at_once > 1 && pause.holds(now, estimated()) { LoadLevel::Hedge.max(*level) } else { *level }
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Whether a hedge may be sent. If so, it is taken from the budget. `again` says that this call was
-    /// refused a hedge before.
-    pub(crate) fn may_hedge(&self, again: bool) -> bool {
-        self.state().budget.take(again)
-    }
-
-    /// Returns a hedge to the budget, because a copy was withdrawn before its work began.
-    pub(crate) fn give_back(&self) {
-        self.state().budget.give_back();
-    }
-
-    /// Counts the success of a call that spends idle time. `saving_hedges` are those that it has paid for, if they have
-    /// saved it from a slow attempt.
-    pub(crate) fn reward(&self, saving_hedges: usize) {
-        if !self.is_budget_fixed {
-            self.state().budget.add(IDLE_RATIO + saving_hedges as f64);
-        }
-    }
-
-    /// Whether too many attempts fail for further copies (`retryThrottling` in the service config).
-    pub(crate) fn is_throttled(&self) -> bool {
-        self.throttle
-            .as_ref()
-            .is_some_and(|t| t.lock().unwrap_or_else(PoisonError::into_inner).is_throttled())
-    }
-
-    /// Tells the throttle how an attempt has ended.
-    pub(crate) fn ended(&self, well: bool) {
-        let Some(throttle) = &self.throttle else { return };
-        let mut throttle = throttle.lock().unwrap_or_else(PoisonError::into_inner);
-        if well { throttle.succeeded() } else { throttle.failed() }
     }
 }

@@ -2,10 +2,11 @@
 //!
 //! [`methods`] knows which methods may be repeated, and their policies. [`rules`] turns a policy into the
 //! rules of one race, with a delay from the [`shape`] of the latencies.
-//! [`hedging`] limits replication so that it does no harm: with a [`budget`] for hedges,
-//! and less of it while the members are busy ([`load_level`]). [`service_config`] reads gRPC's own way to
+//! [`attempt_budget`] limits replication so that it does no harm, within the user's settings in [`hedging`]: with a [`budget`]
+//! for hedges, and less of it while the members are busy ([`load_level`]). [`service_config`] reads gRPC's own way to
 //! write policies, which includes a [`retry`] after a pause.
 
+pub(crate) mod attempt_budget;
 pub(crate) mod budget;
 pub(crate) mod hedging;
 pub(crate) mod load_level;
@@ -16,7 +17,8 @@ pub(crate) mod service_config;
 pub(crate) mod shape;
 
 pub(crate) use self::{
-    budget::*, hedging::*, load_level::*, methods::*, retry::*, rules::*, service_config::*,
+    attempt_budget::*, budget::*, hedging::*, load_level::*, methods::*, retry::*, rules::*,
+    service_config::*,
 };
 
 use std::time::Duration;

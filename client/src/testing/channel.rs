@@ -8,10 +8,10 @@ use std::{collections::BTreeMap, time::Duration};
 use tokio::time::Instant;
 
 use crate::{
-    FATAL, SentOnce,
+    FATAL, SentOnce, Stats,
     balance::{Asking, Candidate, Choice, Labels, MemberHealth, choose, costs, utilisation},
     call::{Decision, Event, Outcome, Race, Record, Window},
-    policy::{HedgingLimits, HedgingState, Plan, Reading, ReplicationPolicy, Rules, rules},
+    policy::{AttemptBudget, HedgingLimits, Load, Plan, Reading, ReplicationPolicy, Rules, rules},
 };
 
 /// What a channel has done so far.
@@ -36,7 +36,8 @@ struct Member {
 /// A simulated channel. Its members are numbers.
 pub struct Pilot {
     plan: Plan,
-    hedging_state: HedgingState,
+    budget: AttemptBudget,
+    stats: Stats,
     /// The window wants instants. This is the one at which the simulation begins.
     epoch: Instant,
     /// By method.
@@ -99,7 +100,8 @@ impl Pilot {
         };
         Self {
             plan,
-            hedging_state: HedgingState::new(&hedging_limits, None, Default::default()),
+            budget: AttemptBudget::new(hedging_limits, None),
+            stats: Stats::default(),
             epoch: Instant::now(),
             windows: BTreeMap::new(),
             members: vec![Member::default(); members],
@@ -127,9 +129,8 @@ impl Pilot {
         let Choice { order, equals } = choose(&candidates, self.turn);
         self.turn += 1;
         let window = self.windows.entry(method).or_insert_with(|| Window::new(self.epoch));
-        let level = self
-            .hedging_state
-            .call(now, utilisation(&looks), self.plan.policy.width().0, || window.estimated_load());
+        let load = Load { of_members: utilisation(&looks), of_method: window.estimated_load() };
+        let level = self.budget.begin_call(now, load, self.plan.policy.width().0);
         self.tally.calls += 1;
         self.tally.levels[level as usize] += 1;
         let window = std::cell::RefCell::new(window);
@@ -179,7 +180,8 @@ impl Pilot {
     /// Lets the race decide what follows from an event.
     pub(super) fn step(&mut self, now: Duration, flight: &mut Flight, event: Event) {
         let condition = |member: &usize| self.members[*member].track.condition(now);
-        let decision = flight.race.step(now - flight.started, event, &self.hedging_state, condition);
+        let decision =
+            flight.race.step(now - flight.started, event, &mut self.budget, &self.stats, condition);
         self.apply(now, flight, decision);
     }
 

@@ -45,6 +45,16 @@ impl Outcome {
         }
     }
 
+    /// Whether the request has certainly not reached the member's server.
+    pub(crate) fn is_unsent(self) -> bool {
+        matches!(self, Self::Lost { never_sent: true } | Self::Broken { unprocessed: true })
+    }
+
+    /// Whether the member has certainly not begun the work.
+    pub(crate) fn is_unbegun(self) -> bool {
+        self.is_unsent() || matches!(self, Self::Refused { unbegun: true, .. })
+    }
+
     /// Whether a node has denied the call before it reached a ward. That may be the fault of this one node: its clock is
     /// wrong, or it has not got the latest rules.
     pub(crate) fn is_denial(self) -> bool {

@@ -17,9 +17,8 @@ impl<M: Clone> Race<M> {
         retry: Retry,
         throttled: bool,
     ) -> Decision {
-        self.running.clear();
-        self.ended.push((attempt, outcome));
-        self.transient_failures.push(attempt);
+        self.log.end(attempt, outcome);
+        self.rounds.transient_failures.push(attempt);
         let (code, pushback) = match outcome {
             Outcome::Good { .. } => return Decision::Deliver(attempt),
             Outcome::Unfit => return Decision::GiveUp,
@@ -30,46 +29,38 @@ impl<M: Clone> Race<M> {
             return self.last_word();
         }
         // Transparent retries are made at once, and do not count.
-        if is_unbegun(outcome) && code == Code::Unavailable && self.free() > 0 {
-            self.add_running(1);
+        if outcome.is_unbegun() && code == Code::Unavailable && self.free() > 0 {
+            self.log.start_instead();
             return Decision::Start(1);
         }
-        if outcome == (Outcome::Broken { unprocessed: true }) && self.resends < MAX_RESENDS {
-            self.resends += 1;
-            self.transient_failures.pop();
+        if outcome == (Outcome::Broken { unprocessed: true }) && self.log.resends < MAX_RESENDS {
+            self.log.resends += 1;
+            self.rounds.transient_failures.pop();
             return self.again(attempt);
         }
         let (pause, rounds) = match pushback {
             Some(Pushback::After(pause)) => (pause, 0),
-            _ => (retry.backoff(self.rounds, self.rules.spread), self.rounds + 1),
+            _ => (retry.backoff(self.rounds.count, self.rules.spread), self.rounds.count + 1),
         };
         let next = now.checked_add(pause).filter(|at| *at < self.rules.until);
         if next.is_none()
             || throttled
             || !retry.codes.contains(code)
-            || self.counted >= retry.max_attempts as usize
+            || self.log.retry_attempts() >= retry.max_attempts as usize
         {
             return self.last_word();
         }
-        (self.between_rounds, self.next, self.rounds) = (true, next, rounds);
+        self.rounds.is_pausing = true;
+        self.rounds.count = rounds;
+        self.next = next;
         Decision::Wait
     }
 
     /// Ends the race like its last attempt that may have begun. A later refusal would tell the caller that none has.
     fn last_word(&self) -> Decision {
-        match self.ended.iter().rfind(|(_, outcome)| !is_unbegun(*outcome)).or(self.ended.last()) {
+        match self.log.ended.iter().rfind(|(_, outcome)| !outcome.is_unbegun()).or(self.log.ended.last()) {
             Some((attempt, Outcome::Refused { .. })) => Decision::Deliver(*attempt),
             _ => Decision::GiveUp,
         }
     }
-}
-
-/// Whether the member has certainly not begun the work.
-fn is_unbegun(outcome: Outcome) -> bool {
-    matches!(
-        outcome,
-        Outcome::Refused { unbegun: true, .. }
-            | Outcome::Lost { never_sent: true }
-            | Outcome::Broken { unprocessed: true }
-    )
 }

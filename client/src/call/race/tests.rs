@@ -1,11 +1,10 @@
-use std::sync::Arc;
-
 use proptest::prelude::*;
+use wardkeep_proto::error::Code;
 
 use crate::{
-    call::race::{Decision::*, Outcome::*, *},
-    codes::FATAL,
-    policy::hedging::HedgingLimits,
+    call::race::{Decision::*, Outcome::*, verdict::same_answer, *},
+    codes::{FATAL, UNANIMOUS},
+    policy::{HedgingLimits, Reason},
 };
 
 const LOST: Outcome = Lost { never_sent: false };
@@ -78,7 +77,10 @@ fn a_stream_that_stays_quiet_keeps_one_copy_at_a_healthy_member() {
     race.begin();
     assert_eq!((due(&mut race, 1), race.wake_at()), (Start(1), Some(STEP * 100)));
     let condition = |member: &usize| if *member == 0 { Condition::Unhealthy } else { Condition::Healthy };
-    assert_eq!(race.step(STEP * 100, Event::Due, &hedges(0), condition), Withdraw(vec![1]));
+    assert_eq!(
+        race.step(STEP * 100, Event::Due, &mut hedges(0), &Stats::default(), condition),
+        Withdraw(vec![1])
+    );
     assert_eq!((race.running(), race.wake_at()), (1, None));
     assert_eq!((ended(&mut race, 2, LOST), members(&race, [3])), (Start(1), [0]));
 }
@@ -327,8 +329,8 @@ fn for_a_quorum_one_refusal_counts_as_one_answer() {
 }
 
 /// Budgets that allow this many hedges.
-fn hedges(burst: u32) -> HedgingState {
-    HedgingState::new(&HedgingLimits::default().hedge_budget(0.0, burst), None, Arc::default())
+fn hedges(burst: u32) -> AttemptBudget {
+    AttemptBudget::new(HedgingLimits::default().hedge_budget(0.0, burst), None)
 }
 
 #[test]
@@ -339,13 +341,20 @@ fn only_a_copy_that_replaces_one_at_an_unhealthy_member_needs_no_budget() {
         let mut race = race(hedged(2), 2);
         race.begin();
         let condition = |member: &usize| if *member == 0 { first } else { Condition::Healthy };
-        assert_eq!(race.step(STEP, Event::Due, &hedges(0), condition), decision, "{first:?}");
+        assert_eq!(
+            race.step(STEP, Event::Due, &mut hedges(0), &Stats::default(), condition),
+            decision,
+            "{first:?}"
+        );
     }
     // No attempt is running that could be at an unhealthy member.
     let mut busy = race(hedged(2), 2);
     busy.begin();
     ended(&mut busy, 1, refused(Code::ResourceExhausted));
-    assert_eq!(busy.step(STEP, Event::Due, &hedges(0), |_| Condition::Healthy), Deliver(1));
+    assert_eq!(
+        busy.step(STEP, Event::Due, &mut hedges(0), &Stats::default(), |_| Condition::Healthy),
+        Deliver(1)
+    );
 }
 
 #[test]
@@ -353,19 +362,21 @@ fn a_copy_goes_to_a_healthy_member_first() {
     let mut race = race(hedged(2), 3);
     race.begin();
     let condition = |member: &usize| if *member == 1 { Condition::Suspected } else { Condition::Healthy };
-    assert_eq!(race.step(STEP, Event::Due, &hedges(1), condition), Start(1));
+    assert_eq!(race.step(STEP, Event::Due, &mut hedges(1), &Stats::default(), condition), Start(1));
     assert_eq!(members(&race, [1, 2]), [0, 2]);
 }
 
 #[test]
 fn a_copy_that_is_withdrawn_before_its_work_began_returns_its_hedge() {
-    let (mut race, hedging) = (race(tied(2), 2), hedges(1));
+    let (mut race, mut budget, stats) = (race(tied(2), 2), hedges(1), Stats::default());
     race.begin();
-    let mut step = |event| race.step(STEP, event, &hedging, |_| Condition::Healthy);
-    assert_eq!(step(Event::Due), Start(1));
-    assert!(!hedging.may_hedge(true));
-    assert_eq!(step(Event::Began(1)), Withdraw(vec![2]));
-    assert!(hedging.may_hedge(true));
+    assert_eq!(race.step(STEP, Event::Due, &mut budget, &stats, |_| Condition::Healthy), Start(1));
+    assert!(!budget.grant(Reason::Hedge { again: true }));
+    assert_eq!(
+        race.step(STEP, Event::Began(1), &mut budget, &stats, |_| Condition::Healthy),
+        Withdraw(vec![2])
+    );
+    assert!(budget.grant(Reason::Hedge { again: true }));
 }
 
 fn again(rules: Rules) -> Rules {
@@ -381,7 +392,7 @@ fn after_transient_failures_members_are_asked_again_after_growing_pauses() {
     assert_eq!(ended(&mut race, 1, UNSENT), Wait);
     assert_eq!(ended(&mut race, 2, refused(Code::Unavailable)), Wait);
     assert_eq!(race.wake_at(), Some(STEP + ROUND_DELAY));
-    assert!(race.between_rounds);
+    assert!(race.rounds.is_pausing);
     assert_eq!(due(&mut race, 6), Start(2));
     assert_eq!(members(&race, [3, 4]), members(&race, [1, 2]));
     assert_eq!(ended_at(&mut race, 6, 4, UNSENT), Wait);

@@ -1,0 +1,130 @@
+//! What a race does when an attempt has ended: above all, whether another one replaces it.
+
+use std::time::Duration;
+
+use wardkeep_proto::error::Code;
+
+use super::{Decision, MAX_RESENDS, Outcome, Pushback, Race};
+use crate::UNANIMOUS;
+
+/// How often a call is sent again to a member whose connection was lost, if there is no other member to ask.
+const MAX_RESENDS_AFTER_LOSS: u32 = 2;
+
+impl<M: Clone> Race<M> {
+    /// An attempt has ended. `throttled`: work that a member has begun must not be repeated.
+    pub(super) fn ended(
+        &mut self,
+        now: Duration,
+        attempt: u32,
+        outcome: Outcome,
+        throttled: bool,
+    ) -> Decision {
+        self.log.end(attempt, outcome);
+        // The request itself may be what breaks the connections, and other calls with them.
+        self.no_more_copies |= self.log.broken_connections() > MAX_RESENDS as usize || self.is_fatal();
+        if let Some(decision) = self.judge(attempt, outcome) {
+            return decision;
+        }
+        if self.is_transient(outcome) {
+            self.rounds.transient_failures.push(attempt);
+        }
+        match outcome {
+            Outcome::Broken { unprocessed }
+                if !self.is_fatal()
+                    && (self.rules.repeatable && !self.no_more_copies || unprocessed)
+                    && self.log.resends < MAX_RESENDS =>
+            {
+                self.log.resends += 1;
+                // The server is shutting down or has no free stream, so other members go first.
+                if unprocessed && self.start(1) == 1 {
+                    self.rounds.transient_failures.push(attempt);
+                    return Decision::Start(1);
+                }
+                return self.again(attempt);
+            }
+            Outcome::Unfit => self.no_more_copies = true,
+            Outcome::Refused { pushback: Some(Pushback::Stop), .. } => self.no_more_copies = true,
+            Outcome::Refused { pushback: Some(Pushback::After(pause)), .. } => {
+                self.next = self.moves_on().then(|| now + pause);
+            }
+            Outcome::Refused { code: Code::ResourceExhausted, .. } if self.rules.ours => {
+                self.busy = true;
+                if self.log.running.is_empty() {
+                    self.next = self.moves_on().then_some(now);
+                }
+            }
+            Outcome::Refused { code, .. } if UNANIMOUS.contains(code) && self.is_final(outcome) => {
+                return self.conclude();
+            }
+            _ => {}
+        }
+        if self.may_replace(outcome, throttled) && self.start(1) == 1 {
+            self.next = self.rules.delay.map(|delay| now + self.pause(delay));
+            return Decision::Start(1);
+        }
+        let is_cut = matches!(outcome, Outcome::Cut { .. });
+        let chance = is_cut && self.rules.repeatable && !throttled && !self.no_more_copies;
+        if chance && self.log.running.is_empty() && self.log.resends < MAX_RESENDS_AFTER_LOSS {
+            self.log.resends += 1;
+            self.rounds.transient_failures.retain(|other| *other != attempt);
+            return self.again(attempt);
+        }
+        if throttled && self.log.running.is_empty() {
+            return self.conclude();
+        }
+        if self.log.running.is_empty() && self.wake_at().is_none() {
+            let pushback = match outcome {
+                Outcome::Refused { pushback, .. } => pushback,
+                _ => None,
+            };
+            return self.schedule_round(now, pushback);
+        }
+        self.wait()
+    }
+
+    /// Whether the call goes to another member if one is too busy.
+    fn moves_on(&self) -> bool {
+        self.rules.eager || self.rules.delay.is_some()
+    }
+
+    /// Whether another member may be asked at once instead of the one that failed.
+    fn may_replace(&self, outcome: Outcome, throttled: bool) -> bool {
+        let repeatable = self.rules.repeatable && !throttled && !self.no_more_copies && !self.is_suspect();
+        match outcome {
+            _ if self.is_fatal() => false,
+            _ if outcome.is_denial() => !self.no_more_copies,
+            Outcome::Good { .. } | Outcome::Unfit => false,
+            Outcome::Lost { never_sent } => repeatable || never_sent,
+            Outcome::Broken { unprocessed } => repeatable || unprocessed,
+            Outcome::Cut { .. } => repeatable,
+            Outcome::Refused { pushback: Some(_), .. } => false,
+            Outcome::Refused { code: Code::ResourceExhausted, .. } if self.rules.ours => false,
+            Outcome::Refused { code, .. } if self.rules.ours && UNANIMOUS.contains(code) => false,
+            Outcome::Refused { code: Code::Unavailable, unbegun: true, .. } => {
+                repeatable || !self.no_more_copies
+            }
+            Outcome::Refused { code, .. } => repeatable && (self.rules.eager || code == Code::Unavailable),
+        }
+    }
+
+    /// Whether this failure may pass, so that the member may be asked again in a moment.
+    pub(super) fn is_transient(&self, outcome: Outcome) -> bool {
+        match outcome {
+            Outcome::Lost { never_sent } => never_sent,
+            Outcome::Cut { .. } => self.rules.repeatable,
+            Outcome::Refused { pushback: Some(Pushback::Stop), .. } => false,
+            Outcome::Refused { code, unbegun, .. } => {
+                let transient = code == Code::Unavailable || !self.rules.ours;
+                transient && (self.rules.repeatable || unbegun)
+            }
+            Outcome::Good { .. } | Outcome::Broken { .. } | Outcome::Unfit => false,
+        }
+    }
+
+    /// Starts another attempt at the member of this one.
+    pub(super) fn again(&mut self, attempt: u32) -> Decision {
+        self.members.insert(self.log.started as usize, self.member(attempt).clone());
+        self.log.start_instead();
+        Decision::Again(attempt)
+    }
+}
