@@ -7,10 +7,11 @@ from datetime import datetime, timedelta
 from pathlib import Path
 from typing import Any
 
+import deploys
 import fleet
 from lab import Failure, Lab, wait_for
 from postgres import Postgres
-from stores import OPENED, start_node, use_certificate
+from stores import OPENED, start_node, start_supervisor, use_certificate
 
 # What a store says about nodes and wards. Their other fields describe the present.
 OF_NODES = ("machine", "zone", "labels", "uri", "pid", "boot_id", "version", "started_at", "left")
@@ -30,10 +31,12 @@ def show(binary: Path, archive: Path) -> dict[str, Any]:
         if export := lab.read("export.jsonl"):
             as_it_was = "--no-hold" * ("--no-hold" in lab.run("store import --help"))
             lab.run(f"store import --data-dir data --tls-dir authority --store-secret-file secret {as_it_was}", export)
-        lab.supervise(f"{store or '--data-dir data'} {'--tls-dir authority' * has_tls}")
+        start_supervisor(lab, store, has_tls)
         if not lab.json("status")["at"].startswith(f"{OPENED:%F}"):
             raise Failure("the clock of the binary cannot be set back; use one that is linked dynamically")
         shown = history(lab) | (jobs(lab) if has_jobs else {}) | (certificates(lab, store) if has_tls else {})
+        if lab.read("n3.toml"):
+            shown |= deploys.stored(lab) | deploys.bring_back(lab, "--tls-dir members/n3")
         start_node(lab, has_tls)
         lab.await_wards({"n1/steady": "running"})
         shown["with its node back, ward"] = {name: lab.wards()[name]["state"] for name in ("n1/held", "n1/crashing")}

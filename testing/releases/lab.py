@@ -24,6 +24,9 @@ PATIENCE = 60
 # No other variable reaches the processes. By the second one, .ci/run finds those that were left behind.
 INHERITED = ("LD_LIBRARY_PATH", "WARDKEEP_CI_RUN")
 
+# The paths of all directories are equally long, so that one can replace another in a stored file.
+FOLDER_LENGTH = 60
+
 T = TypeVar("T")
 
 
@@ -59,7 +62,8 @@ class Lab:
     def __init__(self, binary: Path, date: datetime | None = None) -> None:
         self.binary = binary
         self.cleanup = ExitStack()
-        self.dir = Path(self.cleanup.enter_context(tempfile.TemporaryDirectory(prefix="wardkeep-")))
+        prefix = "wardkeep-".ljust(FOLDER_LENGTH - len(tempfile.gettempdir()), "_")
+        self.dir = Path(self.cleanup.enter_context(tempfile.TemporaryDirectory(prefix=prefix)))
         self.supervisor = self.address()
         self.daemons: dict[str, subprocess.Popen[bytes]] = {}
         self.env = {name: os.environ[name] for name in INHERITED if name in os.environ} | {

@@ -8,6 +8,7 @@ import subprocess
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
+import deploys
 import fleet
 from lab import Lab, wait_for
 from postgres import Postgres
@@ -17,21 +18,23 @@ WRITTEN = datetime(2010, 1, 1, tzinfo=UTC)
 OPENED = WRITTEN + timedelta(minutes=5)
 
 NOTICE = "Test data. The keys, the token and the secret in here are public, and protect nothing.\n"
-MEMBERS = {"n1": "node", "n2": "node", "eve": "operator", "val": "viewer", "rex": "operator"}
+MEMBERS = {"n1": "node", "n2": "node", "n3": "node", "eve": "operator", "val": "viewer", "rex": "operator"}
 
 
 def write(binary: Path, engine: str, into: Path) -> list[str]:
     """Writes archives with a store of the engine `sqlite` or `postgres`, and returns their names."""
     with Lab(binary, WRITTEN) as lab:
         database = Postgres(lab) if engine == "postgres" else None
-        has_tls = lab.has("tls")
+        has_tls, has_deploys = lab.has("tls"), lab.has("deploy")
         lab.write("NOTICE", NOTICE)
         lab.write("secret", "a public secret, only for tests of wardkeep")
         lab.write("n1.toml", fleet.node_file(lab))
         store = f"--store {database.url} --store-secret-file secret" if database else ""
         if has_tls:
             lab.run(f"tls init --name localhost --tls-dir authority {store} --token-file token")
-        lab.supervise(f"{store or '--data-dir data'} {'--tls-dir authority' * has_tls}")
+        if has_deploys:
+            lab.write("supervisor.toml", deploys.SCHEDULE)
+        start_supervisor(lab, store, has_tls)
         if has_tls:
             enrol(lab, store)
         start_node(lab, has_tls)
@@ -39,12 +42,14 @@ def write(binary: Path, engine: str, into: Path) -> list[str]:
         lab.serve("n2", f"serve node --name n2 {'--tls-dir members/n2' * has_tls}")
         wait_for("n2 to connect", lambda: lab.attempt("node show n2").returncode == 0)
         lab.stop("n2")
+        if has_deploys:
+            deploys.make(lab, WRITTEN, "--tls-dir members/n3")
         if lab.has("job"):
             fleet.make_jobs(lab)
         lab.stop("supervisor")
         lab.kill("n1")
 
-        common = ["NOTICE", "secret", "n1.toml", *(["token", "members"] * has_tls)]
+        common = ["NOTICE", "secret", "n1.toml", *(["token", "members"] * has_tls), *(deploys.FILES * has_deploys)]
         if database:
             lab.write("dump.sql", database.dump())
         archives = {engine: ["dump.sql" if database else "data", *(["authority"] * has_tls)]}
@@ -73,6 +78,11 @@ def enrol(lab: Lab, store: str) -> None:
 
 def use_certificate(lab: Lab) -> None:
     lab.env |= {"WARDKEEP_SUPERVISOR": f"https://{lab.supervisor}", "WARDKEEP_TLS_DIR": "members/eve"}
+
+
+def start_supervisor(lab: Lab, store: str, has_tls: bool) -> None:
+    config = "--config /proc/self/cwd/supervisor.toml" if lab.read("supervisor.toml") else ""
+    lab.supervise(f"{store or '--data-dir data'} {'--tls-dir authority' * has_tls} {config}")
 
 
 def start_node(lab: Lab, has_tls: bool) -> None:

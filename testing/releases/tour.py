@@ -5,9 +5,11 @@ import re
 import signal
 import socket
 from collections.abc import Iterator
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
+import deploys
 import fleet
 import web
 from lab import PATIENCE, Lab, wait_for
@@ -65,6 +67,7 @@ class Tour:
         self.lab = lab
         self.seen: dict[str, set[str]] = {topic: set() for topic in TOPICS}
         self.has_jobs, self.has_proxy = lab.has("job"), lab.has("proxy")
+        self.has_deploys = lab.has("deploy")
         self.http, self.proxy_http, self.proxy_web = lab.address(), lab.address(), lab.address()
         # Values that differ from run to run. Steps name them in braces.
         self.names = {"nowhere": lab.address()}
@@ -96,7 +99,7 @@ class Tour:
             self.step(line, "without a supervisor")
         lab.write("wrong.toml", "no_such_key = 1")
         self.step("serve node --config wrong.toml --listen {nowhere}")
-        lab.write("supervisor.toml", SUPERVISOR * self.has_jobs)
+        lab.write("supervisor.toml", SUPERVISOR * self.has_jobs + deploys.SCHEDULE * self.has_deploys)
         lab.supervise("--config supervisor.toml --data-dir data", self.http)
         self.step("status", "when all is well")
         lab.write("n1.toml", fleet.node_file(lab))
@@ -178,6 +181,8 @@ class Tour:
             self.seen["routes"] |= web.login(json.loads(printed)["link"])
         if self.has_jobs:
             self.change_jobs()
+        if self.has_deploys:
+            self.deploy()
         self.change_fleet()
         if lab.has("tls"):
             self.certificates()
@@ -194,6 +199,17 @@ class Tour:
             self.step(f"job {line}")
         self.step("store import --data-dir copy", stdin=self.lab.run("store export --data-dir data"))
         self.step("store import --data-dir other", "of something else", stdin="nonsense\n")
+
+    def deploy(self) -> None:
+        self.step("job schedules")
+        deploys.start_first_release(self.lab, datetime.now(UTC))
+        deploys.install(self.lab, 2)
+        self.step("deploy shop --within 200ms --warm-up 0s -y", "without calls")
+        self.step(deploys.DEPLOY)
+        self.step("status", "after a deploy")
+        self.step("deploy shop --undo -y")
+        self.step("deploy nobody -y")
+        self.lab.stop("n3")
 
     def change_fleet(self) -> None:
         changes = ["config apply n2", "ward stop n2/steady", "ward start n2/steady", "ward restart n2/steady"]

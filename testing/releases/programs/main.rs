@@ -7,3 +7,6 @@ mod release_62448541;
 
 #[path = "da87370/mod.rs"]
 mod release_da87370;
+
+#[path = "6eb8194d/mod.rs"]
+mod release_6eb8194d;
