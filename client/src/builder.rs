@@ -144,9 +144,10 @@ impl ReplicatedBuilder {
         self
     }
 
-    /// Sets the policy of idempotent methods. The default is [`ReplicationPolicy::All`]`(2)`.
+    /// Sets the policy of idempotent methods. The default is [`ReplicationPolicy::All`]`(2)`, and hedging for the calls
+    /// that a handler makes.
     pub fn policy(mut self, policy: ReplicationPolicy) -> Self {
-        self.methods.default = policy;
+        self.methods.default = Some(policy);
         self
     }
 

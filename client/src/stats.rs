@@ -112,8 +112,7 @@ pub struct MemberStats {
     pub attempts: u64,
     /// Mean time to an answer. Answers of the last ten seconds or so count most.
     pub mean: Option<Duration>,
-    /// How busy the member is, from 0 to 1. This is what it reports or what its latencies show, whichever
-    /// is higher.
+    /// How busy the member is, from 0 to 1. This is what it reports, or 1 if it has just refused a call as too busy.
     pub utilisation: Option<f64>,
     /// Whether the member is on probation, because it failed or was far too slow. It is then asked after all
     /// others.

@@ -38,6 +38,8 @@ pub mod headers;
 pub mod http2;
 pub mod identity;
 pub mod reflection;
+#[doc(hidden)]
+pub mod retry_budget;
 pub mod supervisors;
 pub mod text;
 pub mod tls;

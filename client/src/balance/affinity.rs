@@ -5,7 +5,7 @@
 
 use crate::balance::{Candidate, Choice, Class, Look, mix, pick};
 
-/// A member is overloaded if it reports this load. An estimate would not fall again while the member gets no calls.
+/// A member is overloaded if it reports this load.
 const FULL: f64 = 0.9;
 /// It is also overloaded if it has at least this many calls in progress, and more than this many times the mean of the others.
 const CROWDED: (usize, usize) = (8, 2);

@@ -33,7 +33,6 @@ pub(crate) struct Look {
     pub(crate) reported_load: Option<f64>,
     /// The same, but it fades as the report gets older.
     pub(crate) fresh_load: f64,
-    pub(crate) utilisation: Option<f64>,
 }
 
 /// The cost of a call to each member. Lower is better. `turn` is the number of the call.
@@ -53,7 +52,6 @@ pub(crate) fn costs(looks: &[Look], at: Duration, turn: u64) -> impl Iterator<It
             }
             (None, None) => 1.0,
         };
-        // An estimate is made from the latency, which counts already.
         let free = 1.0 - look.fresh_load.min(0.9);
         let held_back = if drawn < look.share { 1.0 } else { SLOW_START_PENALTY };
         // `as` is exact for any realistic number of calls.
@@ -64,7 +62,7 @@ pub(crate) fn costs(looks: &[Look], at: Duration, turn: u64) -> impl Iterator<It
 /// The lower median of the members' loads, so that one slow member does not make all of them look busy. A member without
 /// a known load counts as idle.
 pub(crate) fn utilisation(looks: &[Look]) -> f64 {
-    lower_median(looks.iter().map(|look| look.utilisation.unwrap_or_default())).unwrap_or_default()
+    lower_median(looks.iter().map(|look| look.reported_load.unwrap_or_default())).unwrap_or_default()
 }
 
 fn lower_median(values: impl Iterator<Item = f64>) -> Option<f64> {
@@ -114,7 +112,8 @@ mod tests {
     #[test]
     fn one_slow_member_does_not_make_all_look_saturated() {
         let typical = |loads: &[Option<f64>]| {
-            let with = |load: &Option<f64>| Look { utilisation: *load, ..look(&MemberHealth::default(), 0) };
+            let with =
+                |load: &Option<f64>| Look { reported_load: *load, ..look(&MemberHealth::default(), 0) };
             utilisation(&Vec::from_iter(loads.iter().map(with)))
         };
         assert_eq!(typical(&[Some(0.9), Some(0.1)]), 0.1);

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use crate::balance::{Asking, Class, Look, Pace, Queueing};
+use crate::balance::{Asking, Class, Look, Pace, Recheck};
 
 /// Consecutive failures after which a member is put on probation.
 const FAILURE_LIMIT: u32 = 3;
@@ -25,6 +25,8 @@ const SLOW_START: Duration = Duration::from_secs(5);
 const INITIAL_SHARE: f64 = 0.25;
 /// A member that got no calls for this time is probed by the next call that can move on to another member.
 const STALE_AFTER: Duration = Duration::from_secs(5);
+/// A member that is passed over as slow works on the calls that try it again for at most a third of the time.
+const RECHECK_LATENCIES: f64 = 2.0;
 /// How long a load is used.
 const LOAD_VALID_FOR: Duration = Duration::from_secs(5);
 /// In the choice of a member, its report counts half after this time. Many clients that each call it rarely would otherwise
@@ -32,8 +34,6 @@ const LOAD_VALID_FOR: Duration = Duration::from_secs(5);
 const LOAD_HALF_LIFE: Duration = Duration::from_millis(250);
 /// Methods that are judged one by one. A further one replaces the method that was not called for longest.
 const MAX_METHODS: usize = 32;
-/// The weight of one attempt's method in the estimated load.
-const ESTIMATE_WEIGHT: f64 = 0.25;
 
 /// What an attempt says about its member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -74,7 +74,9 @@ pub(crate) enum Condition {
     /// The directory says that it may be dead or stuck. It may also only be busy, so a copy to another member
     /// adds load.
     Suspected,
-    /// It is certainly in trouble: the directory says that it is dead, stuck or removed, or it is on probation.
+    /// It has failed too often, or was far too slow.
+    OnProbation,
+    /// It is certainly in trouble: the directory says that it is dead, stuck or removed.
     Unhealthy,
 }
 
@@ -88,11 +90,19 @@ pub(crate) enum Standing {
     ProbeDue,
 }
 
+/// What is held against a member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Fault {
+    Failed,
+    Slow,
+    Unreachable,
+}
+
 #[derive(Clone, Copy, Debug)]
 struct Probation {
     until: Duration,
     times: u32,
-    unreachable: bool,
+    fault: Fault,
     /// A probe is running. The next one must not start before this time.
     probe_until: Option<Duration>,
 }
@@ -102,7 +112,6 @@ struct Probation {
 struct OfMethod {
     method: u64,
     pace: Pace,
-    queueing: Queueing,
     seen_at: Duration,
 }
 
@@ -114,19 +123,21 @@ pub(crate) struct MemberHealth {
     methods: Vec<OfMethod>,
     /// Attempts that began earlier say nothing about the present latency.
     forgotten_at: Duration,
-    /// The load that the latencies show, and when.
-    estimate: Option<(f64, Duration)>,
     load: Option<(f64, Duration)>,
     consecutive_failures: u32,
     probation: Option<Probation>,
     slow_start_since: Option<Duration>,
     asked_at: Duration,
+    /// When its latest attempt has ended.
+    heard_at: Duration,
+    recheck: Recheck,
 }
 
 impl MemberHealth {
     /// Records what an attempt of a method says about the member. Returns whether this put the member on probation.
     pub(crate) fn record(&mut self, now: Duration, method: u64, sample: Sample) -> bool {
         let was_good = self.standing(now) == Standing::Good;
+        self.heard_at = now;
         match sample {
             Sample::Answered(_) => {
                 if self.probation.take().is_some() {
@@ -135,9 +146,10 @@ impl MemberHealth {
                 }
                 self.consecutive_failures = 0;
             }
-            Sample::Failed(_) | Sample::Overdue(_) => self.count_failure(now, 1, false),
+            Sample::Failed(_) => self.count_failure(now, Fault::Failed),
+            Sample::Overdue(_) => self.count_failure(now, Fault::Slow),
             Sample::Full(_) => {
-                self.count_failure(now, 1, false);
+                self.count_failure(now, Fault::Failed);
                 self.told_load(now, 1.0);
             }
             Sample::AtLeast(_) | Sample::Overtaken(_) => {
@@ -145,7 +157,7 @@ impl MemberHealth {
                     *until = now + PROBE_RETRY_DELAY;
                 }
             }
-            Sample::Unreachable => self.count_failure(now, FAILURE_LIMIT, true),
+            Sample::Unreachable => self.count_failure(now, Fault::Unreachable),
         }
         if sample.took().is_some_and(|took| now.saturating_sub(took) >= self.forgotten_at) {
             self.record_latency(now, method, sample);
@@ -161,17 +173,6 @@ impl MemberHealth {
         }
         own.seen_at = now;
         own.pace.record(now, sample);
-        match sample {
-            Sample::Answered(took) => own.queueing.record(now, took, true),
-            Sample::AtLeast(took) | Sample::Overtaken(took) | Sample::Overdue(took) => {
-                own.queueing.record(now, took, false);
-            }
-            Sample::Failed(_) | Sample::Full(_) | Sample::Unreachable => return,
-        }
-        if let Some(load) = own.queueing.utilisation() {
-            let before = valid(self.estimate, now).unwrap_or(load);
-            self.estimate = Some((before + (load - before) * ESTIMATE_WEIGHT, now));
-        }
     }
 
     fn of_method(&mut self, method: u64) -> &mut OfMethod {
@@ -206,11 +207,10 @@ impl MemberHealth {
             overall: (!is_stale).then_some(self.overall),
             of_method: own.map(|it| it.pace),
             share: self.share(at),
-            reported_load: valid(self.load, at),
+            reported_load: self.utilisation(at),
             fresh_load: self.load.map_or(0.0, |(load, told)| {
                 load.clamp(0.0, 1.0) / at.saturating_sub(told).div_duration_f64(LOAD_HALF_LIFE).exp2()
             }),
-            utilisation: self.utilisation(at),
         }
     }
 
@@ -230,28 +230,53 @@ impl MemberHealth {
 
     /// The member's condition, as the directory or its own record says.
     pub(crate) fn condition(&self, now: Duration) -> Condition {
-        if self.standing(now) == Standing::Good { self.reported } else { Condition::Unhealthy }
+        if self.standing(now) == Standing::Good {
+            self.reported
+        } else {
+            self.reported.max(Condition::OnProbation)
+        }
     }
 
     /// Whether a call that is sent once may be the probe. If the member could not be reached, this is safe,
     /// because the call can then move on. Otherwise it is a last resort.
     fn may_be_probed_by_sent_once(&self, now: Duration) -> bool {
-        self.probation
-            .is_some_and(|probation| probation.unreachable || now >= probation.until + SENT_ONCE_PROBE_DELAY)
+        self.probation.is_some_and(|probation| {
+            probation.fault == Fault::Unreachable || now >= probation.until + SENT_ONCE_PROBE_DELAY
+        })
     }
 
     /// Whether the member got no calls for so long that its latency is out of date.
     fn is_stale(&self, now: Duration) -> bool {
-        now.saturating_sub(self.asked_at) >= STALE_AFTER
+        now.saturating_sub(self.asked_at) >= STALE_AFTER || self.is_due_for_recheck(now)
+    }
+
+    /// Whether it is passed over for its latency, which only new calls can correct.
+    fn is_due_for_recheck(&self, now: Duration) -> bool {
+        if !self.recheck.is_passed_over()
+            || self.heard_at < self.asked_at
+            || self.overall.has_just_failed(now)
+        {
+            return false;
+        }
+        let idle = now.saturating_sub(self.heard_at);
+        let latency = self.known_mean().unwrap_or_default();
+        idle >= self.recheck.pause(now) && idle.as_secs_f64() >= latency * RECHECK_LATENCIES
+    }
+
+    /// Notes that a call is about to choose among this many members.
+    pub(crate) fn considered(&mut self, members: usize) {
+        self.recheck.considered(members);
     }
 
     /// Notes that the member is about to get an attempt. `is_first`: no attempt of the call began earlier. A hedge begins
     /// late and mostly loses, so it cannot show that a member has become fast again.
     pub(crate) fn asked(&mut self, now: Duration, is_first: bool) {
         if is_first {
-            if self.is_stale(now) {
+            let is_stale = self.is_stale(now);
+            if is_stale {
                 self.forget_latency(now);
             }
+            self.recheck.asked(now, is_stale || self.probation.is_some());
             self.asked_at = now;
         }
         if let Some(probation) = self.probation.as_mut().filter(|probation| probation.until <= now) {
@@ -272,6 +297,7 @@ impl MemberHealth {
             self.slow_start_since = Some(now);
         }
         self.consecutive_failures = 0;
+        self.recheck = Recheck::default();
         self.forget_latency(now);
     }
 
@@ -287,14 +313,15 @@ impl MemberHealth {
         self.load = Some((load, now));
     }
 
-    /// How busy the member is, from 0 to 1: what it has reported or what its latencies show, whichever is higher. A
-    /// server does not know that its handlers wait for a lock or a database. `None` if unknown.
+    /// How busy the member has said that it is, from 0 to 1. `None` if that is too long ago.
     pub(crate) fn utilisation(&self, now: Duration) -> Option<f64> {
-        [self.load, self.estimate].into_iter().filter_map(|load| valid(load, now)).reduce(f64::max)
+        let (load, at) = self.load?;
+        (now.saturating_sub(at) < LOAD_VALID_FOR).then_some(load)
     }
 
     /// Counts a failure, and starts a probation if there were too many in a row.
-    fn count_failure(&mut self, now: Duration, weight: u32, unreachable: bool) {
+    fn count_failure(&mut self, now: Duration, fault: Fault) {
+        let weight = if fault == Fault::Unreachable { FAILURE_LIMIT } else { 1 };
         self.consecutive_failures = self.consecutive_failures.saturating_add(weight);
         // Failures of calls that began before the probation say nothing new.
         let on_probation = self.probation.is_some_and(|probation| probation.until > now);
@@ -302,15 +329,14 @@ impl MemberHealth {
             return;
         }
         let times = self.probation.map_or(0, |probation| probation.times + 1);
-        let long = PROBATION.saturating_mul(1 << times.min(4)).min(MAX_PROBATION);
-        self.probation = Some(Probation { until: now + long, times, unreachable, probe_until: None });
+        let long = match fault {
+            Fault::Slow => self.recheck.pause(now),
+            Fault::Failed | Fault::Unreachable => PROBATION.saturating_mul(1 << times.min(4)),
+        };
+        self.probation =
+            Some(Probation { until: now + long.min(MAX_PROBATION), times, fault, probe_until: None });
         self.slow_start_since = None;
     }
-}
-
-/// A load, unless it is too old.
-fn valid(load: Option<(f64, Duration)>, now: Duration) -> Option<f64> {
-    load.filter(|(_, at)| now.saturating_sub(*at) < LOAD_VALID_FOR).map(|(load, _)| load)
 }
 
 #[cfg(test)]
@@ -415,25 +441,6 @@ mod tests {
         member.asked(NOW, true);
         member.asked(NOW + STALE_AFTER / 2, false);
         assert!(!member.is_stale(NOW + STALE_AFTER / 2) && member.is_stale(NOW + STALE_AFTER));
-    }
-
-    #[test]
-    fn utilisation_is_the_higher_of_the_report_and_the_estimate() {
-        let mut member = track([Sample::Answered(20 * MS); 900]);
-        member.told_load(NOW, 0.1);
-        assert_eq!(member.utilisation(NOW), Some(0.1));
-        (0..200).for_each(|_| _ = member.record(NOW, 0, Sample::Answered(80 * MS)));
-        let busy = member.utilisation(NOW).unwrap();
-        assert!((0.65..0.85).contains(&busy), "{busy}");
-        assert_eq!(member.utilisation(NOW + LOAD_VALID_FOR), None);
-        assert_eq!(MemberHealth::default().utilisation(NOW), None);
-    }
-
-    #[test]
-    fn a_change_to_a_slower_method_is_not_load() {
-        let mut member = track([Sample::Answered(MS); 200]);
-        (0..200).for_each(|_| _ = member.record(NOW, 1, Sample::Answered(200 * MS)));
-        assert_eq!(member.utilisation(NOW), Some(0.0));
     }
 
     #[test]

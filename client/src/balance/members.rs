@@ -163,7 +163,11 @@ impl Members {
         if let Some(key) = key {
             peers.sort_by_cached_key(|peer| affinity::rank(key, &peer.member.name));
         }
-        let look = |peer: &&Peer| peer.link.health().look(asking, peer.link.in_flight.load(Relaxed));
+        let look = |peer: &&Peer| {
+            let mut health = peer.link.health();
+            health.considered(peers.len());
+            health.look(asking, peer.link.in_flight.load(Relaxed))
+        };
         let (looks, turn) = (Vec::from_iter(peers.iter().map(look)), self.turn.fetch_add(1, Relaxed));
         let mut candidates: Vec<_> = (peers.iter().zip(&looks).zip(costs(&looks, asking.at, turn)))
             .map(|((peer, look), cost)| Candidate { labels: &peer.labels, class: look.class, cost })

@@ -16,7 +16,7 @@
 //! | state | class | it begins | it ends |
 //! |---|---|---|---|
 //! | good | `Good` | | |
-//! | stale | `Probe` | after 5 s without a call | with the next call, which forgets its latency |
+//! | stale | `Probe` | after 5 s without a call, or sooner if it is passed over as slow ([`Recheck`]) | with the next call, which forgets its latency |
 //! | suspected | `Suspected` | when the directory or a health check says so | the same |
 //! | on probation | `OnProbation` | after three failures in a row, or a failed connection | after a pause |
 //! | due for a probe | `Probe` | after that pause | with an answer, or else with a longer probation |
@@ -31,8 +31,9 @@ pub(crate) mod members;
 mod pace;
 pub(crate) mod pick;
 mod queueing;
+mod recheck;
 pub(crate) mod subchannel;
 
 pub(crate) use self::{
-    cost::*, health::*, members::*, pace::Pace, pick::*, queueing::Queueing, subchannel::*,
+    cost::*, health::*, members::*, pace::Pace, pick::*, queueing::Queueing, recheck::Recheck, subchannel::*,
 };

@@ -85,6 +85,10 @@ impl Pace {
         1.0_f64.max(mean / doubt).min(mean * doubt) + (penalty + self.peak(now)) / usual
     }
 
+    pub(crate) fn has_just_failed(&self, now: Duration) -> bool {
+        self.penalty.is_some_and(|(_, until)| now < until)
+    }
+
     /// The mean latency in seconds, without corrections. `None` if there are too few answers.
     pub(crate) fn known_mean(&self) -> Option<f64> {
         (self.answers >= 1.0).then(|| self.spent / self.answers)

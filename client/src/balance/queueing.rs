@@ -22,7 +22,7 @@ const NOISE: f64 = 0.001;
 const FIRST: u32 = 6;
 const EARLY: u32 = 50;
 const CLEARLY: f64 = 1.25;
-/// The floor doubles in this time, because the member may have become slower for good.
+/// The floor doubles in this time, because the servers may have become slower for good.
 const DOUBLING: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -40,12 +40,8 @@ pub(crate) struct Queueing {
 }
 
 impl Queueing {
-    /// `is_whole` is false if the attempt was cancelled. Then its time only counts if it is above the median already.
-    pub(crate) fn record(&mut self, now: Duration, took: Duration, is_whole: bool) {
+    pub(crate) fn record(&mut self, now: Duration, took: Duration) {
         let took = took.as_secs_f64().max(1e-6);
-        if !is_whole && (self.seen == 0 || took <= self.medians[0]) {
-            return;
-        }
         if self.seen == 0 {
             (self.medians, self.floor, self.beaten) = ([took; 2], f64::INFINITY, IDLE_BEATS);
         }
@@ -89,9 +85,7 @@ mod tests {
     /// The utilisation after attempts of these times, in µs.
     fn after(micros: impl IntoIterator<Item = u64>) -> Option<f64> {
         let mut it = Queueing::default();
-        // A cancelled attempt may be the first.
-        it.record(Duration::ZERO, Duration::from_micros(1), false);
-        micros.into_iter().for_each(|took| it.record(Duration::ZERO, Duration::from_micros(took), true));
+        micros.into_iter().for_each(|took| it.record(Duration::ZERO, Duration::from_micros(took)));
         it.utilisation()
     }
 

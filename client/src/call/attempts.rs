@@ -307,8 +307,11 @@ async fn at(time: Option<Instant>) -> Option<()> {
 }
 
 impl Drop for RunningAttempts {
-    /// Cancels the attempts that still run.
+    /// Tells the budget if the call has had no result, and cancels the attempts that still run.
     fn drop(&mut self) {
+        if self.race.has_open_account() {
+            self.race.close_account(self.call.started.elapsed(), None, &mut self.call.shared.budget());
+        }
         if self.begun.iter().all(|begun| begun.running.is_none()) {
             return;
         }

@@ -58,7 +58,7 @@ impl Window {
         self.rotate(now);
         self.current.saturating_record(u64::try_from(took.as_micros()).unwrap_or(u64::MAX).max(1));
         self.count += 1;
-        self.queueing.record(now.saturating_duration_since(self.created), took, true);
+        self.queueing.record(now.saturating_duration_since(self.created), took);
     }
 
     /// How busy the members seem to be, from 0 to 1.

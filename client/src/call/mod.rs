@@ -36,7 +36,7 @@ use wardkeep_proto::{
 use crate::{
     CallError, CallSummary, Ending, Report,
     call::identify::TIMER_SKEW,
-    policy::{Load, Rules, rules},
+    policy::{CallInfo, Load, Rules, rules},
 };
 
 /// Carries out a call.
@@ -54,6 +54,7 @@ pub(crate) fn call(
         shared.stats.calls.fetch_add(1, Relaxed);
         // 1. What is known about the method: whether it may be repeated, its policy and its latencies.
         let Method { path, plan, timings, .. } = &*method;
+        let plan = &if context.served().is_some() { plan.while_serving() } else { *plan };
         let settings = &shared.settings;
         let deadline = context.limit(started).map(|_| context.deadline);
         let allowed = context.remaining(started);
@@ -80,14 +81,16 @@ pub(crate) fn call(
         };
 
         // 3. How many copies are allowed. There are fewer while the members are busy.
-        let at = shared.members.wiring.since_created(started);
+        let began_at = shared.members.wiring.since_created(started);
         let latencies = || timings.lock().unwrap_or_else(PoisonError::into_inner);
+        let info = CallInfo { method: method.key, began_at };
         let load = Load { of_members: targets.utilisation, of_method: latencies().estimated_load() };
-        let level = shared.budget().begin_call(at, load, plan.policy.width().0);
+        let level = shared.budget().begin_call(info, load, plan.policy.width().0);
         let rules = Rules {
             rounds: settings.hedging_limits.rounds,
             spread: spread(context.request_id),
             until: allowed,
+            call: info,
             ..rules::of(plan, level, settings.fatal, |percent| latencies().percentile(started, percent))
         };
         let call = Call {

@@ -7,16 +7,19 @@ use crate::connection::{ACCEPTED_AFTER, CancelLimits};
 /// Limits for replication, so that it does not overload the members or harm connections. The defaults suit
 /// most services.
 ///
-/// * **Budget.** Hedges (copies that are sent because a delay has passed) are at most 5 % of all calls, after
+/// * **Retry budget.** Work that a member has begun is repeated only while such repeats mostly succeed, and for at most a fifth
+///   of a method's calls. While they fail, or while all members are slow, each call is sent once, except for probes of at
+///   most 2 %. A call that nobody has begun always moves on.
+/// * **Budget for hedges.** Hedges (copies that are sent because a delay has passed) are at most 5 % of all calls, after
 ///   a burst of 10. The last three of the burst are kept for calls that have waited for more than one delay.
-///   Some copies add no load and do not count: those that replace a failed attempt, or one whose member is
+///   Some copies do not count here: those that replace a failed attempt, or one whose member is
 ///   known to be dead or stuck, and tied copies that were withdrawn before their work began.
 ///   With [`HedgeDelay::Adaptive`](crate::HedgeDelay::Adaptive) and idle members, the default budget is 9 %, and hedges that
-///   win in the usual time do not count.
+///   win in the usual time do not count. But while its hedges mostly lose, only calls that are far later than usual get one.
 /// * **Stepping down.** When the members are three quarters busy,
 ///   [`ReplicationPolicy::All`](crate::ReplicationPolicy::All) becomes hedging. At nine tenths, every call is
 ///   sent once. Only quorums stay as they are. A member reports how busy it is (`wardkeep-load`, or that it
-///   has no room), and the client compares how long answers take with their best times. The higher load counts.
+///   has no room).
 ///   If answers take half as long again as they did, `All` hedges for a minute or more, or until calls get rare.
 /// * **Losers at wardkeep nodes** are withdrawn in band: a message names them, and the node ends them and
 ///   says what they have cost. Their streams are reset only if the node does not answer.
@@ -62,7 +65,8 @@ impl HedgingLimits {
         self
     }
 
-    /// Whether fewer copies are sent while the members are busy. On unless set.
+    /// Whether fewer copies are sent while the members are busy, or while repeats do not help. On unless set. Without it,
+    /// retries multiply with each tier of services, and can keep an outage going.
     pub fn step_down(mut self, step_down: bool) -> Self {
         self.step_down = step_down;
         self

@@ -65,7 +65,7 @@ const GAP_WEIGHT: f64 = 1.0 / 64.0;
 /// Keeps policies from sending several copies at once, after these have caused queues.
 ///
 /// The estimated load cannot say when there is room for them again: a server with several places answers almost as fast
-/// at 80 % as when it is idle. And each wrong try delays many calls.
+/// at 80 % as when it is idle. And each wrong try delays many calls. So after a pause, the share of calls with copies grows slowly.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct CopyPause {
     until: Duration,
@@ -75,6 +75,8 @@ pub(crate) struct CopyPause {
     gap: f64,
     gap_before: f64,
     calls: u32,
+    /// While the copies return: the part of a call that has earned them.
+    earned: f64,
 }
 
 impl CopyPause {
@@ -87,14 +89,20 @@ impl CopyPause {
         }
         (self.called_at, self.calls) = (self.called_at.max(now), self.calls.saturating_add(1));
         if now < self.until && self.gap > self.gap_before * QUIETER {
-            (self.until, self.times) = (now, 0);
+            self.until = Duration::ZERO;
         }
         if now >= self.until && estimated >= QUEUED {
-            let is_again = self.until > Duration::ZERO && now < self.until + COPY_PAUSE;
+            let is_again = self.until > Duration::ZERO && now < self.until + COPY_PAUSE * 2;
             self.times = if is_again { (self.times + 1).min(4) } else { 0 };
             (self.until, self.gap_before) = (now + COPY_PAUSE * (1 << self.times), self.gap);
         }
-        now < self.until
+        if self.until.is_zero() {
+            return false;
+        }
+        self.earned += now.saturating_sub(self.until).div_duration_f64(COPY_PAUSE).min(1.0);
+        let has_earned = self.earned >= 1.0;
+        self.earned = self.earned.fract();
+        !has_earned
     }
 }
 
@@ -120,7 +128,9 @@ mod tests {
         assert!((0..100).all(|_| !call(gap, 0.3)));
         for calls in [600, 1_200] {
             assert!(call(gap, 0.4));
-            assert_eq!((1..).find(|_| !call(gap, 0.0)), Some(calls));
+            assert!((0..calls).all(|_| call(gap, 0.0)));
+            let with_copies = [(); 3].map(|()| (0..300).filter(|_| !call(gap, 0.0)).count());
+            assert!(matches!(with_copies, [74..=76, 224..=226, 300]), "{with_copies:?}");
         }
         assert!(call(gap, 0.4));
         assert!((1..).find(|_| !call(gap * 10, 0.0)) < Some(20));

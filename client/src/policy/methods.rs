@@ -34,6 +34,8 @@ pub(crate) struct Plan {
     /// before it is sent.
     pub(crate) once: Option<SentOnce>,
     pub(crate) policy: ReplicationPolicy,
+    /// Nobody has chosen the policy.
+    pub(crate) has_default_policy: bool,
     /// Status codes that end a race. `None` if the method has none of its own.
     pub(crate) fatal: Option<Codes>,
     /// Applies also if the call may not be repeated otherwise: the owner of the service has chosen its codes.
@@ -50,11 +52,17 @@ impl Plan {
         self.once.is_none()
     }
 
+    /// The plan for a call that a handler makes while it serves another.
+    pub(crate) fn while_serving(self) -> Self {
+        if self.has_default_policy { Self { policy: ReplicationPolicy::WHILE_SERVING, ..self } } else { self }
+    }
+
     /// Sends the request once. Its body and the reply's are passed through unread.
     fn once(why: SentOnce) -> Self {
         Self {
             once: Some(why),
             policy: ReplicationPolicy::Single,
+            has_default_policy: false,
             fatal: None,
             retry: None,
             timeout: None,
@@ -78,7 +86,8 @@ pub(crate) struct Methods {
     /// From the service config. An entry that names a method in full declares it idempotent. An entry for a
     /// service, or for everything, applies to those of its methods that may be repeated.
     pub(crate) config: HashMap<Scope, MethodConfig>,
-    pub(crate) default: ReplicationPolicy,
+    /// For all other methods. `None` unless the user has set it.
+    pub(crate) default: Option<ReplicationPolicy>,
     pub(crate) assume_idempotent: bool,
 }
 
@@ -96,7 +105,7 @@ impl Methods {
     /// # Errors
     /// Describes the first invalid policy, or method that does not exist, in one line.
     pub(crate) fn check(&self) -> Result<(), String> {
-        if let Some(fault) = self.policies.values().chain([&self.default]).find_map(|policy| policy.fault()) {
+        if let Some(fault) = self.policies.values().chain(&self.default).find_map(|policy| policy.fault()) {
             return Err(fault);
         }
         let in_config = self.config.iter().filter_map(|(scope, method)| match scope {
@@ -190,15 +199,17 @@ impl Methods {
         if !idempotent {
             return once(SentOnce::NotIdempotent);
         }
-        let (policy, fatal) = match (declared, wider.policy) {
-            (Some(policy), _) => (policy, None),
-            (None, Some((policy, fatal))) => (policy, Some(fatal)),
-            (None, None) if retry.is_some() => (ReplicationPolicy::Single, None),
+        let (chosen, fatal) = match (declared, wider.policy) {
+            (Some(policy), _) => (Some(policy), None),
+            (None, Some((policy, fatal))) => (Some(policy), Some(fatal)),
+            (None, None) if retry.is_some() => (Some(ReplicationPolicy::Single), None),
             (None, None) => (self.default, None),
         };
+        let policy = chosen.unwrap_or_default();
+        let has_default_policy = chosen.is_none();
         let reading =
             if matches!(policy, ReplicationPolicy::Quorum { .. }) { Reading::Whole } else { reading };
-        Plan { once: None, policy, fatal, retry, timeout: wider.timeout, reading, unary }
+        Plan { once: None, policy, has_default_policy, fatal, retry, timeout: wider.timeout, reading, unary }
     }
 }
 

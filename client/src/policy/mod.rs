@@ -3,11 +3,14 @@
 //! [`methods`] knows which methods may be repeated, and their policies. [`rules`] turns a policy into the
 //! rules of one race, with a delay from the [`shape`] of the latencies.
 //! [`attempt_budget`] limits replication so that it does no harm, within the user's settings in [`hedging`]: with a [`budget`]
-//! for hedges, and less of it while the members are busy ([`load_level`]). [`service_config`] reads gRPC's own way to
+//! for hedges, only while they help ([`hedge_credit`], [`congestion`]), and less of it while the members are busy ([`load_level`]).
+//! [`service_config`] reads gRPC's own way to
 //! write policies, which includes a [`retry`] after a pause.
 
 pub(crate) mod attempt_budget;
 pub(crate) mod budget;
+mod congestion;
+pub(crate) mod hedge_credit;
 pub(crate) mod hedging;
 pub(crate) mod load_level;
 pub(crate) mod methods;
@@ -17,8 +20,8 @@ pub(crate) mod service_config;
 pub(crate) mod shape;
 
 pub(crate) use self::{
-    attempt_budget::*, budget::*, hedging::*, load_level::*, methods::*, retry::*, rules::*,
-    service_config::*,
+    attempt_budget::*, budget::*, congestion::Congestion, hedge_credit::*, hedging::*, load_level::*,
+    methods::*, retry::*, rules::*, service_config::*,
 };
 
 use std::time::Duration;
@@ -77,6 +80,9 @@ pub enum ReplicationPolicy {
 
 impl Default for ReplicationPolicy {
     /// `All(2)`: two copies bring most of what replication can do against a slow tail, at twice the load.
+    ///
+    /// Unless you set a policy, calls that a handler makes while it serves a call are hedged instead. Otherwise each tier would
+    /// double the load again.
     fn default() -> Self {
         Self::All(2)
     }
@@ -107,6 +113,9 @@ impl HedgeDelay {
 }
 
 impl ReplicationPolicy {
+    /// The default for calls that a handler makes. Its own caller may have sent copies, and those would multiply.
+    pub(crate) const WHILE_SERVING: Self = Self::Hedged { delay: HedgeDelay::Adaptive, max_attempts: 4 };
+
     /// Says what is wrong with this policy; `None` if it is valid.
     pub(crate) fn fault(self) -> Option<String> {
         match self {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use crate::{
     Codes, SentOnce,
     policy::{
-        HedgeDelay, LoadLevel, Plan, Reading, ReplicationPolicy, Retry,
+        CallInfo, HedgeDelay, LoadLevel, Plan, Reading, ReplicationPolicy, Retry,
         shape::{self, Shape},
     },
 };
@@ -64,12 +64,13 @@ pub(crate) fn of(
         }
         _ => delay(after),
     };
+    let adaptive = || Rules { is_adaptive: true, overdue: shape::overdue(&percentile), ..repeatable };
     match plan.policy {
         ReplicationPolicy::Single => repeatable,
         ReplicationPolicy::All(_) if level == LoadLevel::Full => repeatable,
         ReplicationPolicy::All(_) => {
             let delay = Some(delay(HedgeDelay::Adaptive));
-            Rules { first: 1, targets: first, delay, eager: true, ..repeatable }
+            Rules { first: 1, targets: first, delay, eager: true, ..adaptive() }
         }
         // A copy of a subscription would stay open beside the first.
         ReplicationPolicy::Hedged { delay: HedgeDelay::Percentile(p), .. }
@@ -92,7 +93,7 @@ pub(crate) fn of(
                 quiet: (is_stream && !is_subscription).then_some(PROMPT),
                 spends_idle_time: is_idle,
                 eager: true,
-                ..repeatable
+                ..adaptive()
             }
         }
         ReplicationPolicy::Hedged { delay: after, .. } => {
@@ -134,6 +135,10 @@ pub(crate) struct Rules {
     pub(crate) saturated: bool,
     /// Time after which the next copy is sent; `None` if time alone sends none.
     pub(crate) delay: Option<Duration>,
+    /// The delay is adaptive, so the call is hedged only while that helps.
+    pub(crate) is_adaptive: bool,
+    /// With the adaptive delay: from this time on, the call is overdue. `None` if too few attempts are known.
+    pub(crate) overdue: Option<Duration>,
     /// The members are idle, and the policy may use that: it has a larger budget, and a third or later copy may go to a member
     /// that has one already.
     pub(crate) spends_idle_time: bool,
@@ -159,6 +164,8 @@ pub(crate) struct Rules {
     pub(crate) equal: usize,
     /// Codes that end the race.
     pub(crate) fatal: Codes,
+    /// What the budget knows of the call.
+    pub(crate) call: CallInfo,
 }
 
 impl Rules {
@@ -171,6 +178,8 @@ impl Rules {
             targets: usize::MAX,
             saturated: false,
             delay: None,
+            is_adaptive: false,
+            overdue: None,
             spends_idle_time: false,
             tied: None,
             quiet: None,
@@ -182,6 +191,7 @@ impl Rules {
             until: Duration::MAX,
             equal: 1,
             fatal,
+            call: CallInfo::default(),
         }
     }
 }

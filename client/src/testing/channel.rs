@@ -11,7 +11,7 @@ use crate::{
     FATAL, SentOnce, Stats,
     balance::{Asking, Candidate, Choice, Labels, MemberHealth, choose, costs, utilisation},
     call::{Decision, Event, Outcome, Race, Record, Window},
-    policy::{AttemptBudget, HedgingLimits, Load, Plan, Reading, ReplicationPolicy, Rules, rules},
+    policy::{AttemptBudget, CallInfo, HedgingLimits, Load, Plan, Reading, ReplicationPolicy, Rules, rules},
 };
 
 /// What a channel has done so far.
@@ -38,6 +38,7 @@ pub struct Pilot {
     plan: Plan,
     budget: AttemptBudget,
     stats: Stats,
+    rounds: u32,
     /// The window wants instants. This is the one at which the simulation begins.
     epoch: Instant,
     /// By method.
@@ -92,6 +93,7 @@ impl Pilot {
         let plan = Plan {
             once: None,
             policy,
+            has_default_policy: false,
             fatal: None,
             retry: None,
             timeout: None,
@@ -102,6 +104,7 @@ impl Pilot {
             plan,
             budget: AttemptBudget::new(hedging_limits, None),
             stats: Stats::default(),
+            rounds: hedging_limits.rounds,
             epoch: Instant::now(),
             windows: BTreeMap::new(),
             members: vec![Member::default(); members],
@@ -122,6 +125,8 @@ impl Pilot {
     /// Starts a call of a method that may take as long as `allowed`.
     pub(super) fn begin(&mut self, now: Duration, method: u64, allowed: Duration) -> Flight {
         let asking = Asking { method, repeatable: self.plan.repeatable(), at: now };
+        let members = self.members.len();
+        self.members.iter_mut().for_each(|it| it.track.considered(members));
         let looks = Vec::from_iter(self.members.iter().map(|it| it.track.look(asking, it.in_flight)));
         let candidates: Vec<Candidate<'_>> = (looks.iter().zip(costs(&looks, now, self.turn)))
             .map(|(look, cost)| Candidate { labels: &self.labels, class: look.class, cost })
@@ -130,12 +135,18 @@ impl Pilot {
         self.turn += 1;
         let window = self.windows.entry(method).or_insert_with(|| Window::new(self.epoch));
         let load = Load { of_members: utilisation(&looks), of_method: window.estimated_load() };
-        let level = self.budget.begin_call(now, load, self.plan.policy.width().0);
+        let call = CallInfo { method, began_at: now };
+        let level = self.budget.begin_call(call, load, self.plan.policy.width().0);
         self.tally.calls += 1;
         self.tally.levels[level as usize] += 1;
         let window = std::cell::RefCell::new(window);
         let percentile = |percent| window.borrow_mut().percentile(self.epoch + now, percent);
-        let rules = rules::of(&self.plan, level, FATAL, percentile);
+        let rules = Rules {
+            call,
+            rounds: self.rounds,
+            until: allowed,
+            ..rules::of(&self.plan, level, FATAL, percentile)
+        };
         let race = Race::new(rules, order, equals);
         let mut flight =
             Flight { race, rules, method, started: now, allowed, sent: Vec::new(), actions: Vec::new() };
@@ -187,6 +198,7 @@ impl Pilot {
 
     /// Ends a call whose deadline has passed.
     pub(super) fn expire(&mut self, now: Duration, flight: &mut Flight) {
+        flight.race.close_account(now - flight.started, None, &mut self.budget);
         self.end(now, flight, None, Some(flight.allowed));
     }
 

@@ -10,6 +10,10 @@ pub(crate) mod overload;
 #[cfg(test)]
 pub(crate) mod recovery;
 #[cfg(test)]
+mod stack;
+#[cfg(test)]
+mod tiers;
+#[cfg(test)]
 mod troubles;
 pub(crate) mod world;
 

@@ -100,3 +100,30 @@ fn whatever_fails_in_whichever_order_each_member_gets_its_share_again() {
         }
     }
 }
+
+#[test]
+fn a_member_whose_first_calls_were_slow_gets_its_share_within_seconds() {
+    for (name, pilot) in pilots() {
+        for (per_second, slow_calls, soon) in [(30, 8, 10), (30, 20, 25), (500, 8, 10), (4, 8, 20)] {
+            let (mut dice, mut cold) = (Dice::new(7), 0..slow_calls);
+            let service = move |server| {
+                if server == 0 && cold.next().is_some() { MS * 150 } else { dice.lognormal(MS * 5, 0.3) }
+            };
+            let mut world =
+                World::new([Server { slots: 16, queue: 64, tells_load: true }; 3], MS / 10, service);
+            world.add(pilot(), vec![0, 1, 2]);
+            let mut play = |seconds: std::ops::Range<u32>| {
+                let calls = seconds.start * per_second..seconds.end * per_second;
+                world.run(
+                    calls.map(|call| Calls { at: SECOND * call / per_second, by: 0, tag: 0 }),
+                    SECOND,
+                    |_| {},
+                );
+                world.begun()[0]
+            };
+            let (before, after) = (play(0..soon), play(soon..soon + 10));
+            let share = (after - before) as f64 / f64::from(per_second * 10);
+            assert!(share > 0.2, "{name}, {per_second} calls a second, {slow_calls} slow ones: {share:.2}");
+        }
+    }
+}

@@ -35,15 +35,13 @@ use wardkeep_server::{
 use super::{
     copies::{CallInProgress, Copies, Lease},
     headers::{are_odd, are_refusable, prepare, remove_odd_details, status_of},
+    retries::Retries,
     upstream::{Fault, ReplyBody},
 };
 use crate::{
     error::NodeError,
     ward::{CallProgress, ServiceRecord, WardContext, results::Outcome},
 };
-
-/// A call that has failed in so many copies is not sent again: it may be what kills them.
-const MAX_LOSSES: usize = 2;
 
 /// How often a call is sent again that a healthy copy has not begun, for example because it renews its connections.
 const MAX_REFUSALS: usize = 3;
@@ -60,14 +58,22 @@ pub(crate) struct CallersFault;
 
 /// The service of a program ward.
 pub(super) struct Forward {
-    pub(super) copies: Arc<Copies>,
-    pub(super) record: Arc<ServiceRecord>,
+    copies: Arc<Copies>,
+    record: Arc<ServiceRecord>,
+    retries: Arc<Retries>,
+}
+
+impl Forward {
+    pub(super) fn new(copies: Arc<Copies>, record: Arc<ServiceRecord>) -> Self {
+        Self { copies, record, retries: Arc::default() }
+    }
 }
 
 impl Serve for Forward {
     fn serve(&self, request: Request<Body>) -> BoxFuture<'static, Response<Body>> {
         let (mut head, body) = request.into_parts();
         let (copies, method) = (self.copies.clone(), self.record.method(head.uri.path()));
+        let retries = self.retries.clone();
         let mut extensions = std::mem::take(&mut head.extensions);
         let parts = extensions.remove().zip(extensions.remove());
         Box::pin(async move {
@@ -85,7 +91,7 @@ impl Serve for Forward {
                 is_open: false.into(),
             });
             let mut reply = match call.read_request(body).await {
-                Ok(payload) => call.clone().run(&copies, payload).await,
+                Ok(payload) => call.clone().run(&copies, &retries, payload).await,
                 Err(status) => status.into_http(),
             };
             if call.is_callers_fault(reply.headers()) {
@@ -158,8 +164,14 @@ impl Call {
         Ok(Payload::Stream(Some(Body::new(StreamBody::new(frames)))))
     }
 
-    async fn run(self: Arc<Self>, copies: &Arc<Copies>, mut payload: Payload) -> Response<Body> {
-        let (mut tried, mut losses, mut refusals) = (Vec::new(), 0, 0);
+    async fn run(
+        self: Arc<Self>,
+        copies: &Arc<Copies>,
+        retries: &Retries,
+        mut payload: Payload,
+    ) -> Response<Body> {
+        let (mut tried, mut is_lost, mut refusals) = (Vec::new(), false, 0);
+        let (path, mut repeat) = (self.head.uri.path(), None);
         let (mut last, mut request_id) = (None, None);
         loop {
             // Each copy has the whole stall timeout.
@@ -169,10 +181,13 @@ impl Call {
             let streams = self.method.is_some_and(|method| method.streams());
             let counted = CallInProgress { progress: self.progress.clone(), streams };
             let left = self.context.remaining();
-            let Some(lease) = copies.lease(self.head.uri.path(), &tried, counted, left) else { break };
+            let Some(lease) = copies.lease(path, &tried, counted, left) else { break };
             let worker = lease.worker.clone();
             let fault = match self.attempt(lease, &mut payload).await {
-                Ok(reply) => return reply,
+                Ok(reply) => {
+                    retries.answered(copies.now(), path, repeat);
+                    return reply;
+                }
                 Err(fault) => fault,
             };
             if let Some(status) = self.other_cause(&fault) {
@@ -187,17 +202,28 @@ impl Call {
                 worker.failed(&fault, request_id.clone().filter(|_| fault == Fault::Closed));
                 tried.push(worker.number);
             }
-            losses += usize::from(fault == Fault::Closed || fault.code().is_some());
             last = Some(no_answer(worker.number, &fault));
-            if matches!(payload, Payload::Stream(None))
-                || losses >= if self.may_repeat() { MAX_LOSSES } else { 1 }
-            {
+            let has_begun = fault == Fault::Closed || fault.code().is_some();
+            is_lost |= has_begun;
+            if matches!(payload, Payload::Stream(None)) || has_begun && !self.may_repeat() {
+                break;
+            }
+            if !has_begun {
+                continue;
+            }
+            // A call that two copies have lost may be what kills them.
+            if let Some(repeat) = repeat {
+                retries.lost_again(copies.now(), path, repeat);
+                break;
+            }
+            repeat = retries.lost(copies.now(), path, worker.number);
+            if repeat.is_none() {
                 break;
             }
         }
         let ward = self.context.ward().to_owned();
         let error = last.unwrap_or(NodeError::WardNotRunning { ward, state: "not ready" });
-        if losses == 0 {
+        if !is_lost {
             return unbegun(refuse(error.into()));
         }
         let mut reply = refuse(self.interrupted(error));

@@ -1,7 +1,7 @@
 //! Programs that serve gRPC. To the request path, such a program is a service like any other.
 //!
 //! * [`forward`] is that service. It takes the least busy of the [`copies`], and sends the call over an [`upstream`]
-//!   connection. [`headers`] keeps one caller's headers from harming the others.
+//!   connection. [`headers`] keeps one caller's headers from harming the others. [`retries`] limits repeats.
 //! * [`pool`] starts and replaces copies, as [`plan`] says. [`process`] runs one of them.
 //! * [`offer`] asks a copy whether it is ready, and what it serves.
 //! * [`results`] finds a copy that does worse than the others, and [`frozen`] one that does nothing at all.
@@ -18,6 +18,7 @@ mod plan;
 mod pool;
 mod process;
 mod results;
+mod retries;
 mod upstream;
 
 pub(crate) use self::{

@@ -275,7 +275,7 @@ impl Pool {
     /// Leads the ward's calls to the latest incarnation.
     fn open(&mut self) {
         let Run { serve, route, incarnation, .. } = &*self.run;
-        let service = Arc::new(Forward { copies: self.copies.clone(), record: route.record.clone() });
+        let service = Arc::new(Forward::new(self.copies.clone(), route.record.clone()));
         let description = Arc::new(ServiceDescription::of_program(serve));
         self.limits =
             open_route(description, route.clone(), incarnation.clone(), service, Handler::Program).boxed();

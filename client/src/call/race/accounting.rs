@@ -2,11 +2,13 @@
 
 use std::{sync::atomic::Ordering::Relaxed, time::Duration};
 
-use super::{Outcome, Race};
+use wardkeep_proto::{error::Code, retry_budget::Repeat};
+
+use super::{Decision, Outcome, Pushback, Race};
 use crate::{
-    Stats,
+    Stats, UNANIMOUS,
     balance::Condition,
-    policy::{AttemptBudget, Reason},
+    policy::{AttemptBudget, Failure, Lateness},
 };
 
 /// The hedges of one call.
@@ -20,21 +22,161 @@ pub(super) struct Hedges {
     refused: bool,
 }
 
+/// What one call owes the retry budget.
+#[derive(Debug, Default)]
+pub(super) struct Account {
+    /// Work that a member had begun has failed. The next attempt repeats it, and has to be paid for.
+    unpaid: Option<Failure>,
+    /// Such a repeat is running. The next attempt that ends shows whether it was worth it.
+    undecided: Option<Failure>,
+    /// When each attempt was started, except for those at the start of the call.
+    starts: Vec<(u32, Duration)>,
+    /// The budget knows how the call has ended.
+    is_closed: bool,
+}
+
 impl<M: Clone> Race<M> {
+    /// Whether the retry budget applies. A policy of a service config does what gRFC A6 says, as in any other client.
+    fn is_budgeted(&self) -> bool {
+        self.rules.repeatable && self.rules.ours && self.rules.retry.is_none()
+    }
+
+    /// Whether a member has given a reply that no other attempt would be made for.
+    fn is_answer(&self, outcome: Outcome) -> bool {
+        match outcome {
+            Outcome::Good { .. } => true,
+            Outcome::Refused { code, .. } => {
+                self.rules.fatal.contains(code) || self.rules.ours && UNANIMOUS.contains(code)
+            }
+            _ => false,
+        }
+    }
+
+    fn started_at(&self, attempt: u32) -> Duration {
+        let start = self.account.starts.iter().rfind(|(first, _)| *first <= attempt);
+        start.map_or(Duration::ZERO, |(_, at)| *at)
+    }
+
+    /// Tells the budget how an attempt has ended. If its work may not be repeated, the call gets no further attempts.
     pub(super) fn account_for_end(
-        &self,
+        &mut self,
         now: Duration,
         attempt: u32,
         outcome: Outcome,
         budget: &mut AttemptBudget,
+        condition: impl Fn(&M) -> Condition,
     ) {
-        if let Some(is_success) = outcome.for_throttle(self.rules.fatal) {
+        if let Some(is_success) = self.for_throttle(outcome) {
             budget.count_for_throttle(is_success);
         }
         if self.rules.spends_idle_time && matches!(outcome, Outcome::Good { .. }) {
             let is_saved = self.hedges.latest.is_some_and(|(hedge, until)| hedge == attempt && now <= until);
             budget.reward(if is_saved { self.hedges.paid } else { 0 });
         }
+        // A connection that reaches a limit says nothing about the members, and its resends have their own bound.
+        let says_nothing = outcome.is_unbegun() || matches!(outcome, Outcome::Broken { .. } | Outcome::Unfit);
+        if !self.is_budgeted() || says_nothing {
+            return;
+        }
+        let call = self.rules.call;
+        let is_answer = self.is_answer(outcome);
+        let took = now.saturating_sub(self.started_at(attempt));
+        if let Some(failure) = self.account.undecided.take() {
+            budget.repeat_ended(call, now, failure, is_answer.then_some(took));
+        }
+        if is_answer {
+            return;
+        }
+        let failure = if matches!(outcome, Outcome::Cut { .. }) {
+            // The work has ended with its connection, however long it had taken.
+            Failure { repeat: Repeat::Failover, took: Duration::ZERO }
+        } else if condition(self.member(attempt)) >= Condition::OnProbation && self.prefer_healthy(&condition)
+        {
+            Failure { repeat: Repeat::Failover, took }
+        } else {
+            Failure { repeat: Repeat::Retry, took }
+        };
+        self.account.unpaid = Some(failure);
+        // A copy that runs already does what a repeat would.
+        if self.log.running.len() > 1 {
+            self.account.undecided = Some(failure);
+        }
+        self.no_more_copies |= !budget.allows_repeat(call, failure);
+    }
+
+    /// Pays for an attempt that starts, or tells the budget that the call has ended.
+    pub(super) fn account_for_decision(
+        &mut self,
+        now: Duration,
+        decision: &Decision,
+        budget: &mut AttemptBudget,
+    ) {
+        match decision {
+            Decision::Start(attempts) => self.account_for_start(now, *attempts, budget),
+            Decision::Again(_) => self.account_for_start(now, 1, budget),
+            Decision::Deliver(winner) => self.close_account(now, Some(*winner), budget),
+            Decision::GiveUp => self.close_account(now, None, budget),
+            Decision::Withdraw(_) | Decision::Wait => {}
+        }
+    }
+
+    fn account_for_start(&mut self, now: Duration, attempts: usize, budget: &mut AttemptBudget) {
+        self.account.starts.push((self.log.started + 1 - attempts as u32, now));
+        if let Some(failure) = self.account.unpaid.take() {
+            budget.repeat_sent(self.rules.call, failure);
+            self.account.undecided = Some(failure);
+        }
+    }
+
+    /// Whether the budget has yet to be told, with [`Self::close_account`], how the call has ended.
+    pub(crate) fn has_open_account(&self) -> bool {
+        self.is_budgeted() && !self.account.is_closed
+    }
+
+    /// The call has ended. It has no `winner` if it has failed, if its deadline has passed, or if its caller has gone.
+    pub(crate) fn close_account(&mut self, now: Duration, winner: Option<u32>, budget: &mut AttemptBudget) {
+        if !self.has_open_account() {
+            return;
+        }
+        self.account.is_closed = true;
+        let call = self.rules.call;
+        let has_answered = |winner: &u32| {
+            self.log.ended.iter().any(|(it, outcome)| it == winner && self.is_answer(*outcome))
+        };
+        let Some(winner) = winner.filter(has_answered) else {
+            budget.call_failed(call, now);
+            if let Some(failure) = self.account.undecided {
+                budget.repeat_ended(call, now, failure, None);
+            }
+            return;
+        };
+        budget.call_answered(call, now);
+        // An earlier attempt that still runs has taken at least twice as long.
+        let has_overtaken = self.log.running.iter().any(|other| *other < winner);
+        if has_overtaken && now <= self.started_at(winner) * 2 {
+            budget.hedge_won(call);
+        }
+    }
+
+    /// Whether this counts as a success for the throttle of gRFC A6. `None` if it does not count: as a failure, only what
+    /// the call's policy would repeat does.
+    fn for_throttle(&self, outcome: Outcome) -> Option<bool> {
+        let rules = &self.rules;
+        let code = match outcome {
+            Outcome::Good { .. } => return Some(true),
+            _ if !rules.repeatable && rules.retry.is_none() => return None,
+            Outcome::Refused { pushback: Some(Pushback::Stop), .. } => return Some(false),
+            Outcome::Refused { code, .. } => code,
+            Outcome::Lost { never_sent: false } | Outcome::Cut { .. } => Code::Unavailable,
+            Outcome::Lost { .. } | Outcome::Broken { .. } | Outcome::Unfit => return None,
+        };
+        let is_repeated = match rules.retry {
+            Some(retry) => retry.codes.contains(code),
+            None if rules.fatal.contains(code) => false,
+            None if rules.ours => code == Code::Unavailable || rules.eager && !UNANIMOUS.contains(code),
+            None => true,
+        };
+        is_repeated.then_some(false)
     }
 
     /// The work of these copies never began, so they have added no load.
@@ -47,18 +189,23 @@ impl<M: Clone> Race<M> {
     /// Whether the copy or the round that is due may be sent. Counts it either way.
     pub(super) fn may_send(
         &mut self,
+        now: Duration,
         budget: &mut AttemptBudget,
         stats: &Stats,
         condition: impl Fn(&M) -> Condition,
     ) -> bool {
+        // Other calls may have used the budget since the failure.
+        let is_over_budget = self.account.unpaid.is_some_and(|it| !budget.allows_repeat(self.rules.call, it));
         let (allowed, counter) = if self.rules.retry.is_some() {
             (true, Some(&stats.rounds))
+        } else if budget.is_throttled() || is_over_budget {
+            (false, None)
         } else if self.rounds.is_pausing {
-            (budget.grant(Reason::Round), Some(&stats.rounds))
+            (budget.take_hedge(false), Some(&stats.rounds))
         } else if self.is_replacement() {
-            (budget.grant(Reason::Replacement), None)
+            (true, None)
         } else {
-            (self.may_hedge(budget, condition), Some(&stats.hedges))
+            (self.may_hedge(now, budget, condition), Some(&stats.hedges))
         };
         if !allowed {
             stats.hedges_refused.fetch_add(1, Relaxed);
@@ -73,16 +220,48 @@ impl<M: Clone> Race<M> {
         self.log.running.is_empty() && !self.busy
     }
 
-    fn may_hedge(&mut self, budget: &mut AttemptBudget, condition: impl Fn(&M) -> Condition) -> bool {
+    fn may_hedge(
+        &mut self,
+        now: Duration,
+        budget: &mut AttemptBudget,
+        condition: impl Fn(&M) -> Condition,
+    ) -> bool {
         let has_healthy = self.prefer_healthy(&condition);
         let running = &self.log.running;
-        let is_unhealthy = |attempt: &u32| condition(self.member(*attempt)) == Condition::Unhealthy;
-        if has_healthy && !running.is_empty() && running.iter().all(is_unhealthy) {
-            return budget.grant(Reason::Rescue);
+        if running.is_empty() {
+            // The call only moves on from a member that was too busy, so there is no second copy.
+            return self.pay_for_hedge(budget);
         }
-        // A call that only moves on from a member that was too busy adds no second copy.
-        let fits = !self.rules.saturated || running.is_empty();
-        let is_paid = fits && budget.grant(Reason::Hedge { again: self.hedges.refused });
+        let best = running.iter().map(|attempt| condition(self.member(*attempt))).min();
+        let call = self.rules.call;
+        let by_time = match self.rules.overdue {
+            Some(overdue) => Some(Lateness::after(now, overdue)),
+            None => budget.lateness_of_rare_call(call, now),
+        };
+        // A copy that takes the place of those at unhealthy members needs no budget for hedges.
+        let is_rescue = has_healthy && best >= Some(Condition::OnProbation);
+        let by_members = match best {
+            _ if is_rescue => Some(Lateness::Stuck),
+            Some(Condition::Suspected) => Some(Lateness::Overdue),
+            _ => None,
+        };
+        // A probation may come from an outage that all members share. The directory knows better.
+        let is_certain = is_rescue && best == Some(Condition::Unhealthy);
+        let helps =
+            is_certain || !self.rules.is_adaptive || budget.allows_hedge(call, by_time.max(by_members));
+        if !helps || self.rules.saturated && !is_rescue {
+            self.hedges.refused = true;
+            return false;
+        }
+        let is_allowed = is_rescue || self.pay_for_hedge(budget);
+        if is_allowed && self.rules.is_adaptive {
+            budget.hedge_sent(call, now);
+        }
+        is_allowed
+    }
+
+    fn pay_for_hedge(&mut self, budget: &mut AttemptBudget) -> bool {
+        let is_paid = budget.take_hedge(self.hedges.refused);
         self.hedges.paid += usize::from(is_paid);
         self.hedges.refused |= !is_paid;
         is_paid

@@ -21,7 +21,7 @@ pub(crate) use self::outcome::*;
 use std::time::Duration;
 
 use self::{
-    accounting::Hedges,
+    accounting::{Account, Hedges},
     log::{AttemptLog, MAX_DEATHS},
 };
 use crate::{
@@ -80,13 +80,14 @@ pub(crate) struct Race<M> {
     log: AttemptLog,
     /// When the next copy or the next round is due.
     next: Option<Duration>,
-    /// No further copies may be sent: a server has said so, no server accepts the request, or this call breaks
-    /// connections.
+    /// No further copies may be sent: a server has said so, no server accepts the request, this call breaks
+    /// connections, or the retry budget does not allow it.
     no_more_copies: bool,
     /// A server has said that it is too busy.
     busy: bool,
     rounds: Rounds,
     hedges: Hedges,
+    account: Account,
 }
 
 /// When all attempts have failed, their members may be asked again after a pause.
@@ -114,6 +115,7 @@ impl<M: Clone> Race<M> {
             busy: false,
             rounds: Rounds::default(),
             hedges: Hedges::default(),
+            account: Account::default(),
         }
     }
 
@@ -175,9 +177,9 @@ impl<M: Clone> Race<M> {
         stats: &Stats,
         condition: impl Fn(&M) -> Condition,
     ) -> Decision {
-        match event {
+        let decision = match event {
             Event::Ended(attempt, outcome) => {
-                self.account_for_end(now, attempt, outcome, budget);
+                self.account_for_end(now, attempt, outcome, budget, condition);
                 match self.rules.retry {
                     Some(retry) => self.retry(now, attempt, outcome, retry, budget.is_throttled()),
                     None => self.ended(now, attempt, outcome, budget.is_throttled()),
@@ -185,7 +187,7 @@ impl<M: Clone> Race<M> {
             }
             Event::Due if self.copies_end().is_some_and(|at| at <= now) => self.keep_one(condition),
             Event::Due => {
-                let allowed = self.may_send(budget, stats, condition);
+                let allowed = self.may_send(now, budget, stats, condition);
                 self.due(now, allowed)
             }
             Event::Began(attempt) => {
@@ -196,7 +198,9 @@ impl<M: Clone> Race<M> {
                 decision
             }
             Event::Suspicion => self.suspicion(now, condition),
-        }
+        };
+        self.account_for_decision(now, &decision, budget);
+        decision
     }
 
     fn due(&mut self, now: Duration, allowed: bool) -> Decision {
@@ -214,6 +218,10 @@ impl<M: Clone> Race<M> {
                 self.release(&[self.log.running[0]]);
             }
             return Decision::Start(1);
+        }
+        // A hedge that was refused as too early is due again when the call is overdue.
+        if let Some(overdue) = self.rules.overdue.filter(|overdue| *overdue > now) {
+            self.next = self.next.map(|next| next.min(overdue));
         }
         // Nothing is running that could end the race.
         if self.log.running.is_empty() { self.schedule_round(now, None) } else { Decision::Wait }

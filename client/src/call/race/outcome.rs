@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use wardkeep_proto::error::Code;
 
-use crate::{Codes, balance::Sample, is_answer, policy::Rules};
+use crate::{balance::Sample, is_answer, policy::Rules};
 
 /// What a server says about further attempts (`grpc-retry-pushback-ms`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,18 +62,6 @@ impl Outcome {
             self,
             Self::Refused { code: Code::PermissionDenied | Code::Unauthenticated, unbegun: true, .. }
         )
-    }
-
-    /// Whether this counts as a success for the throttle of gRFC A6, which stops further copies while too many
-    /// attempts fail. `None` if it does not count.
-    pub(crate) fn for_throttle(self, fatal: Codes) -> Option<bool> {
-        match self {
-            Self::Good { .. } => Some(true),
-            Self::Refused { pushback: Some(Pushback::Stop), .. } => Some(false),
-            Self::Refused { code, .. } => (!fatal.contains(code)).then_some(false),
-            Self::Lost { never_sent: false } | Self::Cut { .. } => Some(false),
-            Self::Lost { .. } | Self::Broken { .. } | Self::Unfit => None,
-        }
     }
 
     /// What this says about the member's health. `None` if it says nothing.

@@ -4,7 +4,7 @@ use wardkeep_proto::error::Code;
 use crate::{
     call::race::{Decision::*, Outcome::*, verdict::same_answer, *},
     codes::{FATAL, UNANIMOUS},
-    policy::{HedgingLimits, Reason},
+    policy::HedgingLimits,
 };
 
 const LOST: Outcome = Lost { never_sent: false };
@@ -371,12 +371,12 @@ fn a_copy_that_is_withdrawn_before_its_work_began_returns_its_hedge() {
     let (mut race, mut budget, stats) = (race(tied(2), 2), hedges(1), Stats::default());
     race.begin();
     assert_eq!(race.step(STEP, Event::Due, &mut budget, &stats, |_| Condition::Healthy), Start(1));
-    assert!(!budget.grant(Reason::Hedge { again: true }));
+    assert!(!budget.take_hedge(true));
     assert_eq!(
         race.step(STEP, Event::Began(1), &mut budget, &stats, |_| Condition::Healthy),
         Withdraw(vec![2])
     );
-    assert!(budget.grant(Reason::Hedge { again: true }));
+    assert!(budget.take_hedge(true));
 }
 
 fn again(rules: Rules) -> Rules {

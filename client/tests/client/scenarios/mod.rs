@@ -34,6 +34,7 @@ mod finagle_backup;
 mod ill_replicas;
 mod quorum;
 mod restraint;
+mod retry_budget;
 mod third_party;
 mod tied;
 mod told;

@@ -115,7 +115,7 @@ impl Pool {
                 let Some(offer) = member.worker.state().offer.clone() else { return };
                 member.ready = Some((Instant::now(), offer.clone()));
                 copies.set(Some(vec![member.worker.clone()]));
-                let service = Forward { copies: copies.clone(), record: run.route.record.clone() };
+                let service = Forward::new(copies.clone(), run.route.record.clone());
                 progress.send_replace(Progress::Ready(Arc::new(service), offer));
             }
             None if members().all(|it| it.is_of(run))

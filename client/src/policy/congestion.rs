@@ -1,0 +1,92 @@
+//! Notices that the calls of a method wait in a queue, anywhere below this channel. Pure: callers pass the time.
+//!
+//! It compares the mean time of the latest calls with the lowest that this mean has been. Unlike a median, a mean also sees the
+//! queue if most calls are answered from a cache. Unlike a recent percentile, the lowest mean does not follow an outage.
+
+use std::time::Duration;
+
+/// The mean is of about this many calls.
+const MEMORY: f64 = 32.0;
+/// The mean of `n` calls may be too low by this factor over √n. That only counts until there are [`MEMORY`] of them.
+const DOUBT: f64 = 3.0;
+/// The lowest mean doubles in this time, because the method may have become slower for good.
+const DOUBLING: Duration = Duration::from_secs(60);
+/// There is a queue if the mean is this many times the lowest, and a single call is slow from this many times.
+const CONGESTED: f64 = 2.0;
+const SLOW: f64 = 3.0;
+/// This many seconds more may be noise of the caller's own machine.
+const NOISE: f64 = 0.01;
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Congestion {
+    calls: f64,
+    /// In seconds.
+    mean: f64,
+    lowest: f64,
+    lowest_at: Duration,
+}
+
+impl Default for Congestion {
+    fn default() -> Self {
+        Self { calls: 0.0, mean: 0.0, lowest: f64::INFINITY, lowest_at: Duration::ZERO }
+    }
+}
+
+impl Congestion {
+    pub(crate) fn answered(&mut self, now: Duration, took: Duration) {
+        self.calls += 1.0;
+        self.mean += (took.as_secs_f64() - self.mean) / self.calls.min(MEMORY);
+        let doubt = if self.calls < MEMORY { 1.0 + DOUBT / self.calls.sqrt() } else { 1.0 };
+        // Compound interest: exact for frequent calls, and slower after a long gap.
+        let risen =
+            1.0 + now.saturating_sub(self.lowest_at).div_duration_f64(DOUBLING) * std::f64::consts::LN_2;
+        self.lowest = (self.lowest * risen).min(self.mean * doubt);
+        self.lowest_at = now;
+    }
+
+    /// A quick failure says nothing about a queue.
+    pub(crate) fn failed(&mut self, took: Duration) {
+        if self.is_slow(took) {
+            self.mean += (took.as_secs_f64() - self.mean) / MEMORY;
+        }
+    }
+
+    pub(crate) fn has_queue(&self) -> bool {
+        self.mean > self.lowest * CONGESTED + NOISE
+    }
+
+    /// The time from which a single call is slow. `None` before the first answer.
+    pub(crate) fn slow_after(&self) -> Option<Duration> {
+        Duration::try_from_secs_f64(self.lowest * SLOW + NOISE).ok()
+    }
+
+    pub(crate) fn is_slow(&self, took: Duration) -> bool {
+        self.slow_after().is_some_and(|slow| took > slow)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MS: Duration = Duration::from_millis(1);
+
+    /// 100 calls, of which two in three are answered from a cache.
+    fn answer(congestion: &mut Congestion, now: Duration, uncached: Duration) {
+        (0..100).for_each(|call| congestion.answered(now, if call % 3 == 0 { uncached } else { MS }));
+    }
+
+    #[test]
+    fn a_queue_behind_a_cache_is_seen_until_it_is_gone_or_has_become_usual() {
+        let mut congestion = Congestion::default();
+        answer(&mut congestion, Duration::ZERO, MS * 50);
+        assert!(!congestion.has_queue() && !congestion.is_slow(MS * 50));
+        answer(&mut congestion, Duration::ZERO, MS * 500);
+        assert!(congestion.has_queue() && congestion.is_slow(MS * 500));
+        let mut over = congestion;
+        answer(&mut over, Duration::ZERO, MS * 50);
+        assert!(!over.has_queue());
+        (1..=10).for_each(|step| answer(&mut congestion, DOUBLING / 2 * step, MS * 500));
+        assert!(!congestion.has_queue());
+    }
+}
