@@ -82,6 +82,8 @@ enum Group {
     Programs,
     /// The proxy beside Envoy, HAProxy and nginx, and the client beside tower, in many kinds of trouble
     Proxies,
+    /// What retries and hedges do to three tiers whose database fails or is slow, beside plain gRPC and Envoy
+    Tiers,
     /// Handshakes and calls with mutual TLS, beside plaintext and tonic's own TLS
     Tls,
     /// The cost of a pulse, a report and a ward, and fleets of up to a million wards
@@ -113,6 +115,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     // Most programs have a log, and what it enables takes time.
     errors::log_into_nothing();
     let groups = if args.groups.is_empty() { Group::value_variants() } else { &args.groups };
+    let Args { calls, rounds, .. } = args;
+    let rig = proxies::Rig { job: child::command, tower: tail::balanced_by_tower, calls, rounds, only: args.only.clone() };
     for group in groups.iter().filter(|_| !args.render) {
         let machine = machine::describe()?;
         let measured = match group {
@@ -128,15 +132,14 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
             Group::Pages => pages::measure(args.rounds)?,
             Group::Programs => programs::measure(args.rounds)?,
             Group::Proxies => {
-                let Args { calls, rounds, .. } = args;
-                let (job, tower, only) = (child::command, tail::balanced_by_tower, args.only.clone());
-                let measured = proxies::measure(&proxies::Rig { job, tower, calls, rounds, only })?;
+                let measured = proxies::measure(&rig)?;
                 if !args.only.is_empty() {
                     continue;
                 }
                 measured
             }
             Group::Tail => tail::measure(args.rounds)?,
+            Group::Tiers => proxies::tiers::measure(&rig)?,
             Group::Tls => tls::measure(args.rounds)?,
             Group::Weight => weight::measure(args.rounds)?,
         };

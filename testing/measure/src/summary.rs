@@ -13,11 +13,18 @@ struct Headline {
     column: usize,
     /// Name of wardkeep's row.
     ours: &'static str,
-    /// Name of the row to compare it with.
-    theirs: &'static str,
-    /// A short name for that row.
-    peer: &'static str,
+    /// The rows of other libraries and programs that do the same, each with a short name. The summary shows the best.
+    peers: &'static [(&'static str, &'static str)],
+    best: Best,
 }
+
+#[derive(Clone, Copy)]
+enum Best {
+    Lowest,
+    Highest,
+}
+
+const PROXIES: &[(&str, &str)] = &[("HAProxy", "HAProxy"), ("nginx", "nginx"), ("Envoy", "Envoy")];
 
 const HEADLINES: &[Headline] = &[
     Headline {
@@ -26,8 +33,12 @@ const HEADLINES: &[Headline] = &[
         table: "From a crash to running again",
         column: 0,
         ours: "wardkeep: a task ward panics",
-        theirs: "ractor: a supervisor that spawns again",
-        peer: "ractor",
+        peers: &[
+            ("Erlang/OTP: a supervisor's child", "Erlang/OTP"),
+            ("ractor: a supervisor that spawns again", "ractor"),
+            ("kameo: a supervised actor", "kameo"),
+        ],
+        best: Best::Lowest,
     },
     Headline {
         what: "The same through a supervisor that writes to disk, p50",
@@ -35,8 +46,8 @@ const HEADLINES: &[Headline] = &[
         table: "From a crash to running again, through a supervisor",
         column: 0,
         ours: "wardkeep: supervisor with its history on disk",
-        theirs: "Erlang/OTP: a supervisor's child on another node",
-        peer: "Erlang/OTP, which writes nothing",
+        peers: &[("Erlang/OTP: a supervisor's child on another node", "Erlang/OTP, which writes nothing")],
+        best: Best::Lowest,
     },
     Headline {
         what: "A frozen node is detected",
@@ -44,8 +55,8 @@ const HEADLINES: &[Headline] = &[
         table: "Time to detect a frozen node",
         column: 0,
         ours: "wardkeep: reports every 500 ms (default)",
-        theirs: "Erlang/OTP: a net tick time of 2 s (the default is 60)",
-        peer: "Erlang/OTP with a tick of 2 s",
+        peers: &[("Erlang/OTP: a net tick time of 2 s (the default is 60)", "Erlang/OTP with a tick of 2 s")],
+        best: Best::Lowest,
     },
     Headline {
         what: "Hedged calls when one in fifty is slow, p99.9",
@@ -53,8 +64,8 @@ const HEADLINES: &[Headline] = &[
         table: "Ways to call three servers: latency and cost",
         column: 3,
         ours: "wardkeep hedged at p95",
-        theirs: "tower::hedge at p95",
-        peer: "tower::hedge",
+        peers: &[("tower::hedge at p95", "tower::hedge")],
+        best: Best::Lowest,
     },
     Headline {
         what: "The same with three attempts at once, p99.9",
@@ -62,8 +73,11 @@ const HEADLINES: &[Headline] = &[
         table: "Ways to call three servers: latency and cost",
         column: 3,
         ours: "wardkeep all(3)",
-        theirs: "bare tonic, round robin",
-        peer: "tonic, not replicated",
+        peers: &[
+            ("naive: the first of three, the others dropped", "three tonic calls at once"),
+            ("tower::hedge at p95", "tower::hedge"),
+        ],
+        best: Best::Lowest,
     },
     Headline {
         what: "Node and client, 64 calls in flight",
@@ -71,8 +85,11 @@ const HEADLINES: &[Headline] = &[
         table: "Default set-ups, 64 calls in flight",
         column: 0,
         ours: "wardkeep: node and Replicated, default settings",
-        theirs: "tonic, as in its guide",
-        peer: "tonic",
+        peers: &[
+            ("tonic, as in its guide", "tonic"),
+            ("tonic, with four channels", "tonic with four channels"),
+        ],
+        best: Best::Highest,
     },
     Headline {
         what: "Node and client, one call in flight, p50",
@@ -80,8 +97,8 @@ const HEADLINES: &[Headline] = &[
         table: "Default set-ups, one call in flight",
         column: 0,
         ours: "wardkeep: node and Replicated, default settings",
-        theirs: "tonic, as in its guide",
-        peer: "tonic",
+        peers: &[("tonic, as in its guide", "tonic")],
+        best: Best::Lowest,
     },
     Headline {
         what: "Share of its capacity that a server answers at ten times the load",
@@ -89,17 +106,30 @@ const HEADLINES: &[Headline] = &[
         table: "Overload: calls that compute",
         column: 5,
         ours: "wardkeep: a ward without settings",
-        theirs: "tower: ConcurrencyLimit with a good number, LoadShed",
-        peer: "tower's ConcurrencyLimit",
+        peers: &[
+            ("tower: ConcurrencyLimit with a good number, LoadShed", "tower's ConcurrencyLimit"),
+            ("tower-resilience-adaptive (Vegas), LoadShed", "tower-resilience-adaptive"),
+            ("tower-acc (Vegas), LoadShed", "tower-acc"),
+        ],
+        best: Best::Highest,
     },
     Headline {
-        what: "CPU of the hop to a program, 64 calls in flight",
+        what: "CPU of the proxy for a call, 64 in flight",
         unit: "µs",
-        table: "One hop, 64 calls in flight",
+        table: "Proxies: CPU for a call",
         column: 0,
-        ours: "through a node",
-        theirs: "through nginx (`grpc_pass`)",
-        peer: "nginx",
+        ours: "wardkeep",
+        peers: PROXIES,
+        best: Best::Lowest,
+    },
+    Headline {
+        what: "The same for a node in front of a program",
+        unit: "µs",
+        table: "Proxies: CPU for a call",
+        column: 0,
+        ours: "a node in front of a program",
+        peers: PROXIES,
+        best: Best::Lowest,
     },
     Headline {
         what: "Jobs done, in SQLite",
@@ -107,8 +137,8 @@ const HEADLINES: &[Headline] = &[
         table: "Jobs in SQLite",
         column: 2,
         ours: "wardkeep",
-        theirs: "apalis",
-        peer: "apalis",
+        peers: &[("apalis", "apalis"), ("fang", "fang")],
+        best: Best::Highest,
     },
     Headline {
         what: "Failover to another supervisor",
@@ -116,8 +146,8 @@ const HEADLINES: &[Headline] = &[
         table: "Failover",
         column: 0,
         ours: "wardkeep: PostgreSQL, with a lease of 3 s",
-        theirs: "etcd: `etcdctl lock`, with a lease of 3 s",
-        peer: "etcd",
+        peers: &[("etcd: `etcdctl lock`, with a lease of 3 s", "etcd")],
+        best: Best::Lowest,
     },
     Headline {
         what: "Live memory of a supervised task",
@@ -125,8 +155,12 @@ const HEADLINES: &[Headline] = &[
         table: "Memory of a supervised task",
         column: 0,
         ours: "wardkeep: a task ward that pulses and sleeps",
-        theirs: "Erlang/OTP: a supervised process",
-        peer: "Erlang/OTP",
+        peers: &[
+            ("Erlang/OTP: a supervised process", "Erlang/OTP"),
+            ("ractor: an actor", "ractor"),
+            ("kameo: an actor", "kameo"),
+        ],
+        best: Best::Lowest,
     },
     Headline {
         what: "A node starts",
@@ -134,28 +168,33 @@ const HEADLINES: &[Headline] = &[
         table: "From start to ready",
         column: 0,
         ours: "wardkeep serve node, no wards",
-        theirs: "tonic: a server with health checks",
-        peer: "tonic",
+        peers: &[("tonic: a server with health checks", "tonic")],
+        best: Best::Lowest,
     },
 ];
 
 impl Headline {
-    /// Our median and theirs. `None` if the results lack one of them.
-    fn figures(&self, reports: &[Report]) -> Option<[f64; 2]> {
+    /// Our median, and that of the best peer with its name. `None` if the results lack ours, or those of all peers.
+    fn figures(&self, reports: &[Report]) -> Option<(f64, f64, &'static str)> {
         let table = reports.iter().flat_map(|report| &report.tables).find(|it| it.name == self.table)?;
-        let figures = [self.ours, self.theirs].map(|row| table.median(row, self.column));
-        figures.iter().all(|figure| figure.is_finite()).then_some(figures)
+        let median = |row| Some(table.median(row, self.column)).filter(|figure| figure.is_finite());
+        let peers = self.peers.iter().filter_map(|(row, name)| Some((median(row)?, *name)));
+        let (theirs, peer) = match self.best {
+            Best::Lowest => peers.min_by(|one, other| one.0.total_cmp(&other.0)),
+            Best::Highest => peers.max_by(|one, other| one.0.total_cmp(&other.0)),
+        }?;
+        Some((median(self.ours)?, theirs, peer))
     }
 }
 
 /// Appends the summary to the page.
 pub(crate) fn write(page: &mut String, reports: &[Report]) -> fmt::Result {
-    writeln!(page, "\n| | wardkeep | peer | |\n|---|--:|--:|---|")?;
+    writeln!(page, "\n| | wardkeep | best peer | |\n|---|--:|--:|---|")?;
     for line in HEADLINES {
         // A peer that is not installed has no row.
-        let Some([ours, theirs]) = line.figures(reports).map(|it| it.map(number)) else { continue };
-        let Headline { what, unit, peer, .. } = line;
-        writeln!(page, "| {} | {ours} {unit} | {theirs} {unit} | {peer} |", link(what, line.table))?;
+        let Some((ours, theirs, peer)) = line.figures(reports) else { continue };
+        let (ours, theirs, unit) = (number(ours), number(theirs), line.unit);
+        writeln!(page, "| {} | {ours} {unit} | {theirs} {unit} | {peer} |", link(line.what, line.table))?;
     }
     let goals = || reports.iter().flat_map(|report| &report.goals);
     write!(page, "\n{} of {} goals are met.", goals().filter(|goal| goal.met).count(), goals().count())?;

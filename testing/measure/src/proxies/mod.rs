@@ -1,11 +1,14 @@
 //! `cargo measure proxies`: the proxy beside Envoy, HAProxy and nginx, and the client beside tower, as real processes.
 //!
 //! `trouble` says what goes wrong, `server` acts it, `way` starts what is compared, and `tail` and `hop` measure.
+//! [`tiers`] uses the same parts for a stack, of which `tier` is one process.
 
 mod hop;
 mod relay;
 mod server;
 mod tail;
+mod tier;
+pub mod tiers;
 mod trouble;
 mod way;
 
@@ -51,7 +54,7 @@ pub fn measure(rig: &Rig) -> Result<Report> {
     let (group, title) = ("proxies".into(), "Beside other proxies".into());
     let command = format!("cargo measure proxies --calls {} --rounds {}", rig.calls, rig.rounds);
     let mut report = Report { group, title, command, rounds: rig.rounds, ..Default::default() };
-    report.notes.push(way::versions());
+    report.notes.push(way::versions(&[way::Way::Envoy, way::Way::HaProxy, way::Way::Nginx]));
     let names_hop = rig.only.iter().any(|word| word == "hop");
     if !names_hop {
         tail::measure(rig, &mut report)?;
@@ -62,7 +65,7 @@ pub fn measure(rig: &Rig) -> Result<Report> {
     Ok(report)
 }
 
-/// Runs a server or the relay, until it is killed.
+/// Runs a server, a tier or the relay, until it is killed.
 ///
 /// # Errors
 /// Fails if the arguments are not those that [`measure`] passes, or the address is taken.
@@ -70,6 +73,7 @@ pub fn job(args: &[String]) -> Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     match args {
         [kind, address, members @ ..] if kind == "relay" => runtime.block_on(relay::run(address, members)),
+        [kind, tier] if kind == "tier" => runtime.block_on(serde_json::from_str::<tier::Tier>(tier)?.run()),
         [address, conduct] => runtime.block_on(server::run(address, serde_json::from_str(conduct)?)),
         _ => Err(format!("unknown job: {args:?}").into()),
     }

@@ -14,7 +14,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use futures_util::{future::BoxFuture, stream};
+use futures_util::{FutureExt as _, TryFutureExt as _, future::BoxFuture, stream};
 use prost::Message as _;
 use prost_types::{
     DescriptorProto, FileDescriptorProto, FileDescriptorSet, MethodDescriptorProto, ServiceDescriptorProto,
@@ -31,7 +31,7 @@ use tonic_prost::ProstCodec;
 use wardkeep_client::testing::Dice;
 use wardkeep_node::{Node, Ward};
 
-use super::{Process, Result, Rig};
+use super::{Caller, Process, Result, Rig, way::METHOD};
 use crate::report;
 
 /// How a server behaves.
@@ -135,10 +135,15 @@ pub(super) fn node(dir: &Path) -> Result<String> {
     ))
 }
 
-/// `address` may be the path of a Unix socket.
 pub(super) async fn run(address: &str, conduct: Conduct) -> Result<()> {
     let (places, is_node) = (Semaphore::new(conduct.places), conduct.is_node);
-    let work = Work(Arc::new(State { conduct, places, arrived: Mutex::default() }));
+    let state = Arc::new(State { conduct, places, arrived: Mutex::default() });
+    serve(address, is_node, Arc::new(move |(_, text)| state.clone().answer(text).boxed())).await
+}
+
+/// Gives each call to `handler`. `address` may be the path of a Unix socket.
+pub(super) async fn serve(address: &str, is_node: bool, handler: Caller) -> Result<()> {
+    let work = Work(handler);
     if is_node {
         let node = Node::builder("server").ward(Ward::service("work", move |_| work.clone()));
         node.bind(address).await?.run_until(std::future::pending()).await?;
@@ -169,13 +174,9 @@ impl State {
         self.arrived.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    async fn answer(
-        self: Arc<Self>,
-        request: Request<Bytes>,
-    ) -> std::result::Result<Response<Bytes>, Status> {
-        let text = request.into_inner();
+    async fn answer(self: Arc<Self>, text: Bytes) -> std::result::Result<Bytes, Status> {
         if text == "count" {
-            return Ok(Response::new(self.arrived().values().sum::<u64>().to_string().into()));
+            return Ok(self.arrived().values().sum::<u64>().to_string().into());
         }
         let order = || {
             let (seconds, call) = str::from_utf8(text.strip_prefix(b"sleep ")?).ok()?.split_once(' ')?;
@@ -188,12 +189,12 @@ impl State {
             let _place = self.places.acquire().await;
             sleep(takes).await;
         }
-        Ok(Response::new(text))
+        Ok(text)
     }
 }
 
 #[derive(Clone)]
-struct Work(Arc<State>);
+struct Work(Caller);
 
 impl NamedService for Work {
     const NAME: &'static str = "test.Work";
@@ -209,8 +210,10 @@ impl tower::Service<http::Request<Body>> for Work {
     }
 
     fn call(&mut self, request: http::Request<Body>) -> Self::Future {
-        let state = self.0.clone();
-        let method = tower::service_fn(move |request| state.clone().answer(request));
+        let handler = self.0.clone();
+        let method = tower::service_fn(move |request: Request<Bytes>| {
+            handler((METHOD, request.into_inner())).map_ok(Response::new)
+        });
         Box::pin(
             async move { Ok(Grpc::new(ProstCodec::<Bytes, Bytes>::default()).unary(method, request).await) },
         )

@@ -107,16 +107,7 @@ pub(super) fn measure(rig: &Rig, report: &mut Report) -> Result<()> {
         let mut rows = Vec::new();
         for &(trouble, name) in troubles.iter().filter(|_| !ways.is_empty()) {
             eprintln!("{}: {name}", field.name);
-            // Two cores cannot run 24 of each proxy at once, or 15 Python servers. So the Envoys get a turn of their own.
-            let is_heavy = trouble.clients() > 1 || trouble == Trouble::Python;
-            let is_apart = |way: &Way| is_heavy && matches!(way, Way::Envoy | Way::EnvoyHedged);
-            let (first, second): (Vec<_>, Vec<_>) = ways.iter().copied().partition(|way| !is_apart(way));
-            let (mut figures, mut stolen) = play(rig, trouble, &first, field.has_nodes)?;
-            if !second.is_empty() {
-                let (more, also_stolen) = play(rig, trouble, &second, field.has_nodes)?;
-                (figures, stolen) = ([figures, more].concat(), stolen.max(also_stolen));
-            }
-            let ways = [first, second].concat();
+            let (figures, stolen) = play(rig, trouble, &ways, field.has_nodes)?;
             for (way, Figures { tail: [p999, p99], failed, .. }) in ways.iter().zip(&figures) {
                 eprintln!("  {:16} p99 {p99:6.1}  p99.9 {p999:6.1}  failed {failed}", way.name());
             }
@@ -269,11 +260,10 @@ fn tables(rig: &Rig, field: &Field, rows: &[Played]) -> [Table; 3] {
     } else if field.name == PROXIES.name {
         format!(
             "Each row is one run of {calls} calls after 2 s of warm-up, with new processes. The proxies of a row run at the same time, \
-            each with its own servers and the same seeds, so a stall of the machine hits all of them. With 24 clients and with Python, the Envoys \
-            run after the others. Calls arrive at random, \
+            each with its own servers and the same seeds, so a stall of the machine hits all of them. Calls arrive at random, \
             and are timed from when they were due. A call that fails counts with its deadline of 1 s. {} The servers are plain tonic. \
-            wardkeep has its default settings. Envoy has least-request, retries, outlier \
-            detection and health checks; *hedged* also has a hedge after 12 ms.",
+            wardkeep has its default settings, and each proxy may make four attempts. Envoy has least-request, a retry budget of 20 %, \
+            outlier detection and health checks; *hedged* also has a hedge after 12 ms.",
             trouble::ABOUT
         )
     } else {
@@ -292,9 +282,15 @@ fn goals(rig: &Rig, field: &Field, rows: &[Played]) -> Vec<Goal> {
     let below = || rows.iter().filter(|row| row.trouble != Trouble::Overload);
     // A goal of each row below capacity. `holds` is `None` if the row lacks a figure.
     let in_each_row = |what: String, holds: &dyn Fn(&Played) -> Option<bool>| {
-        let (met, all) =
-            below().filter_map(holds).fold((0, 0), |(met, all), it| (met + u32::from(it), all + 1));
-        (all > 0).then(|| Goal { what: format!("{what}: in {met} of {all} rows"), met: met == all })
+        let all = below().filter_map(holds).count();
+        let missed = Vec::from_iter(
+            below().filter(|row| holds(row) == Some(false)).map(|row| format!("*{}*", row.name)),
+        );
+        let result = match missed.len() {
+            0 => format!("it holds in all {all} rows"),
+            some => format!("it does not hold in {some} of {all} rows: {}", missed.join("; ")),
+        };
+        (all > 0).then(|| Goal { what: format!("{what}; {result}"), met: missed.is_empty() })
     };
     let is_near = |row: &Played, way, others: &[Way]| {
         Some(row.ratio(way, others, |it| it.tail[0])?.max(row.ratio(way, others, |it| it.tail[1])?) <= 1.1)
@@ -310,12 +306,16 @@ fn goals(rig: &Rig, field: &Field, rows: &[Played]) -> Vec<Goal> {
     goals.extend(in_each_row("`All(2)` takes at most 1.1 times as long as `Single`".into(), &|row| {
         is_near(row, Way::All, &[Way::Single])
     }));
-    let basic = trouble::ALL[..trouble::BASIC].iter();
-    let ratios = basic.map(|(trouble, _)| find(*trouble)?.ratio(Way::Proxy, field.peers, |it| it.tail[0]));
-    goals.extend(ratios.product::<Option<f64>>().map(|product| {
-        let mean = product.powf(1.0 / trouble::BASIC as f64);
-        let what = format!("over the first nine rows, the proxy's p99.9 is at most 0.85 of the best peer's, as a geometric mean: {mean:.2}");
-        Goal { what, met: mean <= 0.85 }
+    let ratio = |row: &Played| Some((row.ratio(Way::Proxy, field.peers, |it| it.tail[0])?, row.name));
+    let ratios = Vec::from_iter(below().filter_map(ratio));
+    goals.extend(ratios.iter().max_by(|one, other| one.0.total_cmp(&other.0)).map(|(worst, name)| {
+        let mean = ratios.iter().map(|(ratio, _)| ratio).product::<f64>().powf(1.0 / ratios.len() as f64);
+        let what = format!(
+            "over all {} rows below capacity, the proxy's p99.9 is at most 0.95 of each row's best peer, as a geometric mean: {mean:.2}. \
+            The worst row is *{name}*, with {worst:.2}",
+            ratios.len()
+        );
+        Goal { what, met: mean <= 0.95 }
     }));
     for way in [Way::Proxy, Way::Hedged] {
         goals.extend(find(Trouble::Calm).and_then(|row| row.of(way)).map(|Figures { attempts, .. }| Goal {

@@ -27,7 +27,7 @@ pub(super) enum Trouble {
 
 use Trouble::*;
 
-/// The troubles and their names. The first [`BASIC`] ones have three servers and one client.
+/// The troubles and their names.
 pub(super) const ALL: [(Trouble, &str); 15] = [
     (Calm, "calm"),
     (FewHiccups, "2 % of calls take 100 ms more"),
@@ -45,7 +45,6 @@ pub(super) const ALL: [(Trouble, &str); 15] = [
     (TwoMethods, "a method of 1 ms beside one of 200 ms"),
     (Python, "Python, one is 10 times slower"),
 ];
-pub(super) const BASIC: usize = 9;
 
 pub(super) const ABOUT: &str = "Three servers wait for 4 ms (lognormal, σ = 0.3, plus about 1 ms of timers), and get 500 calls a \
     second. *Unlike* servers have 1, 2 and 4 places of 8 ms, and get 600. *24 clients*, each with its own proxy, share 12 servers with \

@@ -23,6 +23,8 @@ use super::{
 };
 
 pub(super) const DEADLINE: Duration = Duration::from_secs(1);
+/// The most attempts of wardkeep's proxy by default. Each other proxy gets as many.
+const ATTEMPTS: u32 = 4;
 pub(super) const METHOD: &str = "/test.Work/Do";
 pub(super) const SLOW_METHOD: &str = "/test.Work/Think";
 
@@ -110,12 +112,13 @@ impl Way {
         let (mut callers, mut proxies) = (Vec::new(), Vec::new());
         for _ in 0..setup.clients {
             match self {
-                Self::All => callers.push(client(setup, ReplicationPolicy::All(2))?),
+                Self::All => callers.push(client(setup.members, Some(ReplicationPolicy::All(2)))?),
                 Self::Hedged => {
-                    let policy = ReplicationPolicy::Hedged { delay: HedgeDelay::Adaptive, max_attempts: 4 };
-                    callers.push(client(setup, policy)?);
+                    let policy =
+                        ReplicationPolicy::Hedged { delay: HedgeDelay::Adaptive, max_attempts: ATTEMPTS };
+                    callers.push(client(setup.members, Some(policy))?);
                 }
-                Self::Single => callers.push(client(setup, ReplicationPolicy::Single)?),
+                Self::Single => callers.push(client(setup.members, Some(ReplicationPolicy::Single))?),
                 Self::Tower => callers.push((rig.tower)(setup.members)),
                 _ => proxies.push(Process::start(|address| self.command(rig, setup, address))?),
             }
@@ -153,15 +156,18 @@ impl Way {
 }
 
 /// The versions of the other proxies, as a sentence.
-pub(super) fn versions() -> String {
-    let each = [Way::Envoy, Way::HaProxy, Way::Nginx].map(|way| {
+pub(super) fn versions(ways: &[Way]) -> String {
+    let each = ways.iter().map(|way| {
         format!(
             "{} {}",
             way.name(),
             way.version().unwrap_or_else(|| "is skipped, because it is not installed".into())
         )
     });
-    format!("{}. Their settings are in `testing/measure/src/proxies/way.rs`.", each.join("; "))
+    format!(
+        "{}. Their settings are in `testing/measure/src/proxies/way.rs`.",
+        Vec::from_iter(each).join("; ")
+    )
 }
 
 /// What a way is set up for.
@@ -174,9 +180,14 @@ pub(super) struct Setup<'a> {
     pub(super) dir: &'a Path,
 }
 
-fn client(setup: &Setup<'_>, policy: ReplicationPolicy) -> Result<Caller> {
-    let members = setup.members.iter().map(|it| Member::new(it, format!("http://{it}")));
-    let channel = Replicated::builder().members(members).assume_idempotent().policy(policy).build()?;
+/// wardkeep's client, with its default policy unless one is given.
+pub(super) fn client(addresses: &[String], policy: Option<ReplicationPolicy>) -> Result<Caller> {
+    let members = addresses.iter().map(|it| Member::new(it, format!("http://{it}")));
+    let mut builder = Replicated::builder().members(members).assume_idempotent();
+    if let Some(policy) = policy {
+        builder = builder.policy(policy);
+    }
+    let channel = builder.build()?;
     Ok(Arc::new(move |question| ask(channel.clone(), question).boxed()))
 }
 
@@ -197,7 +208,7 @@ fn envoy(setup: &Setup<'_>, address: &str, hedges: bool) -> Result<String> {
     };
     let typed = |name: &str| format!("type.googleapis.com/envoy.extensions.{name}");
     let mut action = json!({"cluster": "work", "timeout": "1s", "retry_policy": {
-        "retry_on": "unavailable,internal,reset,connect-failure", "num_retries": 2, "host_selection_retry_max_attempts": 5,
+        "retry_on": "unavailable,internal,reset,connect-failure", "num_retries": ATTEMPTS - 1, "host_selection_retry_max_attempts": 5,
         "retry_back_off": {"base_interval": "0.001s"},
         "retry_host_predicate": [{"name": "previous", "typed_config": {
             "@type": typed("retry.host.previous_hosts.v3.PreviousHostsPredicate")}}]}});
@@ -213,8 +224,9 @@ fn envoy(setup: &Setup<'_>, address: &str, hedges: bool) -> Result<String> {
         "route_config": {"virtual_hosts": [{"name": "work", "domains": ["*"], "routes": routes}]},
         "http_filters": [{"name": "router", "typed_config": {"@type": typed("filters.http.router.v3.Router")}}]});
     let members = setup.members.iter().map(|it| Ok(json!({"endpoint": {"address": socket(it)?}})));
+    // The retry budget has the share and the burst of ours.
     let mut cluster = json!({"name": "work", "lb_policy": "LEAST_REQUEST", "outlier_detection": {},
-        "circuit_breakers": {"thresholds": [{"max_retries": 1024}]},
+        "circuit_breakers": {"thresholds": [{"retry_budget": {"budget_percent": {"value": 20}, "min_retry_concurrency": 10}}]},
         "typed_extension_protocol_options": {"envoy.extensions.upstreams.http.v3.HttpProtocolOptions": {
             "@type": typed("upstreams.http.v3.HttpProtocolOptions"), "explicit_http_config": {"http2_protocol_options": {}}}},
         "load_assignment": {"cluster_name": "work", "endpoints": [{"lb_endpoints": members.collect::<Result<Vec<_>>>()?}]}});
@@ -233,7 +245,8 @@ fn haproxy(setup: &Setup<'_>, address: &str) -> String {
         Vec::from_iter(members.map(|(n, it)| format!("server s{n} {it} proto h2 check inter {interval}\n")));
     format!(
         "global\nmaxconn 4000\nlisten work\nmode http\nbind {address} proto h2\ntimeout connect 1s\ntimeout client 60s\ntimeout server 60s\n\
-        balance leastconn\nhttp-reuse always\nretry-on all-retryable-errors\nretries 2\noption redispatch 1\n{}",
+        balance leastconn\nhttp-reuse always\nretry-on all-retryable-errors\nretries {}\noption redispatch 1\n{}",
+        ATTEMPTS - 1,
         servers.concat()
     )
 }
@@ -247,7 +260,7 @@ fn nginx(setup: &Setup<'_>, address: &str, file: &str) -> String {
             upstream work {{ least_conn; {servers} keepalive 128; keepalive_requests 1000000000; }}
             server {{
                 listen {address} http2;
-                location / {{ grpc_pass grpc://work; grpc_next_upstream error timeout non_idempotent; }}
+                location / {{ grpc_pass grpc://work; grpc_next_upstream error timeout non_idempotent; grpc_next_upstream_tries {ATTEMPTS}; }}
             }}
         }}"
     )
