@@ -9,6 +9,8 @@ use std::time::Duration;
 const MEMORY: f64 = 32.0;
 /// The mean of `n` calls may be too low by this factor over √n. That only counts until there are [`MEMORY`] of them.
 const DOUBT: f64 = 3.0;
+/// The mean of fewer calls is not remembered. The first call is often a trivial one.
+const FIRST_CALLS: f64 = 6.0;
 /// The lowest mean doubles in this time, because the method may have become slower for good.
 const DOUBLING: Duration = Duration::from_secs(60);
 /// There is a queue if the mean is this many times the lowest, and a single call is slow from this many times.
@@ -40,7 +42,8 @@ impl Congestion {
         // Compound interest: exact for frequent calls, and slower after a long gap.
         let risen =
             1.0 + now.saturating_sub(self.lowest_at).div_duration_f64(DOUBLING) * std::f64::consts::LN_2;
-        self.lowest = (self.lowest * risen).min(self.mean * doubt);
+        let before = if self.calls <= FIRST_CALLS { f64::INFINITY } else { self.lowest * risen };
+        self.lowest = before.min(self.mean * doubt);
         self.lowest_at = now;
     }
 
@@ -74,6 +77,14 @@ mod tests {
     /// 100 calls, of which two in three are answered from a cache.
     fn answer(congestion: &mut Congestion, now: Duration, uncached: Duration) {
         (0..100).for_each(|call| congestion.answered(now, if call % 3 == 0 { uncached } else { MS }));
+    }
+
+    #[test]
+    fn one_quick_call_at_the_start_does_not_make_the_others_look_slow() {
+        let mut congestion = Congestion::default();
+        congestion.answered(Duration::ZERO, MS);
+        (0..100).for_each(|_| congestion.answered(Duration::ZERO, MS * 200));
+        assert!(!congestion.has_queue());
     }
 
     #[test]

@@ -94,6 +94,9 @@ fn calling_on(next: Caller, limit: Duration) -> Caller {
     Arc::new(move |question| {
         let next = next.clone();
         async move {
+            if !question.1.starts_with(b"query") {
+                return Ok(question.1);
+            }
             let reply = timeout(limit, next(question)).await.ok().and_then(std::result::Result::ok);
             reply.ok_or_else(|| Status::internal("the next tier has failed"))
         }

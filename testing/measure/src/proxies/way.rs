@@ -224,9 +224,10 @@ fn envoy(setup: &Setup<'_>, address: &str, hedges: bool) -> Result<String> {
         "route_config": {"virtual_hosts": [{"name": "work", "domains": ["*"], "routes": routes}]},
         "http_filters": [{"name": "router", "typed_config": {"@type": typed("filters.http.router.v3.Router")}}]});
     let members = setup.members.iter().map(|it| Ok(json!({"endpoint": {"address": socket(it)?}})));
-    // The retry budget has the share and the burst of ours.
+    // The retry budget has the share of ours. Hedges get our burst, too. Without them, Envoy's own 3 does better in an outage.
+    let burst = if hedges { 10 } else { 3 };
     let mut cluster = json!({"name": "work", "lb_policy": "LEAST_REQUEST", "outlier_detection": {},
-        "circuit_breakers": {"thresholds": [{"retry_budget": {"budget_percent": {"value": 20}, "min_retry_concurrency": 10}}]},
+        "circuit_breakers": {"thresholds": [{"retry_budget": {"budget_percent": {"value": 20}, "min_retry_concurrency": burst}}]},
         "typed_extension_protocol_options": {"envoy.extensions.upstreams.http.v3.HttpProtocolOptions": {
             "@type": typed("upstreams.http.v3.HttpProtocolOptions"), "explicit_http_config": {"http2_protocol_options": {}}}},
         "load_assignment": {"cluster_name": "work", "endpoints": [{"lb_endpoints": members.collect::<Result<Vec<_>>>()?}]}});
