@@ -45,6 +45,8 @@ pub struct ReplicatedBuilder {
     service_config: Option<String>,
     /// From the service config.
     throttle: Option<Throttle>,
+    /// From the service config.
+    health_name: Option<String>,
     methods: Methods,
     settings: Settings,
 }
@@ -67,9 +69,10 @@ impl ReplicatedBuilder {
         self
     }
 
-    /// Asks each of the [members](Self::members) for its health once a second (`grpc.health.v1`). One that is not serving or
-    /// cannot be reached is not ready, and one that does not answer is suspected. A server without that service is ready
-    /// while it answers.
+    /// Asks each of the [members](Self::members) once a second for its health, and for that of the services that it gets
+    /// calls to (`grpc.health.v1`). It is ready once a check says so, and until one fails. One that stops answering is
+    /// suspected. A server without that service is ready while it answers. The `healthCheckConfig` of the
+    /// [service config](Self::service_config) may give the name that stands for the whole server.
     ///
     /// If a member answers neither checks nor new connections for about 10 s, its streams end with `UNAVAILABLE`.
     pub fn check_health(mut self) -> Self {
@@ -324,6 +327,7 @@ impl ReplicatedBuilder {
             let config = service_config::parse(&json).map_err(ConfigError::ServiceConfig)?;
             methods.config.extend(config.methods);
             self.throttle = config.throttle;
+            self.health_name = config.health_name;
             let ignored = Vec::from_iter(config.ignored.into_iter().chain(methods.unknown_in_config()));
             if !ignored.is_empty() {
                 tracing::warn!("service config: ignored {:.1000}", clean(&ignored.join(", ")));
@@ -358,6 +362,7 @@ impl ReplicatedBuilder {
             .filter(|(_, custom)| custom.is_some())
             .map(|(it, _)| it.uri.clone())
             .collect();
+        list.health_name.clone_from(&self.health_name);
         list.waits_for_names = !list.names().is_empty() && Handle::try_current().is_ok();
         (list.keeps_given, list.has_tls) =
             (self.keeps_members, self.tls.is_some() || self.member_tls.is_some());

@@ -30,7 +30,7 @@
 //! * **When a reply wins.** A unary reply wins when its trailers say OK after exactly one complete message. A
 //!   server-streaming reply wins with its headers, as in gRFC A6, unless they have an error.
 //!   The stream is passed on as it arrives. If the method is not in the descriptors, the reply
-//!   wins at its trailers, or when a second message begins.
+//!   wins at its trailers, when a second message begins, or when it pauses between messages.
 //! * **When an error wins.** A [fatal](ReplicatedBuilder::fatal_codes) error wins at once. An error about
 //!   state (`NOT_FOUND` and similar codes) wins if all members that were asked agree on it. The error of a
 //!   call that was sent once reaches the caller as the member gave it. Otherwise the call fails with one

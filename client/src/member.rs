@@ -12,7 +12,7 @@ pub struct Member {
     /// Unique name, for example the name of the node.
     pub name: String,
     /// Address: `http://host:port`. With `dns:///host:port`, each address of the host is a member of its own, which has that
-    /// address as its name.
+    /// address as its name. `unix:PATH` and `unix-abstract:NAME` are Unix sockets, which have no TLS.
     pub uri: String,
     /// Name of the machine. Empty if unknown.
     pub machine: String,
@@ -33,6 +33,8 @@ pub struct Member {
     pub(crate) is_listed: bool,
     /// Which of the addresses of its host it is at. `None`: at any.
     pub(crate) address: Option<SocketAddr>,
+    /// The services for which its health checks do not say that it is ready.
+    pub(crate) unready_for: Vec<String>,
     /// Whether the member's errors are trusted. If not, callers get an error that was made here, with the
     /// member's code. The member's own text only goes to the log.
     pub trusted: bool,
@@ -71,6 +73,7 @@ impl Member {
             is_node: false,
             is_listed: false,
             address: None,
+            unready_for: Vec::new(),
             trusted: true,
         }
     }
@@ -118,6 +121,29 @@ impl Member {
         let mut offers = self.offers.iter().filter(|o| o.service == service).peekable();
         offers.peek()?;
         Some(offers.any(|o| o.ready))
+    }
+
+    /// Whether the member is [ready](Self::ready), and neither its wards nor its health checks say otherwise of `service`.
+    pub fn is_ready_for(&self, service: &str) -> bool {
+        self.ready && self.answers(service) != Some(false) && !self.unready_for.iter().any(|it| it == service)
+    }
+
+    /// The path of its Unix socket, if the user has given it one. An abstract name begins with a zero byte. Nodes cannot
+    /// announce a socket: it would be one on the caller's machine.
+    pub(crate) fn socket(&self) -> Option<String> {
+        if self.is_listed || self.is_node {
+            return None;
+        }
+        let (prefix, path) = match self.uri.split_once(':')? {
+            ("unix-abstract", name) => ("\0", name),
+            ("unix", path) => match path.strip_prefix("//") {
+                Some(absolute) if absolute.starts_with('/') => ("", absolute),
+                Some(_) => return None,
+                None => ("", path),
+            },
+            _ => return None,
+        };
+        (!path.is_empty()).then(|| format!("{prefix}{path}"))
     }
 
     /// Whether only other members have this method.

@@ -74,6 +74,13 @@ impl Replicated {
         self.shared.methods.read().unwrap_or_else(PoisonError::into_inner).declared.repeatable(service)
     }
 
+    /// Whether one of the user's members is ready for a service, which is checked from now on. It waits a moment for first
+    /// checks. `None` if these members get no calls to it, or if their health services do not know it.
+    #[doc(hidden)]
+    pub async fn health_of(&self, service: &str) -> Option<bool> {
+        self.roster.health_of(service).await
+    }
+
     /// Stops following the directory, cancels losing attempts that still run, and waits until they have
     /// ended. Clones of this channel keep working with the last known members. The connections close when the
     /// last clone and the last call are gone.
@@ -108,7 +115,13 @@ impl Service<Request<Body>> for Replicated {
             context.deadline = context.deadline.min(now + timeout.min(NEVER));
         }
         let id = identify::assign_call_id(&mut request, &context);
+        let checks = self.roster.first_checks(&method.path, now, context.remaining(now));
         let (parts, body) = request.into_parts();
-        Box::pin(call::call(shared, method, parts, body, context.into(), id, now))
+        let call = Box::pin(call::call(shared, method, parts, body, context.into(), id, now));
+        let Some(checks) = checks else { return call };
+        Box::pin(async move {
+            checks.await;
+            call.await
+        })
     }
 }

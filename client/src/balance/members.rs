@@ -19,6 +19,7 @@ use crate::{
         choose, costs, utilisation,
     },
     connection::AnyChannel,
+    policy::ReplicationPolicy,
 };
 
 struct Peer {
@@ -47,6 +48,45 @@ pub(crate) struct CallTargets {
     pub(crate) equals: usize,
     /// How busy they are, from 0 to 1.
     pub(crate) utilisation: f64,
+}
+
+impl CallTargets {
+    /// Those that a call with this policy may ask.
+    ///
+    /// In a quorum, each server has one vote. DNS does not say which IPv4 and IPv6 addresses of a name are one server, so
+    /// only one family of each name votes: the one with more healthy members, or else IPv4.
+    pub(crate) fn under(mut self, policy: ReplicationPolicy) -> Self {
+        if !matches!(policy, ReplicationPolicy::Quorum { equal: 2.., .. }) {
+            return self;
+        }
+        let now = Instant::now();
+        let rank = |name: &str, is_ipv4: bool| {
+            let is_of_family = |link: &&Arc<Subchannel>| {
+                link.peer.uri == name && link.record.is_some_and(|record| record.is_ipv4() == is_ipv4)
+            };
+            let family = self.links.iter().filter(is_of_family);
+            let healthy = family.clone().filter(|link| link.condition(now) != Condition::Unhealthy);
+            (healthy.count(), family.count(), is_ipv4)
+        };
+        // Decided once for each name, because conditions change meanwhile.
+        let mut has_ipv4_voters = HashMap::new();
+        let (mut voters, mut equals) = (Vec::new(), 0);
+        for (place, link) in self.links.iter().enumerate() {
+            let name = link.peer.uri.as_str();
+            let votes = link.record.is_none_or(|record| {
+                let is_ipv4 =
+                    has_ipv4_voters.entry(name).or_insert_with(|| rank(name, true) > rank(name, false));
+                record.is_ipv4() == *is_ipv4
+            });
+            if votes {
+                voters.push(link.clone());
+                equals += usize::from(place < self.equals);
+            }
+        }
+        self.links = voters;
+        self.equals = equals;
+        self
+    }
 }
 
 impl Members {
@@ -150,6 +190,12 @@ impl Members {
         let ready = |p: &&Peer| p.member.ready && p.member.answers(service).unwrap_or_else(|| offers(p));
         let able = || view.iter().filter(|p| !p.member.lacks(service, name));
         let mut peers: Vec<&Peer> = able().filter(ready).collect();
+        // If the service is unwell everywhere, the members that are otherwise well are still the best.
+        if peers.iter().any(|p| !p.member.unready_for.is_empty())
+            && peers.iter().any(|p| p.member.is_ready_for(service))
+        {
+            peers.retain(|p| p.member.is_ready_for(service));
+        }
         if peers.is_empty() {
             peers.extend(able().filter(offers));
         }
@@ -329,6 +375,42 @@ mod tests {
             assert_eq!(names(&all), ["new"]);
             assert_eq!(order(&all, "/a.B/Old").len(), 1 + usize::from(is_ready));
         }
+    }
+
+    #[test]
+    fn a_service_that_is_unwell_everywhere_goes_to_the_members_that_are_otherwise_ready() {
+        let unwell = |name| Member { unready_for: vec!["a.B".into()], ..Member::new(name, "http://h:1") };
+        assert_eq!(names(&members([unwell("a"), Member::new("b", "http://h:1")])), ["b"]);
+        assert_eq!(names(&members([unwell("a"), unwell("b").with_ready(false)])), ["a"]);
+    }
+
+    #[test]
+    fn only_one_address_family_of_each_name_votes_in_a_quorum() {
+        let record = |host: &str, address: &str| Member {
+            address: Some(address.parse().unwrap()),
+            ..Member::new(address, format!("http://{host}:1"))
+        };
+        let members = members([
+            record("both", "10.0.0.1:1"),
+            record("both", "[fd00::1]:1"),
+            record("six", "[fd00::2]:1"),
+            Member::new("plain", "http://plain:1"),
+        ]);
+        let asked = |policy| {
+            let targets =
+                CallTargets { links: order(&members, "/a.B/C"), equals: 4, utilisation: 0.0 }.under(policy);
+            assert_eq!(targets.equals, targets.links.len());
+            let mut names = Vec::from_iter(targets.links.iter().map(|link| link.peer.name.clone()));
+            names.sort();
+            names
+        };
+        let quorum = ReplicationPolicy::Quorum { equal: 2, of: 3 };
+        assert_eq!(asked(ReplicationPolicy::All(2)).len(), 4);
+        assert_eq!(asked(quorum), ["10.0.0.1:1", "[fd00::2]:1", "plain"]);
+        let unreachable =
+            order(&members, "/a.B/C").into_iter().find(|it| it.peer.name == "10.0.0.1:1").unwrap();
+        unreachable.record(Instant::now(), 0, Sample::Unreachable);
+        assert_eq!(asked(quorum), ["[fd00::1]:1", "[fd00::2]:1", "plain"]);
     }
 
     #[test]

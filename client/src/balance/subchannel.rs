@@ -1,6 +1,7 @@
 //! The subchannel to one member: its connections, its health and its calls in flight.
 
 use std::{
+    net::SocketAddr,
     sync::{
         Arc, Mutex, MutexGuard, OnceLock, PoisonError,
         atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed},
@@ -49,6 +50,8 @@ impl Wiring {
 /// The subchannel to one member. It lives while the member stays at its address, or while a call uses it.
 pub(crate) struct Subchannel {
     pub(crate) peer: Arc<Peer>,
+    /// Its address, if it is one of those that a name stands for.
+    pub(crate) record: Option<SocketAddr>,
     /// The user's channel to the member. Without one, connections of our own are used.
     pub(crate) custom: Option<AnyChannel>,
     /// If the member's address is invalid, this is the reason.
@@ -75,13 +78,16 @@ pub(crate) struct Subchannel {
 impl Subchannel {
     /// `custom` is the user's channel to the member, if there is one.
     pub(crate) fn new(member: &Member, custom: Option<AnyChannel>, wiring: &Wiring) -> Self {
-        let uri = address(&member.uri).map_err(|e| chain(&e).into());
+        // gRPC's own clients send this authority over a Unix socket.
+        let uri = if member.socket().is_some() { "http://localhost" } else { &member.uri };
+        let uri = address(uri).map_err(|e| chain(&e).into());
         Self {
             peer: Arc::new(Peer {
                 name: member.name.clone(),
                 uri: member.uri.clone(),
                 trusted: member.trusted,
             }),
+            record: member.address,
             custom,
             pool: uri.map(|uri| Arc::new(Pool::new(uri.clone(), wiring.dialer.for_member(member, &uri)))),
             wiring: wiring.clone(),

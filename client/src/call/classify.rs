@@ -1,7 +1,7 @@
 //! Turns the reply of a member into the outcome of its attempt. How far the reply is read depends on the
 //! method. A reply that is inconsistent becomes an error.
 
-use std::{collections::VecDeque, sync::atomic::Ordering::Relaxed};
+use std::{collections::VecDeque, pin::pin, sync::atomic::Ordering::Relaxed};
 
 use bytes::Bytes;
 use futures_util::stream;
@@ -17,6 +17,7 @@ use wardkeep_proto::{
     headers::{BEGAN, FATE, GRPC_ACCEPT_ENCODING, GRPC_STATUS, RETRY_PUSHBACK, find_header},
 };
 
+use super::streaming::{reply_pause, unless_paused};
 use crate::{
     AttemptError, Cost,
     balance::InFlight,
@@ -67,7 +68,12 @@ impl RunningAttempt {
             }
             let frame = match next.take() {
                 Some(frame) => frame,
-                None => next_frame(peer, &mut body).await?,
+                None => {
+                    let pause = reply_pause(call.method.plan.reading, &framing);
+                    let frame = unless_paused(pause, pin!(next_frame(peer, &mut body))).await;
+                    let Some(frame) = frame else { break };
+                    frame?
+                }
             };
             match frame.into_data() {
                 Ok(chunk) => {

@@ -16,6 +16,7 @@ pub(crate) mod progress;
 pub(crate) mod race;
 pub(crate) mod reply;
 pub(crate) mod request;
+mod streaming;
 
 pub(crate) use self::{attempts::*, channel_state::*, latency::*, outcome::*, race::*, reply::*, request::*};
 
@@ -63,10 +64,10 @@ pub(crate) fn call(
         let prepared = {
             let prepare = pin!(async {
                 let payload = match plan.repeatable() {
-                    true => Payload::read(body, settings.max_request_bytes, path).await?,
+                    true => Payload::read(body, settings.max_request_bytes, path, plan.reading).await?,
                     false => Payload::once(body, plan.retry.is_some()),
                 };
-                Ok((payload, shared.candidates(&method, &parts.headers).await?))
+                Ok((payload, shared.candidates(&method, &parts.headers).await?.under(plan.policy)))
             });
             by(deadline, prepare).await
         };
@@ -81,6 +82,7 @@ pub(crate) fn call(
         };
 
         // 3. How many copies are allowed. There are fewer while the members are busy.
+        let plan = &payload.plan(plan);
         let began_at = shared.members.wiring.since_created(started);
         let latencies = || timings.lock().unwrap_or_else(PoisonError::into_inner);
         let info = CallInfo { method: method.key, began_at };

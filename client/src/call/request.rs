@@ -2,7 +2,7 @@
 //! other request is streamed to one attempt at a time.
 
 use std::{
-    pin::Pin,
+    pin::{Pin, pin},
     sync::{Arc, Mutex, PoisonError},
     task::{Context, Poll, ready},
 };
@@ -12,10 +12,16 @@ use http::{HeaderMap, request::Parts};
 use http_body::{Body as HttpBody, Frame};
 use http_body_util::BodyExt as _;
 use tonic::{Status, body::Body};
+use wardkeep_proto::framing::Framing;
 
 use crate::{
     AttemptPhase, CallError,
-    call::{PolledFrame, progress::Progress},
+    call::{
+        PolledFrame,
+        progress::Progress,
+        streaming::{request_pause, unless_paused},
+    },
+    policy::{Plan, Reading, ReplicationPolicy},
 };
 
 /// The body of a request.
@@ -56,6 +62,22 @@ impl Payload {
         Self::Once(Arc::new(Mutex::new(StreamedBody { rest: Some(body), limit, ..Default::default() })))
     }
 
+    /// A body that has turned out to be a stream, after its `beginning` was read.
+    fn begun(beginning: Bytes, rest: Body) -> Self {
+        let size = beginning.len();
+        let kept = if size == 0 { Vec::new() } else { vec![beginning] };
+        let body = StreamedBody { rest: Some(rest), kept, size, limit: RETRY_LIMIT, ..Default::default() };
+        Self::Once(Arc::new(Mutex::new(body)))
+    }
+
+    /// The plan of a call with this body. Only one attempt at a time can send a stream.
+    pub(crate) fn plan(&self, of_method: &Plan) -> Plan {
+        match self {
+            Self::Shared(_) => *of_method,
+            Self::Once(_) => Plan { policy: ReplicationPolicy::Single, ..*of_method },
+        }
+    }
+
     /// Whether another attempt can send the body from its beginning.
     pub(crate) fn can_be_resent(&self) -> bool {
         match self {
@@ -71,20 +93,31 @@ impl Payload {
     }
 
     /// Buffers a body of at most `limit` bytes. The body of a unary request is one chunk, which is not copied.
+    /// If the method is not in the descriptors, the body may turn out to be a stream.
     //
     // Not `BodyExt::collect`, which allocates a list even for one chunk.
-    pub(crate) async fn read(mut body: Body, limit: usize, method: &str) -> Result<Self, CallError> {
-        let mut whole = Bytes::new();
-        loop {
-            let chunk = match body.frame().await {
-                Some(Ok(frame)) => frame.into_data().unwrap_or_default(),
-                Some(Err(status)) => {
+    pub(crate) async fn read(
+        mut body: Body,
+        limit: usize,
+        method: &str,
+        reading: Reading,
+    ) -> Result<Self, CallError> {
+        let (mut whole, mut framing) = (Bytes::new(), Framing::default());
+        while framing.begun <= 1 {
+            let frame = unless_paused(request_pause(reading, &framing), pin!(body.frame())).await;
+            let chunk = match frame {
+                Some(Some(Ok(frame))) => frame.into_data().unwrap_or_default(),
+                Some(Some(Err(status))) => {
                     return Err(CallError::RequestUnreadable { method: method.to_owned(), status });
                 }
-                None => return Ok(Self::Shared(whole)),
+                Some(None) => return Ok(Self::Shared(whole)),
+                None => break,
             };
             if whole.len() + chunk.len() > limit {
                 return Err(CallError::RequestTooLarge { method: method.to_owned(), limit });
+            }
+            if reading == Reading::Unknown {
+                framing.feed(&chunk);
             }
             if whole.is_empty() {
                 whole = chunk;
@@ -100,6 +133,7 @@ impl Payload {
                 whole = longer.freeze();
             }
         }
+        Ok(Self::begun(whole, body))
     }
 }
 
@@ -230,18 +264,21 @@ mod tests {
 
     #[tokio::test]
     async fn a_request_is_read_up_to_its_limit_and_no_further() {
-        let Ok(Payload::Shared(bytes)) = Payload::read(body(&["ab", "cd", "e"]), 5, "/m").await else {
+        let Ok(Payload::Shared(bytes)) =
+            Payload::read(body(&["ab", "cd", "e"]), 5, "/m", Reading::Whole).await
+        else {
             panic!("5 bytes fit into 5")
         };
         assert_eq!(bytes, "abcde");
-        let refused = Payload::read(body(&["ab", "cd", "ef"]), 5, "/m").await.err();
+        let refused = Payload::read(body(&["ab", "cd", "ef"]), 5, "/m", Reading::Whole).await.err();
         assert!(matches!(refused, Some(CallError::RequestTooLarge { limit: 5, .. })));
     }
 
     #[tokio::test]
     async fn a_single_chunk_is_not_copied() {
         let bytes = Bytes::from(vec![1; 100]);
-        let Ok(Payload::Shared(read)) = Payload::read(Body::new(Full::new(bytes.clone())), 100, "/m").await
+        let Ok(Payload::Shared(read)) =
+            Payload::read(Body::new(Full::new(bytes.clone())), 100, "/m", Reading::Whole).await
         else {
             panic!("100 bytes fit into 100")
         };

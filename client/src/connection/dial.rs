@@ -39,10 +39,24 @@ where
     Dial::new(connector.map_response(|io| Box::new(io) as Box<dyn Io>).map_err(Into::into))
 }
 
+/// Connects to a Unix socket, whatever the address is.
+#[cfg(unix)]
+fn dial_socket(path: String) -> Dial {
+    dial_with(service_fn(move |_: Uri| {
+        let path = path.clone();
+        async move { tokio::net::UnixStream::connect(path).await.map(TokioIo::new) }
+    }))
+}
+
+#[cfg(not(unix))]
+fn dial_socket(_: String) -> Dial {
+    Dial::new(service_fn(|_: Uri| std::future::ready(Err("this system has no Unix sockets".into()))))
+}
+
 /// Opens the connections of a channel, to all of its members.
 #[derive(Clone)]
 pub(crate) struct Dialer {
-    /// A connector of the user. It gets the name of the host.
+    /// A connector of the user, or that of a Unix socket. It gets the name of the host.
     dial: Option<Dial>,
     pub(crate) tls: Option<Arc<dyn Tls>>,
     /// Replaces `tls` for members with `https://` that are not from the directory.
@@ -91,7 +105,8 @@ impl Dialer {
         let member_tls = self.member_tls.clone().filter(|_| is_tls(uri) && !member.is_listed);
         let is_by_host = member.name.contains(':') || member_tls.is_some();
         let server = if is_by_host { Server::at(uri) } else { Server::Node(member.name.clone()) };
-        Self { server, member_tls, address: member.address, ..self.clone() }
+        let dial = member.socket().map(dial_socket).or_else(|| self.dial.clone());
+        Self { dial, server, member_tls, address: member.address, ..self.clone() }
     }
 
     /// The same, for the best of these supervisors.

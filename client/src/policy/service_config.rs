@@ -22,6 +22,8 @@ const MAX_SECONDS: u64 = 315_576_000_000;
 pub(crate) struct ServiceConfig {
     pub(crate) methods: Vec<(Scope, MethodConfig)>,
     pub(crate) throttle: Option<Throttle>,
+    /// gRFC A17: the name that health checks ask about.
+    pub(crate) health_name: Option<String>,
     /// The places in the document that have no effect.
     pub(crate) ignored: Vec<String>,
 }
@@ -55,7 +57,7 @@ pub(crate) fn parse(json: &str) -> Result<ServiceConfig, Fault> {
     let document: Value = serde_json::from_str(json).map_err(|e| format!("not JSON: {e}"))?;
     let ignored = RefCell::default();
     let root = At { path: String::new(), value: &document, ignored: &ignored };
-    root.has_only(&["methodConfig", "retryThrottling"])?;
+    root.has_only(&["methodConfig", "retryThrottling", "healthCheckConfig"])?;
     let mut config = ServiceConfig::default();
     for entry in root.optional("methodConfig", At::list)?.unwrap_or_default() {
         let (scopes, method) = method_config(&entry)?;
@@ -68,6 +70,8 @@ pub(crate) fn parse(json: &str) -> Result<ServiceConfig, Fault> {
         }
     }
     config.throttle = root.optional("retryThrottling", throttling)?;
+    let health_name = |at: &At<'_>| Ok(at.optional("serviceName", At::text)?.unwrap_or_default().to_owned());
+    config.health_name = root.optional("healthCheckConfig", health_name)?;
     config.ignored = ignored.into_inner();
     Ok(config)
 }

@@ -50,7 +50,7 @@ async fn repeat(roster: &Arc<Roster>, changed: &Notify) {
         roster.change(|list| std::mem::take(&mut list.waits_for_names));
         let pause = async {
             sleep(SHORT_INTERVAL).await;
-            if failing.is_empty() && roster.list().are_all_well() {
+            if failing.is_empty() && roster.list().checks.are_all_well() {
                 _ = timeout(INTERVAL - SHORT_INTERVAL, suspicions.changed()).await;
             }
         };

@@ -1,4 +1,4 @@
-//! Checks a member with `grpc.health.v1.Health/Check`.
+//! Checks a member and its services with `grpc.health.v1.Health/Check`.
 //!
 //! `Watch` would be cheaper, but it says nothing when a server freezes, and a server that shuts down waits for it.
 
@@ -8,52 +8,49 @@ use std::{
     time::Duration,
 };
 
+use futures_util::future::join_all;
 use http::uri::PathAndQuery;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tonic::{Code, Request, Status, client::Grpc};
 use tonic_prost::ProstCodec;
 use tower::{ServiceExt as _, util::BoxService};
+use wardkeep_proto::{checked::Checked, text::clean};
 
-use super::{Roster, list::Health};
+use super::{Roster, checks::Health};
 use crate::balance::Subchannel;
 
 /// The pause between two checks, and how long each may take.
 const INTERVAL: Duration = Duration::from_secs(1);
+/// How long a check may take while the member is not ready. Otherwise one with slow checks would never be.
+const UNREADY_TIMEOUT: Duration = Duration::from_secs(4);
 /// A member is frozen if it answers no check for this long, and then no new connection.
 const FROZEN_AFTER: Duration = Duration::from_secs(8);
-/// `HealthCheckResponse.ServingStatus.SERVING`.
+/// Values of `HealthCheckResponse.ServingStatus`.
 const SERVING: i32 = 1;
+const SERVICE_UNKNOWN: i32 = 3;
+
+const NO_ANSWER: &str = "it does not answer its health check";
 
 /// Runs until the member has left, and its last call has ended.
 pub(super) async fn follow(roster: Arc<Roster>, link: Weak<Subchannel>) {
-    let (mut answered, mut before) = (Instant::now(), Health::Serving);
+    tokio::join!(follow_whole(&roster, &link), follow_services(&roster, &link));
+}
+
+async fn follow_whole(roster: &Arc<Roster>, link: &Weak<Subchannel>) {
+    let name = roster.list().health_name.clone().unwrap_or_default();
+    let (mut answered, mut health) = (Instant::now(), Health::Pending);
     while let Some(link) = link.upgrade() {
-        let (found, why) = match timeout(INTERVAL, check(&link)).await {
-            Ok(Ok(SERVING)) => (Health::Serving, String::new()),
-            Ok(Ok(_)) => (Health::NotServing, "its health service says so".to_owned()),
-            Ok(Err(status)) => match status.source() {
-                // Only errors of our own side have one.
-                Some(cause) => (Health::Down, link.peer.cause(cause)),
-                None if status.code() == Code::Unavailable => {
-                    (Health::NotServing, "its health service is unavailable".to_owned())
-                }
-                // It has no health service, or does not let us use it.
-                None => (Health::Serving, String::new()),
-            },
-            Err(_) => (Health::Silent, "it does not answer its health check".to_owned()),
-        };
-        // Silence is no sign of recovery.
-        let health = if found == Health::Silent && before != Health::Serving { before } else { found };
-        let member = &link.peer.name;
-        roster.change(|list| !link.has_left.load(Relaxed) && list.checked(member, health));
-        match (std::mem::replace(&mut before, health) == Health::Serving, health == Health::Serving) {
-            (true, false) => tracing::warn!(member, why, "the member is not well"),
-            (false, true) => tracing::info!(member, "the member is well again"),
-            _ => {}
+        let answer = check(&link, &name, health).await;
+        let is_silent = answer.is_none();
+        let (mut found, why) = answer.unwrap_or_else(|| (Health::Busy, NO_ANSWER.to_owned()));
+        // Servers need not know the empty name. One that the user has chosen, they must.
+        if found == Health::UnknownName && !name.is_empty() {
+            found = Health::NotServing;
         }
-        if matches!(found, Health::Serving | Health::NotServing) {
+        health = record(roster, &link, "", health, found, &why);
+        if !is_silent && found != Health::Down {
             answered = Instant::now();
-        } else if answered.elapsed() >= FROZEN_AFTER && found == Health::Silent && !link.is_alive().await {
+        } else if is_silent && answered.elapsed() >= FROZEN_AFTER && !link.is_alive().await {
             link.frozen.get().into_iter().for_each(|frozen| frozen.notify_waiters());
         }
         drop(link);
@@ -61,10 +58,81 @@ pub(super) async fn follow(roster: Arc<Roster>, link: Weak<Subchannel>) {
     }
 }
 
-/// An empty request asks about the whole server. The reply is encoded like a `google.protobuf.Int32Value`.
-async fn check(link: &Arc<Subchannel>) -> Result<i32, Status> {
-    let mut grpc = Grpc::new(BoxService::new(link.channel().map_err(Status::from_error)));
+/// Checks all services in rounds. A new one is checked at once, because calls wait for that.
+async fn follow_services(roster: &Arc<Roster>, link: &Weak<Subchannel>) {
+    let (mut changes, mut next_round) = (roster.source.subscribe(), Instant::now());
+    while let Some(link) = link.upgrade() {
+        let is_round = next_round <= Instant::now();
+        let mut services = roster.list().checks.services_of(&link.peer.name);
+        services.retain(|_, health| is_round || *health == Health::Pending);
+        join_all(services.into_iter().map(|(service, before)| check_service(roster, &link, service, before)))
+            .await;
+        drop(link);
+        if is_round {
+            roster.change(|list| list.checks.forget_idle(Instant::now()));
+            next_round = Instant::now() + INTERVAL;
+        }
+        _ = timeout_at(next_round, changes.changed()).await;
+    }
+}
+
+async fn check_service(roster: &Arc<Roster>, link: &Arc<Subchannel>, service: String, before: Health) {
+    let (found, why) =
+        check(link, &service, before).await.unwrap_or_else(|| (Health::Busy, NO_ANSWER.to_owned()));
+    record(roster, link, &service, before, found, &why);
+}
+
+/// Tells the list and the log what a check has found. Returns the health from now on.
+fn record(
+    roster: &Arc<Roster>,
+    link: &Subchannel,
+    service: &str,
+    before: Health,
+    found: Health,
+    why: &str,
+) -> Health {
+    let (member, health) = (&link.peer.name, before.after(found));
+    roster.change(|list| !link.has_left.load(Relaxed) && list.checks.record(member, service, health));
+    let service = (!service.is_empty()).then(|| clean(service).to_string());
+    match (before.is_trouble(), health.is_trouble()) {
+        (false, true) => tracing::warn!(member, service, why, "the member is not well"),
+        (true, false) => tracing::info!(member, service, "the member is well again"),
+        _ => {}
+    }
+    health
+}
+
+/// Returns the health, and the reason if it is bad. `None` if there is no answer in time.
+async fn check(link: &Arc<Subchannel>, service: &str, before: Health) -> Option<(Health, String)> {
+    let limit = if before.takes_calls() { INTERVAL } else { UNREADY_TIMEOUT };
+    let unknown = || (Health::UnknownName, format!("its health service does not know {service:?}"));
+    let status = match timeout(limit, ask(link, service)).await.ok()? {
+        Ok(SERVING) => return Some((Health::Serving, String::new())),
+        Ok(SERVICE_UNKNOWN) => return Some(unknown()),
+        Ok(_) => return Some((Health::NotServing, "its health service says so".to_owned())),
+        Err(status) => status,
+    };
+    // Only errors of our own side have a source.
+    if let Some(cause) = status.source() {
+        return Some((Health::Down, link.peer.cause(cause)));
+    }
+    let health = match status.code() {
+        Code::NotFound => return Some(unknown()),
+        // Checks have no credentials, so a denial says nothing about the calls that have.
+        Code::Unimplemented | Code::Unauthenticated | Code::PermissionDenied => Health::NoHealthService,
+        Code::ResourceExhausted => Health::Busy,
+        _ => Health::NotServing,
+    };
+    Some((
+        health,
+        format!("its health check fails with {:?}: {:.200}", status.code(), clean(status.message())),
+    ))
+}
+
+/// The request is encoded like a `google.protobuf.StringValue`, and the reply like an `Int32Value`.
+async fn ask(link: &Arc<Subchannel>, service: &str) -> Result<i32, Status> {
+    let mut grpc = Grpc::new(BoxService::new(Checked(link.channel()).map_err(Status::from_error)));
     grpc.ready().await?;
     let path = PathAndQuery::from_static("/grpc.health.v1.Health/Check");
-    Ok(grpc.unary(Request::new(()), path, ProstCodec::default()).await?.into_inner())
+    Ok(grpc.unary(Request::new(service.to_owned()), path, ProstCodec::default()).await?.into_inner())
 }

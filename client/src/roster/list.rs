@@ -7,18 +7,8 @@ use std::{
 
 use wardkeep_proto::endpoint::address;
 
+use super::checks::{Awaited, Checks};
 use crate::{ConfigError, Member, balance::Source};
-
-/// What the latest check says about a member.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Health {
-    Serving,
-    /// It has not answered in time. It may only be busy.
-    Silent,
-    NotServing,
-    /// It cannot be reached.
-    Down,
-}
 
 /// Everything that is known about the members.
 #[derive(Default)]
@@ -39,8 +29,11 @@ pub(crate) struct List {
     pub(crate) listed: Option<Vec<Member>>,
     /// The last addresses that were found, by `host:port`.
     records: BTreeMap<String, BTreeSet<SocketAddr>>,
-    /// By the name of the member. Those that are serving are left out.
-    unwell: HashMap<String, Health>,
+    /// The health of the user's members is checked.
+    pub(super) checks_health: bool,
+    /// The name that stands for a whole member in these checks. By default it is empty.
+    pub(crate) health_name: Option<String>,
+    pub(super) checks: Checks,
 }
 
 /// The `host:port` of a member with `dns:///`.
@@ -62,6 +55,7 @@ pub(crate) fn check(members: &[Member], labels: &HashSet<String>) -> Result<(), 
                 let uri = address(&format!("http://{name}")).ok().filter(|_| !name.contains(['/', '?', '@']));
                 uri.and_then(|uri| uri.port_u16()).ok_or_else(|| ConfigError::DnsName(member.uri.clone()))?;
             }
+            None if member.socket().is_some() => {}
             None => _ = address(&member.uri)?,
         }
         if !names.insert(&member.name) {
@@ -82,17 +76,13 @@ impl List {
         self.records.insert(name, records.clone()) != Some(records)
     }
 
-    /// Takes the result of a health check. Returns whether it is new.
-    pub(crate) fn checked(&mut self, member: &str, health: Health) -> bool {
-        let before = match health {
-            Health::Serving => self.unwell.remove(member),
-            _ => self.unwell.insert(member.to_owned(), health),
-        };
-        before.unwrap_or(Health::Serving) != health
-    }
-
-    pub(crate) fn are_all_well(&self) -> bool {
-        self.unwell.is_empty()
+    /// Which first checks the calls to a service should wait for.
+    pub(super) fn awaited(&self, service: &str) -> Awaited {
+        if self.waits_for_names && self.listed.is_none() {
+            Awaited::First
+        } else {
+            self.checks.awaited(service)
+        }
     }
 
     pub(crate) fn source(&self) -> Source {
@@ -136,15 +126,12 @@ impl List {
                 // Behind one address, such as that of an ingress, each host name is another server.
                 member.name = format!("{} ({})", member.name, member.uri);
             }
-            match self.unwell.get(&member.name) {
-                Some(Health::Silent) => member.suspected = true,
-                Some(_) => member.ready = false,
-                None => {}
-            }
             places.insert(member.name.clone(), members.len());
             members.push(member);
         }
-        self.unwell.retain(|name, _| places.contains_key(name));
+        if self.checks_health {
+            self.checks.apply(&mut members, |member| !member.is_listed && !self.labels.contains(&member.uri));
+        }
         Some(members)
     }
 
@@ -167,6 +154,7 @@ impl List {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::roster::checks::Health;
 
     fn shown(list: &mut List) -> Vec<String> {
         let show = |it: Member| {
@@ -190,12 +178,18 @@ mod tests {
         list.waits_for_names = false;
         assert_eq!(shown(&mut list), ["s:1 http://s:1"]);
         assert!(list.found("s:1".into(), records(&[2, 1])) && !list.found("s:1".into(), records(&[1, 2])));
-        assert!(list.checked("10.0.0.1:1", Health::Down) && list.checked("10.0.0.2:1", Health::Silent));
+        list.checks_health = true;
+        assert_eq!(shown(&mut list), ["10.0.0.1:1 http://s:1 down", "10.0.0.2:1 http://s:1 down"]);
+        assert!(
+            list.checks.record("10.0.0.1:1", "", Health::Down)
+                && list.checks.record("10.0.0.2:1", "", Health::Busy)
+        );
         assert_eq!(shown(&mut list), ["10.0.0.1:1 http://s:1 down", "10.0.0.2:1 http://s:1 suspected"]);
         list.found("s:1".into(), records(&[2]));
-        assert!(list.checked("10.0.0.2:1", Health::Serving) && !list.checked("10.0.0.2:1", Health::Serving));
+        assert!(list.checks.record("10.0.0.2:1", "", Health::Serving));
+        assert!(!list.checks.record("10.0.0.2:1", "", Health::Serving));
         assert_eq!(shown(&mut list), ["10.0.0.2:1 http://s:1"]);
-        assert!(list.unwell.is_empty());
+        assert!(list.checks.are_all_well());
     }
 
     #[test]
@@ -218,6 +212,16 @@ mod tests {
         let mut list = List { given, ..List::default() };
         ["a:1", "b:1"].into_iter().for_each(|name| _ = list.found(name.into(), records(&[1])));
         assert_eq!(shown(&mut list), ["10.0.0.1:1 http://a:1 A", "10.0.0.1:1 (http://b:1) http://b:1 B"]);
+    }
+
+    #[test]
+    fn only_the_user_can_name_a_unix_socket() {
+        let socket = |uri| Member::new("m", uri).socket();
+        let paths =
+            ["unix:a.sock", "unix:/a", "unix:///a", "unix-abstract:a"].map(|uri| socket(uri).unwrap());
+        assert_eq!(paths, ["a.sock", "/a", "/a", "\0a"]);
+        assert_eq!(["unix:", "unix://host/a", "unix-abstract:"].map(socket), [None, None, None]);
+        assert_eq!(Member { is_listed: true, ..Member::new("m", "unix:/a") }.socket(), None);
     }
 
     #[test]

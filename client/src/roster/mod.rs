@@ -1,22 +1,36 @@
 //! Keeps the members of a channel up to date.
 //!
 //! They come from the user's list and from a [`directory`]. [`dns`] looks up the names in the list, and [`health`] checks
-//! its servers. [`list`] makes one list of all that.
+//! its servers, with results in [`checks`]. [`list`] makes one list of all that.
 
+mod checks;
 pub(crate) mod directory;
 mod dns;
 mod health;
 pub(crate) mod list;
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::{
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
 
-use tokio::sync::{Notify, watch};
+use tokio::{
+    sync::{Notify, watch},
+    time::{Instant, timeout},
+};
 
-use self::list::List;
+use self::{
+    checks::{Awaited, WAIT_FOR_REST},
+    list::List,
+};
 use crate::{
     ConfigError, Member,
     balance::{Members, Source},
+    connection::BoxFuture,
 };
+
+/// The longest that a call waits for first checks. After that, it tries members that are not ready.
+const WAIT_FOR_FIRST: Duration = Duration::from_secs(1);
 
 /// Owns the list, and passes its changes on.
 pub(crate) struct Roster {
@@ -29,7 +43,8 @@ pub(crate) struct Roster {
 }
 
 impl Roster {
-    pub(crate) fn new(list: List, members: Arc<Members>, checks_health: bool) -> Arc<Self> {
+    pub(crate) fn new(mut list: List, members: Arc<Members>, checks_health: bool) -> Arc<Self> {
+        list.checks_health = checks_health;
         let source = watch::Sender::new(list.source());
         let roster =
             Arc::new(Self { list: list.into(), members, source, checks_health, names: Mutex::default() });
@@ -45,9 +60,12 @@ impl Roster {
     /// Changes the list. `change` returns whether there is news for calls.
     fn change(self: &Arc<Self>, change: impl FnOnce(&mut List) -> bool) {
         let mut list = self.list();
-        if !change(&mut list) {
-            return;
+        if change(&mut list) {
+            self.publish(&mut list);
         }
+    }
+
+    fn publish(self: &Arc<Self>, list: &mut List) {
         if let Some(members) = list.members() {
             self.members.replace(members);
         }
@@ -56,6 +74,66 @@ impl Roster {
             if link.frozen.set(Arc::default()).is_ok() {
                 self.members.wiring.tasks.run(health::follow(self.clone(), Arc::downgrade(link)));
             }
+        }
+    }
+
+    /// Has the service of a method checked from now on. Returns what a call with this much time `left` has to wait for.
+    pub(crate) fn first_checks(
+        self: &Arc<Self>,
+        path: &str,
+        now: Instant,
+        left: Duration,
+    ) -> Option<BoxFuture<()>> {
+        if !self.checks_health {
+            return None;
+        }
+        let service = path.trim_start_matches('/').split('/').next().unwrap_or_default();
+        if !self.has_to_wait(service, now) {
+            return None;
+        }
+        let (roster, service) = (self.clone(), service.to_owned());
+        Some(Box::pin(async move { roster.wait(&service, WAIT_FOR_FIRST.min(left / 2)).await }))
+    }
+
+    /// See [`Replicated::health_of`](crate::Replicated::health_of).
+    pub(crate) async fn health_of(self: &Arc<Self>, service: &str) -> Option<bool> {
+        if self.checks_health && self.has_to_wait(service, Instant::now()) {
+            self.wait(service, WAIT_FOR_FIRST).await;
+        }
+        let list = self.list();
+        list.checks.health_of(service, &self.members.published.borrow())
+    }
+
+    /// Notes that a service is used. Returns whether there are first checks to wait for.
+    fn has_to_wait(self: &Arc<Self>, service: &str, now: Instant) -> bool {
+        let mut list = self.list();
+        if list.given.is_empty() {
+            return false;
+        }
+        if list.checks.call(service, now) {
+            self.publish(&mut list);
+        }
+        match list.awaited(service) {
+            Awaited::First => true,
+            Awaited::Rest => list.checks.is_new(service, now),
+            Awaited::Nothing => false,
+        }
+    }
+
+    /// Waits until a member is ready for the service, and then a moment for the others.
+    async fn wait(&self, service: &str, limit: Duration) {
+        let checked = async {
+            self.until(service, |awaited| awaited != Awaited::First).await;
+            _ = timeout(WAIT_FOR_REST, self.until(service, |awaited| awaited == Awaited::Nothing)).await;
+        };
+        _ = timeout(limit, checked).await;
+    }
+
+    async fn until(&self, service: &str, is_over: impl Fn(Awaited) -> bool) {
+        // Not `wait_for`, which would lock the list while it holds the lock of `source`. `publish` has the other order.
+        let mut changes = self.source.subscribe();
+        while !is_over(self.list().awaited(service)) {
+            _ = changes.changed().await;
         }
     }
 

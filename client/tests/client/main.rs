@@ -10,4 +10,5 @@ mod members;
 mod race;
 mod scenarios;
 mod strangers;
+mod undescribed;
 mod wellform;
