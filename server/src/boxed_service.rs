@@ -12,6 +12,21 @@ use wardkeep_proto::Error;
 #[doc(hidden)]
 pub type Others = Arc<dyn Fn() -> Vec<BoxedService> + Send + Sync>;
 
+/// An extension of a request to reflection: servers that are asked for this caller only, also for their services.
+#[doc(hidden)]
+#[derive(Clone, Default)]
+pub struct Backends(pub Vec<Backend>);
+
+/// One of the [`Backends`].
+#[doc(hidden)]
+#[derive(Clone)]
+pub struct Backend {
+    /// Adds the caller's metadata to each request.
+    pub server: BoxedService,
+    /// Those of its services that are served here. Empty: all.
+    pub services: Vec<String>,
+}
+
 /// A tonic server of any type, with or without interceptors and layers. Each call uses a clone of it.
 pub trait Serve {
     /// Handles a request. Errors are converted into a reply.

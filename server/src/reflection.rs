@@ -26,9 +26,10 @@ use tonic_reflection::pb::{
     v1alpha,
 };
 use tower::{ServiceExt as _, service_fn};
+use tracing::{instrument::WithSubscriber as _, subscriber::NoSubscriber};
 use wardkeep_proto::{checked::Checked, reflection};
 
-use crate::boxed_service::{BoxedService, Others};
+use crate::boxed_service::{Backend, Backends, BoxedService, Others};
 
 /// How long other servers may take to answer.
 const OTHERS_TIMEOUT: Duration = Duration::from_secs(2);
@@ -126,13 +127,12 @@ impl Index {
 
     /// Whether an answer of another server is about a file of services, none of which is served here.
     fn hides(&self, answer: &Answer) -> bool {
-        let Answer::FileDescriptorResponse(files) = answer else { return false };
-        let first =
-            files.file_descriptor_proto.first().and_then(|file| FileDescriptorProto::decode(&**file).ok());
-        first.is_some_and(|file| {
-            let mut names = file.service.iter().map(|service| full_name(file.package(), service.name()));
-            !file.service.is_empty() && !names.any(|name| self.services.contains(&name))
-        })
+        is_hidden(answer, |name| self.services.contains(name))
+    }
+
+    /// Whether it has other services than gRPC's own.
+    fn has_services(&self) -> bool {
+        self.services.iter().any(|name| !is_of_grpc(name))
     }
 
     /// `None` if it does not know. `sent` has the files that the client has got.
@@ -169,6 +169,21 @@ impl Index {
     }
 }
 
+fn is_of_grpc(service: &str) -> bool {
+    [V1, V1ALPHA, tonic_health::pb::health_server::SERVICE_NAME].contains(&service)
+}
+
+/// Whether an answer is about a file of services, none of which is served.
+fn is_hidden(answer: &Answer, is_served: impl Fn(&str) -> bool) -> bool {
+    let Answer::FileDescriptorResponse(files) = answer else { return false };
+    let first =
+        files.file_descriptor_proto.first().and_then(|file| FileDescriptorProto::decode(&**file).ok());
+    first.is_some_and(|file| {
+        let mut names = file.service.iter().map(|service| full_name(file.package(), service.name()));
+        !file.service.is_empty() && !names.any(|name| is_served(&name))
+    })
+}
+
 fn full_name(scope: &str, name: &str) -> String {
     if scope.is_empty() { name.to_owned() } else { format!("{scope}.{name}") }
 }
@@ -180,7 +195,13 @@ struct Server {
 }
 
 impl Server {
-    async fn answer(&self, request: &ServerReflectionRequest, sent: &mut BTreeSet<String>) -> Answer {
+    /// Fails like the `backends` if all of them fail, and no other services are known here.
+    async fn answer(
+        &self,
+        request: &ServerReflectionRequest,
+        backends: &[Backend],
+        sent: &mut BTreeSet<String>,
+    ) -> Result<Answer, Status> {
         let error = |code: Code, text: &str| {
             Answer::ErrorResponse(v1::ErrorResponse {
                 error_code: code.into(),
@@ -188,36 +209,70 @@ impl Server {
             })
         };
         let Some(question) = &request.message_request else {
-            return error(Code::InvalidArgument, "the request has no question");
+            return Ok(error(Code::InvalidArgument, "the request has no question"));
         };
-        let mut found = self.index.answer(question, sent);
+        let mut found = Vec::from_iter(self.index.answer(question, sent));
+        let is_list = matches!(question, Question::ListServices(_));
         // The types in an `Any`, and extensions, may be in files that no service imports.
-        if found.is_none() || matches!(question, Question::AllExtensionNumbersOfType(_)) {
+        let is_incomplete = found.is_empty() || matches!(question, Question::AllExtensionNumbersOfType(_));
+        if is_incomplete {
             let asked = (self.others)().into_iter().map(|other| ask(other, request.clone()).boxed());
-            let answers = join_all(asked).await.into_iter().flatten();
-            found = found.into_iter().chain(answers.filter(|it| !self.index.hides(it))).reduce(combined);
+            let answers = join_all(asked).await.into_iter().flatten().flatten();
+            found.extend(answers.filter(|it| !self.index.hides(it)));
         }
-        found.unwrap_or_else(|| error(Code::NotFound, "not found"))
+        if is_incomplete || is_list {
+            let answers =
+                join_all(backends.iter().map(|backend| ask_backend(backend, request.clone()).boxed())).await;
+            let is_refused = answers.iter().all(Result::is_err) && !self.index.has_services();
+            match answers.first() {
+                Some(Err(status)) if is_refused && (is_list || found.is_empty()) => {
+                    return Err(status.clone());
+                }
+                _ => found.extend(answers.into_iter().flatten().flatten()),
+            }
+        }
+        Ok(found.into_iter().reduce(combined).unwrap_or_else(|| error(Code::NotFound, "not found")))
     }
 }
 
-/// What another server knows.
-async fn ask(other: BoxedService, request: ServerReflectionRequest) -> Option<Answer> {
+/// What another server knows. `None` if it says that it does not.
+async fn ask(other: BoxedService, request: ServerReflectionRequest) -> Result<Option<Answer>, Status> {
     let channel = Checked(service_fn(move |request| other.serve(request).map(Ok::<_, Status>)));
     let mut server = reflection::Reflection::new(crate::accepting_compressed!(Grpc::new(channel)));
+    let late = |_| Status::unavailable("the reflection of the server behind this one does not answer");
     let response: ServerReflectionResponse =
-        timeout(OTHERS_TIMEOUT, server.exchange(request)).await.ok()?.ok()?;
-    response.message_response.filter(|answer| !matches!(answer, Answer::ErrorResponse(_)))
+        timeout(OTHERS_TIMEOUT, server.exchange(request)).await.map_err(late)??;
+    Ok(response.message_response.filter(|answer| !matches!(answer, Answer::ErrorResponse(_))))
 }
 
-/// The numbers of extensions add up. Of other answers, the first counts.
+/// What a backend knows, without the services that are not served here.
+async fn ask_backend(backend: &Backend, request: ServerReflectionRequest) -> Result<Option<Answer>, Status> {
+    let is_served = |name: &str| {
+        let is_named = backend.services.is_empty() || backend.services.iter().any(|it| it == name);
+        is_named && name != wardkeep_proto::v1::replica_server::SERVICE_NAME
+    };
+    // Many servers have only the older version. Their UNIMPLEMENTED is no error for the log.
+    let mut answer = ask(backend.server.clone(), request).with_subscriber(NoSubscriber::new()).await?;
+    if let Some(Answer::ListServicesResponse(list)) = &mut answer {
+        list.service.retain(|service| is_served(&service.name));
+    }
+    Ok(answer.filter(|answer| !is_hidden(answer, is_served)))
+}
+
+/// Lists of services and the numbers of extensions add up. Of other answers, the first counts.
 fn combined(mut first: Answer, next: Answer) -> Answer {
-    if let (Answer::AllExtensionNumbersResponse(all), Answer::AllExtensionNumbersResponse(more)) =
-        (&mut first, next)
-    {
-        all.extension_number.extend(more.extension_number);
-        all.extension_number.sort_unstable();
-        all.extension_number.dedup();
+    match (&mut first, next) {
+        (Answer::AllExtensionNumbersResponse(all), Answer::AllExtensionNumbersResponse(more)) => {
+            all.extension_number.extend(more.extension_number);
+            all.extension_number.sort_unstable();
+            all.extension_number.dedup();
+        }
+        (Answer::ListServicesResponse(all), Answer::ListServicesResponse(more)) => {
+            all.service.extend(more.service);
+            all.service.sort_by(|one, other| one.name.cmp(&other.name));
+            all.service.dedup();
+        }
+        _ => {}
     }
     first
 }
@@ -228,17 +283,18 @@ impl ServerReflection for Server {
 
     async fn server_reflection_info(
         &self,
-        requests: Request<Streaming<ServerReflectionRequest>>,
+        mut requests: Request<Streaming<ServerReflectionRequest>>,
     ) -> Result<Response<Self::ServerReflectionInfoStream>, Status> {
-        let first = (self.clone(), requests.into_inner(), BTreeSet::new());
-        let answers = stream::try_unfold(first, |(server, mut requests, mut sent)| async move {
+        let Backends(backends) = requests.extensions_mut().remove().unwrap_or_default();
+        let first = (self.clone(), backends, requests.into_inner(), BTreeSet::new());
+        let answers = stream::try_unfold(first, |(server, backends, mut requests, mut sent)| async move {
             let Some(request) = requests.message().await? else { return Ok(None) };
             let response = ServerReflectionResponse {
-                message_response: Some(server.answer(&request, &mut sent).await),
+                message_response: Some(server.answer(&request, &backends, &mut sent).await?),
                 valid_host: request.host.clone(),
                 original_request: Some(request),
             };
-            Ok(Some((response, (server, requests, sent))))
+            Ok(Some((response, (server, backends, requests, sent))))
         });
         Ok(Response::new(answers.boxed()))
     }

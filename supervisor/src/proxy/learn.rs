@@ -22,6 +22,8 @@ use wardkeep_server::{
     services::Services,
 };
 
+use super::reflection::is_plain;
+
 /// A node is asked when its wards change, and then after pauses that double. A program's copies can be replaced without
 /// a change in the directory.
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
@@ -29,6 +31,9 @@ const FIRST_PAUSE: Duration = Duration::from_secs(1);
 const LONGEST_PAUSE: Duration = Duration::from_secs(30);
 
 const ASK_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How long the first calls wait for the descriptors of their service.
+const LEARN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Most nodes that are asked at a time.
 const MAX_ASKED: usize = 16;
@@ -71,8 +76,15 @@ impl Known {
     }
 
     /// Whether a call would gain nothing by waiting.
-    pub(super) fn is_settled(&self, service: &str) -> bool {
+    fn is_settled(&self, service: &str) -> bool {
         self.services.get(service).map_or(!self.is_unlisted, |seen| seen.was_asked || !seen.is_ready)
+    }
+}
+
+/// Waits a moment for the first descriptors of a service, if they are still to come.
+pub(super) async fn until_settled(known: &watch::Receiver<Known>, service: &str) {
+    if !known.borrow().is_settled(service) {
+        _ = timeout(LEARN_TIMEOUT, known.clone().wait_for(|known| known.is_settled(service))).await;
     }
 }
 
@@ -89,6 +101,13 @@ struct Node {
 }
 
 impl Node {
+    /// Whether the member may have other descriptors by now.
+    fn has_changed(&self, now: &Member) -> bool {
+        let before = &self.member;
+        (&before.uri, &before.offers, before.ready, before.suspected)
+            != (&now.uri, &now.offers, now.ready, now.suspected)
+    }
+
     /// Its services, and whether each is ready. A member that names none has those of its reflection.
     fn services(&self) -> impl Iterator<Item = (&String, bool)> {
         let Self { member, descriptors, .. } = self;
@@ -112,6 +131,11 @@ pub(super) struct Learner {
 }
 
 impl Learner {
+    /// Sets up reflection. Calls to it would be passed on to some member until then.
+    pub(super) fn prepare(&self) {
+        self.describe(&BTreeMap::new());
+    }
+
     /// Runs until it is dropped.
     pub(super) async fn run(&self) {
         let (mut members, mut nodes, mut asked) =
@@ -120,7 +144,8 @@ impl Learner {
         if !members.borrow().is_empty() {
             members.mark_changed();
         }
-        self.describe(&nodes);
+        // Before their first health checks, no members are ready. Calls would not wait for their descriptors then.
+        self.channel.health_of("").await;
         loop {
             tokio::select! {
                 Ok(()) = members.changed() => {
@@ -130,8 +155,12 @@ impl Learner {
                 Some((member, answer)) = asked.next() => self.learn(&member, answer, &mut nodes),
                 () = sleep(FIRST_PAUSE) => {}
             }
-            let is_due =
-                |node: &&mut Node| node.member.ready && node.due.is_some_and(|due| due <= Instant::now());
+            // Plain servers get calls if all their health checks fail.
+            let is_none_ready = !nodes.values().any(|node| node.member.ready);
+            let is_due = |node: &&mut Node| {
+                let gets_calls = node.member.ready || is_none_ready && is_plain(&node.member);
+                gets_calls && node.due.is_some_and(|due| due <= Instant::now())
+            };
             for node in nodes.values_mut().filter(is_due).take(MAX_ASKED - asked.len()) {
                 node.due = None;
                 let member = node.member.clone();
@@ -155,7 +184,7 @@ impl Learner {
                 continue;
             }
             let node = match before.remove(&member.name) {
-                Some(node) if node.member == member => node,
+                Some(node) if !node.has_changed(&member) => Node { member, ..node },
                 node => Node {
                     member,
                     descriptors: node.map(|it| it.descriptors).unwrap_or_default(),
@@ -188,14 +217,21 @@ impl Learner {
             }
         });
         let services = &self.known.borrow().services;
-        services.iter().for_each(|(name, seen)| self.health.set_serving(name, seen.is_ready));
+        let mut serving = BTreeSet::new();
+        for node in nodes.values() {
+            let ready = node.services().filter(|(name, is_ready)| {
+                *is_ready && (!is_plain(&node.member) || node.member.is_ready_for(name))
+            });
+            serving.extend(ready.map(|(name, _)| name));
+        }
+        services.keys().for_each(|name| self.health.set_serving(name, serving.contains(name)));
         let is_ready = is_any_ready || services.values().any(|seen| seen.is_ready);
         self.health.set_problem((!is_ready).then_some(NO_NODE));
     }
 
     fn learn(&self, asked: &Member, answer: Result<Descriptors, Status>, nodes: &mut BTreeMap<String, Node>) {
         // If it has changed meanwhile, it is being asked again.
-        let Some(node) = nodes.get_mut(&asked.name).filter(|node| node.member == *asked) else { return };
+        let Some(node) = nodes.get_mut(&asked.name).filter(|node| !node.has_changed(asked)) else { return };
         (node.due, node.pause) = (Some(Instant::now() + node.pause), LONGEST_PAUSE.min(node.pause * 2));
         let is_answered = answer.is_ok();
         match answer {
@@ -204,6 +240,8 @@ impl Learner {
                 node.descriptors = descriptors;
                 self.describe(nodes);
             }
+            // The log says already that it is not well.
+            Err(_) if !asked.ready => {}
             Err(status) => {
                 tracing::warn!(
                     node = asked.name,
@@ -218,7 +256,7 @@ impl Learner {
             let is_untried = |it: &Node| it.member.takes_any_service() && it.member.ready && it.pause == FIRST_PAUSE;
             known.is_unlisted &= nodes.values().any(is_untried) || is_answered;
             if is_answered && asked.takes_any_service() && std::mem::take(&mut known.is_unlisted) && services.is_empty() {
-                tracing::info!("{} lists no services by reflection; only methods that the proxy's file declares `idempotent` are repeated", asked.name);
+                tracing::info!("{} lists no services by reflection, or wants a token for it; only methods that the proxy's file declares `idempotent` are repeated", asked.name);
             }
             for (service, _) in services {
                 let seen = known.services.entry(service.clone()).or_default();
@@ -255,7 +293,8 @@ impl Learner {
         }
     }
 
-    /// One ready node for each service that we describe. Their programs may know more types.
+    /// One ready node for each service that we describe. Their programs may know more types. Plain servers are asked
+    /// by [`reflection`](super::reflection).
     fn others(&self, nodes: &BTreeMap<String, Node>) -> Others {
         let services = BTreeMap::from_iter(
             nodes.iter().map(|(name, it)| (name.clone(), Vec::from_iter(it.descriptors.keys().cloned()))),
@@ -273,8 +312,12 @@ impl Learner {
                     .count()
                     > 0
             };
-            let channels =
-                members.iter().filter(adds_one).take(MAX_ASKED).filter_map(|it| channel(&connector, it).ok());
+            let channels = members
+                .iter()
+                .filter(|it| !is_plain(it))
+                .filter(adds_one)
+                .take(MAX_ASKED)
+                .filter_map(|it| channel(&connector, it).ok());
             channels.map(|channel| Arc::new(channel) as BoxedService).collect()
         })
     }
@@ -282,18 +325,19 @@ impl Learner {
     async fn ask(&self, member: Member) -> Result<Descriptors, Status> {
         let (mut reflection, mut descriptors) =
             (Reflection::new(Grpc::new(channel(&self.connector, &member)?)), Descriptors::new());
+        let is_plain = is_plain(&member);
         let services = if member.takes_any_service() {
             let is_own = |name: &str| {
                 name.starts_with("grpc.reflection.")
                     || [HEALTH, v1::replica_server::SERVICE_NAME].contains(&name)
             };
-            let listed = answer(reflection.services()).await?.into_iter().flatten();
+            let listed = answer(reflection.services(), is_plain).await?.into_iter().flatten();
             listed.filter(|name| !is_own(name) && self.serves(name)).take(MAX_SERVICES).collect()
         } else {
             Vec::from_iter(member.offers.into_iter().map(|offer| offer.service))
         };
         for service in services {
-            let files = answer(reflection.defining(std::slice::from_ref(&service))).await?;
+            let files = answer(reflection.defining(std::slice::from_ref(&service)), is_plain).await?;
             descriptors.extend(files.map(|files| (service, files.into_descriptor_set())));
         }
         Ok(descriptors)
@@ -323,9 +367,19 @@ fn channel(connector: &ReplicatedBuilder, member: &Member) -> Result<Replicated,
 }
 
 /// Waits for an answer of reflection. `None` if the member has no reflection, or does not know the name.
-async fn answer<T>(asked: impl Future<Output = Result<T, Status>>) -> Result<Option<T>, Status> {
+///
+/// Also `None` if a plain server wants a token. What it has said before is then dropped, because all callers would get it.
+async fn answer<T>(
+    asked: impl Future<Output = Result<T, Status>>,
+    is_plain: bool,
+) -> Result<Option<T>, Status> {
     match timeout(ASK_TIMEOUT, asked).await.map_err(|_| Status::deadline_exceeded("no answer"))? {
         Err(status) if matches!(status.code(), Code::NotFound | Code::Unimplemented) => Ok(None),
+        Err(status)
+            if is_plain && matches!(status.code(), Code::Unauthenticated | Code::PermissionDenied) =>
+        {
+            Ok(None)
+        }
         answer => answer.map(Some),
     }
 }

@@ -1,10 +1,20 @@
 //! The members that the user names, and how to connect to them.
 
+use std::net::{IpAddr, SocketAddr};
+
 use wardkeep_client::{Member, Replicated, ReplicatedBuilder};
 use wardkeep_proto::endpoint::{address, is_tls};
 use wardkeep_tls::{Credentials, MemberTls};
 
 use crate::config::{convert::with, proxy::ProxyFile};
+
+/// The longest path or abstract name of a Unix socket on Linux.
+const MAX_SOCKET_BYTES: usize = 107;
+
+/// The port of an address with TLS that has none.
+const TLS_PORT: u16 = 443;
+
+const FORMS: &str = "write HOST:PORT, https://HOST:PORT, dns:///HOST:PORT or unix:PATH";
 
 /// The members of a proxy's settings, checked.
 pub(crate) struct Given {
@@ -28,6 +38,11 @@ impl Given {
             return Err("TLS is set for members, but there are none; add --member".to_owned());
         }
         let members = parse(&file.members, is_set || has_certificate)?;
+        if is_set && members.iter().all(|it| it.uri.starts_with("unix")) {
+            return Err(
+                "TLS is set for members, but Unix sockets have none; remove the TLS settings".to_owned()
+            );
+        }
         let is_needed = !has_certificate && members.iter().any(|it| it.uri.starts_with("https://"));
         if is_needed && !is_set && members.iter().any(|it| it.uri.starts_with("dns:")) {
             let what = "beside a member with https://, those with dns:/// get TLS, too; pass --member-tls, or run two proxies";
@@ -61,17 +76,17 @@ impl Given {
 fn parse(texts: &[String], has_tls: bool) -> Result<Vec<Member>, String> {
     let mut members = Vec::<Member>::new();
     for text in texts {
-        let (service, addresses) =
-            text.split_once('=').map_or((None, &**text), |(it, rest)| (Some(it.trim()), rest));
-        if service.is_some_and(|name| name.is_empty() || name.contains(['/', ' ', ':'])) {
+        let (service, addresses) = match text.split_once('=') {
+            // The path of a socket may have one, too.
+            Some((service, addresses)) if !service.contains(':') => (Some(service.trim()), addresses),
+            _ => (None, text.as_str()),
+        };
+        if service.is_some_and(|name| name.is_empty() || name.contains(['/', ' '])) {
             return Err(format!(
                 "the member {text:?} does not begin with a service; write package.Service=HOST:PORT"
             ));
         }
-        for one in addresses.split(',') {
-            let new = member(one.trim(), has_tls).ok_or_else(|| {
-                format!("{one:?} is not the address of a member; write HOST:PORT, https://HOST:PORT or dns:///HOST:PORT")
-            })?;
+        for new in list(addresses.trim(), has_tls)? {
             let new = with(new, service, Member::offering);
             match members.iter_mut().find(|known| known.name == new.name) {
                 None => members.push(new),
@@ -92,20 +107,91 @@ fn parse(texts: &[String], has_tls: bool) -> Result<Vec<Member>, String> {
     Ok(members)
 }
 
-fn member(text: &str, has_tls: bool) -> Option<Member> {
-    let name = text.strip_prefix("dns:///");
-    let uri = match name {
-        None if text.contains("://") => address(text),
-        _ => address(&format!("{}://{}", if has_tls { "https" } else { "http" }, name.unwrap_or(text))),
+/// Reads addresses with commas between them, in the forms of gRPC's `doc/naming.md`.
+fn list(text: &str, has_tls: bool) -> Result<Vec<Member>, String> {
+    let mut members = Vec::new();
+    // `ipv4:` and `ipv6:` stand in front of a whole list.
+    let mut family = None;
+    for one in text.split(',').map(str::trim) {
+        // In `dns:53`, the word is the name of a host.
+        let scheme = one.split_once(':').filter(|(_, rest)| rest.parse::<u16>().is_err());
+        let member = match scheme {
+            Some((scheme @ ("unix" | "unix-abstract"), path)) => socket(scheme, path),
+            Some(("dns", name)) => dns(name, has_tls),
+            Some((scheme @ ("ipv4" | "ipv6"), address)) => {
+                family = Some(scheme);
+                ip(scheme, address, has_tls)
+            }
+            _ => match family {
+                Some(scheme) => ip(scheme, one, has_tls).or_else(|why| host(one, has_tls).map_err(|_| why)),
+                None => host(one, has_tls),
+            },
+        };
+        members.push(member.map_err(|why| format!("{one:?} is not the address of a member; {why}"))?);
+    }
+    Ok(members)
+}
+
+/// `unix:PATH`, `unix:///PATH` or `unix-abstract:NAME`.
+fn socket(scheme: &str, path: &str) -> Result<Member, &'static str> {
+    let path = match path.strip_prefix("//").filter(|_| scheme == "unix") {
+        Some(absolute) if absolute.starts_with('/') => absolute,
+        Some(_) => return Err("write unix:RELATIVE/PATH, or unix:///ABSOLUTE/PATH with three slashes"),
+        None => path,
     };
-    let uri = uri.ok().filter(|uri| uri.path_and_query().is_none_or(|path| path == "/"))?;
-    let (host, authority) = (uri.host().filter(|host| !host.is_empty())?, uri.authority()?.as_str());
-    let port = uri.port_u16().or((text.starts_with("https://") && authority == host).then_some(443))?;
+    if path.is_empty() || path.len() > MAX_SOCKET_BYTES {
+        return Err("the path of a socket must have 1 to 107 bytes");
+    }
+    // Only a URI with an empty authority can have a path that begins with two slashes.
+    let uri = if scheme == "unix" && path.starts_with("//") {
+        format!("unix://{path}")
+    } else {
+        format!("{scheme}:{path}")
+    };
+    Ok(Member::new(&uri, &uri))
+}
+
+/// What follows `dns:`.
+fn dns(name: &str, has_tls: bool) -> Result<Member, &'static str> {
+    let name = name.strip_prefix("///").unwrap_or(name);
+    if name.starts_with("//") {
+        return Err(
+            "names are looked up with the system's resolver, so write dns:///HOST:PORT with three slashes",
+        );
+    }
+    if name.contains("://") {
+        return Err(FORMS);
+    }
+    let uri = format!("dns:///{}", host(name, has_tls)?.name);
+    Ok(Member::new(&uri, &uri))
+}
+
+/// An address of a list that begins with `ipv4:` or `ipv6:`.
+fn ip(scheme: &str, text: &str, has_tls: bool) -> Result<Member, &'static str> {
+    let without_port = || text.trim_matches(['[', ']']).parse::<IpAddr>().ok().filter(|_| has_tls);
+    let address = text.parse::<SocketAddr>().ok().or_else(|| Some((without_port()?, TLS_PORT).into()));
+    match address {
+        Some(address) if address.is_ipv4() == (scheme == "ipv4") => host(&address.to_string(), has_tls),
+        _ => Err("write ipv4:10.0.0.1:PORT or ipv6:[fd00::1]:PORT"),
+    }
+}
+
+/// `HOST:PORT`, with or without `http://` or `https://`.
+fn host(text: &str, has_tls: bool) -> Result<Member, &'static str> {
+    let uri = if text.contains("://") {
+        address(text)
+    } else {
+        address(&format!("{}://{text}", if has_tls { "https" } else { "http" }))
+    };
+    let uri = uri.ok().filter(|uri| uri.path_and_query().is_none_or(|path| path == "/")).ok_or(FORMS)?;
+    let host = uri.host().filter(|host| !host.is_empty()).ok_or(FORMS)?;
+    let authority = uri.authority().ok_or(FORMS)?.as_str();
+    let port = uri.port_u16().or((is_tls(&uri) && authority == host).then_some(TLS_PORT)).ok_or(FORMS)?;
+    if port == 0 || authority.contains('@') {
+        return Err(FORMS);
+    }
     let scheme = if is_tls(&uri) { "https" } else { "http" };
-    (port != 0 && !authority.contains('@')).then(|| match name {
-        Some(_) => Member::new(text, format!("dns:///{host}:{port}")),
-        None => Member::new(format!("{host}:{port}"), format!("{scheme}://{authority}")),
-    })
+    Ok(Member::new(format!("{host}:{port}"), format!("{scheme}://{authority}")))
 }
 
 #[cfg(test)]
@@ -130,6 +216,31 @@ mod tests {
     }
 
     #[test]
+    fn the_forms_of_grpcs_naming_document_are_read() {
+        let names = |text: &str, has_tls| {
+            let members = parse(&[text.to_owned()], has_tls).unwrap();
+            Vec::from_iter(members.into_iter().map(|it| it.uri)).join(" ")
+        };
+        for (text, uris) in [
+            (
+                "unix:a.sock,unix:/b,unix:///c=d,unix-abstract:e",
+                "unix:a.sock unix:/b unix:/c=d unix-abstract:e",
+            ),
+            ("x.Y=unix:/a", "unix:/a"),
+            ("dns:a:1,dns:///[::1]:2", "dns:///a:1 dns:///[::1]:2"),
+            ("ipv4:10.0.0.1:1,10.0.0.2:2", "http://10.0.0.1:1 http://10.0.0.2:2"),
+            ("ipv6:[::1]:1,[::2]:2", "http://[::1]:1 http://[::2]:2"),
+            ("dns:53,unix:1", "http://dns:53 http://unix:1"),
+        ] {
+            assert_eq!(names(text, false), uris);
+        }
+        assert_eq!(
+            names("dns:///a,b,ipv6:::1,::2", true),
+            "dns:///a:443 https://b https://[::1]:443 https://[::2]:443"
+        );
+    }
+
+    #[test]
     fn what_cannot_work_is_refused() {
         for text in [
             "",
@@ -142,7 +253,16 @@ mod tests {
             "u@a:1",
             "dns:///a",
             "dns://s/a:1",
-            "unix:///a",
+            "unix:",
+            "unix://a/b",
+            "unix-abstract:",
+            &format!("unix:/{}", "a".repeat(107)),
+            "ipv4:a:1",
+            "ipv4:[::1]:1",
+            "ipv4:10.0.0.1",
+            "ipv6:::1",
+            "vsock:3:1",
+            "xds:///a",
             "=a:1",
         ] {
             assert!(read(&[text], false).is_err(), "{text}");

@@ -1,11 +1,14 @@
 //! `wardkeep proxy`: a gRPC server in front of a replicated channel, for callers in any language.
 //!
 //! [`route`] decides what happens to a call. [`members`] reads the servers that the user names. [`learn`] asks them and the
-//! nodes which methods may be repeated. [`threads`] serve the calls, [`web`] translates for browsers, and [`metrics`] counts.
+//! nodes which methods may be repeated. [`health`] and [`reflection`] answer for all of them.
+//! [`threads`] serve the calls, [`web`] translates for browsers, and [`metrics`] counts.
 
+mod health;
 mod learn;
 mod members;
 mod metrics;
+mod reflection;
 mod route;
 mod threads;
 mod web;
@@ -27,7 +30,10 @@ use wardkeep_server::{
 };
 use wardkeep_tls::Credentials;
 
-use self::{learn::Learner, members::Given, metrics::Metrics, route::Router, threads::Threads};
+use self::{
+    health::ProxyHealth, learn::Learner, members::Given, metrics::Metrics, reflection::PlainServers,
+    route::Router, threads::Threads,
+};
 use crate::{
     api,
     config::proxy::{PROXY_ADDRESS, ProxyFile},
@@ -99,20 +105,30 @@ pub(crate) async fn run(
     let health = Health::default();
     health.set_problem(Some(learn::NO_NODE));
     let known = watch::Sender::new(learn::Known::before(&given.members));
-    let router =
-        Router::new(channel.clone(), health.clone(), known.subscribe(), file.services.clone(), is_shared);
-    let (services, methods) = (file.services.clone(), file.methods());
-    let learner = Learner {
+    let (services, connector, stop) = (file.services.clone(), given.connector(tls), CancellationToken::new());
+    let proxy_health = ProxyHealth {
+        learned: health.clone(),
+        known: known.subscribe(),
         channel: channel.clone(),
-        connector: given.connector(tls),
-        services,
-        methods,
-        known,
-        health,
+        services: services.as_slice().into(),
+        stop: stop.clone(),
     };
+    let plain_servers =
+        PlainServers { channel: channel.clone(), connector: connector.clone(), services: services.clone() };
+    let router = Router::new(
+        channel.clone(),
+        proxy_health,
+        plain_servers,
+        known.subscribe(),
+        services.clone(),
+        is_shared,
+    );
+    let learner =
+        Learner { channel: channel.clone(), connector, services, methods: file.methods(), known, health };
+    learner.prepare();
 
     let limits = Limits { shutdown_grace: file.grace.unwrap_or(GRACE), ..Limits::default() };
-    let (mut servers, stop) = (JoinSet::new(), CancellationToken::new());
+    let mut servers = JoinSet::new();
     let access = |tls| Access { tls, public_metrics: false, error_buffer: ErrorBuffer::log_only() };
     if let Some(address) = &file.http_listen {
         let (listener, channel) =
@@ -146,8 +162,8 @@ pub(crate) async fn run(
     }
     tracing::info!("finishing the calls in progress");
     systemd::stopping();
-    learner.health.close();
     stop.cancel();
+    learner.health.close();
     while servers.join_next().await.is_some() {}
     channel.close().await;
     Ok(())

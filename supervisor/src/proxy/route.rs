@@ -3,8 +3,8 @@
 use std::{future::ready, sync::Arc, time::Duration};
 
 use futures_util::{FutureExt as _, future::BoxFuture};
-use http::{Request, Response};
-use tokio::{sync::watch, time::timeout};
+use http::{HeaderMap, Request, Response};
+use tokio::sync::watch;
 use tonic::body::Body;
 use tonic_health::pb::health_server::SERVICE_NAME as HEALTH;
 use wardkeep_client::{Replicated, Winner};
@@ -13,17 +13,17 @@ use wardkeep_server::{
     access::{Allowed, Denied},
     boxed_service::{BoxedService, Serve},
     error_buffer::ErrorBuffer,
-    health::Health,
     well_formed::{self, Place, refuse, service_of, unbegun},
 };
 
-use super::learn::Known;
+use super::{
+    health::ProxyHealth,
+    learn::{self, Known},
+    reflection::PlainServers,
+};
 
 /// The proxy's name in errors.
 pub(super) const NAME: &str = "proxy";
-
-/// How long the first calls wait for the descriptors of their service.
-const LEARN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Why a call is not passed on.
 #[derive(Debug, thiserror::Error)]
@@ -60,6 +60,9 @@ pub(super) struct Router {
     place: Place,
     channel: Replicated,
     health: BoxedService,
+    /// Serves `Health/List`.
+    health_list: BoxedService,
+    plain_servers: PlainServers,
     known: watch::Receiver<Known>,
     /// Empty: all.
     services: Vec<String>,
@@ -70,23 +73,29 @@ pub(super) struct Router {
 impl Router {
     pub(super) fn new(
         channel: Replicated,
-        health: Health,
+        health: ProxyHealth,
+        plain_servers: PlainServers,
         known: watch::Receiver<Known>,
         services: Vec<String>,
         is_shared: bool,
     ) -> Arc<Self> {
         let place = Place::new(ServedBy::new(NAME, "", 0), ErrorBuffer::log_only());
-        let health = Arc::new(health);
-        Arc::new(Self { place, channel, health, known, services, is_shared })
+        let [health, health_list] = health.into_services();
+        Arc::new(Self { place, channel, health, health_list, plain_servers, known, services, is_shared })
     }
 
     pub(super) fn call(self: &Arc<Self>, mut request: Request<Body>) -> BoxFuture<'static, Response<Body>> {
         let own = match service_of(&request) {
+            HEALTH if request.uri().path().ends_with("/List") => Some(self.health_list.clone()),
             HEALTH => Some(self.health.clone()),
             service => self.known.borrow().reflection.get(service).cloned(),
         };
         if let Err(denied) = self.identify(&mut request, own.is_some()) {
             return ready(unbegun(denied.status(NAME, &self.place.error_buffer).into_http())).boxed();
+        }
+        if own.is_some() && service_of(&request) != HEALTH {
+            let backends = self.plain_servers.for_caller(request.headers());
+            request.extensions_mut().insert(backends);
         }
         match own {
             Some(service) => well_formed::serve(self.place.clone(), &*service, request),
@@ -124,10 +133,7 @@ impl Router {
         if !is_listed && !self.services.is_empty() || service == v1::replica_server::SERVICE_NAME {
             return Err(Refusal::NotServed(service.to_owned()));
         }
-        if !self.known.borrow().is_settled(service) {
-            let _ =
-                timeout(LEARN_TIMEOUT, self.known.clone().wait_for(|known| known.is_settled(service))).await;
-        }
+        learn::until_settled(&self.known, service).await;
         let known = self.known.borrow();
         match known.services.get(service) {
             Some(seen) if !seen.is_offered && !known.takes_any_service => {
@@ -135,6 +141,22 @@ impl Router {
             }
             // If it was never offered, the nodes know whether it may be starting, and the channel why there are no nodes.
             _ => Ok(()),
+        }
+    }
+}
+
+/// Marks the values that a server may fail to parse as sensitive, which keeps them out of HPACK's table. All callers share
+/// that table, and if grpcio finds a bad value in it, it fails each later call with a header of the same name.
+fn keep_out_of_header_table(headers: &mut HeaderMap) {
+    for (name, value) in headers {
+        let is_harmless = match name.as_str() {
+            "te" => value == "trailers",
+            "content-type" => value == "application/grpc",
+            "grpc-accept-encoding" => value.to_str().is_ok(),
+            name => !name.starts_with("grpc-") && !name.ends_with("-bin") && value.to_str().is_ok(),
+        };
+        if !is_harmless {
+            value.set_sensitive(true);
         }
     }
 }
@@ -151,6 +173,7 @@ impl Serve for Forward {
                 return unbegun(refuse(refusal.into()));
             }
             request.extensions_mut().clear();
+            keep_out_of_header_table(request.headers_mut());
             let mut reply = router.channel.serve(request).await;
             let attempts = reply.extensions().get::<Winner>().map(|winner| winner.attempts);
             reply.headers_mut().extend(attempts.map(|attempts| (headers::ATTEMPTS, attempts.into())));

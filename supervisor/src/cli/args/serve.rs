@@ -103,8 +103,8 @@ pub struct ProxyArgs {
     /// Address of the supervisor that knows the nodes [default: as --supervisor; with --member none]
     #[arg(long, value_name = "URL")]
     pub directory: Option<String>,
-    /// A gRPC server: HOST:PORT, or `dns:///HOST:PORT` for all addresses of a name. With `SERVICE=` in front, it is for that
-    /// service only. Can be repeated
+    /// A gRPC server: HOST:PORT, `unix:PATH`, or `dns:///HOST:PORT` for all addresses of a name. With `SERVICE=` in front, it
+    /// is for that service only. Can be repeated
     #[arg(long = "member", value_name = "ADDR")]
     pub members: Vec<String>,
     /// Use TLS for members, and trust the system's authorities

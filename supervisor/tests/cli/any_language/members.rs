@@ -2,6 +2,20 @@
 
 use std::collections::BTreeSet;
 
+use tokio::{net::TcpListener, task::JoinSet};
+use tonic::{
+    body::Body,
+    service::{Routes, interceptor::InterceptedService},
+    transport::{Server, server::TcpIncoming},
+};
+use tonic_health::{
+    ServingStatus::{NotServing, Serving},
+    pb::{HealthCheckRequest, health_check_response::ServingStatus, health_client::HealthClient},
+    server::health_reporter,
+};
+use tower::ServiceExt as _;
+use wardkeep_proto::reflection::Reflection;
+
 use super::{proxy::http, *};
 
 impl Lab {
@@ -120,6 +134,21 @@ async fn members_are_the_fallback_for_a_directory_that_is_away_or_lacks_their_se
 }
 
 #[tokio::test]
+async fn members_may_be_unix_sockets() {
+    with_lab(async |lab| {
+        let (path, name) = (lab.site.path("work.sock"), format!("wardkeep-test-{}", std::process::id()));
+        for address in [format!("unix://{path}"), format!("unix-abstract:{name}")] {
+            let mut command = tokio::process::Command::new(&lab.python);
+            let server = Process::start(command.args(["-B", "worker.py", &address]).current_dir(SCRIPTS));
+            let (mut process, proxy) = proxy(&["--member", &address]).await;
+            process.err.says("test.Work: idempotent methods: Do").await;
+            assert_eq!(proxy.ask("pid").await.pid, server.pid());
+        }
+    })
+    .await;
+}
+
+#[tokio::test]
 async fn members_have_tls_with_certificates_of_their_own() {
     with_lab(async |lab| {
         if !wardkeep_kit::installed("openssl") {
@@ -143,6 +172,112 @@ async fn members_have_tls_with_certificates_of_their_own() {
         assert!(other_authority.contains("invalid peer certificate"), "{other_authority}");
         let (code, text) = lab.run(&format!("proxy --check --member {address} --member-ca {key}")).await;
         assert!(code == 2 && text.contains("client.key: it has no certificate in PEM"), "{text}");
+    })
+    .await;
+}
+
+const OPERATOR: &str = "wardkeep.v1.Operator";
+const DIRECTORY: &str = "wardkeep.v1.Directory";
+
+/// Returns the address.
+async fn serve(servers: &mut JoinSet<()>, routes: Routes) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    let server = Server::builder().add_routes(routes).serve_with_incoming(TcpIncoming::from(listener));
+    servers.spawn(async { server.await.unwrap() });
+    address
+}
+
+fn about(service: &str) -> HealthCheckRequest {
+    HealthCheckRequest { service: service.to_owned() }
+}
+
+async fn check(proxy: &Client, service: &str) -> Result<ServingStatus, Code> {
+    let reply = HealthClient::new(proxy.channel.clone()).check(about(service)).await;
+    reply.map(|reply| reply.get_ref().status()).map_err(|status| status.code())
+}
+
+#[tokio::test]
+async fn the_health_of_any_name_is_that_of_the_members() {
+    within(async {
+        let ((reporter, health), mut servers) = (health_reporter(), JoinSet::new());
+        reporter.set_service_status("my.Work", Serving).await;
+        reporter.set_service_status("readiness", NotServing).await;
+        let (mut process, proxy) =
+            proxy(&["--member", &serve(&mut servers, Routes::new(health)).await]).await;
+        process.err.says("lists no services by reflection").await;
+        let mut client = HealthClient::new(proxy.channel.clone());
+        let mut watch = client.watch(about("my.Work")).await.unwrap().into_inner();
+        let mut next = async || watch.message().await.unwrap().map(|reply| reply.status());
+        assert_eq!(next().await, Some(ServingStatus::Serving));
+        assert_eq!(check(&proxy, "readiness").await, Ok(ServingStatus::NotServing));
+        assert_eq!(check(&proxy, "no.Such").await, Err(Code::NotFound));
+        for status in [NotServing, Serving] {
+            reporter.set_service_status("my.Work", status).await;
+            assert_eq!(next().await, Some(status.into()));
+        }
+        process.signal(Signal::SIGTERM);
+        assert_eq!([next().await, next().await], [Some(ServingStatus::NotServing), None]);
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_server_without_a_health_service_is_serving_and_one_that_never_answered_is_not() {
+    within(async {
+        let mut servers = JoinSet::new();
+        let (mut process, plain) = proxy(&["--member", &serve(&mut servers, Routes::default()).await]).await;
+        process.err.says("lists no services by reflection").await;
+        assert_eq!(check(&plain, "my.Work").await, Ok(ServingStatus::Serving));
+        let mute = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let (_process, proxy) = proxy(&["--member", &mute.local_addr().unwrap().to_string()]).await;
+        for service in ["", "my.Work"] {
+            assert_eq!(check(&proxy, service).await, Ok(ServingStatus::NotServing));
+        }
+    })
+    .await;
+}
+
+/// A server with the older version of reflection, for callers with this token.
+fn reflecting(token: Option<&'static str>) -> Routes {
+    let reflection = tonic_reflection::server::Builder::configure()
+        .register_encoded_file_descriptor_set(wardkeep_proto::FILE_DESCRIPTOR_SET);
+    let guard = move |request: Request<()>| {
+        let shown = request.metadata().get("authorization").map(|it| it.to_str().unwrap());
+        if token.is_none() || shown == token { Ok(request) } else { Err(Status::unauthenticated("no token")) }
+    };
+    Routes::new(InterceptedService::new(reflection.build_v1alpha().unwrap(), guard))
+}
+
+/// The services of wardkeep that a caller finds, and whether it gets the descriptor of the operator's.
+async fn reflect(proxy: &Client, token: &'static str) -> (Result<Vec<String>, Code>, Result<(), Code>) {
+    let channel = proxy.channel.clone().map_request(|mut request: http::Request<Body>| {
+        request.headers_mut().insert("authorization", token.parse().unwrap());
+        request
+    });
+    let mut reflection = Reflection::new(Grpc::new(channel));
+    let mut services = reflection.services().await.map_err(|status| status.code());
+    services.iter_mut().for_each(|names| names.retain(|name| name.starts_with("wardkeep.")));
+    (services, reflection.defining(&[OPERATOR.to_owned()]).await.map(drop).map_err(|status| status.code()))
+}
+
+#[tokio::test]
+async fn reflection_tells_each_caller_what_its_own_token_allows() {
+    within(async {
+        let mut servers = JoinSet::new();
+        let guarded = serve(&mut servers, reflecting(Some("right"))).await;
+        let (_process, one) = proxy(&["--member", &guarded, "--service", OPERATOR]).await;
+        assert_eq!(reflect(&one, "right").await, (Ok(vec![OPERATOR.to_owned()]), Ok(())));
+        assert_eq!(reflect(&one, "wrong").await, (Err(Code::Unauthenticated), Err(Code::Unauthenticated)));
+
+        let open = format!("{DIRECTORY}={}", serve(&mut servers, reflecting(None)).await);
+        let (_process, both) =
+            proxy(&["--member", &format!("{OPERATOR}={guarded}"), "--member", &open]).await;
+        assert_eq!(
+            reflect(&both, "right").await,
+            (Ok(vec![DIRECTORY.to_owned(), OPERATOR.to_owned()]), Ok(()))
+        );
+        assert_eq!(reflect(&both, "wrong").await, (Ok(vec![DIRECTORY.to_owned()]), Err(Code::NotFound)));
     })
     .await;
 }
