@@ -26,7 +26,7 @@ from scripted import COMPRESSIONS, metadata
 DETAILS = "grpc-status-details-bin"
 SIZES = [0, 0, 1, 5, 100, 16_379, 16_384, 70_000, 1_200_000]
 MESSAGES = [b"", b"no such photo", b" 100 % \t\n", "größe → 😀".encode(), "café".encode("latin1"), b"long " * 150]
-UNKNOWN, INTERNAL, DATA_LOSS = 2, 13, 15
+UNKNOWN, INTERNAL, UNAVAILABLE, DATA_LOSS = 2, 13, 14, 15
 
 
 def connect(address):
@@ -71,7 +71,7 @@ def generate(seed):
     return method, script, sizes, options | {"timeout": dice.choice([None, 60, 86_400])}
 
 
-def observe(channel, method, script, sizes, options):
+def observe(channel, hides_bugs, method, script, sizes, options):
     """What a caller sees, but for the differences that docs/serving.md lists."""
     requests = [request(**script) + bytes(sizes[0]), *map(bytes, sizes[1:])]
     call, replies = channel.stream_stream(f"/scripted.Actor/{method}")(iter(requests), **options), []
@@ -84,7 +84,7 @@ def observe(channel, method, script, sizes, options):
 
     message, has_details = bytes.fromhex(script.get("message", "")), script.get("has_details")
     code = UNKNOWN if script.get("raises") else script.get("code")
-    is_bug = not has_details and (code == INTERNAL or (code in (UNKNOWN, DATA_LOSS) and not message))
+    is_bug = hides_bugs and not has_details and (code == INTERNAL or (code in (UNKNOWN, DATA_LOSS) and not message))
     seen = {"code": call.code(), "replies": replies}
     if not (is_bug and method.startswith("Safe")):
         seen |= {"headers": own(call.initial_metadata()), "trailers": own(call.trailing_metadata())}
@@ -147,12 +147,12 @@ def bystander(addresses):
     assert rounds and not failures, failures
 
 
-def generated_calls(*addresses):
+def generated_calls(*addresses, hides_bugs=True):
     channels, differences = [connect(address) for address in addresses], []
     with bystander(addresses[1:]):
         for seed in range(int(os.environ.get("WARDKEEP_CALLS", "200"))):
             case = generate(seed)
-            direct, *others = (observe(channel, *case) for channel in channels)
+            direct, *others = (observe(channel, hides_bugs, *case) for channel in channels)
             for hop, seen in enumerate(others, 1):
                 place = f"seed {seed}, {case[0]}, code {case[1].get('code')}, address {hop}"
                 wrong = [key for key in direct if seen[key] != direct[key]]
@@ -160,7 +160,11 @@ def generated_calls(*addresses):
     assert not differences, "\n".join(differences)
 
 
-def odd_headers(*addresses):
+def generated_calls_to_plain_servers(*addresses):
+    generated_calls(*addresses, hides_bugs=False)
+
+
+def odd_headers(*addresses, keeps_resets=True):
     cases = [{"grpc-timeout": "5s"}, {"grpc-encoding": "snappy"}, {"x-bin": "!!"}, {"x!y": "1"}, {"te": None}]
     cases += [
         {"x-text": "caf\xe9"},
@@ -172,8 +176,14 @@ def odd_headers(*addresses):
             codes = [odd_call(address, changed) for address in addresses]
             if "grpc-timeout" in changed:
                 assert codes.pop() == 0
+            if "te" in changed and not keeps_resets:
+                assert codes.pop() == UNAVAILABLE
             assert len(set(codes)) == 1, f"{changed!s:.60}: {codes}"
             valid_calls()
+
+
+def odd_headers_to_plain_servers(*addresses):
+    odd_headers(*addresses, keeps_resets=False)
 
 
 def stalled_uploads(*addresses):
@@ -212,6 +222,34 @@ def quiet_streams(*addresses):
                 time.sleep(0.5)
                 assert notes.read() == "opened\n", address
                 call.cancel()
+
+
+def first_messages(*addresses):
+    """A stream that is quiet after its headers, or after one message, has delivered them."""
+
+    def requests(method, over, **script):
+        yield request(hangs=True, **script)
+        if method == "Both":
+            over.wait()
+
+    for address in addresses:
+        for method in ("Down", "SafeDown", "Both"):
+            over = threading.Event()
+            with connect(address) as channel:
+                start = channel.stream_stream(f"/scripted.Actor/{method}")
+                assert next(start(requests(method, over, greets=True), timeout=20)) == b"hello"
+                call = start(requests(method, over, headers=[("x-session", "1")]), timeout=20)
+                assert dict(call.initial_metadata())["x-session"] == "1"
+                over.set()
+
+
+def no_reflection(*addresses):
+    for address in addresses:
+        stub = reflection_pb2_grpc.ServerReflectionStub(connect(address))
+        call = stub.ServerReflectionInfo(iter([reflection_pb2.ServerReflectionRequest(list_services="")]))
+        with contextlib.suppress(grpc.RpcError):
+            list(call)
+        assert call.code() == grpc.StatusCode.UNIMPLEMENTED, address
 
 
 def reflection_and_health(*addresses):

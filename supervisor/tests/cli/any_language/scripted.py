@@ -1,6 +1,8 @@
 """A grpcio server that answers as the first line of each request says. It compresses its replies by default.
 
-python3 scripted.py [gzip|deflate]      listens on WARDKEEP_ADDRESS, or else on a free port until its input ends
+python3 scripted.py [none|gzip|deflate [no-reflection]]
+
+It listens on WARDKEEP_ADDRESS, or else on a free port until its input ends.
 """
 
 import hashlib
@@ -33,6 +35,8 @@ def act(requests, context):
         context.set_compression(COMPRESSIONS[script["compression"]])
     if "headers" in script:
         context.send_initial_metadata(metadata(script["headers"]))
+    if script.get("greets"):
+        yield b"hello"
     if script.get("hangs"):
         ended = threading.Event()
         if context.add_callback(ended.set):
@@ -67,7 +71,8 @@ def serve():
     handlers["Table"] = grpc.unary_unary_rpc_method_handler(table)
     server = grpc.server(ThreadPoolExecutor(64), compression=COMPRESSIONS[[*sys.argv, "none"][1]])
     server.add_generic_rpc_handlers([grpc.method_handlers_generic_handler("scripted.Actor", handlers)])
-    reflection.enable_server_reflection(["scripted.Actor"], server)
+    if "no-reflection" not in sys.argv:
+        reflection.enable_server_reflection(["scripted.Actor"], server)
     port = server.add_insecure_port(os.environ.get("WARDKEEP_ADDRESS", "127.0.0.1:0"))
     server.start()
     if "WARDKEEP_ADDRESS" in os.environ:

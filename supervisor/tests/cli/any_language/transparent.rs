@@ -1,4 +1,4 @@
-//! A call through a node, or through a node and the proxy, ends as it would directly.
+//! A call through a node, through a node and the proxy, or through the proxy to a plain server ends as it would directly.
 
 use tokio::process::Command;
 
@@ -32,12 +32,34 @@ impl Lab {
         let mut server =
             Process::start(self.script(&["scripted.py"]).stdin(Stdio::piped()).stdout(Stdio::piped()));
         let addresses = [server.out.word_after("listening on ").await, node.uri, proxy.uri];
+        self.run_callers(function, &addresses, process).await;
+    }
+
+    /// The same with the address of a server without reflection, and of a proxy for two of them that takes these methods
+    /// for idempotent.
+    async fn compare_plain(&self, function: &str, idempotent: &[&str]) {
+        let (mut servers, mut members) = (Vec::new(), Vec::new());
+        for _ in 0..2 {
+            let mut command = self.script(&["scripted.py", "none", "no-reflection"]);
+            let mut server = Process::start(command.stdin(Stdio::piped()).stdout(Stdio::piped()));
+            members.push(server.out.word_after("listening on ").await);
+            servers.push(server);
+        }
+        let entry = |method| format!("[[method]]\nname = 'scripted.Actor/{method}'\nidempotent = true\n");
+        self.site.write("proxy.toml", &String::from_iter(idempotent.iter().map(entry)));
+        let (mut process, proxy) =
+            proxy(&["--member", &members.join(","), "--config", &self.site.path("proxy.toml")]).await;
+        process.err.says("lists no services by reflection").await;
+        self.run_callers(function, &[members.remove(0), proxy.uri], process).await;
+    }
+
+    async fn run_callers(&self, function: &str, addresses: &[String], mut proxy: Process) {
         let mut callers = self.script(&["callers.py", function]);
         callers.args(addresses.iter().map(|uri| uri.trim_start_matches("http://")));
         let ran = tokio::select! {
             ran = callers.output() => ran.unwrap(),
             // Its log would fill the pipe.
-            _ = process.ended() => panic!("the proxy has ended"),
+            _ = proxy.ended() => panic!("the proxy has ended"),
         };
         assert!(ran.status.success(), "{}", String::from_utf8_lossy(&ran.stderr));
     }
@@ -46,6 +68,39 @@ impl Lab {
 #[tokio::test]
 async fn generated_calls_end_the_same_directly_through_a_node_and_through_the_proxy() {
     with_lab(async |lab| lab.compare("generated_calls").await).await;
+}
+
+#[tokio::test]
+async fn generated_calls_end_the_same_through_the_proxy_to_servers_without_reflection() {
+    with_lab(async |lab| {
+        lab.compare_plain("generated_calls_to_plain_servers", &["SafeUnary", "SafeDown"]).await
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn odd_headers_harm_no_other_callers_of_servers_without_reflection() {
+    with_lab(async |lab| lab.compare_plain("odd_headers_to_plain_servers", &[]).await).await;
+}
+
+#[tokio::test]
+async fn uploads_that_a_server_without_reflection_does_not_read_hold_up_no_other_call() {
+    with_lab(async |lab| lab.compare_plain("stalled_uploads", &[]).await).await;
+}
+
+#[tokio::test]
+async fn a_quiet_stream_of_a_server_without_reflection_is_opened_once() {
+    with_lab(async |lab| lab.compare_plain("quiet_streams", &[]).await).await;
+}
+
+#[tokio::test]
+async fn streams_deliver_their_first_message_also_if_they_are_declared_idempotent_without_reflection() {
+    with_lab(async |lab| lab.compare_plain("first_messages", &["SafeDown", "Both"]).await).await;
+}
+
+#[tokio::test]
+async fn the_proxy_lists_no_services_for_servers_without_reflection() {
+    with_lab(async |lab| lab.compare_plain("no_reflection", &[]).await).await;
 }
 
 #[tokio::test]
