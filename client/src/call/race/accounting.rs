@@ -145,7 +145,10 @@ impl<M: Clone> Race<M> {
         };
         let Some(winner) = winner.filter(has_answered) else {
             budget.call_failed(call, now);
-            if let Some(failure) = self.account.undecided {
+            // Copies that have all run into the deadline have failed like a retry.
+            let have_expired = self.rules.first > 1 && self.log.running.len() > 1 && now >= self.rules.until;
+            let expired = have_expired.then_some(Failure { repeat: Repeat::Retry, took: now });
+            if let Some(failure) = self.account.undecided.or(expired) {
                 budget.repeat_ended(call, now, failure, None);
             }
             return;

@@ -43,6 +43,16 @@ async fn while_all_members_fail_each_call_is_sent_once() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn while_all_members_hang_each_call_is_sent_once() {
+    for policy in POLICIES {
+        let stage = three(|_| Hangs).policy(policy).with(|builder| builder.default_deadline(MS * 500));
+        let channel = stage.channel();
+        attempts(&stage, &channel, 10).await;
+        assert_eq!(attempts(&stage, &channel, 100).await, 100, "{policy:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_budget_can_be_turned_off() {
     let limits = HedgingLimits::default().step_down(false);
     let stage = three(|_| Fails(1, Code::Unknown)).policy(ADAPTIVE).with(|it| it.hedging_limits(limits));
