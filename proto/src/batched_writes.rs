@@ -6,10 +6,15 @@
 //!
 //! h2 also writes and flushes each frame by itself if it has more than 256 bytes of payload. Such frames are gathered until h2
 //! has no more. So this is only for use under h2, which flushes each time it is polled.
+//!
+//! h2 writes only when it has read all that it can, and tokio lets a task do only so much I/O in one turn. If the peer sends
+//! faster than the task reads, reading uses up every turn, and not even the answer to a ping is written. So a few writes of such
+//! a turn do not count.
 
 use std::{
+    future::poll_fn,
     io::{self, IoSlice},
-    pin::Pin,
+    pin::{Pin, pin},
     sync::{
         Arc,
         atomic::{AtomicUsize, Ordering::Relaxed},
@@ -18,7 +23,10 @@ use std::{
 };
 
 use bytes::{Buf as _, BytesMut};
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::{
+    io::{AsyncRead, AsyncWrite, ReadBuf},
+    task::coop::{has_budget_remaining, unconstrained},
+};
 
 /// Larger writes do not wait, in bytes. They are worth a system call of their own.
 const MAX_SMALL: usize = 8_192;
@@ -32,6 +40,9 @@ const MAX_IN_VAIN: u32 = 8;
 /// After [`MAX_IN_VAIN`], so many writes do not wait. Then one write tries again.
 const PAUSE: u32 = 32;
 
+/// Writes after reading has used up a turn. With [`MAX_GATHERED`] each, that is about as much as a turn reads.
+const SPARE_WRITES: u32 = 16;
+
 /// A connection whose small writes wait for each other. See the [module](self).
 #[derive(Debug)]
 pub struct BatchedWrites<I> {
@@ -42,6 +53,10 @@ pub struct BatchedWrites<I> {
     gathered: BytesMut,
     /// The last write has ended with a payload, so the next flush does not mean that h2 has nothing more.
     skips_flush: bool,
+    /// How many of the [`SPARE_WRITES`] are left.
+    spare_writes: u32,
+    /// The last write had to wait for the peer to read.
+    is_full: bool,
 }
 
 impl<I> BatchedWrites<I> {
@@ -53,10 +68,13 @@ impl<I> BatchedWrites<I> {
             received: Arc::default(),
             gathered: BytesMut::new(),
             skips_flush: false,
+            spare_writes: 0,
+            is_full: false,
         }
     }
 
-    /// Counts the bytes that are received.
+    /// Counts the bytes that show that the peer is alive: those that are received, and those for which it has made room by
+    /// reading. Other writes show nothing, because the kernel also takes them for a frozen process.
     pub fn received(&self) -> Arc<AtomicUsize> {
         self.received.clone()
     }
@@ -107,16 +125,41 @@ impl<I: AsyncRead + Unpin> AsyncRead for BatchedWrites<I> {
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let before = buf.filled().len();
-        let read = ready!(Pin::new(&mut self.io).poll_read(cx, buf));
+        let Poll::Ready(read) = Pin::new(&mut self.io).poll_read(cx, buf) else {
+            self.spare_writes = if has_budget_remaining() { 0 } else { SPARE_WRITES };
+            return Poll::Pending;
+        };
         self.received.fetch_add(buf.filled().len() - before, Relaxed);
         Poll::Ready(read)
     }
 }
 
 impl<I: AsyncWrite + Unpin> BatchedWrites<I> {
+    /// Polls a write or a flush, with a spare write if there is one. `write` returns how many bytes it has written.
+    fn write_with(
+        &mut self,
+        cx: &mut Context<'_>,
+        mut write: impl FnMut(Pin<&mut I>, &mut Context<'_>, &[u8]) -> Poll<io::Result<usize>>,
+    ) -> Poll<io::Result<usize>> {
+        let is_spare = self.spare_writes > 0;
+        let mut writing = poll_fn(|cx| write(Pin::new(&mut self.io), cx, &self.gathered));
+        let polled =
+            if is_spare { pin!(unconstrained(writing)).poll(cx) } else { Pin::new(&mut writing).poll(cx) };
+        self.spare_writes = self.spare_writes.saturating_sub(1);
+        match polled {
+            Poll::Pending if is_spare || has_budget_remaining() => self.is_full = true,
+            Poll::Ready(Ok(written @ 1..)) if self.is_full => {
+                self.is_full = false;
+                self.received.fetch_add(written, Relaxed);
+            }
+            _ => {}
+        }
+        polled
+    }
+
     fn write_gathered(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         while !self.gathered.is_empty() {
-            match ready!(Pin::new(&mut self.io).poll_write(cx, &self.gathered))? {
+            match ready!(self.write_with(cx, |io, cx, gathered| io.poll_write(cx, gathered)))? {
                 0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
                 written => self.gathered.advance(written),
             }
@@ -131,7 +174,7 @@ impl<I: AsyncWrite + Unpin> AsyncWrite for BatchedWrites<I> {
         if self.has_to_wait(cx, bytes.len()) {
             return Poll::Pending;
         }
-        Pin::new(&mut self.io).poll_write(cx, bytes)
+        self.write_with(cx, |io, cx, _| io.poll_write(cx, bytes))
     }
 
     fn poll_write_vectored(
@@ -152,7 +195,7 @@ impl<I: AsyncWrite + Unpin> AsyncWrite for BatchedWrites<I> {
         if self.has_to_wait(cx, size) {
             return Poll::Pending;
         }
-        Pin::new(&mut self.io).poll_write_vectored(cx, parts)
+        self.write_with(cx, |io, cx, _| io.poll_write_vectored(cx, parts))
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -166,7 +209,8 @@ impl<I: AsyncWrite + Unpin> AsyncWrite for BatchedWrites<I> {
         }
         ready!(self.write_gathered(cx))?;
         self.gathered = BytesMut::new();
-        Pin::new(&mut self.io).poll_flush(cx)
+        // TLS may hold bytes of its own.
+        self.write_with(cx, |io, cx, _| io.poll_flush(cx).map_ok(|()| 0)).map_ok(drop)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {

@@ -143,11 +143,15 @@ async fn send_rest(mut next: Option<Bytes>, mut body: Body, mut stream: SendStre
 /// section 6.5.2).
 pub const MAX_FRAME_SIZE: usize = 16_384;
 
+/// The wait for the answer to a ping is counted in so many steps. If this process does not run for a while, that is one step
+/// and not the peer's silence.
+const STEPS: u32 = 10;
+
 /// Pings the peer at an interval, and returns when the answer takes longer than `limit`. It may take longer
-/// behind a large message, so the wait goes on while a whole frame arrives within the limit. A peer that never
-/// finishes its headers cannot answer, and sends less.
+/// behind a large message, so the wait begins again each time the peer has sent or read as much as a whole frame. A peer
+/// that never finishes its headers cannot answer, and sends less.
 ///
-/// `received` counts the connection's bytes. A ping is left out if `is_due` returns false. Without `ping_pong`,
+/// `received` is the [count](crate::batched_writes::BatchedWrites::received) of those bytes. A ping is left out if `is_due` returns false. Without `ping_pong`,
 /// which h2 gives out once for each connection, this never returns.
 pub async fn until_silent(
     ping_pong: Option<PingPong>,
@@ -166,12 +170,129 @@ pub async fn until_silent(
             return pending().await;
         }
         let mut before = received.load(Relaxed);
-        while timeout(limit, poll_fn(|cx| ping_pong.poll_pong(cx))).await.is_err() {
+        let mut silent_steps = 0;
+        while timeout(limit / STEPS, poll_fn(|cx| ping_pong.poll_pong(cx))).await.is_err() {
             let now = received.load(Relaxed);
-            if now.wrapping_sub(before) < MAX_FRAME_SIZE {
+            silent_steps += 1;
+            if now.wrapping_sub(before) >= MAX_FRAME_SIZE {
+                before = now;
+                silent_steps = 0;
+            } else if silent_steps == STEPS {
                 return;
             }
-            before = now;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::{
+        io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, duplex},
+        task::JoinSet,
+        time::{Instant, advance},
+    };
+
+    use super::*;
+    use crate::{batched_writes::BatchedWrites, endpoint::Pings};
+
+    const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
+    const SETTINGS: u8 = 4;
+    const PING: u8 = 6;
+    const WINDOW_UPDATE: u8 = 8;
+    /// Receivers ignore frames of a type that they do not know.
+    const UNKNOWN: u8 = 0xff;
+    const ACK: u8 = 1;
+    const MINUTE: Duration = Duration::from_secs(60);
+
+    fn frame(kind: u8, flags: u8, payload: &[u8]) -> Vec<u8> {
+        let length = u32::try_from(payload.len()).unwrap().to_be_bytes();
+        [&length[1..], &[kind, flags, 0, 0, 0, 0], payload].concat()
+    }
+
+    /// Reads up to the next frame of the type `PING`, and returns its payload.
+    async fn next_ping(peer: &mut DuplexStream) -> Vec<u8> {
+        loop {
+            let mut head = [0; 9];
+            peer.read_exact(&mut head).await.unwrap();
+            let mut payload = vec![0; u32::from_be_bytes([0, head[0], head[1], head[2]]) as usize];
+            peer.read_exact(&mut payload).await.unwrap();
+            if head[3] == PING {
+                return payload;
+            }
+        }
+    }
+
+    /// A client that uploads so many bytes, and the server's end of its connection. The task ends when the client has
+    /// found the server silent.
+    async fn client(upload: usize) -> (JoinSet<()>, DuplexStream) {
+        let (ours, mut server) = duplex(1 << 16);
+        let window = (1u32 << 30).to_be_bytes();
+        server.write_all(&frame(SETTINGS, 0, &[&[0, 4], &window[..]].concat())).await.unwrap();
+        server.write_all(&frame(WINDOW_UPDATE, 0, &window)).await.unwrap();
+        let mut task = JoinSet::new();
+        task.spawn(async move {
+            let io = BatchedWrites::new(ours);
+            let received = io.received();
+            let (mut requests, mut connection) = h2::client::handshake(io).await.unwrap();
+            let request = http::Request::post("http://h/").body(()).unwrap();
+            let (_reply, mut stream) = requests.send_request(request, false).unwrap();
+            stream.send_data(vec![0; upload].into(), true).unwrap();
+            let silent = until_silent(connection.ping_pong(), Pings::Quick.times(), &received, || true);
+            select! {
+                biased;
+                ended = connection => panic!("{ended:?}"),
+                () = silent => {}
+            }
+        });
+        server.read_exact(&mut [0; PREFACE.len()]).await.unwrap();
+        (task, server)
+    }
+
+    #[tokio::test]
+    async fn a_ping_is_answered_while_the_peer_sends_faster_than_we_read() {
+        let flood = frame(UNKNOWN, 0, &[0; MAX_FRAME_SIZE]).repeat(1_000);
+        let (ours, mut peer) = duplex(2 * flood.len());
+        for bytes in [PREFACE, &frame(SETTINGS, 0, &[]), &frame(PING, 0, b"anybody?"), &flood] {
+            peer.write_all(bytes).await.unwrap();
+        }
+        let io = BatchedWrites::new(ours);
+        let received = io.received();
+        let mut server = JoinSet::new();
+        server.spawn(async move { h2::server::handshake(io).await.unwrap().accept().await.is_some() });
+        assert_eq!(next_ping(&mut peer).await, b"anybody?");
+        let read = received.load(Relaxed);
+        assert!(read < flood.len() / 2, "the answer came after {read} bytes");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_frozen_peer_is_found_in_8_seconds_also_during_an_upload() {
+        for upload in [0, 16 << 20] {
+            let begun = Instant::now();
+            let (mut client, _frozen) = client(upload).await;
+            client.join_next().await.unwrap().unwrap();
+            assert_eq!(begun.elapsed().as_secs(), 8);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_peer_that_reads_an_upload_slowly_is_alive_until_it_stops() {
+        let (mut client, mut server) = client(16 << 20).await;
+        for _ in 0..60 {
+            server.read_exact(&mut vec![0; 1 << 16]).await.unwrap();
+            sleep(Duration::from_secs(1)).await;
+            assert!(client.try_join_next().is_none());
+        }
+        timeout(Duration::from_secs(3), client.join_next()).await.unwrap().unwrap().unwrap();
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn time_in_which_this_process_has_not_run_is_not_the_peers_silence() {
+        let (mut client, mut server) = client(0).await;
+        let ping = next_ping(&mut server).await;
+        advance(MINUTE).await;
+        sleep(Duration::from_millis(10)).await;
+        server.write_all(&frame(PING, ACK, &ping)).await.unwrap();
+        next_ping(&mut server).await;
+        assert!(client.try_join_next().is_none());
     }
 }
