@@ -34,6 +34,7 @@ pub(crate) struct Stats {
     pub(crate) connections: AtomicU64,
     pub(crate) connection_errors: AtomicU64,
     pub(crate) connections_lost: AtomicU64,
+    pub(crate) waited_for_stream: AtomicU64,
     /// By name of the member. Counts are kept when a member leaves, up to [`MAX_WINS`].
     wins: Mutex<BTreeMap<String, Arc<AtomicU64>>>,
 }
@@ -96,6 +97,9 @@ pub struct StatsSnapshot {
     pub connection_errors: u64,
     /// Connections that ended with an error, or whose server stopped answering pings.
     pub connections_lost: u64,
+    /// Attempts that waited more than a second because their server allows no more calls at a time
+    /// (`MAX_CONCURRENT_STREAMS`).
+    pub waited_for_stream: u64,
     /// Replies that callers got, by name of the member that sent them.
     pub wins: BTreeMap<String, u64>,
     /// What the channel knows about each member now.
@@ -165,6 +169,7 @@ impl Stats {
             connections: self.connections.load(Relaxed),
             connection_errors: self.connection_errors.load(Relaxed),
             connections_lost: self.connections_lost.load(Relaxed),
+            waited_for_stream: self.waited_for_stream.load(Relaxed),
             wins: wins.iter().map(|(name, n)| (name.clone(), n.load(Relaxed))).collect(),
             members: BTreeMap::new(),
         }

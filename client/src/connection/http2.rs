@@ -70,9 +70,13 @@ impl Connection {
         Ok((connection, Driver { connection: driven, pings, received }))
     }
 
-    /// How many calls may be in progress at a time.
+    /// How many calls may be in progress at a time. The server can change that.
     pub(super) fn streams(&self) -> usize {
-        let most = self.settings.max_streams.and_then(|most| usize::try_from(most).ok());
+        let most = match self.requests.current_max_send_streams() {
+            // h2 may not have applied the first SETTINGS yet.
+            usize::MAX => self.settings.max_streams.and_then(|most| usize::try_from(most).ok()),
+            most => Some(most),
+        };
         // A server may allow 0 streams for now. Then h2 holds the first call back until it allows more.
         most.unwrap_or(UNLIMITED).clamp(1, UNLIMITED)
     }
@@ -174,10 +178,15 @@ impl Driver {
         select! {
             biased;
             ended = connection => Ok(ended?),
-            () = silent => Err("the server does not answer pings".into()),
+            () = silent => Err(Silent.into()),
         }
     }
 }
+
+/// The connection was closed because its server seems to be frozen.
+#[derive(Debug, thiserror::Error)]
+#[error("the server does not answer pings")]
+pub(super) struct Silent;
 
 /// The connection has ended, or is about to, so the request was not sent.
 #[derive(Debug, thiserror::Error)]

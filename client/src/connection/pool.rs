@@ -1,5 +1,5 @@
 //! The connections to one server. A second one is opened when there is work for two: one task does all I/O of a
-//! connection, so it can only use one core. Up to two more are opened while all streams of the others are taken.
+//! connection, so it can only use one core. More are opened while all streams of the others are taken.
 //! Additional connections are closed again when they are idle.
 
 use std::{
@@ -8,6 +8,7 @@ use std::{
     time::Duration,
 };
 
+use futures_util::FutureExt as _;
 use http::{HeaderValue, Request, Uri, header::USER_AGENT};
 use tokio::{
     runtime::{self, Handle},
@@ -18,11 +19,18 @@ use tonic::body::Body;
 use wardkeep_proto::headers::find_header;
 
 use crate::connection::{
-    BoxError, ConnectError, Connection, Dialer, Driver, ReplyFuture, SentRequest, endpoint::Pings,
+    BoxError, ConnectError, Connection, Dialer, Driver, ReplyFuture, SentRequest, Silent, endpoint::Pings,
 };
 
-/// Connections to one server at a time. Most servers allow 100 streams on each.
-const MAX_CONNECTIONS: usize = 4;
+/// Connections to one server at a time. A proxy puts the calls of many callers on them, and each of those would have had a
+/// connection of its own. With this many, a server that allows only 10 streams on each still gets 640 calls.
+const MAX_CONNECTIONS: usize = 64;
+/// Connections that are opened only to use more cores.
+const MAX_FOR_SPEED: usize = 4;
+/// A call that waits this long for a free stream is counted and logged. A shorter wait is usual while a connection opens.
+const LONG_WAIT: Duration = Duration::from_secs(1);
+/// Pause between two log lines about calls that wait.
+const WARNING_PAUSE: Duration = Duration::from_secs(30);
 /// Calls in progress on a connection from which on another one is worth it, although streams are free: more
 /// threads share the work then. With fewer calls, too few of them would share a write.
 const BUSY: usize = 24;
@@ -55,6 +63,8 @@ struct Open {
     failures: u64,
     /// The latest failure, and when it happened.
     latest: Option<(ConnectError, Instant)>,
+    /// When it was last logged that calls wait.
+    warned_at: Option<Instant>,
 }
 
 impl Open {
@@ -67,6 +77,8 @@ impl Open {
 /// A connection that new calls may use.
 struct PooledConnection {
     connection: Arc<Connection>,
+    /// Streams that the server allowed when it was last looked at.
+    allowed: usize,
     /// Streams in use.
     taken: usize,
     /// Whether a call has used it since the last check for idle connections.
@@ -75,7 +87,20 @@ struct PooledConnection {
 
 impl PooledConnection {
     fn free(&self) -> usize {
-        self.connection.streams() - self.taken
+        self.allowed.saturating_sub(self.taken)
+    }
+
+    /// Takes over the server's latest limit, and adjusts the permits to it. Returns whether it has changed.
+    fn follow_limit(&mut self, permits: &Semaphore) -> bool {
+        let allowed = self.connection.streams();
+        if allowed == self.allowed {
+            return false;
+        }
+        let before = self.free();
+        self.allowed = allowed;
+        permits.add_permits(self.free().saturating_sub(before));
+        permits.forget_permits(before.saturating_sub(self.free()));
+        true
     }
 }
 
@@ -119,7 +144,7 @@ impl Pool {
     /// Waits for a free stream.
     ///
     /// If no connection is open, this takes as long as the connect timeout at most. If all streams are taken,
-    /// it waits without a limit.
+    /// it waits without a limit, as gRPC's own clients do, and says so in the log.
     ///
     /// # Errors
     /// Fails if no connection is open and none could be opened.
@@ -136,6 +161,7 @@ impl Pool {
         let mut before = self.open().failures;
         // Created once, outside the loop: the semaphore is fair, so the call keeps its place in the queue.
         let mut permit = pin!(self.free.acquire());
+        let mut long_wait = pin!(sleep(LONG_WAIT).fuse());
         loop {
             let mut changed = pin!(self.changed.notified());
             // Registered before `open_another` looks at the state, so that no change after that is missed.
@@ -148,8 +174,34 @@ impl Pool {
                     None => permit.set(self.free.acquire()),
                 },
                 () = changed => {}
+                () = &mut long_wait => self.report_wait(),
             }
         }
+    }
+
+    /// Tells the operator that a call waits because of the server's limit.
+    fn report_wait(&self) {
+        let mut open = self.open();
+        // Without a connection, the call waits for that, and gets an error if it does not come.
+        let Some(allowed) = open.connections.last().map(|shared| shared.allowed) else { return };
+        self.dialer.stats.waited_for_stream.fetch_add(1, Relaxed);
+        if open.warned_at.is_some_and(|at| at.elapsed() < WARNING_PAUSE) {
+            return;
+        }
+        open.warned_at = Some(Instant::now());
+        let connections = open.connections.len();
+        let no_more = match &open.latest {
+            Some((error, _)) if connections < MAX_CONNECTIONS => {
+                format!(", and another one has failed ({error})")
+            }
+            _ => String::new(),
+        };
+        drop(open);
+        tracing::warn!(
+            server = %self.uri,
+            "calls wait for a free stream: the server allows {allowed} calls on a connection (MAX_CONCURRENT_STREAMS), \
+             {connections} connections are full{no_more}; raise its limit, or add servers"
+        );
     }
 
     /// Takes a stream for a permit. `None` if the permit belonged to a connection that has ended.
@@ -167,10 +219,13 @@ impl Pool {
                 self.retire(&mut open, |shared| Arc::ptr_eq(&shared.connection, &which));
                 continue;
             }
+            if shared.follow_limit(&self.free) {
+                continue;
+            }
             (shared.taken, shared.used) = (shared.taken + 1, true);
             let stream = Stream { pool: self.clone(), connection: shared.connection.clone() };
             let is_busy = shared.taken > BUSY && !self.dialer.connects_each_runtime;
-            if is_busy && open.connections.len() < MAX_CONNECTIONS && !open.has_just_failed() {
+            if is_busy && open.connections.len() < MAX_FOR_SPEED && !open.has_just_failed() {
                 self.start_opening(open, pings);
             }
             return Some(stream);
@@ -181,7 +236,9 @@ impl Pool {
         let mut open = self.open();
         if let Some(shared) = open.connections.iter_mut().find(|s| Arc::ptr_eq(&s.connection, connection)) {
             shared.taken -= 1;
-            self.free.add_permits(1);
+            if shared.free() > 0 {
+                self.free.add_permits(1);
+            }
         }
     }
 
@@ -204,6 +261,9 @@ impl Pool {
     fn open_another(self: &Arc<Self>, before: &mut u64, pings: Pings) -> Result<(), ConnectError> {
         let mut open = self.open();
         self.retire(&mut open, |shared| !shared.connection.is_open());
+        for shared in &mut open.connections {
+            shared.follow_limit(&self.free);
+        }
         // A connection may have opened since the caller saw that no stream is free.
         if self.free.available_permits() > 0 {
             return Ok(());
@@ -267,15 +327,20 @@ impl Opening {
         let (which, streams) = (Arc::downgrade(&connection), connection.streams());
         let further = {
             let mut open = self.pool.open();
-            open.connections.push(PooledConnection { connection, taken: 0, used: true });
+            open.connections.push(PooledConnection { connection, allowed: streams, taken: 0, used: true });
             self.pool.free.add_permits(streams);
             open.connections.len() > 1
         };
-        let stats = self.pool.dialer.stats.clone();
+        let (stats, server) = (self.pool.dialer.stats.clone(), self.pool.uri.clone());
         drop(self);
         if let Err(error) = drive(driver, pings, &pool, &which, further).await {
             stats.connections_lost.fetch_add(1, Relaxed);
-            tracing::debug!(%error, "an HTTP/2 connection failed");
+            if error.is::<Silent>() {
+                // Its calls only see that the connection has ended.
+                tracing::warn!(%server, "closed a connection, because {error}");
+            } else {
+                tracing::debug!(%server, %error, "an HTTP/2 connection failed");
+            }
         }
         // Calls that wait for one of its streams need another connection.
         if let Some(pool) = pool.upgrade() {
@@ -356,7 +421,6 @@ impl Drop for Stream {
 
 #[cfg(test)]
 mod tests {
-    use futures_util::FutureExt as _;
     use hyper_util::rt::TokioIo;
     use tokio::io::{AsyncWriteExt as _, duplex};
 
@@ -406,5 +470,29 @@ mod tests {
         assert!(Arc::ptr_eq(&first.connection, &second.connection));
         tokio::task::yield_now().await;
         assert_eq!(opened.lock().unwrap().len(), 1);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_limit_that_the_server_sets_later_is_followed() {
+        let (accepted, mut servers) = tokio::sync::mpsc::channel(2);
+        let dial = crate::connection::dial::dial_with(tower::service_fn(move |_: Uri| {
+            let accepted = accepted.clone();
+            async move {
+                let (ours, mut theirs) = duplex(1 << 16);
+                theirs.write_all(&[0, 0, 0, 4, 0, 0, 0, 0, 0]).await?;
+                accepted.send(theirs).await.unwrap();
+                Ok::<_, std::io::Error>(TokioIo::new(ours))
+            }
+        }));
+        let limits = CancelLimits { per_second: 1, renew_after: 1 };
+        let dialer = Dialer::new(Some(dial), Duration::from_secs(60), limits, Arc::default());
+        let pool = Arc::new(Pool::new(Uri::from_static("http://h:1"), dialer));
+        let first = pool.stream(Pings::Allowed).await.unwrap();
+        let mut server = servers.recv().await.unwrap();
+        let one_stream = [0, 0, 6, 4, 0, 0, 0, 0, 0, 0, 3, 0, 0, 0, 1];
+        server.write_all(&one_stream).await.unwrap();
+        sleep(Duration::from_millis(1)).await;
+        let second = pool.stream(Pings::Allowed).await.unwrap();
+        assert!(!Arc::ptr_eq(&first.connection, &second.connection));
     }
 }

@@ -182,25 +182,46 @@ async fn a_call_of_twenty_minutes_is_sent_once_and_pinged_no_more_than_servers_a
     assert_eq!(seen.pings.load(SeqCst), before);
 }
 
-#[tokio::test(start_paused = true)]
-async fn calls_beyond_the_stream_limit_wait_or_open_another_connection() {
-    let world = World::new(&[("a", answers(10 * Duration::from_secs(1), 10))]);
-    let channel = world.channel().assume_idempotent().policy(ReplicationPolicy::Single).build().unwrap();
+/// Makes so many calls at once. Returns how many seconds they take.
+async fn call_at_once(channel: &Replicated, calls: usize) -> u64 {
     let begun = Instant::now();
-    let calls = (0..100).map(|_| {
-        let mut client = operator(&channel);
-        async move { client.get_fleet(lasting()).await }
+    let calls = (0..calls).map(|_| {
+        let mut client = operator(channel);
+        async move { client.get_fleet(lasting()).await.unwrap() }
     });
-    let failed = join_all(calls).await.into_iter().filter(Result::is_err).count();
+    join_all(calls).await;
+    begun.elapsed().as_secs()
+}
+
+#[tokio::test(start_paused = true)]
+async fn calls_beyond_the_stream_limit_get_further_connections() {
+    let world = World::new(&[("a", answers(Duration::from_secs(10), 10))]);
+    let channel = world.channel().assume_idempotent().policy(ReplicationPolicy::Single).build().unwrap();
+    assert_eq!(call_at_once(&channel, 100).await, 10);
     let seen = world.seen("a");
-    assert_eq!((failed, seen.began.load(SeqCst), seen.connections.load(SeqCst)), (0, 100, 4));
-    // Four connections carry ten calls each at a time.
-    assert_eq!(begun.elapsed().as_secs(), 30);
-    assert!(!channel.stats().members["a"].on_probation);
+    assert_eq!((seen.began.load(SeqCst), seen.connections.load(SeqCst)), (100, 10));
+    assert_eq!(channel.stats().waited_for_stream, 0);
     sleep(2 * MINUTE).await;
     assert_eq!(seen.open.load(SeqCst), 1, "what is not needed any more is closed");
     operator(&channel).get_fleet(lasting()).await.unwrap();
-    assert_eq!(seen.connections.load(SeqCst), 4);
+    assert_eq!(seen.connections.load(SeqCst), 10);
+}
+
+#[tokio::test(start_paused = true)]
+async fn calls_beyond_all_connections_wait_and_say_so() {
+    let world = World::new(&[("a", answers(Duration::from_secs(10), 2))]);
+    let channel = world.channel().build().unwrap();
+    let hurried = async {
+        sleep(Duration::from_secs(2)).await;
+        let mut request = lasting();
+        request.set_timeout(Duration::from_millis(500));
+        Error::from_status(&operator(&channel).get_fleet(request).await.unwrap_err())
+    };
+    let (took, late) = tokio::join!(call_at_once(&channel, 150), hurried);
+    assert_eq!((took, world.seen("a").connections.load(SeqCst)), (20, 64));
+    assert_eq!(channel.stats().waited_for_stream, 150 - 2 * 64);
+    assert!(late.reason() == "DEADLINE_EXCEEDED" && late.what().contains("free stream"), "{late:?}");
+    assert!(!channel.stats().members["a"].on_probation);
 }
 
 #[tokio::test(start_paused = true)]

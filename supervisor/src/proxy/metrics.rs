@@ -113,6 +113,11 @@ impl Metrics {
                 "Hedges that were due but not sent, to limit the load",
             )
             .series([(Vec::new(), Value::Counter(stats.hedges_refused as f64))]),
+            metric(
+                "wardkeep_proxy_stream_waits_total",
+                "Attempts that waited over a second for a free stream",
+            )
+            .series([(Vec::new(), Value::Counter(stats.waited_for_stream as f64))]),
             metric("wardkeep_proxy_member_state", "1 for the state that a member is in").series(states),
             metric("wardkeep_proxy_member_attempts_total", "Attempts at a member")
                 .series(each_member(&|_, it| Some(Value::Counter(it.attempts as f64)))),
