@@ -19,6 +19,7 @@ use crate::{
     balance::{Diversity, Members, Wiring},
     call::{KnownMethods, Settings, Shared, body},
     connection::{AnyChannel, BoxError, Dial, Dialer, Pool, Tasks, dial_with, endpoint::Pings},
+    error_reports::ErrorReports,
     policy::{AttemptBudget, HedgingLimits, Methods, ReplicationPolicy, Throttle, service_config},
     roster::{
         Roster,
@@ -87,6 +88,13 @@ impl ReplicatedBuilder {
         self
     }
 
+    /// Passes on the status of a trusted server that is not a node as that server wrote it, and only adds an ID.
+    #[doc(hidden)]
+    pub fn keep_statuses(mut self) -> Self {
+        self.settings.keeps_statuses = true;
+        self
+    }
+
     /// Sends calls with the same value of this header to the same member, and their hedges to the same second one. That
     /// holds while the member is well and not overloaded, and for all clients that have the same names for their members.
     pub fn affinity(mut self, header: &str) -> Self {
@@ -111,7 +119,8 @@ impl ReplicatedBuilder {
 
     /// Follows the directory of the supervisor at `uri`: its views replace the members. `service` is the full
     /// name of a gRPC service that the members must offer. An empty name means all members. For several
-    /// supervisors that share a store, separate their addresses with commas.
+    /// supervisors that share a store, separate their addresses with commas. The supervisor also gets the errors
+    /// that the channel makes itself, so that `wardkeep error show` finds them.
     ///
     /// If the directory cannot be reached, the last view stays in use. Calls made before the first view wait
     /// for it, for at most the [connect timeout](Self::connect_timeout).
@@ -295,10 +304,18 @@ impl ReplicatedBuilder {
             };
         };
         let supervisors = Supervisors::parse(&uri)?;
-        let replicated = self.assemble();
+        let reports = Arc::new(ErrorReports::default());
+        let replicated =
+            Replicated { errors: Some((reports.clone(), reports.clone().recorder())), ..self.assemble() };
         let Shared { members, tasks, .. } = &*replicated.shared;
         let (address, dialer) =
             (supervisors.first().clone(), members.wiring.dialer.for_supervisors(supervisors));
+        let pool = Arc::new(Pool::new(address.clone(), dialer.clone()));
+        let for_errors = tower::service_fn(move |request| {
+            let pool = pool.clone();
+            async move { pool.stream(Pings::Quick).await?.send(request)?.await }
+        });
+        tasks.run(reports.send(WellFormedLayer::of(&uri).quiet().layer(for_errors), uri.clone()));
         let channel = tower::service_fn(move |request| {
             // Each watch has a connection of its own, because another supervisor may be the best by now.
             let pool = Arc::new(Pool::new(address.clone(), dialer.clone()));
@@ -405,7 +422,7 @@ impl ReplicatedBuilder {
             methods: KnownMethods { called: Default::default(), declared: self.methods }.into(),
             tasks,
         };
-        Replicated { shared: Arc::new(shared), roster, _stop }
+        Replicated { shared: Arc::new(shared), roster, errors: None, _stop }
     }
 }
 

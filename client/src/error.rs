@@ -5,12 +5,12 @@ use std::{error::Error as StdError, fmt, time::Duration};
 use tonic::Status;
 use wardkeep_proto::error::Code;
 use wardkeep_proto::{
-    Error, Kind,
+    Error, Kind, context,
     endpoint::BadAddress,
     error::{OUTCOME_UNKNOWN, OUTCOME_UNKNOWN_LINE},
 };
 
-use crate::{Attempt, Ending, specificity};
+use crate::{Attempt, AttemptPhase, Ending, specificity};
 
 const DOMAIN: &str = "wardkeep.client";
 const PEER_TIMED_OUT: &str = "PEER_TIMED_OUT";
@@ -42,10 +42,13 @@ impl fmt::Display for Report {
             write!(f, " ({})", self.uri)?;
         }
         write!(f, ", phase {phase}, {} ms: ", took.as_millis())?;
-        match (ending, &self.error) {
-            (_, Some(error)) => write!(f, "{:?} {error}", error.code()),
-            (Ending::Answered, _) => write!(f, "answer {}", self.answer + 1),
-            (Ending::Withdrawn, _) => f.write_str("withdrawn because another member had begun"),
+        match (ending, &self.error, phase) {
+            (_, Some(error), _) => write!(f, "{:?} {error}", error.code()),
+            (Ending::Answered, ..) => write!(f, "answer {}", self.answer + 1),
+            (Ending::Withdrawn, ..) => f.write_str("withdrawn because another member had begun"),
+            (.., AttemptPhase::Connect) => {
+                f.write_str("not sent yet: it waits for a connection, or for a free stream on one")
+            }
             _ => f.write_str("no answer yet"),
         }
     }
@@ -149,8 +152,13 @@ impl CallError {
             _ => None,
         };
         let said = said.cloned();
+        // If nobody stores this error, the record of a node is what an ID can lead to.
+        let is_stored = context::current().is_some_and(|context| context.recorder().is_some());
+        let of_node = errors().filter(|e| !originated_here(e)).rev().max_by_key(|e| specificity(e.code()));
+        let borrowed = if is_stored { None } else { of_node.map(|e| e.id().to_owned()) };
         let error = Error::new(self).related(related);
         let error = said.iter().fold(error, Error::speaking_for);
+        let error = borrowed.iter().fold(error, |error, id| error.with_borrowed_id(id));
         error.record();
         error
     }
@@ -394,7 +402,6 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::AttemptPhase;
 
     fn report(number: u32, status: Status) -> Report {
         let attempt = Attempt {
@@ -436,5 +443,15 @@ mod tests {
             cause: chain(&root),
         };
         assert_eq!(chain(&error).matches("connection refused").count(), 1);
+    }
+
+    #[test]
+    fn an_error_that_nobody_stores_has_the_id_of_a_node() {
+        let of_node = Error::from_status(&Status::internal("corrupt")).at("n2", "w", 1);
+        let attempts = vec![report(1, Status::unavailable("down")), report(2, of_node.clone().into())];
+        let told = Status::from(CallError::AttemptsFailed { method: "/a.B/C".into(), attempts }.into_error());
+        let error = Error::from_status(&told);
+        assert_eq!((error.id(), error.reason()), (of_node.id(), "ATTEMPTS_FAILED"));
+        assert!(told.message().ends_with(of_node.id()), "{told}");
     }
 }

@@ -71,6 +71,7 @@ mod codes;
 mod connection;
 mod deprecated;
 mod error;
+mod error_reports;
 mod jobs;
 mod member;
 mod observer;

@@ -11,12 +11,18 @@ use tokio::{sync::watch, time::Instant};
 use tokio_util::sync::DropGuard;
 use tonic::{Status, body::Body};
 use tower::Service;
-use wardkeep_proto::{Error, context::NEVER, descriptors::Methods, fields::Types};
+use wardkeep_proto::{
+    Error,
+    context::{NEVER, Recorder},
+    descriptors::Methods,
+    fields::Types,
+};
 
 use crate::{
     Member, StatsSnapshot,
     call::{self, Shared, identify},
     connection::BoxFuture,
+    error_reports::ErrorReports,
     roster::Roster,
 };
 
@@ -26,6 +32,8 @@ use crate::{
 pub struct Replicated {
     pub(crate) shared: Arc<Shared>,
     pub(crate) roster: Arc<Roster>,
+    /// Set if the channel follows a directory. The recorder adds to the reports.
+    pub(crate) errors: Option<(Arc<ErrorReports>, Recorder)>,
     /// Stops the channel's tasks when the last clone is dropped.
     pub(crate) _stop: Arc<DropGuard>,
 }
@@ -81,10 +89,21 @@ impl Replicated {
         self.roster.health_of(service).await
     }
 
+    /// Takes errors to the supervisor of the directory, like those of the channel itself. `None` without a directory.
+    #[doc(hidden)]
+    pub fn recorder(&self) -> Option<&Recorder> {
+        self.errors.as_ref().map(|(_, recorder)| recorder)
+    }
+
     /// Stops following the directory, cancels losing attempts that still run, and waits until they have
     /// ended. Clones of this channel keep working with the last known members. The connections close when the
     /// last clone and the last call are gone.
+    ///
+    /// First it waits up to 2 s for the channel's latest errors to reach the supervisor, so that their IDs can be looked up.
     pub async fn close(self) {
+        if let Some((reports, _)) = &self.errors {
+            reports.flush().await;
+        }
         self.shared.tasks.close().await;
     }
 }
@@ -113,6 +132,9 @@ impl Service<Request<Body>> for Replicated {
             identify::context_of(&request, method.path.clone(), shared.settings.default_deadline, now);
         if let Some(timeout) = method.plan.timeout {
             context.deadline = context.deadline.min(now + timeout.min(NEVER));
+        }
+        if let Some(recorder) = self.recorder() {
+            context.record_with(recorder);
         }
         let id = identify::assign_call_id(&mut request, &context);
         let checks = self.roster.first_checks(&method.path, now, context.remaining(now));

@@ -177,7 +177,7 @@ impl WellFormedLayer {
         let peer = &self.peer;
         let (mut head, body) = reply.into_parts();
         if head.headers.contains_key(GRPC_STATUS) {
-            match peer.failure(&mut head.headers) {
+            match peer.failure(&mut head.headers, false) {
                 Some(failure) if peer::is_timeout(&failure) => {
                     return Err(self.status(AttemptError::TimedOut { uri: peer.uri.clone() }));
                 }

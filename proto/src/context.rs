@@ -44,6 +44,8 @@ pub struct RequestContext {
     pub identified: bool,
     /// `None` if this process made the call without serving a request.
     chain: Option<Arc<HopChain>>,
+    /// Stores the errors of an outgoing call, if no node does.
+    own_recorder: Option<Recorder>,
 }
 
 /// The hops that a request has passed. They are decoded only when an error occurs, and encoded only when a
@@ -95,7 +97,8 @@ impl Recorder {
         Self(Arc::new(write))
     }
 
-    pub(crate) fn write(&self, error: &v1::Error) {
+    /// Stores an error.
+    pub fn write(&self, error: &v1::Error) {
         (self.0)(error);
     }
 }
@@ -129,6 +132,7 @@ impl RequestContext {
             traceparent: text(&headers::TRACEPARENT).filter(|t| is_traceparent(t)).map(Into::into),
             identified,
             chain: Some(Arc::new(HopChain { received, ..Default::default() })),
+            own_recorder: None,
         }
     }
 
@@ -148,6 +152,7 @@ impl RequestContext {
             traceparent: outer.and_then(|outer| outer.traceparent.clone()),
             identified: true,
             chain: outer.and_then(|outer| outer.chain.clone()),
+            own_recorder: None,
         }
     }
 
@@ -194,7 +199,15 @@ impl RequestContext {
 
     /// Stores errors that occur while the request is served. `None`: they are only logged.
     pub fn recorder(&self) -> Option<&Recorder> {
-        self.local()?.by.recorder.as_ref()
+        self.local().and_then(|local| local.by.recorder.as_ref()).or(self.own_recorder.as_ref())
+    }
+
+    /// Sets the [recorder](Self::recorder) of an outgoing call, unless the request being served has one.
+    #[doc(hidden)]
+    pub fn record_with(&mut self, recorder: &Recorder) {
+        if self.recorder().is_none() {
+            self.own_recorder = Some(recorder.clone());
+        }
     }
 
     fn received(&self) -> Option<&HeaderValue> {

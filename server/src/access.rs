@@ -77,7 +77,7 @@ pub const TABLE: &[(&str, Allowed)] = &[
     ("/wardkeep.v1.Operator/StopWard", CHANGE),
     ("/wardkeep.v1.Operator/UnblockWard", CHANGE),
     ("/wardkeep.v1.Operator/UndrainNode", CHANGE),
-    ("/wardkeep.v1.Operator/RecordErrors", Allowed::Roles(&[Supervisor])),
+    ("/wardkeep.v1.Operator/RecordErrors", Allowed::Roles(&[Supervisor, Node, Client, Operator, Proxy])),
     ("/wardkeep.v1.Replica/Withdraw", Allowed::Roles(&[Supervisor, Node, Client, Operator, Proxy])),
     ("/wardkeep.v1.Stewardship/Attend", NODES),
     ("/wardkeep.v1.Stewardship/ClaimName", NODES),

@@ -5,7 +5,11 @@ use std::sync::Arc;
 use http::{HeaderMap, HeaderName, Response, header};
 use http_body_util::BodyExt as _;
 use tonic::{Status, body::Body};
-use wardkeep_proto::{Error, error::read_headers, headers};
+use wardkeep_proto::{
+    Error,
+    error::{ERROR_ID_KEY, read_headers},
+    headers,
+};
 
 /// The headers and trailers that every failed reply keeps. The redacted error is added to them.
 const ALLOWED: [HeaderName; 4] = [
@@ -50,7 +54,12 @@ fn redact(response: Response<Body>, node: Arc<str>, keeps_metadata: bool) -> Res
 /// redacted form.
 fn hide_failure(headers: &mut HeaderMap, node: &str, keeps_metadata: bool) {
     INTERNAL.iter().for_each(|key| _ = headers.remove(key));
-    let Some((error, _)) = read_headers(headers) else { return };
+    let Some((mut error, _)) = read_headers(headers) else { return };
+    // A proxy passes on details that cannot be read. It has recorded that error already.
+    if let Some(id) = headers.get(ERROR_ID_KEY).and_then(|id| id.to_str().ok()).filter(|id| *id != error.id())
+    {
+        error = error.with_borrowed_id(id);
+    }
     let keeps_metadata =
         keeps_metadata && error.as_proto().node == node && error.as_proto().said_by.is_empty();
     let is_metadata = |key: &str| !key.starts_with("grpc-") && !key.starts_with("wardkeep-");

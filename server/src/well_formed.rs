@@ -18,8 +18,8 @@ use tower::{BoxError, Layer, Service};
 use tracing::Instrument as _;
 use wardkeep_proto::{
     Error, Kind,
-    context::{self, RequestContext, ServedBy},
-    error::{Came, read_headers, write_headers},
+    context::{self, Recorder, RequestContext, ServedBy},
+    error::{Came, ERROR_ID_KEY, read_headers, write_headers},
     headers,
     tls::Caller,
     trace,
@@ -115,14 +115,23 @@ pub struct Place {
     pub error_buffer: ErrorBuffer,
     /// Set while a caller without a valid certificate is served.
     stranger: Option<String>,
+    /// Leaves the status of another server as it is, once a channel has given it an ID.
+    is_proxy: bool,
 }
 
 impl Place {
     /// Creates it. Errors that are recorded while a request is served go to the same buffer.
     pub fn new(served_by: ServedBy, error_buffer: ErrorBuffer) -> Self {
         let ServedBy { node, ward, incarnation, .. } = &served_by;
-        let recorder = Some(error_buffer.recorder(node.clone(), ward.clone(), *incarnation));
-        Self { served_by: Arc::new(ServedBy { recorder, ..served_by }), error_buffer, stranger: None }
+        let recorder =
+            error_buffer.stores().then(|| error_buffer.recorder(node.clone(), ward.clone(), *incarnation));
+        let served_by = Arc::new(ServedBy { recorder, ..served_by });
+        Self { served_by, error_buffer, stranger: None, is_proxy: false }
+    }
+
+    /// Creates it for a proxy. `recorder` is that of its channel.
+    pub fn of_proxy(served_by: ServedBy, recorder: Option<Recorder>) -> Self {
+        Self { is_proxy: true, ..Self::new(served_by, ErrorBuffer::passing_to(recorder)) }
     }
 
     fn write(&self, error: &Error) {
@@ -147,6 +156,9 @@ impl Place {
         let (mut error, came) = read_headers(headers)?;
         if came == Came::Whole && !error.as_proto().node.is_empty() {
             error.log_passing();
+            return Some(error);
+        }
+        if self.is_proxy && came != Came::Whole && headers.contains_key(ERROR_ID_KEY) {
             return Some(error);
         }
         if of_program && came == Came::Adopted {

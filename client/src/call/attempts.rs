@@ -20,7 +20,7 @@ use crate::{
     balance::{CallTargets, Subchannel},
     call::{AttemptOutcome, Call, Decision, Event, Outcome, Race, Shared, Verdict, attempt::RunningAttempt},
     connection::BoxFuture,
-    is_deliberate, originated_here,
+    is_deliberate,
     policy::rules,
     specificity,
 };
@@ -224,9 +224,7 @@ impl RunningAttempts {
                 reply
             }
             AttemptOutcome::Refused(error, reply, _) => {
-                if originated_here(&error) {
-                    error.record();
-                }
+                call.record(&error);
                 self.delivered = error.code();
                 reply
             }
@@ -269,7 +267,8 @@ impl RunningAttempts {
             |other: &Error| other.id() == error.id() || (is_deliberate(error) && other.says_the_same(error));
         let same = |outcome: &AttemptOutcome| refused(outcome) && outcome.error().is_some_and(like);
         let one = heard.iter().all(|(_, other, _)| Arc::ptr_eq(other, link));
-        (one || heard.iter().all(|(.., outcome)| same(outcome))).then(|| self.deliver(number))?
+        let is_kept = self.call.keeps_status(error) && heard.iter().all(|(.., it)| it.error().is_some());
+        (one || is_kept || heard.iter().all(|(.., outcome)| same(outcome))).then(|| self.deliver(number))?
     }
 
     /// Whether the call is not sent again because it may have killed nodes.

@@ -38,6 +38,7 @@ pub(crate) struct Settings {
     pub(crate) affinity: Option<HeaderName>,
     pub(crate) hedging_limits: HedgingLimits,
     pub(crate) observer: Option<Arc<dyn CallObserver>>,
+    pub(crate) keeps_statuses: bool,
 }
 
 impl Default for Settings {
@@ -52,6 +53,7 @@ impl Default for Settings {
             affinity: None,
             hedging_limits: HedgingLimits::default(),
             observer: None,
+            keeps_statuses: false,
         }
     }
 }

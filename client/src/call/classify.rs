@@ -42,7 +42,7 @@ impl RunningAttempt {
         if find_header(&head.headers, &GRPC_STATUS).is_some() {
             self.read_node_trailers(&head.headers);
             let pushback = pushback(&head.headers);
-            let failure = peer.failure(&mut head.headers);
+            let failure = peer.failure(&mut head.headers, call.shared.settings.keeps_statuses);
             let reply = Response::from_parts(head, Body::empty());
             return Ok(self.settle(failure, pushback, reply, 0, Bytes::new()));
         }
@@ -95,6 +95,7 @@ impl RunningAttempt {
         let mut body =
             PassThrough::new(read, body, framing, peer.clone(), call.context.clone(), call.allowed);
         (body.expects_one, body.repeatable) = (call.method.plan.unary, call.method.plan.repeatable());
+        body.keeps_status = call.shared.settings.keeps_statuses;
         (body.in_flight, body.frozen) = (Some(in_flight), self.link.until_frozen());
         Ok(AttemptOutcome::Good(Response::from_parts(head, Body::new(body)), Bytes::new()))
     }
@@ -110,7 +111,7 @@ impl RunningAttempt {
         let peer = &self.link.peer;
         self.read_node_trailers(&trailers);
         let pushback = pushback(&trailers);
-        let failure = match end(peer, &mut trailers, &framing) {
+        let failure = match end(peer, &mut trailers, &framing, self.call.shared.settings.keeps_statuses) {
             Ok(failure) => failure,
             Err(malformed) => return malformed.into(),
         };

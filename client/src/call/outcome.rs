@@ -14,7 +14,7 @@ use uuid::Uuid;
 use wardkeep_proto::error::Code;
 use wardkeep_proto::{
     Error,
-    context::RequestContext,
+    context::{RequestContext, sync_scope},
     framing::messages,
     headers::{GRPC_STATUS, REFUSED},
 };
@@ -23,7 +23,7 @@ use crate::{
     AttemptError,
     call::{Method, Outcome, Pushback, Shared, Template},
     connection::{ConnectError, HeadersTooLarge, NotSent, Peer},
-    find,
+    find, originated_here,
     policy::Rules,
 };
 
@@ -46,6 +46,18 @@ pub(crate) struct Call {
 }
 
 impl Call {
+    /// Logs and stores an error that the caller gets, unless a node has done that.
+    pub(crate) fn record(&self, error: &Error) {
+        if originated_here(error) {
+            sync_scope(self.context.clone(), || error.record());
+        }
+    }
+
+    /// Whether the caller gets this error of a member as it is, even if other attempts have failed in other ways.
+    pub(crate) fn keeps_status(&self, error: &Error) -> bool {
+        self.shared.settings.keeps_statuses && originated_here(error)
+    }
+
     /// Whether the bodies of two replies have equal messages.
     pub(crate) fn is_same_answer(&self, one: &[u8], other: &[u8]) -> bool {
         if one == other {

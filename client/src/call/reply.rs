@@ -41,6 +41,8 @@ pub(crate) struct PassThrough {
     pub(crate) expects_one: bool,
     /// Whether the call may be repeated.
     pub(crate) repeatable: bool,
+    /// See [`Peer::failure`].
+    pub(crate) keeps_status: bool,
     peer: Arc<Peer>,
     deadline: Pin<Box<Sleep>>,
     allowed: Duration,
@@ -66,6 +68,7 @@ impl PassThrough {
             framing,
             expects_one: false,
             repeatable: false,
+            keeps_status: false,
             peer,
             deadline: Box::pin(tokio::time::sleep_until(context.deadline)),
             allowed,
@@ -90,9 +93,11 @@ impl PassThrough {
         if let Some(in_flight) = &self.in_flight {
             in_flight.link.record_load(trailers);
         }
-        let end = || peer::end(&self.peer, trailers, &self.framing);
+        let end = || peer::end(&self.peer, trailers, &self.framing, self.keeps_status);
         match sync_scope(self.context.clone(), end) {
-            Ok(Some(failure)) if originated_here(&failure) => failure.record(),
+            Ok(Some(failure)) if originated_here(&failure) => {
+                sync_scope(self.context.clone(), || failure.record())
+            }
             Ok(None) if self.expects_one && self.framing.complete != 1 => {
                 return Err(self.failed(self.peer.malformed(NOT_ONE)));
             }

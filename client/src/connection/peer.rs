@@ -10,12 +10,12 @@ use tonic::body::Body;
 use wardkeep_proto::error::Code;
 use wardkeep_proto::{
     Error,
-    error::{Came, ERROR_ID_KEY, read_headers, write_headers},
+    error::{Came, ERROR_ID_KEY, add_id, read_headers, write_headers},
     framing::{Framing, encoding},
     headers::{GRPC_DETAILS, GRPC_MESSAGE, GRPC_STATUS, SERVED_BY, find_header},
 };
 
-use crate::{AttemptError, chain};
+use crate::{AttemptError, chain, originated_here};
 
 /// Keys that belong in trailers. In the headers of a reply, callers would mistake them for the error of the
 /// call.
@@ -33,8 +33,9 @@ pub(crate) struct Peer {
 
 impl Peer {
     /// Reads the error of a failed call from its headers or trailers; `None` if the call succeeded. An error
-    /// that is not well-formed is replaced in the headers, too.
-    pub(crate) fn failure(&self, headers: &mut HeaderMap) -> Option<Error> {
+    /// that is not well-formed is replaced in the headers, too. With `keeps_status`, a valid status of a trusted server only
+    /// gets its ID.
+    pub(crate) fn failure(&self, headers: &mut HeaderMap, keeps_status: bool) -> Option<Error> {
         let (error, came) = read_headers(headers)?;
         let error = match came {
             _ if !self.trusted => {
@@ -44,7 +45,10 @@ impl Peer {
             Came::Whole => return Some(error),
             Came::Adopted | Came::Remade => error.said_by(&self.uri),
         };
-        write_headers(headers, error.clone());
+        let is_kept = keeps_status && self.trusted && originated_here(&error) && add_id(headers, &error);
+        if !is_kept {
+            write_headers(headers, error.clone());
+        }
         Some(error)
     }
 
@@ -127,11 +131,12 @@ pub(crate) fn end(
     peer: &Peer,
     trailers: &mut HeaderMap,
     seen: &Framing,
+    keeps_status: bool,
 ) -> Result<Option<Error>, AttemptError> {
     if find_header(trailers, &GRPC_STATUS).is_none() {
         return Err(peer.malformed("its trailers have no grpc-status"));
     }
-    match peer.failure(trailers) {
+    match peer.failure(trailers, keeps_status) {
         None if !seen.is_whole() => Err(peer.malformed("it ended inside a message")),
         failure => Ok(failure),
     }

@@ -16,7 +16,7 @@ use crate::{
     error::{
         Code, Error, Inner, LAYOUT_VERSION, details,
         encode::{self, MAX_LIST_LEN},
-        log, one_line,
+        log, one_line, with_id,
     },
     v1,
 };
@@ -186,6 +186,7 @@ fn adopt(status: &Status, details: Vec<prost_types::Any>) -> Error {
     let id = status.metadata().get(encode::ERROR_ID_KEY).and_then(|id| id.to_str().ok());
     if let Some(id) = id.filter(|id| is_id(id)) {
         id.clone_into(&mut record.id);
+        error.0.has_borrowed_id = true;
     }
     let info = detail::<pb::ErrorInfo>(&details, "ErrorInfo").filter(|info| !info.reason.is_empty());
     (record.domain, record.kind) = match info {
@@ -199,6 +200,9 @@ fn adopt(status: &Status, details: Vec<prost_types::Any>) -> Error {
     let line = detail::<pb::LocalizedMessage>(&details, "LocalizedMessage").map(|line| line.message);
     let line = line.filter(|line| !line.trim().is_empty());
     record.user_message = one_line(line.as_deref().or(own).unwrap_or_default(), status.code().into());
+    if line.is_none() && own.is_none() {
+        record.user_message = with_id(&record.user_message, &record.id);
+    }
     let retry = detail::<pb::RetryInfo>(&details, "RetryInfo");
     // `ResourceExhausted` means that the call was refused before it began, so trying again is safe. Other
     // codes do not say that.
@@ -282,7 +286,7 @@ mod tests {
     fn a_status_keeps_its_message_if_it_was_made_on_purpose() {
         let special = "\t\ntest with whitespace\r\nand Unicode BMP ☺ and non-BMP 😈\t\n";
         let long = "the third of the values must be positive; ".repeat(20);
-        let plain = default_user_message(Code::Internal);
+        let plain = "Something went wrong on our side. Please report this ID: {id}";
         let bad_request = {
             use tonic_types::{ErrorDetails, StatusExt as _};
             Status::with_error_details(
@@ -307,6 +311,7 @@ mod tests {
         ] {
             // Three hops, each of which writes the error again.
             let error = Error::from_status(&given);
+            let message = &*message.replace("{id}", error.id());
             let twice = Error::from_status(&error.clone().into()).at("n", "w", 1);
             let told = Status::from(Error::from_status(&twice.into()));
             assert_eq!((told.code(), told.message()), (given.code(), message));
@@ -547,5 +552,31 @@ mod tests {
             assert!(!remove_bad_details(&mut headers), "{text}");
             assert!(Status::from_header_map(&headers).is_some());
         }
+    }
+
+    #[test]
+    fn every_message_that_asks_for_the_id_contains_it() {
+        let attempt = Bug::because("x").with_user_message("It broke. Please report this ID, and try later.");
+        let wrapper = || Bug::because("y").with_user_message(attempt.user_message());
+        let errors = [
+            attempt.clone(),
+            Bug::because("x"),
+            Error::from_status(&Status::internal("x")),
+            Error::from_status(&Status::ok("")),
+            Bug::because("x").of_stranger("http://a:1"),
+            wrapper().related([attempt.id().to_owned()]),
+            Bug::because("y").speaking_for(&attempt),
+            Bug::because("y").with_borrowed_id(attempt.id()),
+        ];
+        for error in errors {
+            let asks = format!("report this ID: {}", error.id());
+            for told in [Status::from(error.clone()), error.to_untrusted_status("")] {
+                assert!(told.message().contains(&asks), "{} for {error:?}", told.message());
+                assert!(Error::from_status(&told).user_message().contains(&asks), "{error:?}");
+            }
+        }
+        let hidden = Error::from_status(&Status::data_loss("block 7")).said_by("http://a:1");
+        assert!(hidden.to_untrusted_status("").message().ends_with(hidden.id()));
+        assert!(Bug::because("x").says_the_same(&Bug::because("x")));
     }
 }

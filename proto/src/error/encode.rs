@@ -11,7 +11,7 @@ use crate::{
     error::{
         Error, Inner, default_user_message,
         details::{any, error_info, is},
-        one_line,
+        one_line, with_id,
     },
     v1,
 };
@@ -66,7 +66,7 @@ impl Error {
         let own = record.node == node && record.said_by.is_empty() && !record.malformed;
         let mut line = record.user_message.clone();
         if !own && is_prefix_either_way(&one_line(&record.what, self.code()), &line) {
-            default_user_message(self.code()).clone_into(&mut line);
+            line = with_id(default_user_message(self.code()), &record.id);
         }
         shorten(&mut line, MAX_LINE_BYTES, "");
         let status_message = status_message.clone().filter(|_| own);

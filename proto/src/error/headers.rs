@@ -53,6 +53,17 @@ pub fn write_headers(headers: &mut HeaderMap, error: Error) {
     }
 }
 
+/// Adds the ID of the error that was read from these headers, and leaves the status as its server wrote it. Returns false, and
+/// changes nothing, if that is no valid status.
+#[doc(hidden)]
+pub fn add_id(headers: &mut HeaderMap, error: &Error) -> bool {
+    let is_failure = find_header(headers, &GRPC_STATUS).is_some_and(|code| code != "0");
+    if !is_failure || check(headers).is_some() {
+        return false;
+    }
+    error.id().parse().map(|id| headers.insert(ERROR_ID_KEY, id)).is_ok()
+}
+
 /// Finds what no correct gRPC peer sends.
 fn check(headers: &HeaderMap) -> Option<&'static str> {
     let mut codes = headers.get_all(GRPC_STATUS).iter();

@@ -59,6 +59,9 @@ impl Error {
     /// ID can be looked up. Use it for errors that are not themselves returned to the caller.
     pub fn record(&self) {
         self.log();
+        if self.0.has_borrowed_id {
+            return;
+        }
         if let Some(recorder) = crate::context::current().as_deref().and_then(RequestContext::recorder) {
             recorder.write(self.as_proto());
         }

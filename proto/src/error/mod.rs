@@ -49,10 +49,12 @@ pub(crate) mod stack;
 #[cfg(feature = "symbols")]
 pub mod symbols;
 pub(crate) mod unexpected;
+#[doc(hidden)]
+pub mod unsent;
 
 pub use tonic::Status;
 
-pub(crate) use self::record::{Inner, default_user_message, one_line, site_of};
+pub(crate) use self::record::{Inner, default_user_message, one_line, site_of, with_id};
 
 #[cfg(any(feature = "anyhow", feature = "eyre"))]
 pub use crate::error::unexpected::ReportExt;
@@ -61,7 +63,7 @@ pub use crate::error::{
     decode::{Came, remove_bad_details},
     encode::{ERROR_ID_KEY, MAX_DETAILS_BYTES},
     hash::{EXACT_HASH_VERSION, GROUP_HASH_VERSION, exact_hash, group_hash, logical_site},
-    headers::{read_headers, write_headers},
+    headers::{add_id, read_headers, write_headers},
     log::tell_kept_back,
     record::{
         Error, Kind, LAYOUT_VERSION, OUTCOME_UNKNOWN, OUTCOME_UNKNOWN_LINE, UNEXPECTED_LINE,

@@ -20,11 +20,14 @@ pub const OUTCOME_UNKNOWN: &str = "OUTCOME_UNKNOWN";
 pub const OUTCOME_UNKNOWN_LINE: &str =
     "It is not known whether this was done. Please check before you try again.";
 
-/// What users are told about an internal failure.
+/// What users are told about an internal failure. An [`Error`] adds its ID.
 pub const UNEXPECTED_LINE: &str = "Something went wrong on our side. Please report this ID.";
 
 /// The same, for errors without an ID that anyone could look up.
 pub const UNEXPECTED_LINE_WITHOUT_ID: &str = "Something went wrong on our side.";
+
+/// In a line for users, these words are followed by the error's ID.
+const ASKS_FOR_ID: &str = "report this ID";
 
 /// Version of the `wardkeep.v1.Error` layout that this crate writes.
 pub const LAYOUT_VERSION: u32 = 1;
@@ -47,7 +50,8 @@ pub trait Kind: StdError + Send + Sync + 'static {
     fn reason(&self) -> &'static str;
     /// The gRPC code.
     fn code(&self) -> Code;
-    /// One friendly line for users, without internals. It should say whether the problem will pass.
+    /// One friendly line for users, without internals. It should say whether the problem will pass. If it has
+    /// the words "report this ID", the ID is put after them.
     fn user_message(&self) -> String;
     /// How long to wait before trying again. `None` if trying again does not help.
     fn retry_after(&self) -> Option<Duration> {
@@ -77,6 +81,8 @@ pub(crate) struct Inner {
     /// The encoded details as they were received. Set only if the record has a later layout than this crate
     /// knows, so that they can be passed on unchanged.
     pub(crate) raw_details: Option<Vec<u8>>,
+    /// The ID is that of a record which is stored elsewhere. This one must not take its place.
+    pub(crate) has_borrowed_id: bool,
 }
 
 impl Error {
@@ -93,7 +99,7 @@ impl Error {
         record.domain = kind.domain().to_owned();
         record.kind = kind.reason().to_owned();
         record.what = kind.to_string();
-        record.user_message = one_line(&kind.user_message(), kind.code());
+        record.user_message = with_id(&one_line(&kind.user_message(), kind.code()), &record.id);
         record.transitory = retry.is_some();
         record.retry_delay = retry.map(crate::convert::duration);
         record.help_url = kind.help_url().unwrap_or_default();
@@ -134,7 +140,7 @@ impl Error {
 
     /// Fills in a blank error that has no [`Kind`].
     pub(crate) fn described(mut self, domain: &str, reason: &str, what: String, malformed: bool) -> Self {
-        self.0.record.user_message = default_user_message(self.code()).to_owned();
+        self.0.record.user_message = with_id(default_user_message(self.code()), self.id());
         let record = &mut self.0.record;
         (record.domain, record.kind) = (domain.to_owned(), reason.to_owned());
         (record.what, record.malformed) = (what, malformed);
@@ -242,7 +248,7 @@ impl Error {
     /// Replaces what callers and users are told. It must be one line without internals.
     #[must_use]
     pub fn with_user_message(mut self, line: impl Into<String>) -> Self {
-        self.0.record.user_message = one_line(&line.into(), self.code());
+        self.0.record.user_message = with_id(&one_line(&line.into(), self.code()), self.id());
         self.0.status_message = None;
         self.0.foreign_details.retain(|any| !details::is(any, "LocalizedMessage"));
         self
@@ -254,6 +260,7 @@ impl Error {
         let said = |error: &Self| {
             let Inner { record, status_message, foreign_details, .. } = &*error.0;
             let line = status_message.clone().unwrap_or_else(|| record.user_message.clone());
+            let line = line.replace(&record.id, "");
             (record.code, record.domain.clone(), record.kind.clone(), line, foreign_details.clone())
         };
         said(self) == said(other)
@@ -264,7 +271,8 @@ impl Error {
     #[must_use]
     pub fn speaking_for(mut self, other: &Self) -> Self {
         let Inner { record, status_message, foreign_details, .. } = &*other.0;
-        self.0.status_message = Some(status_message.clone().unwrap_or_else(|| record.user_message.clone()));
+        let line = status_message.as_ref().unwrap_or(&record.user_message);
+        self.0.status_message = Some(replace_id(line, &record.id, self.id()));
         self.0.foreign_details.clone_from(foreign_details);
         if !foreign_details.iter().any(|any| details::is(any, "ErrorInfo")) {
             self.0.foreign_details.push(details::error_info(record));
@@ -272,10 +280,28 @@ impl Error {
         self
     }
 
-    /// Adds the IDs of related errors, such as those of a call's other attempts.
+    /// Adds the IDs of related errors, such as those of a call's other attempts. If the line for users was taken from one
+    /// of them, it gets the ID of this error.
     #[must_use]
     pub fn related(mut self, ids: impl IntoIterator<Item = String>) -> Self {
-        self.0.record.related_ids.extend(ids);
+        let record = &mut self.0.record;
+        for id in ids {
+            record.user_message = replace_id(&record.user_message, &id, &record.id);
+            record.related_ids.push(id);
+        }
+        self
+    }
+
+    /// Takes the ID of a record that is stored elsewhere, so that callers get an ID that can be looked up.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_borrowed_id(mut self, id: &str) -> Self {
+        let Inner { record, status_message, has_borrowed_id, .. } = &mut *self.0;
+        for line in status_message.iter_mut().chain([&mut record.user_message]) {
+            *line = replace_id(line, &record.id, id);
+        }
+        id.clone_into(&mut record.id);
+        *has_borrowed_id = true;
         self
     }
 
@@ -339,6 +365,21 @@ pub(crate) fn one_line(text: &str, code: Code) -> String {
     let line = line.trim();
     let says_nothing = line.chars().all(|c| c.is_whitespace() || c == char::REPLACEMENT_CHARACTER);
     if says_nothing { default_user_message(code).to_owned() } else { line.to_owned() }
+}
+
+/// Puts the ID into a line that asks for it, unless it has one. No full stop follows it, so that it is easy to copy.
+pub(crate) fn with_id(line: &str, id: &str) -> String {
+    match line.split_once(ASKS_FOR_ID) {
+        Some((before, "" | ".")) => format!("{before}{ASKS_FOR_ID}: {id}"),
+        Some((before, after)) if after.starts_with(['.', ',', ' ']) => {
+            format!("{before}{ASKS_FOR_ID}: {id}{after}")
+        }
+        _ => line.to_owned(),
+    }
+}
+
+fn replace_id(line: &str, old: &str, new: &str) -> String {
+    line.replace(&format!("{ASKS_FOR_ID}: {old}"), &format!("{ASKS_FOR_ID}: {new}"))
 }
 
 /// What users are told about a failure of which only the code is known.

@@ -1,4 +1,4 @@
-//! Errors that nodes and the supervisor itself have reported, grouped by failure. Memory is bounded however
+//! Errors that nodes, clients and the supervisor itself have reported, grouped by failure. Memory is bounded however
 //! many arrive, and a flood of one failure takes one group. The full records are in the history.
 
 use std::{
@@ -6,8 +6,9 @@ use std::{
     sync::Arc,
 };
 
+use tokio::time::Instant;
 use wardkeep_proto::{Error, v1};
-use wardkeep_server::error_buffer::ErrorBuffer;
+use wardkeep_server::{error_buffer::ErrorBuffer, throttle::Throttle};
 
 use crate::{error::NAME, fleet::clock::Clock};
 
@@ -20,8 +21,15 @@ const MAX_IDS_PER_GROUP: usize = 20;
 /// Maximum number of places named per group.
 const MAX_PLACES_PER_GROUP: usize = 20;
 
+/// Records in a minute from one node or identity. No node sends as many, and a client must not be able to either.
+const MAX_RECORDS_PER_SENDER: u32 = 80_000;
+
+/// Nodes and identities that can report errors in a minute. That is far more than a fleet has.
+const MAX_SENDERS: usize = 65_536;
+
 #[derive(Default)]
 pub(crate) struct ErrorStore {
+    senders: Throttle<MAX_SENDERS, MAX_RECORDS_PER_SENDER, 60>,
     groups: BTreeMap<String, Group>,
     /// The IDs of all groups. Several nodes may report the same error.
     ids: BTreeSet<String>,
@@ -94,6 +102,9 @@ impl ErrorStore {
         let totals = &mut self.totals;
         totals.dropped = totals.dropped.saturating_add(records.dropped);
         let mut new_records = records.records;
+        let (sent, now) = (new_records.len(), Instant::now());
+        new_records.retain(|record| self.senders.admits(&record.node, now));
+        totals.dropped = totals.dropped.saturating_add((sent - new_records.len()) as u64);
         new_records.retain(|record| self.insert(record, clock));
         for tally in records.tallies {
             match self.groups.get_mut(&tally.group_hash) {

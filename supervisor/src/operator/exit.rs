@@ -134,7 +134,9 @@ impl Failure {
             record.node.is_empty() && (record.domain == "wardkeep.client" || !record.said_by.is_empty());
         let known = status.metadata().contains_key(wardkeep_proto::error::ERROR_ID_KEY) && !ours;
         let message = match error.user_message() {
-            UNEXPECTED_LINE if !known => UNEXPECTED_LINE_WITHOUT_ID.to_owned(),
+            line if !known && line.starts_with(UNEXPECTED_LINE.trim_end_matches('.')) => {
+                UNEXPECTED_LINE_WITHOUT_ID.to_owned()
+            }
             line => one_line(line),
         };
         Self {

@@ -101,7 +101,7 @@ pub(crate) async fn run(
     if let Some(directory) = directory {
         channel = channel.directory(directory, only);
     }
-    let channel = channel.connections_for_each_runtime().observer(metrics.clone()).build()?;
+    let channel = channel.connections_for_each_runtime().keep_statuses().observer(metrics.clone()).build()?;
     let health = Health::default();
     health.set_problem(Some(learn::NO_NODE));
     let known = watch::Sender::new(learn::Known::before(&given.members));

@@ -12,7 +12,6 @@ use wardkeep_proto::{Kind, context::ServedBy, error::Code, headers, identity::Ro
 use wardkeep_server::{
     access::{Allowed, Denied},
     boxed_service::{BoxedService, Serve},
-    error_buffer::ErrorBuffer,
     well_formed::{self, Place, refuse, service_of, unbegun},
 };
 
@@ -79,7 +78,7 @@ impl Router {
         services: Vec<String>,
         is_shared: bool,
     ) -> Arc<Self> {
-        let place = Place::new(ServedBy::new(NAME, "", 0), ErrorBuffer::log_only());
+        let place = Place::of_proxy(ServedBy::new(NAME, "", 0), channel.recorder().cloned());
         let [health, health_list] = health.into_services();
         Arc::new(Self { place, channel, health, health_list, plain_servers, known, services, is_shared })
     }

@@ -74,6 +74,12 @@ def obey(words, context):
             violation = {"field": "width", "description": "too wide"}
             status.details.add().Pack(error_details_pb2.BadRequest(field_violations=[violation]))
             context.abort_with_status(rpc_status.to_status(status))
+        case ["abort", code, times, *words]:
+            context.set_trailing_metadata([("x-shelf", "7")])
+            context.abort(grpc.StatusCode[code], " ".join(words * int(times)).replace("PID", str(os.getpid())))
+        case ["details", size]:
+            context.set_trailing_metadata([("grpc-status-details-bin", b"\xff" * int(size))])
+            context.abort(grpc.StatusCode.INTERNAL, "see the details")
         case ["bug"]:
             raise KeyError("DATABASE_URL")
         case ["fail", *message]:

@@ -20,7 +20,9 @@ use tokio::{
 };
 use tonic::{Request, Response, Status};
 use wardkeep_proto::{
-    Error, context, date, timestamp,
+    Error, context, date,
+    identity::Role,
+    timestamp,
     v1::{self, WatchEventsRequest, WatchOutputRequest, operator_server::Operator},
 };
 use wardkeep_steward::{Cause, Event, WardId};
@@ -317,6 +319,13 @@ impl Operator for Api {
     async fn record_errors(&self, request: Request<v1::ErrorRecords>) -> Answer<v1::RecordErrorsResponse> {
         let mut records = request.into_inner();
         truncate::errors(&mut records);
+        // A caller speaks only as itself.
+        if let Some(caller) = access::caller().filter(|caller| caller.role() != Role::Supervisor) {
+            for record in &mut records.records {
+                record.node = caller.to_string();
+                record.ward.clear();
+            }
+        }
         self.fleet
             .send(FleetMessage::Errors(records))
             .await

@@ -3,6 +3,7 @@
 mod bad_programs;
 mod copies;
 mod deploys;
+mod errors;
 mod load;
 mod members;
 mod proxy;

@@ -106,7 +106,7 @@ async fn browsers_call_with_grpc_web_from_allowed_origins_and_see_no_internals()
         assert!(post(kind, "missing").await.contains("no%20such%20photo"));
         let bug = post(kind, "bug").await;
         assert!(
-            bug.contains("wardkeep-error-id") && !bug.contains("served-by") && bug.len() < 1_000,
+            bug.contains("wardkeep-error-id") && !bug.contains("served-by") && bug.len() < 1_100,
             "{bug}"
         );
         // Pages of other sites can send this without asking first.

@@ -295,7 +295,14 @@ async fn a_proxy_calls_on_behalf_of_clients_and_a_sidecar_as_itself() {
         assert_eq!(ask(channel(&edge, &node), "operator/eve").await, Err(Code::Unauthenticated));
         let (_sidecar, address) = start("web").await;
         let plaintext = wardkeep_client::endpoint(&format!("http://{address}")).unwrap().connect_lazy();
-        assert_eq!(ask(plaintext, "operator/eve").await.unwrap(), "client/web");
+        assert_eq!(ask(plaintext.clone(), "operator/eve").await.unwrap(), "client/web");
+
+        // The supervisor takes its errors, under the name in its certificate.
+        let failed = call::<String>(plaintext, "/wardkeep.v1.Replica/Withdraw", &[]).await.unwrap_err();
+        let id = wardkeep_proto::Error::from_status(&failed).id().to_owned();
+        while !fleet.run("sup", &format!("error show {id}")).await.1.contains("client/web") {
+            tokio::time::sleep(std::time::Duration::from_millis(100)).await;
+        }
     })
     .await;
 }
