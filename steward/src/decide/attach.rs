@@ -150,6 +150,9 @@ impl Steward {
         known: bool,
         shared_spec: Arc<WardSpec>,
     ) -> u32 {
+        if report.phase == Phase::Quarantined {
+            self.expect_missed_try(id, known);
+        }
         let group = shared_spec.group.clone();
         if let Some(group) = &group {
             self.declare(GroupSpec::new(group.clone()), Origin::Implied);

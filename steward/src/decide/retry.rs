@@ -97,6 +97,26 @@ impl Steward {
         self.touched_tries.insert(unit);
     }
 
+    /// A node reports a ward as quarantined. If this steward has been about to start it, the node was away when its
+    /// quarantine was lifted. The other wards may have recovered long ago, so it needs a try of its own.
+    pub(crate) fn expect_missed_try(&mut self, id: &WardId, is_same_boot: bool) {
+        let Some(ward) = self.wards.get(id).filter(|ward| ward.intent == Intent::Up) else { return };
+        let is_missed = match &ward.pending {
+            // A start by an operator needs no try.
+            Some(pending) => !(pending.free && is_same_boot),
+            None => ward.phase == Phase::Starting && !ward.live,
+        };
+        let unit = self.outermost(id);
+        let tries = match self.tries.get(&unit) {
+            None => 0,
+            Some(Tries { count, stage: Stage::Recovered { .. } }) => *count,
+            Some(_) => return,
+        };
+        if is_missed {
+            self.expected_retries.entry(unit).or_insert(Retry { tries, due: None });
+        }
+    }
+
     /// Applies what [`Self::expect_retry`] was told about a ward that appears in this phase.
     pub(crate) fn recall_retry(&mut self, id: &WardId, phase: Phase) {
         let is_lost = || phase == Phase::Quarantined || self.wards.get(id).is_some_and(is_quarantined);
@@ -118,6 +138,10 @@ impl Steward {
         let Some(unit) = self.unit_of(id).filter(|_| self.wards.get(id).is_some_and(is_quarantined)) else {
             return;
         };
+        // It runs only because the quarantine has not stopped it yet.
+        if self.is_ending(id) || self.wards.get(id).is_some_and(|ward| ward.order.is_some()) {
+            return;
+        }
         let Some(Retry { tries, due }) = self.retry_of(&unit) else { return };
         self.begin_try(&unit, tries + u32::from(due.is_some()));
         self.lift(id);
@@ -194,7 +218,7 @@ impl Steward {
     fn begin_try(&mut self, unit: &Member, count: u32) {
         self.set_tries(unit.clone(), count, Stage::Trying);
         if let Member::Group(name) = unit {
-            self.change_groups(&self.subtree(name), Group::renew);
+            self.change_groups(&self.subtree(name), Group::begin_try);
         }
     }
 

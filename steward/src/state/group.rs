@@ -83,6 +83,14 @@ impl Group {
         (self.gave_up, self.over, self.plan) = (false, false, None);
         self.restarts.clear();
     }
+
+    /// Resets the group for a try after its quarantine. A plan in progress goes on: a try starts only the wards
+    /// that are quarantined, so those that wait for the plan would wait for ever.
+    pub(crate) fn begin_try(&mut self) {
+        let plan = self.plan.take();
+        self.renew();
+        self.plan = plan;
+    }
 }
 
 #[derive(Debug)]

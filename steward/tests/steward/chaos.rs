@@ -404,13 +404,81 @@ fn heal(world: &mut World) {
     world.run(ms(60_000));
 }
 
-/// Set `PROPTEST_CASES` to run more cases.
-fn cases() -> u32 {
-    std::env::var("PROPTEST_CASES").ok().and_then(|cases| cases.parse().ok()).unwrap_or(192)
+fn recovers_with_retries(shape: Shape, seed: u64, mishaps: Vec<Mishap>) {
+    // Nested groups that are not permanent stay down on purpose.
+    let shape = Shape { restarts: [Restart::Permanent; 3], ..shape };
+    let mut world = shape.world_with(seed, Steward::with_retries);
+    for mishap in mishaps {
+        befall(&mut world, &shape, mishap);
+    }
+    calm(&mut world, &shape);
+    for view in world.steward.wards(world.now) {
+        assert_ne!(view.phase, Phase::Quarantined, "{}\n{}", view.id, world.log_text());
+    }
+}
+
+#[test]
+fn a_try_does_not_strand_the_wards_of_a_restart_that_is_in_progress() {
+    use Mishap::{Away, Break, Connect, Pass, Start};
+    use wardkeep_steward::Strategy::{OneForAll, OneForOne, RestForOne};
+    let shape =
+        Shape { strategies: [RestForOne, OneForAll, OneForOne], restartable: [false; 3], ..Shape::plain() };
+    let mishaps = vec![
+        Break(WardId::new("n", "a"), true),
+        Pass(1_063),
+        Pass(2_538),
+        Pass(873),
+        Away(3_866),
+        Break(WardId::new("m", "d"), true),
+        Away(3_651),
+        Connect("m"),
+        Start(WardId::new("m", "a")),
+        Pass(15),
+    ];
+    recovers_with_retries(shape, 0, mishaps);
+}
+
+#[test]
+fn wards_whose_node_has_missed_a_successful_try_of_their_group_are_tried_when_it_is_back() {
+    use Mishap::{Break, Crash, Freeze, Pass, Reboot};
+    use wardkeep_steward::Strategy::{OneForAll, OneForOne};
+    let shape =
+        Shape { strategies: [OneForAll, OneForOne, OneForOne], restartable: [false; 3], ..Shape::plain() };
+    // Back just after the try, after it is forgotten, and with a new process.
+    for end in [vec![], vec![Pass(65_000)], vec![Pass(65_000), Reboot("n")]] {
+        let mishaps = vec![
+            Break(WardId::new("n", "a"), true),
+            Crash(WardId::new("m", "a")),
+            Pass(11_000),
+            Freeze("n", true),
+            Freeze("o", true),
+            Pass(4_887),
+        ];
+        recovers_with_retries(shape.clone(), 2_076_208_639_659_336, [mishaps, end].concat());
+    }
+}
+
+#[test]
+fn a_ward_that_its_quarantine_has_not_stopped_yet_is_no_try() {
+    use Mishap::{Crash, Hang, Pass, Reboot};
+    use wardkeep_steward::Strategy::{OneForOne, RestForOne};
+    let shape =
+        Shape { strategies: [RestForOne, OneForOne, OneForOne], restartable: [false; 3], ..Shape::plain() };
+    let first_of = |node| WardId::new(node, "a");
+    let mishaps = vec![
+        Crash(first_of("m")),
+        Pass(1_060),
+        Hang(first_of("m")),
+        Crash(first_of("n")),
+        Pass(1_147),
+        Crash(first_of("m")),
+        Reboot("n"),
+    ];
+    recovers_with_retries(shape, 0, mishaps);
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(cases()) })]
+    #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(192) })]
 
     /// `World` itself asserts that no running ward is started, and that the steward never wakes without end.
     #[test]
@@ -436,16 +504,7 @@ proptest! {
     fn with_retries_no_ward_stays_quarantined_when_the_causes_of_failure_are_gone(
         shape in shape(), seed: u64, mishaps in prop::collection::vec(anything(), 0..80),
     ) {
-        // Nested groups that are not permanent stay down on purpose.
-        let shape = Shape { restarts: [Restart::Permanent; 3], ..shape };
-        let mut world = shape.world_with(seed, Steward::with_retries);
-        for mishap in mishaps {
-            befall(&mut world, &shape, mishap);
-        }
-        calm(&mut world, &shape);
-        for view in world.steward.wards(world.now) {
-            prop_assert_ne!(view.phase, Phase::Quarantined, "{}\n{}", view.id, world.log_text());
-        }
+        recovers_with_retries(shape, seed, mishaps);
     }
 
     #[test]
