@@ -2,7 +2,9 @@
 
 use chrono::Utc;
 use wardkeep_proto::{
-    Error, date, trace,
+    Error, date,
+    text::clean,
+    trace,
     v1::{self, node_message::Kind as Up},
 };
 use wardkeep_server::wire;
@@ -13,7 +15,7 @@ impl ControlLoop {
     /// Carries out a command. Refuses it if it comes from an old epoch, or from a supervisor that has not
     /// welcomed the node.
     pub(crate) fn handle_command(&mut self, command: v1::Command) {
-        let span = tracing::info_span!("node.command", node = %self.name(), reason = %command.reason, id = command.id);
+        let span = tracing::info_span!("node.command", node = %self.name(), reason = %clean(&command.reason), id = command.id);
         if !command.traceparent.is_empty() {
             trace::follow_parent(&span, &command.traceparent);
         }

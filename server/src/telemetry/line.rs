@@ -5,10 +5,18 @@ use std::{borrow::Cow, fmt, str::FromStr};
 use serde_json::json;
 use tracing::{Event, Metadata, Subscriber};
 use tracing_subscriber::{
-    fmt::{FmtContext, FormatEvent, FormatFields, format::Writer},
+    field::RecordFields,
+    fmt::{
+        FmtContext, FormatEvent, FormatFields,
+        format::{DefaultFields, Writer},
+    },
     registry::LookupSpan,
 };
-use wardkeep_proto::{context, text::harmless, trace};
+use wardkeep_proto::{
+    context,
+    text::{clean, harmless},
+    trace,
+};
 
 /// Whether this is the span of a call. Such spans are only for traces. If the log enabled them, they would be
 /// created for every call, and few would ever be shown.
@@ -60,8 +68,20 @@ where
     }
 }
 
+/// Formats the fields of events and spans as text, without control sequences. The usual format escapes them in messages,
+/// but not in a field such as `reason = %text`.
+pub(crate) struct CleanFields;
+
+impl<'writer> FormatFields<'writer> for CleanFields {
+    fn format_fields<R: RecordFields>(&self, mut writer: Writer<'writer>, fields: R) -> fmt::Result {
+        let mut text = String::new();
+        DefaultFields::new().format_fields(Writer::new(&mut text), fields)?;
+        writer.write_str(&clean(&text))
+    }
+}
+
 /// Keeps a line on one line, whoever wrote the texts in it. Escape characters are left alone: they are the
-/// colours of the format itself, which has already replaced all others.
+/// colours of the format itself. [`CleanFields`] has removed all others, and JSON escapes them.
 fn one_line(line: &str) -> Cow<'_, str> {
     let shown = |c: char| if c == '\u{1b}' { c } else { harmless(c) };
     if line.chars().all(|c| shown(c) == c) {
@@ -123,9 +143,13 @@ mod tests {
 
     /// The log lines that `work` writes.
     fn written(format: LogFormat, work: impl FnOnce()) -> String {
+        written_with_colour(format, false, work)
+    }
+
+    fn written_with_colour(format: LogFormat, colour: bool, work: impl FnOnce()) -> String {
         let written = Written::default();
         let writer = written.clone();
-        let log_layer = log_layer(format, false, move || writer.clone(), EnvFilter::new("info"));
+        let log_layer = log_layer(format, colour, move || writer.clone(), EnvFilter::new("info"));
         tracing::subscriber::with_default(tracing_subscriber::registry().with(log_layer), work);
         String::from_utf8(written.0.lock().unwrap().clone()).unwrap()
     }
@@ -191,5 +215,24 @@ mod tests {
             assert!(tracing::info_span!(target: trace::CALLS, "ward.call").is_disabled());
             assert!(!tracing::info_span!("mine").is_disabled());
         });
+    }
+
+    #[test]
+    fn no_field_of_a_span_or_an_event_can_drive_a_terminal() {
+        let text = "why\u{1b}[2J\u{1b}[8m\u{1b}]0;title\u{7}\u{9b}2J\nnot";
+        for (format, colour) in [(LogFormat::Text, false), (LogFormat::Text, true), (LogFormat::Json, false)]
+        {
+            let log = written_with_colour(format, colour, || {
+                let span =
+                    tracing::info_span!("s", a = %text, b = text, c = ?text, later = tracing::field::Empty);
+                span.record("later", tracing::field::display(text));
+                let error = io::Error::other(text);
+                span.in_scope(|| tracing::info!(d = %text, e = &error as &dyn std::error::Error, "{text}"));
+            });
+            let colours = if colour { &["0", "1", "2", "32"][..] } else { &[] };
+            let plain = colours.iter().fold(log, |log, code| log.replace(&format!("\u{1b}[{code}m"), ""));
+            assert!(!plain.trim_end().contains(char::is_control), "{plain:?}");
+            assert!(plain.matches("why").count() >= 7, "{plain:?}");
+        }
     }
 }

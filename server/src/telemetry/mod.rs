@@ -116,7 +116,7 @@ where
     let layer = tracing_subscriber::fmt::layer().with_writer(writer);
     let layer = match format {
         LogFormat::Text => {
-            let layer = layer.with_ansi(colour);
+            let layer = layer.with_ansi(colour).fmt_fields(line::CleanFields);
             let line = |usual: Format| Line { inner: usual.with_ansi(colour), format };
             layer.map_event_format(line).boxed()
         }

@@ -390,7 +390,7 @@ impl Fleet {
     /// session.
     pub(crate) fn command(&mut self, node: &str, kind: command::Kind, cause: &Cause) -> Option<u64> {
         // Makes the decision part of the trace of the call that led to it.
-        let span = tracing::info_span!("steward.decide", %node, reason = %cause.reason);
+        let span = tracing::info_span!("steward.decide", %node, reason = %wardkeep_proto::text::clean(&cause.reason));
         if let Some(parent) = &cause.traceparent {
             trace::follow_parent(&span, parent);
         }
