@@ -199,7 +199,7 @@ pub enum NodeError {
     OverMemory {
         /// The program.
         program: String,
-        /// Its resident memory, in bytes.
+        /// The memory that counts for the limit, in bytes.
         used: u64,
         /// Its limit, in bytes.
         limit: u64,

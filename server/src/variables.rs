@@ -1,6 +1,8 @@
 //! Replaces variables in a text, with the syntax of docker-compose: `$NAME`, `${NAME}`, `${NAME:-default}`, `${NAME:?message}` and
 //! `${NAME:+other}`. Without the colon, a variable that is empty counts as set. `$$` is one `$`.
 
+use std::cell::RefCell;
+
 use wardkeep_proto::text::clean;
 
 /// Most defaults inside of each other.
@@ -27,12 +29,26 @@ pub fn substitute(
     value_of: &dyn Fn(&str) -> Option<String>,
     unset: Unset,
 ) -> Result<String, String> {
-    Variables { value_of, unset }.substitute(text, 0)
+    Variables { value_of, unset, first_unset: RefCell::default() }.substitute(text, 0)
+}
+
+/// Like [`substitute`] with [`Unset::Empty`]. Also returns the first variable that had neither a value nor a default.
+///
+/// # Errors
+/// As [`substitute`].
+pub fn substitute_noting_unset(
+    text: &str,
+    value_of: &dyn Fn(&str) -> Option<String>,
+) -> Result<(String, Option<String>), String> {
+    let variables = Variables { value_of, unset: Unset::Empty, first_unset: RefCell::default() };
+    let result = variables.substitute(text, 0)?;
+    Ok((result, variables.first_unset.into_inner()))
 }
 
 struct Variables<'a> {
     value_of: &'a dyn Fn(&str) -> Option<String>,
     unset: Unset,
+    first_unset: RefCell<Option<String>>,
 }
 
 /// The name with which a text begins, and the rest.
@@ -90,7 +106,11 @@ impl Variables<'_> {
             (None, None) if self.unset == Unset::Refused => Err(format!(
                 "the variable {name} is not set; set it, or write ${{{name}:-default}}, or `$$` for a dollar sign"
             )),
-            (None | Some('+'), None) => Ok(String::new()),
+            (None, None) => {
+                self.first_unset.borrow_mut().get_or_insert_with(|| name.to_owned());
+                Ok(String::new())
+            }
+            (Some('+'), None) => Ok(String::new()),
             (Some('?'), None) if rest.as_str().is_empty() => {
                 Err(format!("the variable {name} has no value; set it"))
             }

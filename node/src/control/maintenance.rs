@@ -76,9 +76,10 @@ impl Maintenance {
         self.next = now + CHECK_INTERVAL;
         host.home.guard.maintain();
         if host.runs_programs() || inherits_orphans() {
-            self.scans.spawn_blocking(|| {
+            let limits = host.memory_limits();
+            self.scans.spawn_blocking(move || {
                 let begun = tokio::time::Instant::now();
-                (ProcessStats::take(), begun.elapsed())
+                (ProcessStats::take().map(|stats| stats.with_footprints(&limits)), begun.elapsed())
             });
         }
         usages

@@ -1,18 +1,97 @@
-//! Reads files with environment variables as docker-compose reads an `env_file`. No error has a value in it.
+//! Reads files with environment variables as docker-compose reads an `env_file`. No error or warning has a value in it.
 
 use std::{
-    collections::BTreeMap,
+    cell::Cell,
+    collections::{BTreeMap, BTreeSet},
     fs::File,
     io::{self, Read as _},
     path::{Path, PathBuf},
 };
 
-use wardkeep_server::variables::{MAX_BYTES, Unset, substitute};
+use wardkeep_server::variables::{MAX_BYTES, substitute_noting_unset};
 
 /// Largest file. Linux usually gives a program 2 MiB for its arguments and variables.
 const MAX_FILE_BYTES: u64 = 1 << 20;
 
-pub(crate) type Variables = BTreeMap<String, String>;
+/// Most bytes in all files of a program, after `$NAME` is replaced. Without a limit, a few lines could fill the
+/// node's memory.
+const MAX_EXPANDED_BYTES: usize = 2 << 20;
+
+/// Most warnings about the files of one program. They are logged at each start.
+const MAX_WARNINGS: usize = 10;
+
+/// What the node replaces with the address of a program that serves.
+const PLACEHOLDERS: [&str; 2] = ["{port}", "{socket}"];
+
+/// What has been read from the files of one program.
+#[derive(Debug, Default)]
+pub(crate) struct Variables {
+    pub(crate) values: BTreeMap<String, String>,
+    /// The variables in which `{port}` and `{socket}` are plain text, because they were written in single quotes.
+    pub(crate) literal: BTreeSet<String>,
+    /// Each has file, line and remedy.
+    pub(crate) warnings: Vec<String>,
+    /// Includes values that a later line has replaced.
+    expanded_bytes: usize,
+}
+
+/// The right side of an assignment.
+#[derive(Default)]
+struct Value {
+    text: String,
+    is_literal: bool,
+    warning: Option<String>,
+}
+
+fn has_placeholder(text: &str) -> bool {
+    PLACEHOLDERS.iter().any(|placeholder| text.contains(placeholder))
+}
+
+impl Variables {
+    fn set(&mut self, name: &str, value: Value) -> Result<(), String> {
+        // With `=` and the final NUL.
+        let bytes = name.len() + value.text.len() + 2;
+        if bytes > MAX_BYTES {
+            return Err(format!("{name}: the value is too long for a variable; pass it in a file"));
+        }
+        self.expanded_bytes += bytes;
+        if self.expanded_bytes > MAX_EXPANDED_BYTES {
+            return Err(format!(
+                "{name}: the variables have more than 2 MiB together; pass large values in files of their own"
+            ));
+        }
+        if value.is_literal && has_placeholder(&value.text) {
+            self.literal.insert(name.to_owned());
+        } else {
+            self.literal.remove(name);
+        }
+        self.values.insert(name.to_owned(), value.text);
+        Ok(())
+    }
+
+    /// Replaces the variables in a value. Text from single quotes stays literal when another variable takes it over.
+    fn expand(&self, written: &str, outer: Outer<'_>) -> Result<Value, String> {
+        let is_template = Cell::new(has_placeholder(written));
+        let value_of = |name: &str| {
+            let (value, is_literal) = match outer(name) {
+                Some(value) => (value, false),
+                None => (self.values.get(name)?.clone(), self.literal.contains(name)),
+            };
+            if !is_literal && has_placeholder(&value) {
+                is_template.set(true);
+            }
+            Some(value)
+        };
+        let (text, unset) = substitute_noting_unset(written, &value_of)?;
+        let warning = unset.map(|name| {
+            let braced = format!("${{{name}}}");
+            // Without braces, the name may well be the rest of a password.
+            let shown = if written.contains(&braced) { &braced } else { "a $name in its value" };
+            format!("{shown} is not set, and is left out; set it, or put the value in single quotes to keep the `$`")
+        });
+        Ok(Value { text, is_literal: !is_template.get(), warning })
+    }
+}
 
 /// Looks up a variable that is not from a file.
 pub(crate) type Outer<'a> = &'a dyn Fn(&str) -> Option<String>;
@@ -30,7 +109,7 @@ impl EnvFile {
         let shown = path.display();
         match bytes(&path) {
             Ok(bytes) => text(&bytes)
-                .and_then(|text| parse(&text, outer, variables))
+                .and_then(|text| parse(&path, &text, outer, variables))
                 .map_err(|(line, what)| format!("{shown}:{line}: {what}")),
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
                 Err(format!("cannot read {shown}: {error}"))
@@ -84,11 +163,17 @@ fn text(bytes: &[u8]) -> Result<String, Wrong> {
     }
 }
 
-fn parse(text: &str, outer: Outer<'_>, variables: &mut Variables) -> Result<(), Wrong> {
+fn parse(path: &Path, text: &str, outer: Outer<'_>, variables: &mut Variables) -> Result<(), Wrong> {
     let mut rest = text.trim_start();
     while !rest.is_empty() {
         let line = || text[..text.len() - rest.len()].split('\n').count();
-        rest = statement(rest, outer, variables).map_err(|what| (line(), what))?.trim_start();
+        let (warning, after) = statement(rest, outer, variables).map_err(|what| (line(), what))?;
+        if let Some(what) = warning
+            && variables.warnings.len() < MAX_WARNINGS
+        {
+            variables.warnings.push(format!("{}:{}: {what}", path.display(), line()));
+        }
+        rest = after.trim_start();
     }
     Ok(())
 }
@@ -97,10 +182,14 @@ fn split_line(text: &str) -> (&str, &str) {
     text.split_once('\n').unwrap_or((text, ""))
 }
 
-/// Reads a comment or a variable, and returns what follows.
-fn statement<'a>(text: &'a str, outer: Outer<'_>, variables: &mut Variables) -> Result<&'a str, String> {
+/// Reads a comment or a variable, and returns a warning about it and what follows.
+fn statement<'a>(
+    text: &'a str,
+    outer: Outer<'_>,
+    variables: &mut Variables,
+) -> Result<(Option<String>, &'a str), String> {
     if text.starts_with('#') {
-        return Ok(split_line(text).1);
+        return Ok((None, split_line(text).1));
     }
     let text = text.strip_prefix("export").filter(|it| it.starts_with([' ', '\t'])).unwrap_or(text);
     let (name, rest) = text.split_at(text.find(['=', ':', '\n']).unwrap_or(text.len()));
@@ -110,26 +199,35 @@ fn statement<'a>(text: &'a str, outer: Outer<'_>, variables: &mut Variables) -> 
     }
     // A name alone passes on the node's variable.
     let Some(rest) = rest.strip_prefix(['=', ':']) else {
-        variables.extend(outer(name).map(|value| (name.to_owned(), value)));
-        return Ok(rest);
-    };
-    let value_of = |name: &str| outer(name).or_else(|| variables.get(name).cloned());
-    let replaced = |text: &str| substitute(text, &value_of, Unset::Empty);
-    let rest = rest.trim_start_matches([' ', '\t']);
-    let read = match rest.chars().next() {
-        Some('\'') => quoted(rest, '\''),
-        Some('"') => quoted(rest, '"').and_then(|(value, rest)| Ok((replaced(&value)?, rest))),
-        _ => {
-            let (line, rest) = split_line(rest);
-            replaced(line.split(" #").next().unwrap_or(line).trim_end()).map(|value| (value, rest))
+        if let Some(text) = outer(name) {
+            variables.set(name, Value { text, ..Value::default() })?;
         }
+        return Ok((None, rest));
     };
-    let (value, rest) = read.map_err(|what| format!("{name}: {what}"))?;
-    if name.len() + value.len() + 2 > MAX_BYTES {
-        return Err(format!("{name}: the value is too long for a variable; pass it in a file"));
+    let (mut value, rest) = value(rest, outer, variables).map_err(|what| format!("{name}: {what}"))?;
+    let warning = value.warning.take().map(|what| format!("{name}: {what}"));
+    variables.set(name, value)?;
+    Ok((warning, rest))
+}
+
+/// The value with which a text begins, and what follows.
+fn value<'a>(text: &'a str, outer: Outer<'_>, variables: &Variables) -> Result<(Value, &'a str), String> {
+    let text = text.trim_start_matches([' ', '\t']);
+    match text.chars().next() {
+        Some('\'') => {
+            let (text, rest) = quoted(text, '\'')?;
+            Ok((Value { text, is_literal: true, warning: None }, rest))
+        }
+        Some('"') => {
+            let (written, rest) = quoted(text, '"')?;
+            Ok((variables.expand(&written, outer)?, rest))
+        }
+        _ => {
+            let (line, rest) = split_line(text);
+            let written = line.split(" #").next().unwrap_or(line).trim_end();
+            Ok((variables.expand(written, outer)?, rest))
+        }
     }
-    variables.insert(name.to_owned(), value);
-    Ok(rest)
 }
 
 /// The text between quotes, and what follows. Only double quotes have escapes other than that of the quote itself.
@@ -165,8 +263,8 @@ mod tests {
 
     fn read(bytes: &[u8]) -> Result<Variables, Wrong> {
         let (mut variables, outer) =
-            (Variables::new(), |name: &str| (name == "OUTER").then(|| "outer".to_owned()));
-        parse(&text(bytes)?, &outer, &mut variables).map(|()| variables)
+            (Variables::default(), |name: &str| (name == "OUTER").then(|| "outer".to_owned()));
+        parse(Path::new("f.env"), &text(bytes)?, &outer, &mut variables).map(|()| variables)
     }
 
     /// Lines, and the value that docker-compose gives to `V`.
@@ -203,14 +301,14 @@ mod tests {
             for saved in
                 [lines.into(), windows.clone().into_bytes(), wide(u16::to_le_bytes), wide(u16::to_be_bytes)]
             {
-                assert_eq!(read(&saved).unwrap()["V"], value, "{lines}");
+                assert_eq!(read(&saved).unwrap().values["V"], value, "{lines}");
             }
         }
     }
 
     #[test]
     fn a_first_comment_does_not_hide_a_file_with_old_line_ends() {
-        assert_eq!(read(b"# comment\rV=1\r").unwrap()["V"], "1");
+        assert_eq!(read(b"# comment\rV=1\r").unwrap().values["V"], "1");
     }
 
     #[test]
@@ -226,5 +324,32 @@ mod tests {
             let (at, what) = read(bytes).unwrap_err();
             assert!(at == line && what.starts_with(says) && !what.contains("secret"), "{at}: {what}");
         }
+    }
+
+    #[test]
+    fn placeholders_from_single_quotes_are_literal_also_in_other_variables() {
+        let file = "A='{port}'\nB=\"x$A\"\nC={port}\nD=$C\nE=\"{socket}\"\nF='{socket}'\nF={socket}\nG={port}\nG='{socket}'";
+        assert_eq!(Vec::from_iter(read(file.as_bytes()).unwrap().literal), ["A", "B", "G"]);
+    }
+
+    #[test]
+    fn a_variable_that_is_not_set_gets_a_warning_that_shows_no_part_of_a_password() {
+        let harmless = "A='$NO'\nB=$$NO ${NO:-}${NO-x}${NO:+x} $A $OUTER 5$\nE=\nC=\"\\$NO $E\"\nNO\n";
+        let file = format!("{harmless}PASSWORD=north$wind42\nURL=\"${{NO:-${{HOST}}}}/x\"");
+        let warnings = read(file.as_bytes()).unwrap().warnings;
+        assert_eq!(
+            Vec::from_iter(warnings.iter().filter_map(|warning| warning.split(',').next())),
+            ["f.env:6: PASSWORD: a $name in its value is not set", "f.env:7: URL: ${HOST} is not set"]
+        );
+        assert_eq!(read("A=$NO\n".repeat(99).as_bytes()).unwrap().warnings.len(), MAX_WARNINGS);
+    }
+
+    #[test]
+    fn a_small_file_cannot_expand_without_limit() {
+        let large = format!("A={}\n", "x".repeat(100_000));
+        let copies = |count| large.clone() + &String::from_iter((0..count).map(|n| format!("V{n}=$A\n")));
+        assert_eq!(read(copies(19).as_bytes()).unwrap().values.len(), 20);
+        let (line, what) = read(copies(5_000).as_bytes()).unwrap_err();
+        assert!(line == 21 && what.starts_with("V19: the variables have more than 2 MiB"), "{line}: {what}");
     }
 }

@@ -2,22 +2,26 @@
 //! [`WardContext::run`](crate::WardContext::run) are built on it.
 //!
 //! * [`program`] describes what to run, and [`serve`] how it serves gRPC. [`start_error`] explains why it could not start, and [`last_words`]
-//!   why it failed.
+//!   why it failed. [`crash_report`] knows what runtimes print then.
 //! * [`env_file`] and [`user`] give it its variables and its rights.
 //! * [`guard`] and [`parent_death`] make sure that a program, and everything it has started, ends with its
 //!   node, however the node ends.
 //! * [`output`] reads both output streams at a bounded pace into a [`tail`], which also keeps them in [`output_files`].
-//! * [`sd_notify`] and [`probe`] receive what a program reports about its health.
+//! * [`sd_notify`] and [`probe`] (with [`http_probe`]) receive what a program reports about its health.
 //! * [`inspect`] finds out what a stuck program is doing.
 //! * [`subprocess`] runs a program for a single request.
+//! * [`memory`] says what counts for a memory limit.
 //! * [`stats`] measures what programs use, and finds orphans that this process has to reap. It reaps only
 //!   processes that it cannot have started itself: to wait for any child would steal exit codes from other
 //!   code in this process.
 
+pub(crate) mod crash_report;
 pub(crate) mod env_file;
 pub(crate) mod guard;
+pub(crate) mod http_probe;
 pub(crate) mod inspect;
 pub(crate) mod last_words;
+pub(crate) mod memory;
 pub(crate) mod output;
 pub(crate) mod output_files;
 pub(crate) mod parent_death;

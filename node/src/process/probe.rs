@@ -2,28 +2,24 @@
 
 use std::{error::Error as _, ffi::OsString, fmt, future::pending, sync::Arc, time::Duration};
 
-use bytes::Bytes;
-use http::{Uri, header};
-use http_body_util::{BodyExt as _, Empty, Limited};
-use hyper_util::rt::TokioIo;
+use http::Uri;
 use tokio::{net::TcpStream, time::timeout};
 use tonic::transport::{Channel, Endpoint};
 use tonic_health::pb::{
     HealthCheckRequest, health_check_response::ServingStatus, health_client::HealthClient,
 };
-use wardkeep_proto::{
-    Error,
-    endpoint::{endpoint, port},
-    error::Code,
-    text::clean,
-};
+use wardkeep_proto::{Error, endpoint::endpoint, error::Code};
 
 use crate::{
     error::root_cause,
-    process::{Guard, Program, subprocess},
+    process::{
+        Guard, LastWords, Program,
+        http_probe::{self, Redirects, host_and_port},
+        subprocess,
+    },
 };
 
-/// Bytes of an answer that are read. Many servers log an error if their answer is not read.
+/// Bytes of a command's output that are kept.
 const MAX_ANSWER_BYTES: usize = 64 << 10;
 
 /// What to ask, and how often.
@@ -41,7 +37,7 @@ enum Way {
         endpoint: Box<Endpoint>,
         service: String,
     },
-    Http(Uri),
+    Http(Uri, Redirects),
     /// `host:port`.
     Tcp(String),
     /// A program and its arguments.
@@ -56,8 +52,8 @@ impl Probe {
     pub(crate) fn grpc(uri: &str, service: String) -> Result<Self, Error> {
         let endpoint = Box::new(endpoint(uri)?);
         // A path suggests HTTP. But a gRPC server at such an address has to work, too.
-        let http =
-            (service.is_empty() && endpoint.uri().path() != "/").then(|| Way::Http(endpoint.uri().clone()));
+        let http = (service.is_empty() && endpoint.uri().path() != "/")
+            .then(|| Way::Http(endpoint.uri().clone(), Redirects::Succeed));
         let ways = http.into_iter().chain([Way::Grpc { endpoint, service }]).collect();
         Ok(Self { ways, interval: Duration::from_secs(1), timeout: Duration::from_millis(500) })
     }
@@ -70,9 +66,16 @@ impl Probe {
         }
         let is_plain = |uri: &Uri| uri.scheme_str() == Some("http") && has_host_and_port(uri, Some(80));
         let uri = url.parse().ok().filter(is_plain);
-        uri.map(|uri| Self::of(Way::Http(uri))).ok_or_else(|| {
+        uri.map(|uri| Self::of(Way::Http(uri, Redirects::Succeed))).ok_or_else(|| {
             "http needs a URL without a user, such as \"http://127.0.0.1:8000/healthz\"".into()
         })
+    }
+
+    /// `None` unless this is a probe for HTTP alone.
+    pub(crate) fn following_redirects(mut self) -> Option<Self> {
+        let [Way::Http(_, redirects)] = &mut self.ways[..] else { return None };
+        *redirects = Redirects::Follow;
+        Some(self)
     }
 
     pub(crate) fn tcp(address: &str) -> Result<Self, String> {
@@ -121,7 +124,7 @@ impl fmt::Display for Prober {
         // A query or an argument may be a secret.
         match &self.probe.ways[0] {
             Way::Grpc { endpoint, .. } => endpoint.uri().fmt(f),
-            Way::Http(uri) => write!(f, "http://{}{}", host_and_port(uri), uri.path()),
+            Way::Http(uri, _) => write!(f, "http://{}{}", host_and_port(uri), uri.path()),
             Way::Tcp(address) => address.fmt(f),
             Way::Command(path, _) => path.display().fmt(f),
         }
@@ -156,7 +159,9 @@ impl Prober {
                     || wardkeep_server::accepting_compressed!(HealthClient::new(endpoint.connect_lazy()));
                 grpc(self.client.get_or_insert_with(connect), service).await
             }
-            Way::Http(uri) => get(uri).await.map_err(|error| root_cause(&*error)),
+            Way::Http(uri, redirects) => {
+                http_probe::check(uri, *redirects).await.map_err(|error| root_cause(&*error))
+            }
             Way::Tcp(address) => {
                 TcpStream::connect(address).await.map(drop).map_err(|error| error.to_string())
             }
@@ -185,40 +190,6 @@ async fn grpc(client: &mut HealthClient<Channel>, service: &str) -> Result<(), S
     })
 }
 
-fn host_and_port(uri: &Uri) -> String {
-    format!("{}:{}", uri.host().unwrap_or_default(), port(uri))
-}
-
-/// Succeeds with a status from 200 to 399, as in Kubernetes.
-async fn get(uri: &Uri) -> Result<(), tower::BoxError> {
-    let stream = TokioIo::new(TcpStream::connect(host_and_port(uri)).await?);
-    let (mut sender, connection) = hyper::client::conn::http1::handshake(stream).await?;
-    let query = uri.query().map(|query| format!("?{query}")).unwrap_or_default();
-    let request = http::Request::get(format!("{}{query}", uri.path()))
-        .header(header::HOST, host_and_port(uri))
-        .header(header::USER_AGENT, "wardkeep-probe")
-        .header(header::CONNECTION, "close")
-        .body(Empty::<Bytes>::new())?;
-    let answer = async move {
-        let (head, body) = sender.send_request(request).await?.into_parts();
-        // The body may never end.
-        let _ = timeout(Duration::from_millis(100), Limited::new(body, MAX_ANSWER_BYTES).collect()).await;
-        match head.status.as_u16() {
-            200..400 => Ok(()),
-            _ => Err(head.status.to_string().into()),
-        }
-    };
-    let driven = async {
-        // Its error is that of the request.
-        let _ = connection.await;
-        pending().await
-    };
-    tokio::select! {
-        answer = answer => answer,
-        never = driven => never,
-    }
-}
-
 /// Succeeds if the program exits with 0. It is killed when this is dropped.
 async fn run(program: &Program, guard: &Arc<Guard>) -> Result<(), String> {
     let output =
@@ -227,8 +198,8 @@ async fn run(program: &Program, guard: &Arc<Guard>) -> Result<(), String> {
         return Ok(());
     }
     let printed = [&output.stderr, &output.stdout].map(|bytes| String::from_utf8_lossy(bytes));
-    Err(match printed.iter().find_map(|text| text.trim().lines().last()) {
-        Some(line) => format!("{:.200} ({})", clean(line), output.status),
+    Err(match printed.iter().find_map(|text| LastWords::of_text(text).reason) {
+        Some(reason) => format!("{reason:.200} ({})", output.status),
         None => output.status.to_string(),
     })
 }

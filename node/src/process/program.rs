@@ -1,7 +1,7 @@
 //! Describes an external program and how to run it.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     ffi::{OsStr, OsString},
     os::unix::{ffi::OsStrExt as _, process::ExitStatusExt as _},
     path::PathBuf,
@@ -38,6 +38,8 @@ pub struct Program {
     pub(crate) args: Vec<OsString>,
     pub(crate) env: BTreeMap<OsString, OsString>,
     pub(crate) env_files: Vec<EnvFile>,
+    /// The variables of `env` in which placeholders are plain text.
+    pub(crate) literal_env: BTreeSet<String>,
     pub(crate) dir: Option<PathBuf>,
     pub(crate) user: Option<User>,
     pub(crate) max_memory: Option<u64>,
@@ -89,6 +91,10 @@ fn signal(name: &str) -> Result<Signal, Error> {
     })
 }
 
+fn is_among(name: &OsStr, names: &BTreeSet<String>) -> bool {
+    name.to_str().is_some_and(|name| names.contains(name))
+}
+
 impl Program {
     /// Names the program by its path, or by a name that is looked up in `PATH`.
     pub fn new(path: impl Into<PathBuf>) -> Self {
@@ -97,6 +103,7 @@ impl Program {
             args: Vec::new(),
             env: BTreeMap::new(),
             env_files: Vec::new(),
+            literal_env: BTreeSet::new(),
             dir: None,
             user: None,
             max_memory: None,
@@ -130,7 +137,9 @@ impl Program {
     /// Sets an environment variable. The program also inherits those of the node.
     #[must_use]
     pub fn env(mut self, key: impl Into<OsString>, value: impl Into<OsString>) -> Self {
-        self.env.insert(key.into(), value.into());
+        let key = key.into();
+        self.literal_env.retain(|name| key != **name);
+        self.env.insert(key, value.into());
         self
     }
 
@@ -154,25 +163,67 @@ impl Program {
     /// # Errors
     /// Fails with [`StartError::EnvFile`] if a file cannot be read.
     pub fn variables(&self) -> Result<BTreeMap<OsString, OsString>, StartError> {
+        Ok(self.resolved()?.env)
+    }
+
+    /// What is doubtful in its [files with variables](Self::env_file) now, such as a `$NAME` that is not set. Each line
+    /// has file, line number and remedy. A ward logs them at each start. It is empty if a file has an error.
+    pub fn env_file_warnings(&self) -> Vec<String> {
+        self.read_env_files().map(|read| read.warnings).unwrap_or_default()
+    }
+
+    /// The [variables](Self::variables) in which `{port}` and `{socket}` are plain text.
+    #[doc(hidden)]
+    pub fn literal_variables(&self) -> BTreeSet<String> {
+        self.resolved().map(|resolved| resolved.literal_env).unwrap_or_default()
+    }
+
+    fn read_env_files(&self) -> Result<Variables, StartError> {
+        // The same order as in `base_command`.
         let outer = |name: &str| {
-            let value = self.env.get(OsStr::new(name)).cloned().or_else(|| std::env::var_os(name))?;
-            value.into_string().ok()
+            if let Some(value) = self.env.get(OsStr::new(name)) {
+                return value.to_str().map(str::to_owned);
+            }
+            match self.user.iter().flat_map(User::variables).find(|(known, _)| *known == name) {
+                Some((_, value)) => Some(value.to_owned()),
+                None => std::env::var(name).ok(),
+            }
         };
-        let (mut read, dir) = (Variables::new(), self.dir.clone().unwrap_or_default());
+        let mut read = Variables::default();
+        let dir = self.dir.clone().unwrap_or_default();
         for file in &self.env_files {
             file.read(&dir, &outer, &mut read)
                 .map_err(|what| StartError::EnvFile { program: self.name(), what })?;
         }
-        Ok(read
-            .into_iter()
-            .map(|(name, value)| (name.into(), value.into()))
-            .chain(self.env.clone())
-            .collect())
+        Ok(read)
+    }
+
+    fn with_variables(&self, read: Variables) -> Self {
+        let mut program = Self { env_files: Vec::new(), ..self.clone() };
+        for (name, value) in read.values {
+            if self.env.contains_key(OsStr::new(&name)) {
+                continue;
+            }
+            if read.literal.contains(&name) {
+                program.literal_env.insert(name.clone());
+            }
+            program.env.insert(name.into(), value.into());
+        }
+        program
     }
 
     /// The same program, with the variables that its files have now.
     pub(crate) fn resolved(&self) -> Result<Self, StartError> {
-        Ok(Self { env: self.variables()?, env_files: Vec::new(), ..self.clone() })
+        Ok(self.with_variables(self.read_env_files()?))
+    }
+
+    /// Like [`resolved`](Self::resolved), and logs the warnings.
+    pub(crate) fn resolved_for_start(&self, ward: &str) -> Result<Self, StartError> {
+        let read = self.read_env_files()?;
+        for warning in &read.warnings {
+            tracing::warn!(%ward, "env_file: {warning}");
+        }
+        Ok(self.with_variables(read))
     }
 
     /// Another program with the variables, the directory and the user of this one.
@@ -192,8 +243,9 @@ impl Program {
         Ok(self)
     }
 
-    /// Restarts the ward in order when its processes together have more resident memory than this. If it
-    /// [serves](Self::serves), the limit is for each copy. Memory is measured about every 2 s, so this is no hard limit.
+    /// Restarts the ward in order when its processes together take more memory than this. Pages that they share count
+    /// once, and mapped files on disk do not count. If it [serves](Self::serves), the limit is for each copy. Memory
+    /// is measured about every 2 s, so this is no hard limit.
     #[must_use]
     pub fn max_memory(mut self, bytes: u64) -> Self {
         self.max_memory = Some(bytes);
@@ -303,6 +355,16 @@ impl Program {
         self.with_probe(Probe::http(url))
     }
 
+    /// Lets the [HTTP probe](Self::probe_http) follow redirects to the same host, as Kubernetes does. By default, a
+    /// redirect is a success.
+    ///
+    /// # Errors
+    /// Fails with [`NodeError::Misconfigured`] if the program has no such probe.
+    pub fn probe_follows_redirects(mut self) -> Result<Self, Error> {
+        let probe = self.probe.take().and_then(Probe::following_redirects);
+        self.with_probe(probe.ok_or_else(|| "follow_redirects is for HTTP, so it needs `http`".into()))
+    }
+
     /// Like [`probe`](Self::probe). It is a success if `address` accepts a connection within 2 s.
     ///
     /// # Errors
@@ -353,12 +415,15 @@ impl Program {
 
     /// Whether an argument or a variable contains this placeholder.
     pub(crate) fn mentions(&self, placeholder: &str) -> bool {
-        self.args.iter().chain(self.env.values()).any(|text| text.to_string_lossy().contains(placeholder))
+        let variables = self.env.iter().filter(|(name, _)| !is_among(name, &self.literal_env));
+        let mut texts = self.args.iter().chain(variables.map(|(_, value)| value));
+        texts.any(|text| text.to_string_lossy().contains(placeholder))
     }
 
-    /// Replaces a placeholder in all arguments and variables.
+    /// Replaces a placeholder in all arguments, and in the variables that are not literal.
     pub(crate) fn filled(mut self, placeholder: &str, value: &str) -> Self {
-        for text in self.args.iter_mut().chain(self.env.values_mut()) {
+        let variables = self.env.iter_mut().filter(|(name, _)| !is_among(name, &self.literal_env));
+        for text in self.args.iter_mut().chain(variables.map(|(_, value)| value)) {
             if let Some(filled) = text.to_str().map(|text| text.replace(placeholder, value)) {
                 *text = filled.into();
             }

@@ -38,6 +38,9 @@ pub(crate) struct Release {
     /// Its length and the time of its last change.
     #[prost(int64, repeated, tag = "7")]
     stamp: Vec<i64>,
+    /// The variables in which placeholders are plain text.
+    #[prost(string, repeated, tag = "8")]
+    literal_env: Vec<String>,
 }
 
 /// A path that has links.
@@ -152,6 +155,7 @@ impl Release {
         Self {
             command: [bytes(&program.path)].into_iter().chain(program.args.iter().map(bytes)).collect(),
             env: program.env.iter().flat_map(|(name, value)| [bytes(name), bytes(value)]).collect(),
+            literal_env: program.literal_env.iter().cloned().collect(),
             dir: program.dir.as_ref().map(bytes),
             descriptors: descriptors.map(bytes),
             links,
@@ -179,6 +183,7 @@ impl Release {
         program.env =
             self.env.as_chunks().0.iter().map(|[name, value]| (text(name), restored(value))).collect();
         program.env_files.clear();
+        program.literal_env = self.literal_env.iter().cloned().collect();
         program.dir = self.dir.as_ref().map(|dir| restored(dir).into());
         if let Some(serve) = &mut program.serve {
             serve.descriptors = self.descriptors.as_ref().map(|file| restored(file).into());
@@ -194,7 +199,8 @@ impl Release {
 
     /// Whether both have the same command and the same paths. If they differ, files were overwritten.
     pub(crate) fn has_place_of(&self, other: &Self) -> bool {
-        let [ours, theirs] = [self, other].map(|it| (&it.command, &it.env, &it.dir, &it.descriptors));
+        let [ours, theirs] =
+            [self, other].map(|it| (&it.command, &it.env, &it.literal_env, &it.dir, &it.descriptors));
         ours == theirs && self.links.iter().map(|it| &it.steps).eq(other.links.iter().map(|it| &it.steps))
     }
 }
@@ -262,5 +268,19 @@ mod tests {
         assert!(release.is_intact());
         fs::write(root.join("1/app.py"), "new").unwrap();
         assert!(!release.is_intact() && release.has_place_of(&Release::of(&program)));
+    }
+
+    #[test]
+    fn a_literal_value_stays_literal_in_a_stored_release() {
+        use prost::Message as _;
+
+        let (_dir, root) = site();
+        fs::write(root.join("env"), "URL='{host}:{port}'\nLISTEN=unix:{socket}\nPORT='{port}'").unwrap();
+        let program = Program::new("sh").env_file(root.join("env"));
+        let stored = Release::of(&program.resolved().unwrap()).encode_to_vec();
+        let restored = Release::decode(&*stored).unwrap().program(&program);
+        assert!(restored.mentions("{socket}") && !restored.mentions("{port}"));
+        let filled = restored.env("PORT", "{port}").filled("{port}", "80").filled("{socket}", "/s");
+        assert_eq!(Vec::from_iter(filled.env.values()), ["unix:/s", "80", "{host}:{port}"]);
     }
 }

@@ -54,7 +54,7 @@ pub enum Listen {
 /// A copy is replaced when it exceeds one of these limits. By default there is none.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Recycle {
-    /// Resident memory of its process group, in bytes. It is measured about every 2 s.
+    /// Memory of its process group, in bytes. It is measured as for [`Program::max_memory`](crate::Program::max_memory).
     pub memory: Option<u64>,
     /// Number of calls.
     pub calls: Option<u64>,

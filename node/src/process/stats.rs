@@ -12,6 +12,8 @@ use procfs::{
     process::{Process, Stat, all_processes},
 };
 
+use crate::process::memory;
+
 /// All processes at the time of a scan.
 #[derive(Debug)]
 pub(crate) struct ProcessStats {
@@ -21,6 +23,8 @@ pub(crate) struct ProcessStats {
     /// Children that were started by threads of this process other than the main thread. These are not
     /// orphans, because the kernel gives orphans to the main thread. `None` if the kernel does not tell.
     thread_children: Option<BTreeSet<i32>>,
+    /// By process group. See [`Usage::footprint`].
+    footprints: BTreeMap<i32, u64>,
 }
 
 /// What the processes of a process group use together.
@@ -32,6 +36,8 @@ pub(crate) struct Usage {
     pub(crate) cpu: Duration,
     /// Resident memory in bytes. Shared memory counts for each process.
     pub(crate) resident: u64,
+    /// What counts for a [limit](memory), in bytes. 0 if the group has no limit, or cannot be above it.
+    pub(crate) footprint: u64,
 }
 
 /// Identifies a process, even after its PID has been reused: its PID and start time.
@@ -61,7 +67,25 @@ impl ProcessStats {
         let thread_children = children_of_threads();
         // Processes that have ended in the meantime are skipped.
         let processes = all_processes()?.filter_map(|process| process.ok()?.stat().ok()).collect();
-        Ok(Self { us: Process::myself()?.stat()?, processes, thread_children })
+        Ok(Self { us: Process::myself()?.stat()?, processes, thread_children, footprints: BTreeMap::new() })
+    }
+
+    /// Adds the footprints of groups that may be above their limit. `limits` has groups and bytes.
+    pub(crate) fn with_footprints(mut self, limits: &[(i32, u64)]) -> Self {
+        for &(group, limit) in limits {
+            if self.usage(group).resident <= limit {
+                continue;
+            }
+            let members = self.processes.iter().filter(|process| process.pgrp == group);
+            let pids = Vec::from_iter(members.map(|process| process.pid));
+            let mut bytes = memory::footprint(&pids);
+            // Processes are read one after the other, so pages count twice if one of them ends or calls `exec` meanwhile.
+            if bytes > limit {
+                bytes = bytes.min(memory::footprint(&pids));
+            }
+            self.footprints.insert(group, bytes);
+        }
+        self
     }
 
     /// What the processes of a group use together.
@@ -74,6 +98,7 @@ impl ProcessStats {
             ticks += cpu_ticks(process);
         }
         usage.cpu = to_duration(ticks);
+        usage.footprint = self.footprints.get(&group).copied().unwrap_or_default();
         usage
     }
 
@@ -209,7 +234,12 @@ mod tests {
 
     fn stats(processes: impl Into<Vec<Stat>>) -> ProcessStats {
         let us = process(1, 1, false);
-        ProcessStats { us, processes: processes.into(), thread_children: Some([8].into()) }
+        ProcessStats {
+            us,
+            processes: processes.into(),
+            thread_children: Some([8].into()),
+            footprints: BTreeMap::new(),
+        }
     }
 
     #[test]

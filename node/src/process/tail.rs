@@ -6,10 +6,12 @@ use std::{
 };
 
 use chrono::{DateTime, Utc};
-use wardkeep_proto::{date, v1};
+use wardkeep_proto::{cut, date, v1};
 
 use crate::process::{
     LastWords,
+    crash_report::is_detail,
+    last_words::{MAX_LINE_LEN, MAX_SEARCHED_LINES},
     output::Source,
     output_files::{self, OutputFiles},
 };
@@ -44,6 +46,8 @@ pub(crate) struct Tail {
 struct Kept {
     limits: OutputLimits,
     lines: VecDeque<v1::OutputLine>,
+    /// The latest lines that were dropped and are no part of a stack. A deep stack would push out its own headline.
+    dropped: VecDeque<v1::OutputLine>,
     bytes: usize,
     /// Sequence number of the newest line, even if that is no longer kept.
     newest: u64,
@@ -117,8 +121,20 @@ impl Kept {
     /// Drops the oldest lines until the limits are met.
     fn trim(&mut self) {
         while self.lines.len() > self.limits.lines || self.bytes > self.limits.bytes {
-            let Some(oldest) = self.lines.pop_front() else { break };
+            let Some(mut oldest) = self.lines.pop_front() else { break };
             self.bytes -= size(&oldest);
+            if !is_detail(&oldest.text) {
+                cut(&mut oldest.text, MAX_LINE_LEN);
+                oldest.text.shrink_to_fit();
+                self.dropped.push_back(oldest);
+            }
+            if self.dropped.len() > MAX_SEARCHED_LINES {
+                self.dropped.pop_front();
+            }
+        }
+        // Whoever keeps no output wants none in errors, either.
+        if self.limits.lines == 0 || self.limits.bytes == 0 {
+            self.dropped.clear();
         }
     }
 }
@@ -186,11 +202,11 @@ impl Tail {
     pub(crate) fn last_words(&self, source: Source<'_>) -> LastWords {
         let kept = self.kept();
         let of = |stream| {
-            let lines = kept.lines.iter().rev();
+            let lines = kept.dropped.iter().chain(&kept.lines).rev();
             let its = lines.filter(|line| {
                 (line.incarnation, line.copy) == (source.incarnation, source.copy) && line.stream() == stream
             });
-            LastWords::new(its.map(|line| &*line.text))
+            LastWords::new(its.map(|line| (&*line.text, date(line.at).unwrap_or_default())))
         };
         let errors = of(v1::OutputStream::Stderr);
         if errors == LastWords::default() { of(v1::OutputStream::Stdout) } else { errors }
@@ -281,6 +297,7 @@ mod tests {
     fn no_lines_are_kept_if_the_limit_is_zero() {
         let tail = tail(0, 10_000);
         print(&tail, "secret");
+        assert!(tail.kept().dropped.is_empty());
         let page = tail.read(&ask(0, 0), MOST);
         assert_eq!((page.lines.len(), page.dropped, page.newest_sequence), (0, 1, 1));
     }
@@ -325,6 +342,21 @@ mod tests {
         }
         assert_eq!((all(ask(0, 0)), all(ask(0, 4))), (vec![9_000, 9_001], Vec::from_iter(8_998..9_002)));
         assert!(tail.read_disk(&ask(5, 0), MOST).dropped > 6_000);
+    }
+
+    #[test]
+    fn the_reason_outlasts_a_stack_that_is_longer_than_the_tail() {
+        let tail = Tail::default();
+        let headline = "Exception in thread \"main\" java.lang.StackOverflowError";
+        for (text, times) in [("a request", 500), (headline, 1), ("\tat M.over(M.java:1)", 1_024)] {
+            let stream = v1::OutputStream::Stderr.into();
+            for _ in 0..times {
+                tail.push(v1::OutputLine { text: text.into(), stream, ..Default::default() });
+            }
+        }
+        let words = tail.last_words(Source { ward: "w", incarnation: 0, copy: 0 });
+        assert_eq!(words.reason.as_deref(), Some(headline));
+        assert_eq!(tail.kept().dropped.len(), MAX_SEARCHED_LINES);
     }
 
     proptest! {

@@ -84,9 +84,14 @@ impl User {
         (self.uid, self.gid) == (geteuid().as_raw(), getegid().as_raw())
     }
 
+    /// The variables of a login.
+    pub(crate) fn variables(&self) -> [(&str, &str); 3] {
+        [("HOME", &self.home), ("USER", &self.name), ("LOGNAME", &self.name)]
+    }
+
     /// Makes the command run as this user, with the variables of a login.
     pub(crate) fn apply(&self, command: &mut Command) {
-        command.env("HOME", &self.home).env("USER", &self.name).env("LOGNAME", &self.name);
+        command.envs(self.variables());
         if !self.is_ours() {
             let groups = self.groups.iter().copied().map(Gid::from_raw).collect();
             switch_user(command.as_std_mut(), Uid::from_raw(self.uid), Gid::from_raw(self.gid), groups);

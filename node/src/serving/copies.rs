@@ -279,6 +279,11 @@ impl Copies {
         Some(self.ready.borrow().as_ref()?.first()?.group)
     }
 
+    /// The process group of each copy.
+    pub(crate) fn groups(&self) -> Vec<i32> {
+        self.ready.borrow().iter().flatten().map(|worker| worker.group).collect()
+    }
+
     /// Records what each copy uses, and returns the sum.
     pub(crate) fn measure(&self, stats: &ProcessStats) -> Usage {
         let (mut sum, mut cpu) = (Usage::default(), self.cpu.lock().unwrap_or_else(PoisonError::into_inner));

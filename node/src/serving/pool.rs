@@ -366,7 +366,8 @@ impl Pool {
                 (self.incident, *known, has_news) = (Some((what, Instant::now())), offer.clone(), true);
             }
             if member.worn_out.is_none() {
-                member.worn_out = self.run.worn_out(state.usage.resident, state.total_calls, since.elapsed());
+                member.worn_out =
+                    self.run.worn_out(state.usage.footprint, state.total_calls, since.elapsed());
             }
         }
         if has_news {

@@ -152,7 +152,10 @@ impl Run {
         let (program, release) = match self.release.get() {
             Some(release) => (release.program(&self.program), release.clone()),
             None => {
-                let program = self.program.resolved().map_err(|error| self.failure().start_failed(error))?;
+                let program = self
+                    .program
+                    .resolved_for_start(&self.incarnation.ward)
+                    .map_err(|error| self.failure().start_failed(error))?;
                 let release = Arc::new(Release::of(&program));
                 (program, release)
             }

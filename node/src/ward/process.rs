@@ -56,7 +56,7 @@ pub(crate) async fn run(
     tail: Arc<Tail>,
     grace: Duration,
 ) -> Ended {
-    let program = match program.resolved() {
+    let program = match program.resolved_for_start(&incarnation.ward) {
         Ok(resolved) => resolved,
         Err(error) => {
             return FailureReport { program: &program, incarnation: &incarnation }.start_failed(error);
@@ -245,7 +245,7 @@ pub(crate) struct FailureReport<'a> {
 
 impl FailureReport<'_> {
     pub(crate) fn with_output(&self, error: Error, output: LastWords) -> Error {
-        error.of_program(&format!("{} ({})", self.incarnation.ward, self.program.name()), output.0)
+        error.of_program(&format!("{} ({})", self.incarnation.ward, self.program.name()), output.lines)
     }
 
     /// The error of a program that has stalled, with what it is doing.
@@ -275,7 +275,7 @@ impl FailureReport<'_> {
             Err(error) => (self.program.name(), error.to_string()),
         };
         let output = output();
-        let why = output.reason().map(|reason| format!(": {reason}")).unwrap_or_default();
+        let why = output.reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
         let error = NodeError::ProgramEnded { program, status: format!("{status}{why}") };
         Ended::new(v1::ExitKind::Failed).with_error(self.with_output(error.into(), output))
     }

@@ -15,6 +15,22 @@ use crate::{
 const MAX_ROWS: usize = 2_048;
 
 impl WardTable {
+    /// The process groups whose memory has a limit, each with its lowest one.
+    pub(crate) fn memory_limits(&self) -> Vec<(i32, u64)> {
+        let mut limits = Vec::new();
+        for hosted in self.shown() {
+            let Some(program) = hosted.ward.program() else { continue };
+            let recycle = program.serve.as_ref().and_then(|serve| serve.recycle.memory);
+            let Some(limit) = program.max_memory.into_iter().chain(recycle).min() else { continue };
+            let groups = match hosted.pool() {
+                Some(pool) => pool.copies.groups(),
+                None => Vec::from_iter(hosted.process_group()),
+            };
+            limits.extend(groups.into_iter().map(|group| (group, limit)));
+        }
+        limits
+    }
+
     /// Records the resource usage of all running programs, and returns it.
     pub(crate) fn measure(&mut self, stats: &ProcessStats) -> v1::Usages {
         let at = Utc::now();
@@ -25,10 +41,10 @@ impl WardTable {
             let mut usage =
                 hosted.pool().map_or_else(|| stats.usage(group), |pool| pool.copies.measure(stats));
             let limit =
-                hosted.ward.program().and_then(|it| it.max_memory).filter(|limit| usage.resident > *limit);
+                hosted.ward.program().and_then(|it| it.max_memory).filter(|limit| usage.footprint > *limit);
             // A pool looks at each of its copies.
             if let (Some(limit), Some(incarnation), None) = (limit, &hosted.incarnation, hosted.pool()) {
-                incarnation.exceeds_memory(usage.resident, limit);
+                incarnation.exceeds_memory(usage.footprint, limit);
             }
             let more = hosted.more();
             // The total must not fall: the CPU time of a process is lost if it exits and nobody waits for it.

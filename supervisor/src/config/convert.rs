@@ -459,12 +459,18 @@ impl LaunchEntry {
 }
 
 impl WardEntry {
-    /// The program with its command, its directory and its variables.
+    /// The program with its command, its directory, its user and its variables.
     pub(super) fn program(&self) -> Result<Program, String> {
         let Some((path, args)) = self.command.split_first() else {
             return Err(format!("ward {}: command names no program", self.name));
         };
         let program = with(Program::new(path).args(args), self.dir.as_ref(), Program::dir);
+        let program = match &self.user {
+            Some(user) => {
+                program.user(user).map_err(|error| format!("ward {}: {}", self.name, error.what()))?
+            }
+            None => program,
+        };
         let program = self.env.iter().fold(program, |program, (name, value)| program.env(name, value));
         Ok(self.env_file.iter().fold(program, |program, file| file.add_to(program)))
     }
@@ -500,12 +506,9 @@ impl WardEntry {
         ward.check().map(|()| ward)
     }
 
-    /// Applies the settings for the user, memory, stopping, exit statuses, output and probes.
+    /// Applies the settings for memory, stopping, exit statuses, output and probes.
     fn settings(&self, mut program: Program) -> Result<Program, String> {
         let wrong = |error: wardkeep_proto::Error| error.what().to_owned();
-        if let Some(user) = &self.user {
-            program = program.user(user).map_err(wrong)?;
-        }
         program = with(program, self.max_memory, Program::max_memory);
         if let Some(signal) = &self.stop_signal {
             program = program.stop_signal(signal).map_err(wrong)?;

@@ -112,9 +112,14 @@ fn ward(entry: &WardEntry) -> Result<Entry, String> {
     let OutputEntry { lines, bytes, disk } = entry.output;
     let disk = (disk != OutputEntry::default().disk).then(|| format!(", {disk} bytes on disk"));
     keys["output"] = format!("{lines} lines, {bytes} bytes{}", disk.unwrap_or_default()).into();
-    let variables = entry.program()?.variables().map_err(|error| error.to_string())?;
+    let program = entry.program()?;
+    let variables = program.variables().map_err(|error| error.to_string())?;
     keys["env"] =
         variables.iter().map(|(name, value)| (name.to_string_lossy(), value.to_string_lossy())).collect();
+    // Single quotes around `{port}` change what the program gets.
+    for name in program.literal_variables() {
+        keys["env"][&name] = format!("'{}'", keys["env"][&name]).into();
+    }
     if let Some(signal) = &entry.stop_signal {
         keys["stop_signal"] = format!("SIG{}", signal.strip_prefix("SIG").unwrap_or(signal)).into();
     }

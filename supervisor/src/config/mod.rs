@@ -45,7 +45,13 @@ pub fn read<T: DeserializeOwned>(path: &Path) -> Result<T, String> {
 /// Fails with one line: the file, the line number if there is one, and what is wrong.
 pub fn node(path: &Path, given: Given<'_>) -> Result<(NodeFile, NodeConfig), String> {
     let parse = |text: &str| interpolate::node_file(text, &|name| std::env::var(name).ok());
-    load(path, parse, |file: &NodeFile| file.configuration(given))
+    let (file, configuration) = load(path, parse, |file: &NodeFile| file.configuration(given))?;
+    for ward in &file.ward {
+        for warning in ward.program()?.env_file_warnings() {
+            warn(&format!("ward {}: env_file: {warning}", ward.name));
+        }
+    }
+    Ok((file, configuration))
 }
 
 /// Reads a supervisor's file, and converts it to a configuration.
@@ -88,7 +94,9 @@ fn load<F, C>(
     for (key, span) in
         keys(&text).into_iter().filter(|(key, _)| !key.split('.').any(|key| free.contains(&key)))
     {
-        if let Some(hint) = capital_m(text[span.clone()].trim_matches(['"', '\''])) {
+        let value = text[span.clone()].trim_matches(['"', '\'']);
+        let hint = if key == "cron" { schedules::unlike_vixie_cron(value) } else { capital_m(value) };
+        if let Some(hint) = hint {
             warn(&format!("{shown}:{}: {key}: {hint}", line(&text, span.start)));
         }
     }

@@ -51,6 +51,7 @@ pub(crate) struct ProbeEntry {
     #[serde(deserialize_with = "command")]
     command: Option<Vec<String>>,
     service: String,
+    follow_redirects: bool,
     #[serde(with = "duration")]
     interval: Option<Duration>,
     #[serde(with = "duration")]
@@ -79,6 +80,8 @@ impl ProbeEntry {
                 );
             }
         };
+        let probed =
+            if self.follow_redirects { probed.and_then(Program::probe_follows_redirects) } else { probed };
         let (interval, timeout) = self.times();
         probed
             .and_then(|program| program.probes_every(interval, timeout))
@@ -88,10 +91,11 @@ impl ProbeEntry {
     /// As `config apply` shows it.
     pub(super) fn text(&self) -> String {
         // Taken apart, so that a new key does not compile until it is shown here.
-        let Self { address, http, tcp, command, service, interval: _, timeout: _ } = self;
+        let Self { address, http, tcp, command, service, follow_redirects, interval: _, timeout: _ } = self;
+        let redirects = if *follow_redirects { " and its redirects" } else { "" };
         let ways = [
             address.as_ref().map(|address| format!("{address} {service:?}")),
-            http.as_ref().map(|url| format!("GET {url}")),
+            http.as_ref().map(|url| format!("GET {url}{redirects}")),
             tcp.as_ref().map(|address| format!("TCP {address}")),
             command.as_ref().map(|command| format!("{command:?}")),
         ];

@@ -3,6 +3,7 @@
 use chrono::{DateTime, Utc};
 use croner::{
     Cron,
+    errors::CronError,
     parser::{CronParser, FixedTimeRule},
 };
 use jiff::{Timestamp, ZonedDateTime, tz::TimeZone};
@@ -77,6 +78,53 @@ impl ScheduleEntry {
     }
 }
 
+/// The places of the day and of the weekday among the fields of a cron line. `None` for `@daily` and its kin.
+fn day_fields(fields: usize) -> Option<(usize, usize)> {
+    match fields {
+        5 => Some((2, 4)),
+        6 | 7 => Some((3, 5)),
+        _ => None,
+    }
+}
+
+/// Reads a cron line. As in Kubernetes, `5/15` is every 15th value from 5 on.
+fn parse(line: &str) -> Result<Cron, CronError> {
+    let mut fields = Vec::from_iter(line.split_whitespace().map(str::to_owned));
+    if let Some((_, weekday)) = day_fields(fields.len()) {
+        // The parser would go on to 7, so that `1/2` had Sunday, too. In Kubernetes, the week ends with 6.
+        let until_saturday = |item: &str| match item.split_once('/') {
+            Some((first, step)) if first.ends_with(char::is_alphanumeric) && !first.contains('-') => {
+                format!("{first}-6/{step}")
+            }
+            _ => item.to_owned(),
+        };
+        fields[weekday] = Vec::from_iter(fields[weekday].split(',').map(until_saturday)).join(",");
+    }
+    let parser = CronParser::builder().fixed_time_rule(FixedTimeRule::NoWildcard).sloppy_ranges(true);
+    parser.build().parse(&fields.join(" "))
+}
+
+/// A warning for a line that would run on other days in a crontab. Vixie cron asks for both day and weekday if one of
+/// them begins with `*`, even if a step follows.
+pub(super) fn unlike_vixie_cron(line: &str) -> Option<String> {
+    let pattern = parse(line).ok()?.pattern;
+    if pattern.is_dom_wildcard() || pattern.is_dow_wildcard() || pattern.matches_dom_and_dow() {
+        return None;
+    }
+    let fields = Vec::from_iter(line.split_whitespace());
+    let (day, weekday) = day_fields(fields.len()).map(|(day, weekday)| (fields[day], fields[weekday]))?;
+    let either = match (day.strip_prefix('*'), weekday.strip_prefix('*')) {
+        (None, None) | (Some("/1"), Some("/1")) => return None,
+        (Some(step), None) => format!("the day as 1-31{step}"),
+        (None, Some(step)) => format!("the weekday as 0-6{step}"),
+        (Some(days), Some(weekdays)) => format!("them as 1-31{days} and 0-6{weekdays}"),
+    };
+    Some(format!(
+        "{line:?} runs if either the day or the weekday matches, but a crontab needs both; \
+         write the weekday as +{weekday} for both, or {either} for either"
+    ))
+}
+
 /// The times of a schedule.
 #[derive(Clone, Debug)]
 pub(crate) struct Timetable {
@@ -87,8 +135,7 @@ pub(crate) struct Timetable {
 impl Timetable {
     /// The error is one line that begins with the key that is wrong.
     pub(crate) fn of(schedule: &v1::Schedule) -> Result<Self, String> {
-        let parser = CronParser::builder().fixed_time_rule(FixedTimeRule::NoWildcard).build();
-        let cron = parser.parse(&schedule.cron).map_err(|why| {
+        let cron = parse(&schedule.cron).map_err(|why| {
             let why = why.to_string();
             format!(
                 "cron {:?} is not valid ({}); write minute, hour, day, month and weekday, as in \"0 3 * * *\"",
@@ -183,6 +230,45 @@ mod tests {
             ("queue = ''", "queue: the name of the queue"),
         ] {
             assert!(read(keys).unwrap_err().starts_with(&format!("schedule s: {says}")), "{:?}", read(keys));
+        }
+    }
+
+    /// Day and time of the first runs in June 2026, which begins with a Monday.
+    fn runs(cron: &str) -> String {
+        let times = Timetable::of(&read(&format!("cron = '{cron}'")).unwrap()).unwrap();
+        let all = std::iter::successors("2026-05-31T23:59:59Z".parse().ok(), |at| times.after(*at));
+        Vec::from_iter(all.skip(1).take(5).map(|at| at.to_string()[8..16].to_owned())).join(", ")
+    }
+
+    #[test]
+    fn a_step_after_one_number_goes_to_the_end_of_its_field() {
+        assert_eq!(runs("0/15 * * * *"), "01 00:00, 01 00:15, 01 00:30, 01 00:45, 01 01:00");
+        assert_eq!(runs("0 5/10 * * *"), "01 05:00, 01 15:00, 02 05:00, 02 15:00, 03 05:00");
+        for cron in ["0 0 * * 1/2", "0 0 * * mon/2", "0 0 0 * * 1,3/2", "0 0 * * 1-5/2"] {
+            assert_eq!(runs(cron), "01 00:00, 03 00:00, 05 00:00, 08 00:00, 10 00:00", "{cron}");
+        }
+    }
+
+    #[test]
+    fn a_line_that_a_crontab_reads_differently_gets_a_warning_whose_remedies_work() {
+        assert_eq!(runs("0 0 */10 * tue"), "01 00:00, 02 00:00, 09 00:00, 11 00:00, 16 00:00");
+        let warning = unlike_vixie_cron("0 0 */10 * tue").unwrap();
+        assert!(warning.ends_with("as +tue for both, or the day as 1-31/10 for either"), "{warning}");
+        assert_eq!(runs("0 0 1-31/10 * tue"), runs("0 0 */10 * tue"));
+        assert!(runs("0 0 */2 * +tue").starts_with("09 00:00, 23 00:00"));
+        for cron in ["0 0 1 * */2", "0 0 */2 * */2", "0 0 0 */1 * 1"] {
+            assert!(unlike_vixie_cron(cron).is_some(), "{cron}");
+        }
+        for cron in [
+            "0 0 */2 * +tue",
+            "0 0 1-31/2 * 2",
+            "0 0 */2 * *",
+            "0 0 ? * */2",
+            "0 0 1 * 1",
+            "0 0 */1 * */1",
+            "@daily",
+        ] {
+            assert_eq!(unlike_vixie_cron(cron), None, "{cron}");
         }
     }
 }

@@ -138,6 +138,79 @@ async fn a_program_over_its_memory_is_stopped_in_order_and_explain_says_why() {
 }
 
 #[tokio::test]
+async fn shared_pages_count_once_for_max_memory_and_a_mapped_file_does_not_count() {
+    if !installed("python3") {
+        return;
+    }
+    within(async {
+        let lab = Lab::start().await;
+        let forks = "data = b'x' * (30 << 20)\nos.fork()\nos.fork()";
+        // Not in the temporary folder: that may be a tmpfs, whose pages are shared memory.
+        let index = tempfile::NamedTempFile::new_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+        index.as_file().set_len(100 << 20).unwrap();
+        let maps = format!(
+            "f = open({:?})\nm = mmap.mmap(f.fileno(), 0, prot=mmap.PROT_READ)\nm[::4096]",
+            index.path()
+        );
+        let shares = "m = mmap.mmap(-1, 100 << 20)\nm[::4096] = b'x' * 25600";
+        // These begin when the others are as large as they get.
+        let later = "while not os.path.exists('go'): time.sleep(0.05)";
+        let programs = [
+            ("forks", forks.to_owned()),
+            ("maps", maps),
+            ("writes", format!("{later}\nos.fork()\nos.fork()\ndata = b'x' * (30 << 20)")),
+            ("shares", format!("{later}\n{shares}")),
+        ];
+        let mut file = String::new();
+        for (name, code) in programs {
+            lab.site.write(
+                &format!("{name}.py"),
+                &format!("import mmap, os, time\n{code}\nopen('{name}', 'w')\ntime.sleep(600)"),
+            );
+            file += &ward(
+                name,
+                &format!("exec python3 {name}.py"),
+                "max_memory = '90MiB'\nrestart = 'temporary'",
+            );
+        }
+        let _node = lab.node("n", &file);
+        until(|| ["forks", "maps"].iter().all(|name| fs::exists(lab.site.path(name)).unwrap())).await;
+        lab.site.write("go", "");
+        for name in ["writes", "shares"] {
+            lab.shows(&format!("explain {name}"), "and its max_memory is 90 MiB").await;
+        }
+        assert_eq!(lab.run("ward ls --state running -o name").await.1, "n/forks n/maps");
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn what_works_but_is_doubtful_gets_a_warning_with_file_and_line() {
+    let site = Site::empty();
+    site.write("app.env", "A=1\nPASSWORD=north$wind42\n");
+    for (daemon, file, says) in [
+        (
+            "node",
+            "[[ward]]\nname = 'w'\ncommand = ['true']\nenv_file = 'app.env'",
+            "ward w: env_file: app.env:2: PASSWORD: a $name in its value is not set",
+        ),
+        (
+            "supervisor",
+            "[[schedule]]\nname = 's'\nmethod = 'a.B/C'\ncron = '0/15 0 */2 * mon'",
+            "f.toml:4: cron: \"0/15 0 */2 * mon\" runs if either the day or the weekday matches",
+        ),
+    ] {
+        site.write("f.toml", file);
+        let mut command =
+            binary::serve(&[daemon, "--config", "f.toml", "--check", "--listen", &free_address()]);
+        let ran =
+            command.env("WARDKEEP_DATA_DIR", "data").current_dir(site.dir.path()).output().await.unwrap();
+        let said = String::from_utf8(ran.stderr).unwrap();
+        assert!(ran.status.success() && said.contains(says) && !said.contains("wind42"), "{said}");
+    }
+}
+
+#[tokio::test]
 async fn output_outlasts_its_node_and_one_command_follows_all_nodes() {
     within(async {
         let lab = Lab::start().await;
@@ -194,6 +267,10 @@ async fn what_cannot_work_gets_one_line_with_file_line_and_remedy() {
         (node("max_memory = 512"), "ward w: max_memory is 512 bytes; add a unit"),
         (node("probe = { http = 'https://h/' }"), "ward w: probe: http has no TLS; use"),
         (node("probe = { http = '/healthz' }"), "ward w: probe: http needs a URL"),
+        (
+            node("probe = { tcp = 'h:1', follow_redirects = true }"),
+            "ward w: probe: follow_redirects is for HTTP",
+        ),
         (node("probe = { tcp = 'redis' }"), "ward w: probe: tcp needs a host and a port"),
         (
             node("probe = { command = ['no-such-probe'] }"),
@@ -250,11 +327,12 @@ after = ["web"]
 
 [[ward]]
 name = "notifies"
-command = ["sh", "-ec", "echo $$(id -un) $$USER $$HOME >/dev/stdout; exec /usr/bin/python3 -c \"$$0\"", """
+command = ["sh", "-ec", "echo $$(id -un) $$USER $$HOME $$CACHE >/dev/stdout; exec /usr/bin/python3 -c \"$$0\"", """
 import os, socket, time
 socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM).sendto(b'READY=1', os.environ['NOTIFY_SOCKET'])
 time.sleep(600)"""]
 user = "nobody"
+env_file = "cache.env"
 notify = true
 
 [[ward]]
@@ -292,6 +370,7 @@ async fn a_database_with_its_own_user_a_migration_a_web_app_and_a_service_start_
                 ),
             );
             site.write("web.env", "GREETING='web app'");
+            site.write("cache.env", "CACHE=$HOME/$USER");
             site.write("node.toml", STACK);
             let mut node = Process::start(
                 lab.serve("n").env("PYTHON", &python).env("WEB_PORT", port()).stderr(Stdio::null()),
@@ -301,7 +380,7 @@ async fn a_database_with_its_own_user_a_migration_a_web_app_and_a_service_start_
             assert!(site.fleet().await.wards.iter().all(|ward| ward.incarnation == 1));
             lab.shows("call test.Work/Do {}", "text").await;
             lab.runs("notifies", 1).await;
-            lab.shows("ward logs notifies", "nobody nobody /nonexistent").await;
+            lab.shows("ward logs notifies", "nobody nobody /nonexistent /nonexistent/nobody").await;
             lab.shows("ward logs serves", "nobody may bind").await;
             node.signal(Signal::SIGTERM);
             assert!(node.ended().await.success());
