@@ -22,7 +22,10 @@ impl Steward {
     pub(crate) fn failed(&mut self, id: &WardId, cause: Cause) {
         let Some(ward) = self.wards.get(id) else { return };
         let Some(name) = ward.group().cloned() else { return self.failed_alone(id, cause) };
-        if self.is_ending(id) {
+        if self.is_entering_quarantine(id) {
+            // An operator has started it meanwhile. The next try starts only wards that are quarantined.
+            self.quarantine(id);
+        } else if self.is_ending(id) {
             self.end_ward(id);
         } else if self.groups.get(&name).is_some_and(|group| group.gave_up) {
             self.gave_up_before(&name, id, cause);

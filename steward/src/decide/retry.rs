@@ -7,7 +7,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use crate::{
-    state::{Group, Intent, Pending, Stage, Tries, Ward, seconds},
+    state::{Ending, Group, Intent, Pending, Stage, Tries, Ward, seconds},
     steward::Steward,
     timing::{Key, retry_pause},
     types::{Cause, Member, Phase, Retry, Time, Verdict, WardId, What},
@@ -145,6 +145,14 @@ impl Steward {
         let Some(Retry { tries, due }) = self.retry_of(&unit) else { return };
         self.begin_try(&unit, tries + u32::from(due.is_some()));
         self.lift(id);
+    }
+
+    /// Whether the outermost group of this ward has given up, still stops its wards, and will be tried again.
+    pub(crate) fn is_entering_quarantine(&self, id: &WardId) -> bool {
+        let tries = self.unit_of(id).and_then(|unit| self.tries.get(&unit));
+        let end = self.groups_of(id).last().and_then(|group| group.plan.as_ref()?.end.as_ref());
+        tries.is_some_and(|tries| !matches!(tries.stage, Stage::Recovered { .. }))
+            && end.is_some_and(|end| end.how != Ending::ShutDown)
     }
 
     /// Whether a failure of this ward ends a try.

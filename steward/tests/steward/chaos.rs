@@ -477,6 +477,24 @@ fn a_ward_that_its_quarantine_has_not_stopped_yet_is_no_try() {
     recovers_with_retries(shape, 0, mishaps);
 }
 
+#[test]
+fn a_ward_that_an_operator_starts_and_that_fails_while_its_group_gives_up_is_tried_with_the_group() {
+    use Mishap::{Break, Delay, Leak, Pass, Reboot, Restart, Stop};
+    let inner = || WardId::new("m", "f");
+    let mishaps = vec![
+        Break(WardId::new("m", "a"), true),
+        Break(inner(), true),
+        Reboot("m"),
+        Delay(118),
+        Leak("m", 0),
+        Pass(777),
+        Stop(inner()),
+        Restart(inner()),
+        Pass(169),
+    ];
+    recovers_with_retries(Shape { restartable: [false; 3], ..Shape::plain() }, 0, mishaps);
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(192) })]
 
