@@ -150,7 +150,7 @@ impl Term {
             error_buffer.clone(),
         );
         let limits = Some(v1::CallLimits { schedules: Vec::new(), ..config.limits.clone() });
-        let rules = watch::Sender::new(v1::RequestRules { key: request_key, blocked: Vec::new(), limits });
+        let rules = watch::Sender::new(v1::RequestRules { key: request_key, limits, ..Default::default() });
         let attend =
             attend::Attend::new(to_fleet.clone(), lasting.sessions, error_buffer.clone(), rules.subscribe());
         let stop = CancellationToken::new();

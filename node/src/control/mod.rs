@@ -121,6 +121,7 @@ impl ControlLoop {
             // Before any ward starts: two nodes with the same name would both run the same wards.
             let requests = self.setup.host.home.fatal_requests.clone();
             let (name, boot) = (self.name(), Uuid::from_u128(self.setup.leadership.boot));
+            requests.set_node_release(crate::trial::candidate::release("").as_bytes());
             self.died = requests.open(name, supervisor.address(), boot);
             let claim = session::claim(&supervisor, &self.setup.info, self.died.clone());
             match shutdown.run_until_cancelled(claim).await {
@@ -310,6 +311,7 @@ impl ControlLoop {
             self.publish();
             self.send(Up::Usages(usages));
         }
+        self.report_request_evidence();
         self.output_requests.write(&self.setup.host);
         self.continue_deploys();
         self.publish_if_due();

@@ -59,7 +59,18 @@ impl ControlLoop {
         if let Some(event) = wire::ward_event(WardId::new(self.name(), ward), &change) {
             self.tell_own_steward(event);
         }
+        // The change may be a death, so what has succeeded before it comes first.
+        self.report_request_evidence();
         self.send(Up::WardChange(change));
+    }
+
+    /// Tells the supervisor what it needs to judge requests that were in progress at deaths.
+    pub(crate) fn report_request_evidence(&mut self) {
+        if self.welcomed
+            && let Some(evidence) = self.setup.host.home.fatal_requests.take_evidence()
+        {
+            self.send(Up::RequestEvidence(evidence));
+        }
     }
 
     /// The first message of a session. It describes the whole node.

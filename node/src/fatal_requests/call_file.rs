@@ -4,6 +4,9 @@
 //! It also has the hashes of requests that have ended lately. If an equal request has ended well in the same process,
 //! one that was in progress when the process died is not to blame. Otherwise requests that come all the time would be
 //! in progress at every death.
+//!
+//! A second table has the requests that have succeeded. The next process takes it over. Each entry is mixed with the
+//! hash of its release, so a new release finds none.
 
 use std::{
     fs::{File, OpenOptions, TryLockError},
@@ -33,6 +36,25 @@ const SLOT: usize = 128;
 /// A slot has the hash, the ward, its incarnation, the length of the method's name, and the name. A hash of 0 means
 /// that the slot is free.
 const NAME_AT: usize = 21;
+
+/// For each slot: the stamp of its request, and the hash of its release. Files of earlier releases end before this.
+const ORIGINS_AT: usize = SLOTS_AT + SLOTS * SLOT;
+
+const ORIGIN: usize = 16;
+
+/// The table of requests that have succeeded. It has [`ENDED`] places, too.
+const SUCCEEDED_AT: usize = ORIGINS_AT + SLOTS * ORIGIN;
+
+const LENGTH: usize = SUCCEEDED_AT + ENDED * size_of::<u64>();
+
+/// A request, and under which conditions a ward has begun to work on it.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Stamped {
+    pub(crate) hash: u64,
+    /// See [`v1::RequestRules::stamp`].
+    pub(crate) stamp: u64,
+    pub(crate) release: u64,
+}
 
 /// A run of a ward.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -83,7 +105,11 @@ impl CallFile {
         // Written, so that the file has its space on the disk: a mapped file that cannot get any kills the process.
         file.set_len(0)?;
         io::Seek::rewind(&mut file)?;
-        file.write_all(&vec![0; SLOTS_AT + SLOTS * SLOT])?;
+        let mut content = vec![0; LENGTH];
+        if let Some(succeeded) = left.get(SUCCEEDED_AT..LENGTH) {
+            content[SUCCEEDED_AT..].copy_from_slice(succeeded);
+        }
+        file.write_all(&content)?;
         // SAFETY: No other process changes the file, because only processes of this user can open it, and they lock it
         // first. Whoever cuts it off all the same could also kill this process.
         #[expect(unsafe_code, reason = "only the kernel keeps what a dead process has written")]
@@ -95,15 +121,18 @@ impl CallFile {
     }
 
     /// Notes a request in progress. `None` if there are too many.
-    pub(crate) fn note(&mut self, method: &str, hash: u64, run: Run) -> Option<u16> {
+    pub(crate) fn note(&mut self, method: &str, request: Stamped, run: Run) -> Option<u16> {
         let number = self.free.pop()?;
+        let origin = &mut self.map[origin_at(number)..][..ORIGIN];
+        origin[..8].copy_from_slice(&request.stamp.to_le_bytes());
+        origin[8..].copy_from_slice(&request.release.to_le_bytes());
         let name = prefix(method, SLOT - NAME_AT);
         let slot = &mut self.map[at(number)..][..SLOT];
         slot[8..12].copy_from_slice(&run.ward.to_le_bytes());
         slot[12..20].copy_from_slice(&run.incarnation.to_le_bytes());
         slot[20] = name.len() as u8;
         slot[NAME_AT..][..name.len()].copy_from_slice(name.as_bytes());
-        slot[..8].copy_from_slice(&hash.to_le_bytes());
+        slot[..8].copy_from_slice(&request.hash.to_le_bytes());
         Some(number)
     }
 
@@ -118,6 +147,15 @@ impl CallFile {
         }
     }
 
+    pub(crate) fn succeeded(&mut self, request: Stamped) {
+        let entry = request.hash ^ request.release;
+        self.map[succeeded_at(request.hash)..][..8].copy_from_slice(&entry.to_le_bytes());
+    }
+
+    pub(crate) fn has_succeeded(&self, hash: u64, release: u64) -> bool {
+        has_succeeded(&self.map, hash, release)
+    }
+
     /// Returns the requests that this run of a ward is working on, and forgets them.
     pub(crate) fn unfinished(&mut self, run: Run) -> Vec<v1::RequestId> {
         let of_run = |number: &u16| run_of(&self.map[at(*number)..][..SLOT]) == run;
@@ -125,18 +163,20 @@ impl CallFile {
         numbers.into_iter().filter_map(|number| self.cut_off(number)).collect()
     }
 
-    /// Forgets a request whose process or ward has died. Returns it, unless an equal one has done no harm.
+    /// Forgets a request whose process or ward has died, and returns it.
     pub(crate) fn cut_off(&mut self, number: u16) -> Option<v1::RequestId> {
-        let request = read(&self.map[at(number)..][..SLOT])?;
+        let request = read(&self.map, number)?;
         self.map[at(number)..][..8].fill(0);
         // From now on, only requests that end after this death count as harmless.
-        let ended = &mut self.map[ended_at(request.hash)..][..8];
-        if *ended == request.hash.to_le_bytes() {
-            ended.fill(0);
-            return None;
+        if was_harmless(&request) {
+            self.map[ended_at(request.hash)..][..8].fill(0);
         }
         Some(request)
     }
+}
+
+pub(crate) fn was_harmless(request: &v1::RequestId) -> bool {
+    request.history.is_some_and(|history| history.was_harmless)
 }
 
 impl Drop for CallFile {
@@ -152,6 +192,22 @@ fn at(number: u16) -> usize {
     SLOTS_AT + usize::from(number) * SLOT
 }
 
+fn origin_at(number: u16) -> usize {
+    ORIGINS_AT + usize::from(number) * ORIGIN
+}
+
+fn succeeded_at(hash: u64) -> usize {
+    SUCCEEDED_AT + (hash % ENDED as u64) as usize * 8
+}
+
+fn has_succeeded(file: &[u8], hash: u64, release: u64) -> bool {
+    number_at(file, succeeded_at(hash)) == Some(hash ^ release)
+}
+
+fn number_at(file: &[u8], at: usize) -> Option<u64> {
+    Some(u64::from_le_bytes(*file.get(at..)?.first_chunk()?))
+}
+
 /// Where the hash of a request is once it has ended.
 fn ended_at(hash: u64) -> usize {
     BOOT + (hash % ENDED as u64) as usize * 8
@@ -165,21 +221,27 @@ fn run_of(slot: &[u8]) -> Run {
 }
 
 /// The request in a slot. `None` if there is none, or if it was not completely written.
-fn read(slot: &[u8]) -> Option<v1::RequestId> {
-    let hash = u64::from_le_bytes(*slot.first_chunk()?);
+fn read(file: &[u8], number: u16) -> Option<v1::RequestId> {
+    let slot = file.get(at(number)..)?.get(..SLOT)?;
+    let hash = number_at(slot, 0).filter(|hash| *hash != 0)?;
     let name = slot.get(NAME_AT..NAME_AT + usize::from(slot[20]))?;
-    let method = str::from_utf8(name).ok()?.to_owned();
-    (hash != 0 && method.starts_with('/')).then_some(v1::RequestId { method, hash })
+    let method = str::from_utf8(name).ok().filter(|method| method.starts_with('/'))?.to_owned();
+    let release = number_at(file, origin_at(number) + 8);
+    let history = v1::RequestHistory {
+        stamp: number_at(file, origin_at(number)).unwrap_or_default(),
+        has_succeeded: release.is_some_and(|release| has_succeeded(file, hash, release)),
+        was_harmless: number_at(file, ended_at(hash)) == Some(hash),
+    };
+    Some(v1::RequestId { method, hash, history: Some(history) })
 }
 
 /// What the file says about the process that wrote it. `None` if it was not working on anything.
 fn dead_process(left: &[u8]) -> Option<v1::DeadProcess> {
     let boot = Uuid::from_slice(left.get(..BOOT)?).ok()?;
-    let has_ended = |request: &v1::RequestId| {
-        let place = left.get(ended_at(request.hash)..).and_then(|rest| rest.first_chunk());
-        place == Some(&request.hash.to_le_bytes())
-    };
-    let slots = left.get(SLOTS_AT..)?.chunks_exact(SLOT);
-    let requests: Vec<_> = slots.filter_map(read).filter(|request| !has_ended(request)).collect();
-    (!requests.is_empty()).then(|| v1::DeadProcess { boot_id: boot.to_string(), requests })
+    let in_progress: Vec<_> = (0..SLOTS as u16).filter_map(|number| read(left, number)).collect();
+    if in_progress.is_empty() {
+        return None;
+    }
+    let (harmless_requests, requests) = in_progress.into_iter().partition(was_harmless);
+    Some(v1::DeadProcess { boot_id: boot.to_string(), requests, harmless_requests })
 }

@@ -3,15 +3,17 @@
 //! A request can make its process abort, run out of memory or hang. Clients then send it to the next node. So each
 //! node notes the requests that it works on where they outlive the process ([`call_file`]). If it dies, the next
 //! process tells the supervisor. That compares what several dead processes had in common, and tells all nodes which
-//! requests to refuse.
+//! requests to refuse. A request looks just as guilty if all requests die, so the supervisor also gets [`successes`], and
+//! hears when a release changes.
 //!
 //! Requests are compared by a keyed hash. Nobody can tell from it what is in them. Without a supervisor there is no
 //! key, and nothing is noted.
 
 pub(crate) mod call_file;
+mod successes;
 
 use std::{
-    collections::HashMap,
+    collections::{BTreeMap, HashMap},
     fmt,
     hash::Hasher as _,
     path::{Path, PathBuf},
@@ -24,7 +26,10 @@ use tokio::time::Instant;
 use uuid::Uuid;
 use wardkeep_proto::v1;
 
-use self::call_file::{CallFile, Run};
+use self::{
+    call_file::{CallFile, Run, Stamped, was_harmless},
+    successes::Successes,
+};
 
 /// Length of the header of a gRPC message: a flag, and the message's length.
 const HEADER: usize = 5;
@@ -50,8 +55,40 @@ pub(crate) fn hasher([first, second]: [u64; 2]) -> KeyedHasher {
 pub(crate) struct FatalRequests {
     /// `None` until a supervisor has sent them.
     rules: ArcSwapOption<Rules>,
+    notes: Mutex<Notes>,
+}
+
+#[derive(Debug, Default)]
+struct Notes {
     /// `None` if there is no supervisor, or no file could be made.
-    file: Mutex<Option<CallFile>>,
+    file: Option<CallFile>,
+    successes: Successes,
+    /// Hash of the release of this process.
+    node_release: u64,
+    /// The same for programs that serve, by slot.
+    ward_releases: BTreeMap<u32, u64>,
+    /// The supervisor has yet to hear of the releases, and of the suspects that have succeeded with them.
+    owes_releases: bool,
+}
+
+impl Notes {
+    fn release_of(&self, slot: u32) -> u64 {
+        self.node_release ^ self.ward_releases.get(&slot).copied().unwrap_or_default()
+    }
+
+    /// Whether this request has succeeded with a release that runs.
+    fn has_succeeded(&self, hash: u64) -> bool {
+        let Some(file) = &self.file else { return false };
+        let of_wards = self.ward_releases.keys().map(|slot| self.release_of(*slot));
+        of_wards.chain([self.node_release]).any(|release| file.has_succeeded(hash, release))
+    }
+}
+
+/// A hash that changes with these bytes.
+fn release_hash(release: &[u8]) -> u64 {
+    let mut hasher = hasher([0, 0]);
+    hasher.write(release);
+    hasher.finish()
 }
 
 #[derive(Debug)]
@@ -59,11 +96,14 @@ struct Rules {
     key: [u64; 2],
     blocked: HashMap<u64, v1::BlockedRequest>,
     told: Instant,
+    /// See [`v1::RequestRules::stamp`].
+    stamp: u64,
+    has_suspects: bool,
 }
 
 impl FatalRequests {
-    fn file(&self) -> MutexGuard<'_, Option<CallFile>> {
-        self.file.lock().unwrap_or_else(PoisonError::into_inner)
+    fn notes(&self) -> MutexGuard<'_, Notes> {
+        self.notes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Begins to note requests, in a file that belongs to the node of this name at this supervisor. Returns what the
@@ -71,7 +111,7 @@ impl FatalRequests {
     pub(crate) fn open(&self, node: &str, supervisor: &str, boot: Uuid) -> Option<v1::DeadProcess> {
         match CallFile::open(&path(node, supervisor), boot) {
             Ok((file, died)) => {
-                *self.file() = Some(file);
+                self.notes().file = Some(file);
                 died
             }
             Err(error) => {
@@ -83,7 +123,45 @@ impl FatalRequests {
 
     /// Stops noting requests, because the process ends in order.
     pub(crate) fn close(&self) {
-        drop(self.file().take());
+        drop(self.notes().file.take());
+    }
+
+    /// Takes note of what identifies the release of this process.
+    pub(crate) fn set_node_release(&self, release: &[u8]) {
+        self.notes().node_release = release_hash(release);
+    }
+
+    /// Takes note of what identifies the release of a program that serves.
+    pub(crate) fn set_ward_release(&self, slot: u32, release: &[u8]) {
+        let hash = release_hash(release);
+        let mut notes = self.notes();
+        notes.owes_releases |= notes.ward_releases.insert(slot, hash) != Some(hash);
+    }
+
+    /// Returns what the supervisor has yet to hear of.
+    pub(crate) fn take_evidence(&self) -> Option<v1::RequestEvidence> {
+        if !self.supervisor_takes_evidence() {
+            return None;
+        }
+        let mut notes = self.notes();
+        let mut evidence = v1::RequestEvidence { successes: notes.successes.take(), ..Default::default() };
+        if std::mem::take(&mut notes.owes_releases) {
+            evidence.succeeded_suspects =
+                notes.successes.suspects().filter(|hash| notes.has_succeeded(*hash)).collect();
+            let wards = notes.ward_releases.iter().map(|(slot, hash)| (*slot, *hash)).collect();
+            evidence.releases = Some(v1::ReleaseHashes { node: notes.node_release, wards });
+        }
+        (evidence != v1::RequestEvidence::default()).then_some(evidence)
+    }
+
+    fn supervisor_takes_evidence(&self) -> bool {
+        self.rules.load().as_ref().is_some_and(|rules| rules.stamp != 0)
+    }
+
+    /// Whether to tell the supervisor that this request was in progress at a death. One of an earlier release would
+    /// blame it even if it was harmless.
+    fn is_to_report(&self, request: &v1::RequestId) -> bool {
+        !was_harmless(request) || self.supervisor_takes_evidence()
     }
 
     /// Takes over what the supervisor says.
@@ -93,7 +171,12 @@ impl FatalRequests {
         let key = std::array::from_fn(|part| u64::from_le_bytes(parts[part]));
         let hash = |blocked: &v1::BlockedRequest| blocked.request.as_ref().map_or(0, |request| request.hash);
         let blocked = rules.blocked.into_iter().map(|blocked| (hash(&blocked), blocked)).collect();
-        self.rules.store(Some(Arc::new(Rules { key, blocked, told: Instant::now() })));
+        let mut notes = self.notes();
+        notes.successes.watch(&rules.suspects);
+        notes.owes_releases = true;
+        let has_suspects = !rules.suspects.is_empty();
+        let rules = Rules { key, blocked, told: Instant::now(), stamp: rules.stamp, has_suspects };
+        self.rules.store(Some(Arc::new(rules)));
     }
 
     /// Starts to read a request to this method, for this run of a ward. `None` if requests are not noted.
@@ -105,7 +188,9 @@ impl FatalRequests {
 
     /// The requests that this run of a ward is working on. They do not count again if the process dies.
     pub(crate) fn unfinished(&self, run: Run) -> Vec<v1::RequestId> {
-        self.file().as_mut().map(|file| file.unfinished(run)).unwrap_or_default()
+        let mut requests = self.notes().file.as_mut().map(|file| file.unfinished(run)).unwrap_or_default();
+        requests.retain(|request| self.is_to_report(request));
+        requests
     }
 }
 
@@ -169,8 +254,17 @@ impl Recogniser {
         if let Some(blocked) = blocked.filter(|_| self.rules.told.elapsed() < BLOCKED_ALONE) {
             return Some(Recognised::Blocked(blocked.clone()));
         }
-        let slot = self.requests.file().as_mut().and_then(|file| file.note(&self.method, hash, self.run));
-        let noted = slot.map(|slot| NotedRequest { requests: self.requests.clone(), slot, hash });
+        let mut notes = self.requests.notes();
+        let request = Stamped { hash, stamp: self.rules.stamp, release: notes.release_of(self.run.ward) };
+        let slot = notes.file.as_mut().and_then(|file| file.note(&self.method, request, self.run));
+        drop(notes);
+        let noted = slot.map(|slot| NotedRequest {
+            requests: self.requests.clone(),
+            slot: Some(slot),
+            request,
+            watched_method: self.rules.has_suspects.then(|| self.method.clone()),
+            has_succeeded: false,
+        });
         Some(Recognised::Noted(noted))
     }
 }
@@ -178,14 +272,32 @@ impl Recogniser {
 /// A request in progress, until this is dropped.
 pub(crate) struct NotedRequest {
     requests: Arc<FatalRequests>,
-    slot: u16,
-    hash: u64,
+    /// `None` once a death does not count against it any more.
+    slot: Option<u16>,
+    request: Stamped,
+    /// Set if the supervisor wants to hear of successes.
+    watched_method: Option<Arc<str>>,
+    has_succeeded: bool,
 }
 
 impl NotedRequest {
     /// See [`CallFile::cut_off`].
     pub(crate) fn cut_off(&self) -> Option<v1::RequestId> {
-        self.requests.file().as_mut()?.cut_off(self.slot)
+        let request = self.requests.notes().file.as_mut()?.cut_off(self.slot?)?;
+        self.requests.is_to_report(&request).then_some(request)
+    }
+
+    /// The ward has begun its reply. A death does not count against the request any more.
+    pub(crate) fn reply_begun(&mut self) {
+        if let Some(slot) = self.slot.take()
+            && let Some(file) = &mut self.requests.notes().file
+        {
+            file.ended(slot, self.request.hash);
+        }
+    }
+
+    pub(crate) fn end(mut self, has_succeeded: bool) {
+        self.has_succeeded = has_succeeded;
     }
 }
 
@@ -197,8 +309,16 @@ impl fmt::Debug for NotedRequest {
 
 impl Drop for NotedRequest {
     fn drop(&mut self) {
-        if let Some(file) = self.requests.file().as_mut() {
-            file.ended(self.slot, self.hash);
+        let mut notes = self.requests.notes();
+        let Notes { file: Some(file), successes, .. } = &mut *notes else { return };
+        if let Some(slot) = self.slot {
+            file.ended(slot, self.request.hash);
+        }
+        if self.has_succeeded {
+            file.succeeded(self.request);
+            if let Some(method) = &self.watched_method {
+                successes.add(method, self.request);
+            }
         }
     }
 }
@@ -240,11 +360,11 @@ mod tests {
             let sent = [&whole[..], b"more"].concat();
             let ended = sent.chunks(size).find_map(|part| recogniser.read(part));
             let Some(Recognised::Noted(Some(noted))) = ended else { panic!("not noted") };
-            noted.hash
+            noted.request.hash
         });
         let hashes: Vec<_> = hashes.collect();
         assert!(hashes.iter().all(|hash| *hash == hashes[0]), "{hashes:?}");
-        assert_ne!(note(&node, "another").hash, hashes[0]);
+        assert_ne!(note(&node, "another").request.hash, hashes[0]);
         node.close();
     }
 
@@ -266,15 +386,17 @@ mod tests {
         drop(note(&dead, "often"));
         let in_progress = [note(&dead, "fatal"), note(&dead, "often")];
         // The process dies: nothing of it runs any more, and its lock is gone.
-        let hash = in_progress[0].hash;
+        let hash = in_progress[0].request.hash;
         let path = path("n", "death");
         let left = std::fs::read(&path).unwrap();
         drop((in_progress, dead));
         std::fs::write(&path, left).unwrap();
 
         let (next, died) = node("death", Uuid::from_u128(2));
-        let fatal = v1::RequestId { method: "/a.B/C".into(), hash };
-        assert_eq!(died, Some(v1::DeadProcess { boot_id: first.to_string(), requests: vec![fatal.clone()] }));
+        let fatal = v1::RequestId { method: "/a.B/C".into(), hash, history: Some(Default::default()) };
+        let died = died.unwrap();
+        assert_eq!((died.boot_id, died.requests), (first.to_string(), vec![fatal.clone()]));
+        assert_eq!(died.harmless_requests.len(), 1);
 
         let blocked = vec![v1::BlockedRequest { request: Some(fatal), ..Default::default() }];
         next.obey(v1::RequestRules { key: vec![7; 16], blocked, ..Default::default() });
@@ -285,6 +407,61 @@ mod tests {
         assert_eq!(node("death", Uuid::from_u128(3)).1, None, "it ended in order");
     }
 
+    fn rules(stamp: u64, suspects: Vec<u64>) -> v1::RequestRules {
+        v1::RequestRules { key: vec![7; 16], stamp, suspects, ..Default::default() }
+    }
+
+    #[test]
+    fn a_success_is_known_to_the_next_process_but_not_to_the_next_release() {
+        let (dead, _) = node("success", Uuid::from_u128(1));
+        dead.set_ward_release(RUN.ward, b"1");
+        note(&dead, "good").end(true);
+        note(&dead, "failed").end(false);
+        let path = path("n", "success");
+        let left = std::fs::read(&path).unwrap();
+        dead.close();
+        std::fs::write(&path, left).unwrap();
+
+        let (next, _) = node("success", Uuid::from_u128(2));
+        let has_succeeded = |text| note(&next, text).cut_off().unwrap().history.unwrap().has_succeeded;
+        next.set_ward_release(RUN.ward, b"1");
+        assert_eq!(["good", "failed"].map(has_succeeded), [true, false]);
+        next.set_ward_release(RUN.ward, b"2");
+        assert!(!has_succeeded("good"));
+        next.close();
+    }
+
+    #[test]
+    fn successes_are_reported_only_while_there_are_suspects() {
+        let (node, _) = node("evidence", Uuid::from_u128(1));
+        node.obey(rules(1, vec![]));
+        assert!(node.take_evidence().unwrap().releases.is_some());
+        let popular = note(&node, "popular");
+        let hash = popular.request.hash;
+        popular.end(true);
+        assert_eq!(node.take_evidence(), None);
+
+        node.obey(rules(2, vec![hash, 17]));
+        note(&node, "other").end(true);
+        note(&node, "failed").end(false);
+        let evidence = node.take_evidence().unwrap();
+        assert_eq!(evidence.succeeded_suspects, [hash]);
+        assert_eq!(evidence.successes.iter().map(|success| success.stamp).collect::<Vec<_>>(), [2]);
+        node.close();
+    }
+
+    #[test]
+    fn a_supervisor_of_an_earlier_release_gets_no_evidence_and_no_harmless_requests() {
+        let (node, _) = node("earlier", Uuid::from_u128(1));
+        for (stamp, is_told) in [(0, false), (1, true)] {
+            node.obey(rules(stamp, vec![]));
+            note(&node, "often").end(true);
+            assert_eq!(note(&node, "often").cut_off().is_some(), is_told);
+            assert_eq!(node.take_evidence().is_some(), is_told);
+        }
+        node.close();
+    }
+
     #[test]
     fn requests_of_a_ward_that_was_cut_off_are_told_once() {
         let (node, _) = node("ward", Uuid::from_u128(1));
@@ -292,7 +469,7 @@ mod tests {
         drop(other);
         assert_eq!(node.unfinished(Run { ward: 2, ..RUN }), []);
         let told = node.unfinished(RUN);
-        assert_eq!(told.iter().map(|request| request.hash).collect::<Vec<_>>(), [hangs.hash]);
+        assert_eq!(told.iter().map(|request| request.hash).collect::<Vec<_>>(), [hangs.request.hash]);
         assert_eq!(node.unfinished(RUN), []);
         node.close();
     }

@@ -82,7 +82,7 @@ impl Call {
     ) -> Response<Body> {
         let incarnation = self.incarnation();
         // What a stream does from now on is not noted. Otherwise subscriptions would be in progress at every death.
-        guard.progress.answered();
+        guard.progress.answered(answered.as_ref().ok().map(Response::headers), self.live.forwards);
         if let Some(attempt) = self.attempt() {
             let is_error = |head: &HeaderMap| head.len() > 1 && head.contains_key(headers::GRPC_STATUS);
             attempt.answered(answered.as_ref().is_ok_and(|response| !is_error(response.headers())));

@@ -2,6 +2,7 @@
 //! change of a ward.
 
 use chrono::Utc;
+use prost::Message as _;
 use wardkeep_proto::{Error, cut, timestamp, v1};
 use wardkeep_server::{error_buffer::limit_texts, wire};
 use wardkeep_steward::{Phase, Restart};
@@ -55,8 +56,21 @@ impl WardTable {
                     change.copy_exit = Some(v1::CopyExit { error, ..*exit });
                 }
             }
-            WardEvent::Offers(slot, offer) => self.offers.push((slot, offer)),
+            WardEvent::Offers(slot, offer) => {
+                self.note_release(slot);
+                self.offers.push((slot, offer));
+            }
             WardEvent::LeftoverEnded => {}
+        }
+    }
+
+    /// Notes the release of a program that serves, once all its copies have the same.
+    fn note_release(&self, slot: u32) {
+        let Some(pool) = self.at(slot).and_then(|hosted| hosted.pool()) else { return };
+        if let [first, others @ ..] = pool.copies.releases().as_slice()
+            && others.iter().all(|other| other == first)
+        {
+            self.home.fatal_requests.set_ward_release(slot, &first.encode_to_vec());
         }
     }
 

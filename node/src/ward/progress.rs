@@ -2,7 +2,11 @@
 
 use std::sync::{Arc, Mutex, PoisonError, atomic::AtomicBool};
 
-use wardkeep_proto::v1;
+use http::{HeaderMap, HeaderValue};
+use wardkeep_proto::{
+    headers::{GRPC_STATUS, find_header},
+    v1,
+};
 
 use crate::{fatal_requests::NotedRequest, stall::Tracked, ward::WorkGuard};
 
@@ -67,9 +71,39 @@ impl CallProgress {
         }
     }
 
-    /// The handler has answered, so the request does not count any more if something dies.
-    pub(crate) fn answered(&self) {
+    /// The handler has answered with these headers, or has failed (`None`). The request does not count any more if
+    /// something dies.
+    ///
+    /// A Rust handler that fails has its status in the headers. The reply of a program may still fail in its trailers,
+    /// so [`Self::program_ended`] has to follow.
+    pub(crate) fn answered(&self, head: Option<&HeaderMap>, is_program: bool) {
         let mut noted = self.noted.lock().unwrap_or_else(PoisonError::into_inner);
-        *noted = Noted { request: None, answered: true };
+        noted.answered = true;
+        let Some(mut request) = noted.request.take() else { return };
+        let Some(head) = head else { return };
+        // Most replies have only a `content-type`.
+        let status = if head.len() > 1 { find_header(head, &GRPC_STATUS) } else { None };
+        match status {
+            Some(status) => request.end(is_success(status)),
+            None if is_program => {
+                request.reply_begun();
+                noted.request = Some(request);
+            }
+            None => request.end(true),
+        }
     }
+
+    /// The reply of a program has ended with these trailers.
+    pub(crate) fn program_ended(&self, trailers: &HeaderMap) {
+        let request = self.noted.lock().unwrap_or_else(PoisonError::into_inner).request.take();
+        if let Some(request) = request {
+            request.end(find_header(trailers, &GRPC_STATUS).is_some_and(is_success));
+        }
+    }
+}
+
+/// Whether a status shows that the ward could do its work: `OK` or `NOT_FOUND`. Other refusals often come before it
+/// needs a dependency.
+fn is_success(status: &HeaderValue) -> bool {
+    status == "0" || status == "5"
 }

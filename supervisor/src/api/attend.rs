@@ -20,6 +20,7 @@ use crate::{
     error::{NAME, SupervisorError},
     fleet::{
         errors::report,
+        fatal_requests,
         messages::{Attach, Claim, FleetMessage, SessionId},
         validate,
     },
@@ -194,6 +195,7 @@ fn bounded(mut kind: Up) -> Option<Up> {
         Up::Attempts(found) => truncate::attempts(&mut found.attempts),
         Up::Trial(trial) => truncate::trial(trial),
         Up::Usages(usages) => truncate::usages(usages),
+        Up::RequestEvidence(evidence) => fatal_requests::limit_evidence(evidence),
         Up::Report(report) => {
             let columns = [&report.worked, &report.work_begun, &report.work_ended, &report.oldest_work_ms];
             let runs = report.pulsed.len() / 2;

@@ -1,112 +1,171 @@
 //! Requests that kill. Nodes tell which requests were in progress when a process died, or when a ward stalled until it
 //! was cut off. A request that was in progress at several deaths is blocked on all nodes for a while.
 //!
-//! Innocent requests that ran beside it are rarely in progress at the next death, too. Requests that come all the time
-//! are, but nodes leave those out that have also ended well.
+//! [`evidence`] has the rules that tell such a request from those that ran beside it, and from an outage. A block ends
+//! as soon as they clear its request.
 
-use std::{collections::HashMap, fs, io::Write as _, os::unix::fs::OpenOptionsExt as _, path::Path};
+mod evidence;
+#[cfg(test)]
+mod tests;
 
-use chrono::{DateTime, TimeDelta, Utc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs,
+    io::Write as _,
+    os::unix::fs::OpenOptionsExt as _,
+    path::Path,
+};
+
+use chrono::{DateTime, Utc};
 use tokio::sync::watch;
 use uuid::Uuid;
-use wardkeep_proto::{date, timestamp, v1};
+use wardkeep_proto::{date, prefix, timestamp, v1};
 
-/// If more requests than this were in progress at the same deaths, most of them are innocent, for example because
-/// clients sent them all to the next node. Then it takes twice as many deaths.
-const FEW: usize = 3;
+use self::evidence::{Cleared, Evidence, MEMORY, Running, Scene, Verdict, service_of};
+use crate::fleet::{
+    node_record::{NodeRecord, Nodes, WardRecord},
+    validate::MAX_WARDS,
+};
 
 /// Most requests that are blocked at a time. Nodes get all of them at each change.
 const MOST_BLOCKED: usize = 256;
 
-/// How long a death is remembered, and how long a request is blocked. Not longer than a new supervisor looks back.
-const MEMORY: TimeDelta = TimeDelta::minutes(10);
+/// Most suspects whose successes nodes report, apart from the blocked ones. Nodes get these at each change, too.
+const MOST_WATCHED: usize = 256;
 
-/// Most requests that are remembered.
-const MOST: usize = 16_384;
+/// Most requests in one message of a node, and the longest name of a method in bytes. Nodes note no more.
+const MOST_REPORTED: usize = 1_024;
+const LONGEST_METHOD: usize = 128;
 
 /// See the [module](self).
 pub(crate) struct FatalRequests {
     /// A request is blocked if it was in progress at this many deaths. 0: never.
     pub(crate) deaths: usize,
-    /// By the hash of the request.
-    suspects: HashMap<u64, Vec<Death>>,
+    evidence: Evidence,
+    /// The evidence has changed since the last verdicts.
+    has_news: bool,
     /// What nodes have to know.
     rules: watch::Sender<v1::RequestRules>,
 }
 
-struct Death {
-    at: DateTime<Utc>,
-    /// Identifies the process, or the run of the ward. A node may tell about a death several times.
-    process: String,
-    /// For people.
-    place: String,
+/// What has to change because of new evidence.
+#[derive(Debug, Default, PartialEq)]
+pub(crate) struct Verdicts {
+    pub(crate) to_block: Vec<v1::RequestId>,
+    pub(crate) to_unblock: BTreeMap<Cleared, Vec<v1::RequestId>>,
 }
 
 impl FatalRequests {
     /// `rules` has the key with which nodes hash requests.
     pub(crate) fn new(rules: watch::Sender<v1::RequestRules>, deaths: usize) -> Self {
-        Self { deaths, suspects: HashMap::new(), rules }
+        let evidence = Evidence::new(Utc::now());
+        rules.send_modify(|rules| rules.stamp = evidence.stamp());
+        Self { deaths, evidence, has_news: false, rules }
     }
 
     /// Restores what an earlier supervisor knew, from its latest events.
     pub(crate) fn recall(&mut self, events: &[v1::Event]) {
         for event in events.iter().filter(|event| !event.requests.is_empty()) {
-            let at = date(event.at).unwrap_or_default();
             match event.kind() {
-                v1::EventKind::DiedAtWork => {
-                    _ = self.died(at, &event.boot_id, &place(event), &event.requests)
-                }
+                v1::EventKind::DiedAtWork => _ = self.add_death(event, true),
                 v1::EventKind::RequestBlocked => {
+                    let at = date(event.at).unwrap_or_default();
                     let error_id = event.error.as_ref().map(|error| error.id.clone()).unwrap_or_default();
                     event.requests.iter().for_each(|request| self.block(at, request, &error_id));
                 }
-                v1::EventKind::RequestUnblocked => self.unblock(&event.requests),
+                v1::EventKind::RequestUnblocked => self.pardon(&event.requests),
                 _ => {}
             }
         }
     }
 
-    /// A process or ward has died while it worked on these requests. Returns those that have to be blocked now. `None`
-    /// if this death is known already.
-    pub(crate) fn died(
-        &mut self,
-        at: DateTime<Utc>,
-        process: &str,
-        place: &str,
-        requests: &[v1::RequestId],
-    ) -> Option<Vec<v1::RequestId>> {
-        if self.suspects.values().flatten().any(|death| death.process == process) {
+    /// A process or ward has died while it worked on the requests of this event. Returns false if this death is known
+    /// already.
+    pub(crate) fn died(&mut self, event: &v1::Event) -> bool {
+        self.add_death(event, false)
+    }
+
+    fn add_death(&mut self, event: &v1::Event, is_recalled: bool) -> bool {
+        let scene = Scene {
+            at: date(event.at).unwrap_or_default(),
+            process: event.boot_id.clone(),
+            node: event.node.clone(),
+            place: place(event),
+            is_recalled,
+        };
+        let blocked = self.blocked_hashes();
+        let is_new = self.evidence.died(&scene, &event.requests, self.deaths, |hash| blocked.contains(&hash));
+        self.has_news |= is_new;
+        is_new
+    }
+
+    /// Takes the successes that a node reports.
+    pub(crate) fn succeeded(&mut self, node: &str, reported: v1::RequestEvidence) {
+        for hash in reported.succeeded_suspects {
+            self.has_news |= self.evidence.has_ever_succeeded(hash);
+        }
+        for v1::Success { request, stamp } in reported.successes {
+            // A later stamp is one of another supervisor.
+            if let Some(request) = request
+                && stamp <= self.evidence.stamp()
+            {
+                self.has_news |= self.evidence.succeeded(node, request, stamp);
+            }
+        }
+    }
+
+    /// Finds out which deaths were those of a release that does not run any more. Call it after each death, too: that
+    /// is how it learns the release that has died.
+    pub(crate) fn compare_releases(&mut self, nodes: &Nodes) {
+        self.has_news |=
+            self.evidence.compare_releases(|node, service, at| running(nodes, node, service, at));
+    }
+
+    /// Does what depends on time. Call it every few seconds. `runs` says whether a service could answer calls.
+    pub(crate) fn review(&mut self, now: DateTime<Utc>, runs: impl Fn(&str) -> bool) {
+        let blocked = self.blocked_hashes();
+        let suspects = self.evidence.suspects().count();
+        self.evidence.forget_old(now, |hash| blocked.contains(&hash));
+        self.has_news |= self.evidence.suspects().count() != suspects;
+        let blocked = self.blocked();
+        self.has_news |= self.evidence.find_idle_services(now, &blocked, runs);
+    }
+
+    /// Judges all suspects, if there is new evidence. Nodes need the rules again afterwards.
+    pub(crate) fn judge(&mut self) -> Option<Verdicts> {
+        if !std::mem::take(&mut self.has_news) {
             return None;
         }
-        self.suspects.retain(|_, deaths| {
-            deaths.retain(|death| at - death.at < MEMORY);
-            !deaths.is_empty()
-        });
-        let mut fatal = Vec::new();
-        for request in requests {
-            if self.suspects.len() >= MOST && !self.suspects.contains_key(&request.hash) {
-                continue;
-            }
-            let deaths = self.suspects.entry(request.hash).or_default();
-            // Equal requests may have been in progress at the same time.
-            if deaths.last().is_none_or(|death| death.process != process) {
-                deaths.push(Death { at, process: process.to_owned(), place: place.to_owned() });
-                let deaths = deaths.len();
-                if (1..=deaths).contains(&self.deaths) && !self.is_blocked(request.hash) {
-                    fatal.push((deaths, request.clone()));
+        let blocked = self.blocked_hashes();
+        let mut verdicts = Verdicts::default();
+        let mut outdated = Vec::new();
+        for request in self.evidence.suspects() {
+            let verdict = self.evidence.verdict(request.hash, self.deaths);
+            match (verdict, blocked.contains(&request.hash)) {
+                (Verdict::Guilty, false) => verdicts.to_block.push(request.clone()),
+                (Verdict::Cleared(why), true) => {
+                    verdicts.to_unblock.entry(why).or_default().push(request.clone())
                 }
+                _ => {}
+            }
+            if verdict == Verdict::Cleared(Cleared::NewRelease) {
+                outdated.push(request.hash);
             }
         }
-        let needed = if fatal.len() > FEW { 2 * self.deaths } else { self.deaths };
-        fatal.retain(|(deaths, _)| *deaths >= needed);
-        Some(fatal.into_iter().map(|(_, request)| request).collect())
+        // Successes of the old release do not count either.
+        outdated.into_iter().for_each(|hash| self.evidence.pardon(hash));
+        let mut watched = blocked;
+        watched.extend(self.evidence.suspects().take(MOST_WATCHED).map(|request| request.hash));
+        self.rules.send_modify(|rules| {
+            rules.stamp = self.evidence.stamp();
+            rules.suspects = watched.into_iter().collect();
+        });
+        Some(verdicts)
     }
 
     /// What happened while this request was in progress.
     pub(crate) fn why(&self, request: &v1::RequestId) -> String {
-        let deaths = self.suspects.get(&request.hash).map(Vec::as_slice).unwrap_or_default();
-        let places: Vec<_> = deaths.iter().map(|death| death.place.as_str()).collect();
-        format!("{} died while they worked on it", places.join(" and "))
+        format!("{} died while they worked on it", self.evidence.places(request.hash).join(" and "))
     }
 
     /// Has all nodes refuse a request.
@@ -119,14 +178,22 @@ impl FatalRequests {
         };
         self.rules.send_modify(|rules| {
             let over = (rules.blocked.len() + 1).saturating_sub(MOST_BLOCKED);
-            rules.blocked.drain(..over);
+            // They would be blocked again by the next verdict, and push out others.
+            for oldest in rules.blocked.drain(..over).filter_map(|blocked| blocked.request) {
+                self.evidence.pardon(oldest.hash);
+            }
             rules.blocked.push(blocked);
         });
     }
 
-    /// Lets nodes accept these requests again, and forgets the deaths.
+    /// Lets nodes accept these requests again, and forgets their deaths.
+    pub(crate) fn pardon(&mut self, requests: &[v1::RequestId]) {
+        requests.iter().for_each(|request| self.evidence.pardon(request.hash));
+        self.unblock(requests);
+    }
+
+    /// Lets nodes accept these requests again. They stay suspects.
     pub(crate) fn unblock(&mut self, requests: &[v1::RequestId]) {
-        requests.iter().for_each(|request| _ = self.suspects.remove(&request.hash));
         self.rules.send_modify(|rules| {
             rules.blocked.retain(|blocked| !blocked.request.as_ref().is_some_and(|id| requests.contains(id)));
         });
@@ -142,8 +209,7 @@ impl FatalRequests {
     pub(crate) fn to_services(&self, services: &[String]) -> Vec<v1::BlockedRequest> {
         let of = |blocked: &&v1::BlockedRequest| {
             let method = blocked.request.as_ref().map(|request| request.method.as_str()).unwrap_or_default();
-            let service = method.trim_start_matches('/').split('/').next().unwrap_or_default();
-            services.iter().any(|offered| offered == service)
+            services.iter().any(|offered| offered == service_of(method))
         };
         self.rules.borrow().blocked.iter().filter(of).cloned().collect()
     }
@@ -158,15 +224,72 @@ impl FatalRequests {
         self.rules.borrow().clone()
     }
 
-    fn is_blocked(&self, hash: u64) -> bool {
-        let rules = self.rules.borrow();
-        let mut requests = rules.blocked.iter().filter_map(|blocked| blocked.request.as_ref());
-        requests.any(|request| request.hash == hash)
+    fn blocked(&self) -> Vec<v1::RequestId> {
+        self.rules.borrow().blocked.iter().filter_map(|blocked| blocked.request.clone()).collect()
+    }
+
+    fn blocked_hashes(&self) -> BTreeSet<u64> {
+        self.blocked().iter().map(|request| request.hash).collect()
     }
 }
 
+/// Limits what a node says about successes and releases.
+pub(crate) fn limit_evidence(evidence: &mut v1::RequestEvidence) {
+    evidence.successes.truncate(MOST_REPORTED);
+    evidence.successes.iter_mut().filter_map(|success| success.request.as_mut()).for_each(limit_name);
+    evidence.succeeded_suspects.truncate(MOST_REPORTED);
+    evidence.releases.take_if(|releases| releases.wards.len() > MAX_WARDS);
+}
+
+/// All requests that a dead process was working on.
+pub(crate) fn in_progress(died: v1::DeadProcess) -> Vec<v1::RequestId> {
+    let mut requests = died.requests;
+    requests.extend(died.harmless_requests);
+    requests.truncate(MOST_REPORTED);
+    requests.iter_mut().for_each(limit_name);
+    requests
+}
+
+fn limit_name(request: &mut v1::RequestId) {
+    request.method = prefix(&request.method, LONGEST_METHOD).to_owned();
+}
+
+/// The slot and the ward of a node that offer a service.
+pub(crate) fn ward_with<'a>(node: &'a NodeRecord, service: &str) -> Option<(u32, &'a v1::Ward)> {
+    let offers = |(_, known): &(&u32, &WardRecord)| {
+        known.ward.spec.as_ref().is_some_and(|spec| spec.services.iter().any(|offered| offered == service))
+    };
+    node.wards.iter().find(offers).map(|(slot, known)| (*slot, &known.ward))
+}
+
+/// The release of a service on a node, where it has died at this time.
+fn running(nodes: &Nodes, node: &str, service: &str, died_at: DateTime<Utc>) -> Running {
+    let Some(record) = nodes.get(node).filter(|record| !record.left) else {
+        // A container of a new image is a new node.
+        let is_successor = |other: &NodeRecord| {
+            other.session.is_some()
+                && !other.info.on_trial
+                && date(other.info.started_at).is_some_and(|started| started > died_at)
+                && ward_with(other, service).is_some()
+        };
+        return if nodes.values().any(is_successor) { Running::Replaced } else { Running::Unknown };
+    };
+    let Some((hashes, (slot, ward))) = record.releases.as_ref().zip(ward_with(record, service)) else {
+        return Running::Unknown;
+    };
+    if ward.spec.as_ref().is_none_or(|spec| spec.kind() != v1::WardKind::Process) {
+        return Running::Release(hashes.node.to_string());
+    }
+    let Some((program, copies)) = hashes.wards.get(&slot).zip(ward.copies.as_ref()) else {
+        return Running::Unknown;
+    };
+    // A deploy may have changed only files that the hash does not cover.
+    let deploy = copies.release.as_ref().map(|kept| kept.deploy.as_str()).unwrap_or_default();
+    Running::Release(format!("{}/{program}/{deploy}", hashes.node))
+}
+
 /// Where something happened: a node, or a ward of it.
-pub(crate) fn place(event: &v1::Event) -> String {
+fn place(event: &v1::Event) -> String {
     if event.ward.is_empty() { event.node.clone() } else { format!("{}/{}", event.node, event.ward) }
 }
 
@@ -197,97 +320,4 @@ pub(crate) fn key(data_dir: Option<&Path>) -> Vec<u8> {
         }
     }
     key
-}
-
-#[cfg(test)]
-mod tests {
-    use std::slice::from_ref;
-
-    use super::*;
-
-    fn request(hash: u64) -> v1::RequestId {
-        v1::RequestId { method: format!("/acme.Thumbs/M{hash}"), hash }
-    }
-
-    fn fatal_requests() -> FatalRequests {
-        FatalRequests::new(watch::Sender::default(), 2)
-    }
-
-    #[test]
-    fn if_two_deaths_have_much_in_common_more_of_them_have_to_narrow_it_down() {
-        let (mut requests, now) = (fatal_requests(), Utc::now());
-        let all: Vec<_> = (0..9).map(request).collect();
-        assert_eq!(requests.died(now, "a", "n", &all), Some(vec![]));
-        assert_eq!(requests.died(now, "b", "n", &all), Some(vec![]));
-        // The innocent ones have ended in the meantime.
-        assert_eq!(requests.died(now, "c", "n", &all[..2]), Some(all[..2].to_vec()));
-        let mut requests = fatal_requests();
-        let deaths =
-            ["a", "b", "c", "d"].map(|process| requests.died(now, process, "n", &all).unwrap().len());
-        assert_eq!(deaths, [0, 0, 0, 9]);
-    }
-
-    #[test]
-    fn what_several_deaths_have_in_common_is_blocked() {
-        let (mut requests, now) = (fatal_requests(), Utc::now());
-        let [fatal, innocent, other] = [1, 2, 3].map(request);
-        let first = [fatal.clone(), innocent, fatal.clone()];
-        assert_eq!(requests.died(now, "a", "shop-1", &first), Some(vec![]));
-        assert_eq!(requests.died(now, "a", "shop-1", &first), None, "told again");
-        assert_eq!(requests.died(now, "b", "shop-2", &[other, fatal.clone()]), Some(vec![fatal.clone()]));
-        assert_eq!(requests.why(&fatal), "shop-1 and shop-2 died while they worked on it");
-        requests.block(now, &fatal, "id");
-        assert_eq!(requests.died(now, "c", "shop-3", from_ref(&fatal)), Some(vec![]), "blocked already");
-        assert_eq!(requests.to_services(&["acme.Thumbs".into()]).len(), 1);
-        assert_eq!(requests.to_services(&["acme.Thumb".into()]).len(), 0);
-        assert_eq!(requests.expired(now), []);
-        assert_eq!(requests.expired(now + MEMORY), from_ref(&fatal));
-        requests.unblock(from_ref(&fatal));
-        assert_eq!(requests.died(now, "d", "shop-1", &[fatal]), Some(vec![]), "it begins from the start");
-    }
-
-    #[test]
-    fn the_number_of_deaths_is_a_setting() {
-        for (deaths, expected) in [(3, [0, 0, 1]), (0, [0, 0, 0])] {
-            let mut requests = FatalRequests { deaths, ..fatal_requests() };
-            let blocked = |process| requests.died(Utc::now(), process, "n", &[request(1)]).unwrap().len();
-            assert_eq!(["a", "b", "c"].map(blocked), expected);
-        }
-    }
-
-    #[test]
-    fn deaths_that_lie_far_apart_have_nothing_in_common() {
-        let (mut requests, now) = (fatal_requests(), Utc::now());
-        assert_eq!(requests.died(now, "a", "n", &[request(1)]), Some(vec![]));
-        assert_eq!(requests.died(now + MEMORY, "b", "n", &[request(1)]), Some(vec![]));
-    }
-
-    #[test]
-    fn the_next_supervisor_knows_what_is_blocked_and_which_deaths_there_were() {
-        let event = |kind: v1::EventKind, boot: &str, hash| v1::Event {
-            at: Some(timestamp(Utc::now())),
-            kind: kind.into(),
-            node: "n".into(),
-            boot_id: boot.into(),
-            requests: vec![request(hash)],
-            ..Default::default()
-        };
-        let mut requests = fatal_requests();
-        requests.recall(&[
-            event(v1::EventKind::DiedAtWork, "a", 1),
-            event(v1::EventKind::RequestBlocked, "", 2),
-            event(v1::EventKind::RequestBlocked, "", 3),
-            event(v1::EventKind::RequestUnblocked, "", 3),
-        ]);
-        assert!(requests.is_blocked(2) && !requests.is_blocked(3));
-        assert_eq!(requests.died(Utc::now(), "b", "n", &[request(1)]), Some(vec![request(1)]));
-    }
-
-    #[test]
-    fn the_key_is_kept_in_the_data_directory() {
-        let dir = tempfile::tempdir().unwrap();
-        let first = key(Some(dir.path()));
-        assert_eq!((first.len(), key(Some(dir.path()))), (16, first));
-        assert_ne!(key(None), key(None));
-    }
 }

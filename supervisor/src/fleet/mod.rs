@@ -192,9 +192,9 @@ impl Fleet {
             if self.orders_checked_at.elapsed() >= ORDER_CHECK_INTERVAL {
                 self.orders_checked_at = Instant::now();
                 self.carry_out(reconcile::expire_orders(&self.outbox.intents));
-                let expired = self.fatal_requests.expired(Utc::now());
-                self.unblock(&expired, "their time is over", "");
+                self.review_blocked_requests();
             }
+            self.judge_requests();
             let suspicions = self.steward.suspicions();
             self.snapshots.state_changed |= std::mem::replace(&mut self.suspicions, suspicions) != suspicions;
             if self.snapshots.due().is_some_and(|due| due <= Instant::now()) {

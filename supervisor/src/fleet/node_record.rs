@@ -91,6 +91,8 @@ pub(crate) struct NodeRecord {
     pub(crate) last_history_sequence: u64,
     /// When its last session ended without a goodbye.
     pub(crate) lost_at: Option<Instant>,
+    /// `None` until the node has reported them.
+    pub(crate) releases: Option<v1::ReleaseHashes>,
 }
 
 /// One ward of a node.

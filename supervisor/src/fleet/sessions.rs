@@ -10,14 +10,14 @@ use wardkeep_proto::{
     v1::{self, node_message::Kind as Up, steward_message::Kind as Down},
 };
 use wardkeep_server::wire;
-use wardkeep_steward::{Departure, Event, GroupSpec, Member, Verdict, WardId};
+use wardkeep_steward::{Departure, Event, GroupSpec, Member, Phase, Verdict, WardId};
 
 use crate::{
     error::SupervisorError,
     fleet::{
         fatal_requests::{self, methods},
         messages::{Attach, SessionId},
-        node_record::{NodeRecord, Session},
+        node_record::{NodeRecord, Session, ward_name},
         reconcile,
         state::Fleet,
         validate,
@@ -284,6 +284,14 @@ impl Fleet {
             Up::Output(output) => record.answer_output(output),
             Up::Trial(trial) => self.trial_reported(&name, trial),
             Up::Usages(usages) => self.usages(&name, usages),
+            Up::RequestEvidence(mut evidence) => {
+                let releases = evidence.releases.take();
+                if releases.is_some() && releases != record.releases {
+                    record.releases = releases;
+                    self.fatal_requests.compare_releases(&self.nodes);
+                }
+                self.fatal_requests.succeeded(&name, evidence);
+            }
             Up::WardJoined(joined) => self.ward_joined(name, joined),
             Up::WardLeft(left) => self.ward_left(name, left.slot),
             Up::GroupsChanged(changed) => {
@@ -304,7 +312,9 @@ impl Fleet {
 
     /// The process before this one of the node has died.
     pub(crate) fn died_at_work(&mut self, node: &str, died: Option<v1::DeadProcess>) {
-        let Some(v1::DeadProcess { boot_id, requests }) = died else { return };
+        let Some(died) = died else { return };
+        let boot_id = died.boot_id.clone();
+        let requests = fatal_requests::in_progress(died);
         let died = v1::Event { node: node.to_owned(), boot_id, requests, ..Default::default() };
         self.suspect(died, "the process died");
     }
@@ -352,14 +362,27 @@ impl Fleet {
         if self.nodes.get(&*died.node).is_some_and(|record| record.info.on_trial) {
             return;
         }
-        let (now, place) = (Utc::now(), fatal_requests::place(&died));
-        let Some(fatal) = self.fatal_requests.died(now, &died.boot_id, &place, &died.requests) else {
-            return;
-        };
         let text = format!("{how} while it worked on requests to {}", methods(&died.requests));
-        let (at, kind) = (Some(timestamp(now)), v1::EventKind::DiedAtWork.into());
-        self.add_event(v1::Event { at, kind, text, ..died });
-        for request in &fatal {
+        let (at, kind) = (Some(timestamp(Utc::now())), v1::EventKind::DiedAtWork.into());
+        let died = v1::Event { at, kind, text, ..died };
+        if self.fatal_requests.died(&died) {
+            self.add_event(died);
+            self.fatal_requests.compare_releases(&self.nodes);
+            // At once: a node that claims its name must get the rules with this death in them.
+            self.judge_requests();
+        }
+    }
+
+    /// Blocks and unblocks requests, if there is new evidence.
+    pub(crate) fn judge_requests(&mut self) {
+        let Some(verdicts) = self.fatal_requests.judge() else { return };
+        for (why, requests) in verdicts.to_unblock {
+            self.fatal_requests.unblock(&requests);
+            self.record_unblocked(&requests, why.reason(), "");
+        }
+        let now = Utc::now();
+        let at = Some(timestamp(now));
+        for request in &verdicts.to_block {
             let why = self.fatal_requests.why(request);
             let error = SupervisorError::FatalRequest { method: request.method.clone(), why };
             let error = self.report(error.into());
@@ -368,18 +391,36 @@ impl Fleet {
             let (text, error) = (error.what().to_owned(), Some(error.into_proto()));
             self.add_event(v1::Event { at, kind, text, requests, error, ..Default::default() });
         }
-        if !fatal.is_empty() {
-            self.send_rules();
-        }
+        self.send_rules();
     }
 
-    /// Lets nodes accept these requests again.
+    /// Looks for blocks that have to end although no node has said anything new.
+    pub(crate) fn review_blocked_requests(&mut self) {
+        let now = Utc::now();
+        let expired = self.fatal_requests.expired(now);
+        self.unblock(&expired, "their time is over", "");
+        self.fatal_requests.compare_releases(&self.nodes);
+        let runs = |service: &str| {
+            self.nodes.iter().filter(|(_, record)| record.session.is_some()).any(|(node, record)| {
+                let Some((_, ward)) = fatal_requests::ward_with(record, service) else { return false };
+                let id = WardId::new(node.clone(), ward_name(ward));
+                self.steward.ward(&id).is_some_and(|view| view.phase == Phase::Running)
+            })
+        };
+        self.fatal_requests.review(now, runs);
+    }
+
+    /// Lets nodes accept these requests again, and forgets their deaths.
     pub(crate) fn unblock(&mut self, requests: &[v1::RequestId], why: &str, actor: &str) {
         if requests.is_empty() {
             return;
         }
-        self.fatal_requests.unblock(requests);
+        self.fatal_requests.pardon(requests);
         self.send_rules();
+        self.record_unblocked(requests, why, actor);
+    }
+
+    fn record_unblocked(&mut self, requests: &[v1::RequestId], why: &str, actor: &str) {
         let text = format!("nodes accept blocked requests to {} again: {why}", methods(requests));
         let (at, kind) = (Some(timestamp(Utc::now())), v1::EventKind::RequestUnblocked.into());
         let (requests, actor) = (requests.to_vec(), actor.to_owned());

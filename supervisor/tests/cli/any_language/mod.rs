@@ -4,6 +4,7 @@ mod bad_programs;
 mod copies;
 mod deploys;
 mod errors;
+mod fatal_requests;
 mod load;
 mod members;
 mod proxy;
