@@ -25,6 +25,8 @@ HERE = pathlib.Path(__file__).resolve().parent
 GUIDE = (HERE / "../../docs/compose.md").read_text().split("\n## The demonstration")[0]
 WORK = pathlib.Path(tempfile.mkdtemp(prefix="wardkeep-notes-"))
 PLUGIN = "" if shutil.which("docker-compose") else 'docker-compose() { docker compose "$@"; }\n'
+# The longest timer after which the supervisor acts is `attend_timeout`, 60 s. This is in seconds, with a margin.
+LONGEST_TIMER = 65
 protos, services = grpc.protos_and_services("notes.proto")
 # When each call began, and what was wrong with it.
 calls: list[tuple[float, str]] = []
@@ -48,7 +50,7 @@ def until(what: str, holds: Callable[[], object]) -> None:
     end = time.monotonic() + 90
     while not holds():
         if time.monotonic() > end:
-            sys.exit(f"waited too long for {what}:\n{shell('docker-compose logs --tail 15')}")
+            sys.exit(f"waited too long for {what}:\n{status()}{shell('docker-compose logs --tail 15')}")
         time.sleep(0.5)
 
 
@@ -56,9 +58,29 @@ def wardkeep(command: str) -> Any:
     return json.loads(shell(f"docker-compose exec supervisor /wardkeep {command} -o json", check=False) or "{}")
 
 
+def status() -> str:
+    return shell("docker-compose exec supervisor /wardkeep status", check=False)
+
+
+def is_well(nodes: int) -> bool:
+    return bool(re.match(f"{nodes} nodes?, {nodes} wards?: all well", status()))
+
+
 def until_well(nodes: int) -> None:
-    status = "docker-compose exec supervisor /wardkeep status"
-    until(f"{nodes} nodes", lambda: re.match(f"{nodes} nodes, {nodes} wards: all well", shell(status, check=False)))
+    until(f"{nodes} nodes", lambda: is_well(nodes))
+
+
+def stays_well(nodes: int) -> None:
+    """Looks again when every timer has run out. Nothing may have been started or stopped meanwhile."""
+    starts = (
+        "docker-compose ps -q app | sort | xargs docker inspect -f '{{.Name}} {{.State.Status}} {{.State.StartedAt}}'"
+    )
+    before = shell(starts)
+    time.sleep(LONGEST_TIMER)
+    if not is_well(nodes):
+        sys.exit(f"all was well, but {LONGEST_TIMER} s later:\n{status()}")
+    if (after := shell(starts)) != before:
+        sys.exit(f"all was well with\n{before}but {LONGEST_TIMER} s later there are\n{after}")
 
 
 def until_restarted(container: str) -> None:
@@ -126,26 +148,37 @@ def check() -> None:
     with urllib.request.urlopen("http://127.0.0.1:7480", timeout=10) as page:
         assert "all well" in page.read().decode().lower()
     assert wardkeep("job schedules")["schedules"][0]["problem"] is None
+    stays_well(3)
 
     for verb, victim in zip(["kill", "pause"], containers(), strict=False):
         with trouble(f"docker {verb}"):
             shell(f"docker {verb} {victim}")
             until_restarted(victim)
             until_well(3)
+        stays_well(3)
     with trouble("PostgreSQL restarted", may_fail=True):
         shell("docker-compose restart db")
         until("the database", lambda: shell("docker-compose exec db pg_isready -h 127.0.0.1 -q && echo up || true"))
     until_well(3)
+    stays_well(3)
     for nodes in [5, 2]:
         with trouble(f"--scale app={nodes}"):
             shell(f"docker-compose up -d --no-recreate --scale app={nodes}")
             until_well(nodes)
+        stays_well(nodes)
+    with trouble("docker stop, and a restart of the supervisor"):
+        shell(f"docker stop {(stopped := containers()[0])}; docker-compose restart supervisor")
+        until_well(1)
+    stays_well(1)
+    shell(f"docker start {stopped}")
+    until_well(2)
     with trouble("a bad image"):
         shell("sed -i 's/text=row\\[0\\]/text=row[0].upper()/' app.py")
         said = follow("WARDKEEP_TRIAL=1", check=False)
         if "answers differently" not in said:
             sys.exit(f"the deploy has not stopped the bad image: {said}")
         until_well(2)
+    stays_well(2)
 
 
 shutil.copytree(HERE, WORK, dirs_exist_ok=True)

@@ -116,6 +116,7 @@ impl Term {
             (lasting.config(), &lasting.error_buffer, jobs.unzip());
         let (to_fleet, inbox) = mpsc::channel(FLEET_QUEUE.saturating_add(lasting.sessions));
         let (orders, launch_orders) = mpsc::channel(64);
+        let (containers, container_requests) = mpsc::channel(launcher::CONTAINER_QUEUE);
         let picture = watch::Sender::new(Arc::new(v1::Fleet::default()));
         let followers = Outbox::followers();
         let (max_age, max_bytes) = config.history;
@@ -174,6 +175,7 @@ impl Term {
             config.launches.clone(),
             children,
             launch_orders,
+            container_requests,
             to_fleet.clone(),
             stop.clone(),
         ));
@@ -199,7 +201,7 @@ impl Term {
         let fatal_requests = FatalRequests::new(rules, config.block_after_deaths);
         let settings = Settings {
             epoch,
-            launchers: Launchers::new(config.launches.clone()),
+            launchers: Launchers::new(config.launches.clone(), containers),
             config,
             file: lasting.file.clone(),
             open_to: lasting.open_to,

@@ -11,7 +11,8 @@ use crate::{
 impl Node {
     /// Whether the node has never connected, but is expected to.
     pub(crate) fn is_awaited(&self) -> bool {
-        self.heard.is_none() && self.launch.as_ref().map_or(self.remembered, |launch| launch.awaited)
+        let is_expected = self.launch.as_ref().map_or(self.remembered, |launch| launch.awaited);
+        self.heard.is_none() && is_expected && !self.is_gone()
     }
 }
 
@@ -24,9 +25,10 @@ impl Steward {
         }
         // Its process is running, or is being started now.
         let last = (!awaited && !node.attached).then_some(active_now.saturating_add(takes));
-        let awaited = awaited && node.heard.is_none();
         let launch = node.launch.get_or_insert_with(|| Launch { last, ..Launch::default() });
-        (launch.takes, launch.awaited) = (takes, awaited);
+        launch.takes = takes;
+        launch.is_external = awaited;
+        launch.awaited = awaited && node.heard.is_none();
         self.touched_nodes.insert(name.clone());
     }
 
@@ -39,7 +41,8 @@ impl Steward {
     }
 
     pub(crate) fn process_exited(&mut self, name: &NodeName, cause: &Cause) {
-        let Some(node) = self.node_mut(name) else { return };
+        // A node that takes too long to stop is killed. That is no failure.
+        let Some(node) = self.node_mut(name).filter(|node| !node.is_gone()) else { return };
         if node.launch.as_mut().is_some_and(|launch| std::mem::take(&mut launch.ends_old)) {
             return;
         }
@@ -53,6 +56,9 @@ impl Steward {
         let exited = node.exited;
         let Some(launch) = &mut node.launch else { return };
         launch.begin(active_now, exited);
+        if std::mem::take(&mut node.for_good) {
+            node.left = Some(active_now);
+        }
         self.note(Some(name), None, What::NodeLaunch { delay: Duration::ZERO }, cause.clone());
         self.out.push(Action::Launch { node: name.clone(), cause });
     }
@@ -66,7 +72,7 @@ impl Steward {
     }
 
     pub(crate) fn launch_failed(&mut self, name: &NodeName, cause: Cause) {
-        if !self.ready(name) {
+        if !self.ready(name) && !self.nodes.get(name).is_some_and(Node::is_gone) {
             self.plan_launch(name, cause);
         }
     }

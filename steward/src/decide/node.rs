@@ -21,12 +21,25 @@ impl Steward {
 
     pub(crate) fn detach(&mut self, name: &NodeName, departure: Departure) {
         let active_now = self.active_now();
-        let Some(node) = self.node_mut(name).filter(|node| node.attached) else { return };
         let goodbye = departure != Departure::Lost;
-        node.attached = false;
+        let Some(node) = self.node_mut(name).filter(|node| node.attached || goodbye) else { return };
+        let was_attached = mem::take(&mut node.attached);
         (node.left, node.for_good) = (goodbye.then_some(active_now), departure == Departure::Left);
+        if !was_attached {
+            node.heard_active = active_now;
+        }
+        if node.is_gone() {
+            // It may have looked like a failure until now.
+            node.verdict = Verdict::Healthy;
+            node.exited = false;
+            if let Some(launch) = &mut node.launch {
+                launch.heard();
+            }
+        }
         self.touch_wards_of(name);
-        self.note(Some(name), None, What::NodeLeft { goodbye }, Cause::default());
+        if was_attached {
+            self.note(Some(name), None, What::NodeLeft { goodbye }, Cause::default());
+        }
     }
 
     /// Adds a node that the previous steward knew. It is expected to connect, unless it had left for good.
@@ -35,7 +48,8 @@ impl Steward {
         let node = self.node_entry(name);
         if node.heard.is_none() {
             (node.remembered, node.heard_active) = (true, active_now);
-            let left = left.filter(|_| node.launch.is_none()).map(|left| left.min(active_now));
+            let may_stay_away = node.launch.as_ref().is_none_or(|launch| launch.is_external);
+            let left = left.filter(|_| may_stay_away).map(|left| left.min(active_now));
             (node.left, node.for_good) = (left, left.is_some());
             self.touched_nodes.insert(name.clone());
         }
@@ -289,9 +303,9 @@ impl Steward {
         silence.into_iter().chain(launch).min()
     }
 
-    /// When (active) a node is removed. Only nodes that left for good are.
+    /// When (active) a node is removed. Only nodes that left for good and have no launcher are.
     fn forgotten_at(&self, node: &Node) -> Option<Time> {
-        let left = node.left.filter(|_| node.is_gone());
+        let left = node.left.filter(|_| node.for_good && node.launch.is_none());
         left.map(|left| left.saturating_add(self.config.forget_left_after))
     }
 

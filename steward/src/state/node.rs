@@ -79,9 +79,9 @@ impl Node {
         self.heard.is_some() && !self.exited && self.left.is_none() && self.verdict != Verdict::Unreachable
     }
 
-    /// Whether the node has left for good and has no launcher.
+    /// Whether the node has left for good, and is not launched again.
     pub(crate) fn is_gone(&self) -> bool {
-        self.for_good && self.launch.is_none()
+        self.for_good && self.launch.as_ref().is_none_or(|launch| launch.is_external)
     }
 
     /// When the node must be back (active), if it left on purpose and is expected to return.
@@ -98,6 +98,8 @@ pub(crate) struct Launch {
     pub(crate) takes: Duration,
     /// The node has never connected, and the launcher has not started its process yet.
     pub(crate) awaited: bool,
+    /// Others start and stop the node, too, and the launcher only repairs it. What they have stopped stays so.
+    pub(crate) is_external: bool,
     pub(crate) due: Option<(Time, Cause)>,
     /// Since when (active) a launched process has been expected to connect. `None` once the node has been
     /// heard.

@@ -145,7 +145,8 @@ pub enum Departure {
     Lost,
     /// The node left on purpose and is coming back at once.
     Restarts,
-    /// The node left on purpose and for good. Its absence is no failure, unless it has a launcher.
+    /// The node left on purpose and for good. Its absence is no failure, unless it has a launcher that is not
+    /// [`awaited`](Event::NodeLaunchable::awaited).
     Left,
 }
 
@@ -163,7 +164,8 @@ pub enum Event {
         /// Groups it declares. Groups that are already described keep their description.
         groups: Vec<GroupSpec>,
     },
-    /// A node disconnected.
+    /// A node disconnected. For one that is disconnected already: it has turned out to be stopped on purpose
+    /// ([`Departure::Left`]), or is being started again ([`Departure::Restarts`]).
     NodeDetached {
         /// Its name.
         node: NodeName,
@@ -219,7 +221,8 @@ pub enum Event {
         /// How long the launcher may take. The node gets this much more time to connect.
         takes: Duration,
         /// The launcher has not started the process yet. If the node does not connect within
-        /// [`Config::relaunch_after`](crate::Config::relaunch_after), the steward has it launched.
+        /// [`Config::relaunch_after`](crate::Config::relaunch_after), the steward has it launched. Such a launcher only
+        /// repairs: once the node has left for good, only [`Event::LaunchNode`] launches it.
         awaited: bool,
     },
     /// No launcher can start this node any longer. If it has never connected, it is removed.

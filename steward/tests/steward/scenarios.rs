@@ -397,6 +397,74 @@ fn a_node_of_the_previous_steward_is_expected_unless_it_had_left() {
     assert_eq!(nodes(&steward).iter().map(|(name, _)| name.as_str()).collect::<Vec<_>>(), ["back", "gone"]);
 }
 
+/// Sends ticks until this time, and counts the launches.
+fn launches_until(steward: &mut Steward, until: Time) -> usize {
+    let mut launches = 0;
+    while let Some(at) = steward.next_wake().filter(|at| *at < until) {
+        let actions = steward.step(at, Event::Tick);
+        launches += actions.iter().filter(|action| matches!(action, Action::Launch { .. })).count();
+    }
+    launches
+}
+
+/// A steward with a connected node `n` that has a launcher.
+fn with_launcher(awaited: bool) -> Steward {
+    let mut steward = Steward::new(Config::default());
+    steward.step(ms(0), Event::NodeLaunchable { node: "n".into(), takes: ms(0), awaited });
+    steward.step(ms(0), Event::NodeAttached { node: "n".into(), boot: 1, wards: vec![], groups: vec![] });
+    steward
+}
+
+const DAY: Time = Time::from_secs(24 * 3_600);
+
+#[test]
+fn a_node_that_somebody_has_stopped_is_not_launched_until_an_operator_asks() {
+    let detached = |departure| Event::NodeDetached { node: "n".into(), departure };
+    let killed = || Event::NodeProcessExited { node: "n".into(), cause: because("exit code 137") };
+    let failed = Event::LaunchFailed { node: "n".into(), cause: because("no such container") };
+    for events in [
+        vec![detached(Departure::Left)],
+        vec![detached(Departure::Left), killed(), failed],
+        vec![detached(Departure::Lost), killed(), detached(Departure::Left)],
+    ] {
+        let mut steward = with_launcher(true);
+        for event in events {
+            steward.step(ms(1), event);
+        }
+        assert_eq!(launches_until(&mut steward, DAY), 0);
+        assert_eq!(nodes(&steward), [("n".to_owned(), Verdict::Healthy)]);
+        let asked = steward.step(DAY, Event::LaunchNode { node: "n".into(), cause: because("asked") });
+        assert!(asked.iter().any(|action| matches!(action, Action::Launch { .. })));
+        assert_eq!(launches_until(&mut steward, DAY + ms(70_000)), 1, "it does not connect");
+    }
+}
+
+#[test]
+fn a_node_that_had_left_is_not_launched_by_the_next_steward() {
+    let mut steward = Steward::new(Config::default());
+    steward.step(ms(9), Event::NodeLaunchable { node: "n".into(), takes: ms(0), awaited: true });
+    steward.step(ms(9), Event::NodeRemembered { node: "n".into(), left: Some(ms(1)) });
+    assert_eq!(launches_until(&mut steward, DAY), 0);
+    assert_eq!(nodes(&steward), [("n".to_owned(), Verdict::Healthy)]);
+}
+
+#[test]
+fn a_stopped_node_that_is_started_again_gets_time_to_connect_and_is_then_repaired() {
+    let mut steward = with_launcher(true);
+    steward.step(ms(1), Event::NodeDetached { node: "n".into(), departure: Departure::Left });
+    steward.step(DAY, Event::NodeDetached { node: "n".into(), departure: Departure::Restarts });
+    assert_eq!(launches_until(&mut steward, DAY + ms(14_000)), 0);
+    assert_eq!(launches_until(&mut steward, DAY + ms(16_000)), 1);
+}
+
+#[test]
+fn a_child_of_the_supervisor_is_launched_again_even_if_it_left_for_good() {
+    let mut steward = with_launcher(false);
+    steward.step(ms(1), Event::NodeDetached { node: "n".into(), departure: Departure::Left });
+    let exited = Event::NodeProcessExited { node: "n".into(), cause: because("exit code 0") };
+    assert!(steward.step(ms(2), exited).iter().any(|action| matches!(action, Action::Launch { .. })));
+}
+
 #[test]
 fn a_process_that_ended_is_launched_again() {
     let mut world = one(WardSpec::new("a"));

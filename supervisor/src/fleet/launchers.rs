@@ -2,26 +2,35 @@
 
 use std::collections::BTreeMap;
 
+use tokio::sync::mpsc;
 use wardkeep_steward::{Cause, Event};
 
 use crate::{
     fleet::node_record::{Nodes, session},
-    launcher::spec::{Launch, LaunchKind, launchable},
+    launcher::{
+        ContainerRequest,
+        spec::{Launch, LaunchKind, launchable},
+    },
 };
 
 /// Which nodes can be launched, and how.
 pub(crate) struct Launchers {
     /// As configured. The name of a node may contain a `*`.
     configured: Vec<Launch>,
-    /// The nodes that `configured` names in full, and each node that has connected and matches a name with a
-    /// `*`.
+    /// The nodes that `configured` names in full, and each known node that matches a name with a `*` and has
+    /// not left.
     nodes: BTreeMap<String, LaunchKind>,
+    containers: mpsc::Sender<ContainerRequest>,
 }
 
 impl Launchers {
-    pub(crate) fn new(configured: Vec<Launch>) -> Self {
+    pub(crate) fn new(configured: Vec<Launch>, containers: mpsc::Sender<ContainerRequest>) -> Self {
         let named = configured.iter().filter(|launch| !launch.node.contains('*'));
-        Self { nodes: named.map(|launch| (launch.node.clone(), launch.how)).collect(), configured }
+        Self {
+            nodes: named.map(|launch| (launch.node.clone(), launch.how)).collect(),
+            configured,
+            containers,
+        }
     }
 
     /// How a node is launched. `None` if it has no launcher.
@@ -39,9 +48,17 @@ impl Launchers {
         self.nodes.iter().map(|(node, how)| launchable(node, *how)).collect()
     }
 
-    /// Finds the launcher of a node that has just connected, if the configuration names it by a pattern.
+    /// Passes a request on to the launcher, if the node runs in a container.
+    pub(crate) fn ask(&self, node: &str, request: impl FnOnce(String) -> ContainerRequest) {
+        if matches!(self.of(node), Some(LaunchKind::Docker { .. })) {
+            // See `CONTAINER_QUEUE`.
+            let _ = self.containers.try_send(request(node.to_owned()));
+        }
+    }
+
+    /// Finds the launcher of a node that should run, also if the configuration names it by a pattern.
     pub(crate) fn find(&mut self, node: &str) -> Option<Event> {
-        if self.nodes.contains_key(node) {
+        if self.of(node) == Some(LaunchKind::Process) {
             return None;
         }
         let how = Launch::find(&self.configured, node)?.how;
@@ -54,11 +71,11 @@ impl Launchers {
         self.nodes.remove(node).map(|_| Event::NodeUnlaunchable { node: node.into() })
     }
 
-    /// Applies a new configuration. Nodes that have a launcher now, had none, and are disconnected are
+    /// Applies a new configuration. Nodes that have a launcher now, had none, and are missing are
     /// launched.
     pub(crate) fn configure(&mut self, configured: Vec<Launch>, nodes: &Nodes, cause: &Cause) -> Vec<Event> {
-        let before = std::mem::replace(self, Self::new(configured)).nodes;
-        for node in nodes.keys() {
+        let before = std::mem::replace(self, Self::new(configured, self.containers.clone())).nodes;
+        for (node, _) in nodes.iter().filter(|(_, record)| !record.left) {
             self.find(node);
         }
         let mut events = Vec::new();
@@ -66,7 +83,8 @@ impl Launchers {
             events.push(launchable(node, *how));
             // The launcher starts those that run as its child processes by itself.
             let is_new = !before.contains_key(node) && *how != LaunchKind::Process;
-            if is_new && session(nodes, node).is_none() {
+            let has_left = nodes.get(node.as_str()).is_some_and(|record| record.left);
+            if is_new && !has_left && session(nodes, node).is_none() {
                 events.push(Event::LaunchNode { node: node.as_str().into(), cause: cause.clone() });
             }
         }

@@ -1,8 +1,9 @@
 //! The fleet: one task that owns everything the supervisor knows about nodes and wards. Nodes, operators,
 //! clients and launchers send it messages. It publishes immutable snapshots, which everybody else reads.
 //!
-//! The task itself is spread over five files: its loop is here, [`sessions`] handles what nodes send,
-//! [`requests`] what operators ask for, [`deploys`] runs deploys, and [`effects`] carries out what was decided.
+//! The task itself is spread over six files: its loop is here, [`sessions`] handles what nodes send,
+//! [`requests`] what operators ask for, [`deploys`] runs deploys, [`departures`] follows nodes that were stopped on
+//! purpose, and [`effects`] carries out what was decided.
 //!
 //! All other files are parts of it. Each owns its state, changes nothing else, and can be read alone:
 //!
@@ -15,6 +16,7 @@
 
 pub(crate) mod clock;
 pub(crate) mod decision;
+pub(crate) mod departures;
 pub(crate) mod deploys;
 pub(crate) mod details;
 pub(crate) mod effects;
@@ -77,7 +79,7 @@ use crate::{
         recall::{REMEMBERED, recall_with_retries},
         store::{KnownNode, State},
     },
-    launcher::{LauncherCommand, LauncherEvent},
+    launcher::{ContainerRequest, LauncherCommand, LauncherEvent, spec::LaunchKind},
 };
 
 /// How events say that an operator has a node launched, and why that has failed.
@@ -229,15 +231,21 @@ impl Fleet {
     /// reported missing.
     fn expect_known_nodes(&mut self) {
         let now = self.now();
-        let known = self.nodes.iter_mut().map(|(name, record)| {
-            // A node with a launcher is started again, even if it said goodbye for good.
-            record.left &= self.settings.launchers.of(name).is_none();
+        let launchers = &mut self.settings.launchers;
+        let mut events = Vec::new();
+        for (name, record) in &mut self.nodes {
+            // A child is started again, even if it said goodbye for good.
+            record.left &= launchers.of(name) != Some(LaunchKind::Process);
+            if !record.left {
+                events.extend(launchers.find(name));
+                // Its container may have been stopped while there was no supervisor.
+                launchers.ask(name, ContainerRequest::Inspect);
+            }
             let since = record.away_since.filter(|_| record.left);
             let left = since.map(|at| now.saturating_sub((Utc::now() - at).to_std().unwrap_or_default()));
-            Event::NodeRemembered { node: name.clone(), left }
-        });
-        let known = known.collect::<Vec<_>>();
-        self.step_all(known);
+            events.push(Event::NodeRemembered { node: name.clone(), left });
+        }
+        self.step_all(events);
     }
 
     /// Current time on the steward's clock. The clock starts at [`REMEMBERED`], so that restarts from before
@@ -325,6 +333,8 @@ impl Fleet {
 
     fn launcher_event(&mut self, event: LauncherEvent) {
         let event = match event {
+            LauncherEvent::Container { node, news } => return self.container_news(&node, news),
+            LauncherEvent::LeftAlone { node, news } => return self.launch_left_alone(node, news),
             LauncherEvent::ProcessExited { node, how } => {
                 let cause = Cause::because(format!("{PROCESS_ENDED}: {how}"));
                 Event::NodeProcessExited { node: node.into(), cause }

@@ -81,8 +81,10 @@ pub(crate) struct NodeRecord {
     pub(crate) clock: Clock,
     /// Since when it has been disconnected.
     pub(crate) away_since: Option<DateTime<Utc>>,
-    /// Whether it said goodbye for good.
+    /// Whether it said goodbye for good, or its container was stopped or removed.
     pub(crate) left: bool,
+    /// The engine did not know the container that its launcher names, although the node was running.
+    pub(crate) has_unknown_container: bool,
     /// Whether it is known from an earlier supervisor only. The steward knows nothing about its wards until
     /// it connects.
     pub(crate) recalled: bool,

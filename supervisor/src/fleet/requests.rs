@@ -29,7 +29,7 @@ use crate::{
         pending::{CommandKind, Lane, PendingCommand},
         store::Retention,
     },
-    launcher::LauncherCommand,
+    launcher::{ContainerRequest, LauncherCommand},
     report::format::quoted,
 };
 
@@ -125,7 +125,11 @@ impl Fleet {
 
     /// Has a node's launcher start its process again. Returns false if it has none.
     fn launch(&mut self, node: &str, cause: &Cause, actor: &str) -> bool {
+        let launchable = self.settings.launchers.find(node);
+        self.step_all(launchable);
         let Some(how) = self.settings.launchers.of(node) else { return false };
+        self.settings.launchers.ask(node, ContainerRequest::Override);
+        self.expect_again(node);
         let text = format!("{BY_LAUNCHER} ({}): {}", how.word(), cause.reason);
         self.record_event(EventKind::NodeRestart, node, text, actor);
         self.step(Event::LaunchNode { node: node.into(), cause: cause.clone() });

@@ -23,6 +23,7 @@ use crate::{
         validate,
     },
     history::pending::Lane,
+    launcher::ContainerRequest,
 };
 
 /// Maximum number of nodes remembered, including those that are disconnected. When a new node needs room, the
@@ -150,6 +151,8 @@ impl Fleet {
             groups: hello.groups.iter().map(wire::group_spec).collect(),
         });
         let launchable = self.settings.launchers.find(name);
+        // Only now can a container with a wrong name be told from one that was removed.
+        self.settings.launchers.ask(name, ContainerRequest::Inspect);
         let restartable = hello.restartable.then(|| Event::NodeRestartable { node: name.clone() });
         // The steward counts restarts only of wards that it knows.
         self.step_all(launchable.into_iter().chain(restartable).chain(restarts));
@@ -265,12 +268,13 @@ impl Fleet {
             Up::Goodbye(v1::Goodbye { restarting, stops_within }) => {
                 self.steward.expect_stop(&name, wire::to_duration(stops_within).unwrap_or_default());
                 self.end_session(&name);
-                if let Some(record) = self.nodes.get_mut(&name) {
-                    (record.lost_at, record.left) = (None, !restarting);
+                if !restarting {
+                    return self.has_left(name);
                 }
-                self.outbox.away(&name, !restarting);
-                let departure = if restarting { Departure::Restarts } else { Departure::Left };
-                self.step(Event::NodeDetached { node: name, departure });
+                if let Some(record) = self.nodes.get_mut(&name) {
+                    record.lost_at = None;
+                }
+                self.step(Event::NodeDetached { node: name, departure: Departure::Restarts });
             }
             Up::Pong(v1::Pong { id }) => {
                 let decisions = self.names.answered_ping(&record.info, id);

@@ -11,14 +11,14 @@ pub(crate) mod pidfile;
 pub(crate) mod process;
 pub(crate) mod spec;
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use futures_util::{StreamExt as _, future::BoxFuture, stream::FuturesUnordered};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
 use crate::launcher::{
-    docker::deaths::Deaths,
+    docker::{ContainerNews, IfStopped, Launched, deaths::Deaths},
     pidfile::Process,
     process::Children,
     spec::{Launch, LaunchKind},
@@ -30,6 +30,10 @@ pub const COMMAND_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a program may take to check that it could run.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(3);
 
+/// Most [`ContainerRequest`]s that wait: a new supervisor has one for each container. Further ones are dropped, and
+/// the launch of such a node finds out the same later.
+pub(crate) const CONTAINER_QUEUE: usize = 1_024;
+
 /// Commands from the fleet to the launcher.
 pub(crate) enum LauncherCommand {
     /// Starts a new process for a node. A process that still runs is killed first.
@@ -39,12 +43,26 @@ pub(crate) enum LauncherCommand {
     Configure(Vec<Launch>),
 }
 
+/// What the fleet tells the launcher about containers. It changes nothing by itself, so unlike a command it does not
+/// wait for the history.
+pub(crate) enum ContainerRequest {
+    /// Reports it if the container of this node was stopped or is unknown.
+    Inspect(String),
+    /// An operator has asked for the next launch of this node. It starts the container even if that was stopped.
+    Override(String),
+}
+
 /// Events from the launcher to the fleet.
+#[derive(Debug, PartialEq, Eq)]
 pub(crate) enum LauncherEvent {
     /// A node's process has ended.
     ProcessExited { node: String, how: String },
     /// A requested launch has finished: what was done, or why it failed.
     Done { node: String, outcome: Result<String, String> },
+    /// Something has happened to a node's container that is no failure.
+    Container { node: String, news: ContainerNews },
+    /// A requested launch has finished, and has done nothing because of this.
+    LeftAlone { node: String, news: ContainerNews },
 }
 
 /// Runs the launchers until `stop` is cancelled. Then stops the child processes: with SIGTERM first, and with
@@ -55,6 +73,7 @@ pub(crate) async fn run(
     mut launches: Vec<Launch>,
     mut children: Children,
     mut commands: mpsc::Receiver<LauncherCommand>,
+    mut container_requests: mpsc::Receiver<ContainerRequest>,
     fleet: mpsc::Sender<impl From<LauncherEvent>>,
     stop: CancellationToken,
 ) {
@@ -63,7 +82,20 @@ pub(crate) async fn run(
     deaths.follow(&launches);
     loop {
         let news = tokio::select! {
+            // An override has to be seen before its launch.
+            biased;
             () = stop.cancelled() => break,
+            Some(request) = container_requests.recv() => {
+                match request {
+                    ContainerRequest::Inspect(node) => {
+                        if let Some(launch) = Launch::find(&launches, &node) {
+                            deaths.inspect(launch);
+                        }
+                    }
+                    ContainerRequest::Override(node) => _ = launching.overridden.insert(node),
+                }
+                None
+            }
             Some(command) = commands.recv() => {
                 match command {
                     LauncherCommand::Configure(now) => {
@@ -80,7 +112,7 @@ pub(crate) async fn run(
                 None
             }
             (node, how) = children.ended() => Some(LauncherEvent::ProcessExited { node, how }),
-            (node, how) = deaths.next(&launches) => Some(LauncherEvent::ProcessExited { node, how }),
+            event = deaths.next(&launches) => Some(event),
             EndedLaunch { launch, reason, old, outcome } = launching.ended() => match outcome {
                 Ok(_) if launch.how == LaunchKind::Process => {
                     let now = children.process(&launch.node);
@@ -90,7 +122,9 @@ pub(crate) async fn run(
                     }
                     restart_process(&launch, &reason, &mut children).await
                 }
-                outcome => Some(LauncherEvent::Done { node: launch.node, outcome }),
+                Ok(Launched::LeftAlone(news)) => Some(LauncherEvent::LeftAlone { node: launch.node, news }),
+                Ok(Launched::Done(done)) => Some(LauncherEvent::Done { node: launch.node, outcome: Ok(done) }),
+                Err(why) => Some(LauncherEvent::Done { node: launch.node, outcome: Err(why) }),
             },
         };
         if let Some(news) = news
@@ -137,6 +171,8 @@ async fn check(mut launch: Launch, reason: String) -> Result<String, String> {
 #[derive(Default)]
 struct Launching {
     nodes: Vec<String>,
+    /// See [`ContainerRequest::Override`].
+    overridden: BTreeSet<String>,
     running: FuturesUnordered<BoxFuture<'static, EndedLaunch>>,
 }
 
@@ -146,13 +182,14 @@ struct EndedLaunch {
     /// The process that the node had when the launch began.
     old: Option<Process>,
     /// What was done, or why it failed.
-    outcome: Result<String, String>,
+    outcome: Result<Launched, String>,
 }
 
 impl Launching {
     /// Begins a launch. `old` is the node's process, which would be killed for the new one.
     fn begin(&mut self, launch: Launch, reason: String, old: Option<Process>) {
         let (node, launcher) = (&launch.node, launch.how.word());
+        let if_stopped = if self.overridden.remove(node) { IfStopped::Start } else { IfStopped::Leave };
         if self.nodes.contains(node) {
             tracing::info!(%node, launcher, "its launcher is still running, so it is not started a second time");
             return;
@@ -163,12 +200,14 @@ impl Launching {
         self.nodes.push(node.clone());
         self.running.push(Box::pin(async move {
             let outcome = match launch.how {
-                LaunchKind::Process if old.is_some() => check(launch.clone(), reason.clone()).await,
-                LaunchKind::Process => Ok(String::new()),
-                LaunchKind::Command { timeout } => {
-                    command::run(launch.clone(), reason.clone(), timeout).await
+                LaunchKind::Process if old.is_some() => {
+                    check(launch.clone(), reason.clone()).await.map(Launched::Done)
                 }
-                LaunchKind::Docker { timeout } => docker::run(launch.clone(), timeout).await,
+                LaunchKind::Process => Ok(Launched::Done(String::new())),
+                LaunchKind::Command { timeout } => {
+                    command::run(launch.clone(), reason.clone(), timeout).await.map(Launched::Done)
+                }
+                LaunchKind::Docker { timeout } => docker::run(launch.clone(), timeout, if_stopped).await,
             };
             EndedLaunch { launch, reason, old, outcome }
         }));
@@ -248,7 +287,8 @@ mod tests {
             stop.cancel();
             news.recv().await
         };
-        let (last, ()) = tokio::join!(test, run(launches, children, commands, fleet, stop.clone()));
+        let (last, ()) =
+            tokio::join!(test, run(launches, children, commands, mpsc::channel(1).1, fleet, stop.clone()));
         assert!(last.is_none(), "the check was given up");
     }
 }

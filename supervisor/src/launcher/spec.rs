@@ -78,7 +78,8 @@ pub enum LaunchKind {
     /// The program starts or restarts a node that runs somewhere else (`systemctl --host=...`, `ssh`, a
     /// script), and exits with 0 once that is done.
     ///
-    /// It is run when the node is disconnected or does not respond, not when the supervisor starts. It finds
+    /// It is run when the node is disconnected or does not respond, not when the supervisor starts, and not
+    /// after the node has shut down in order. It finds
     /// the node's name in `WARDKEEP_NODE` and the reason in `WARDKEEP_REASON`.
     Command {
         /// How long the program may run. After this, its whole process group is killed, and the launch has
@@ -86,7 +87,8 @@ pub enum LaunchKind {
         timeout: Duration,
     },
     /// The node runs in a container. The container engine starts or restarts it when the node is disconnected
-    /// or does not respond, not when the supervisor starts.
+    /// or does not respond, not when the supervisor starts. A container that somebody has stopped or removed
+    /// stays so.
     Docker {
         /// How long the engine may take.
         timeout: Duration,

@@ -6,8 +6,15 @@ use nix::{
     sys::signal::{Signal, kill},
     unistd::Pid,
 };
+use tokio::{
+    io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader},
+    net::UnixListener,
+    sync::watch,
+    task::JoinSet,
+};
 use wardkeep::supervisor::{Launch, LaunchKind};
 use wardkeep_proto::v1::{self, EventKind};
+use wardkeep_steward::Config;
 
 use crate::binary::{Site, WARDKEEP, within};
 use crate::fleet_support::{FakeNode, Process, hello, lives, of_node, quick, signal, supervisor, until};
@@ -158,6 +165,112 @@ async fn the_restart_of_a_frozen_node_falls_back_to_its_command() {
     .await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_was_shut_down_stays_left_also_for_the_next_supervisor_until_an_operator_restarts_it() {
+    within(async {
+        let (site, mut supervisor) = launching(&starting(), "").await;
+        let first = site.connected(|_| true).await;
+        signal(first.pid, Signal::SIGTERM);
+        site.view().await.node("n", |node| node.left).await;
+        supervisor.signal(Signal::SIGTERM);
+        supervisor.ended().await;
+
+        let _supervisor = site.supervisor(&[]).await;
+        assert!(site.view().await.node("n", |_| true).await.left);
+        let (code, out, error) = site.run(&["node", "restart", "n", "-y", "--reason", "it is needed"]).await;
+        assert_eq!(code, 0, "{out} {error}");
+        let reasons = site.lines("reasons");
+        assert!(reasons.last().unwrap().contains("it is needed"), "{reasons:?}");
+    })
+    .await;
+}
+
+/// A container engine that answers every question about a container with what is in `state`: JSON, or `None` for
+/// "no such container". It has no events.
+fn engine(socket: &std::path::Path, state: watch::Receiver<Option<&'static str>>) -> JoinSet<()> {
+    let listener = UnixListener::bind(socket).unwrap();
+    let mut serving = JoinSet::new();
+    serving.spawn(async move {
+        while let Ok((stream, _)) = listener.accept().await {
+            let mut stream = BufReader::new(stream);
+            let mut head = String::new();
+            while !head.ends_with("\r\n\r\n") && stream.read_line(&mut head).await.is_ok_and(|read| read > 0)
+            {
+            }
+            let (code, body) = match *state.borrow() {
+                _ if head.contains("/version") => (200, r#"{"ApiVersion":"1.41"}"#.to_owned()),
+                _ if head.contains("/events") => (200, String::new()),
+                Some(state) => (200, format!(r#"{{"State":{state}}}"#)),
+                None => (404, r#"{"message":"No such container"}"#.to_owned()),
+            };
+            let length = body.len();
+            let reply =
+                format!("HTTP/1.1 {code} x\r\nConnection: close\r\nContent-Length: {length}\r\n\r\n{body}");
+            let _ = stream.write_all(reply.as_bytes()).await;
+        }
+    });
+    serving
+}
+
+const RUNNING: Option<&str> = Some(r#"{"Status":"running","Running":true}"#);
+
+/// Launches nodes `n-*` with the engine in this folder.
+fn in_containers(dir: &std::path::Path) -> Launch {
+    Launch {
+        node: "n-*".to_owned(),
+        how: LaunchKind::Docker { timeout: Duration::from_secs(10) },
+        program: "*".into(),
+        socket: dir.join("engine.sock"),
+        ..touching(dir)
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_container_that_was_stopped_or_removed_while_there_was_no_supervisor_has_left() {
+    within(Box::pin(async {
+        for now in [None, Some(r#"{"Status":"exited","Running":false,"ExitCode":0}"#)] {
+            let dir = tempfile::tempdir().unwrap();
+            let state = watch::Sender::new(RUNNING);
+            let _engine = engine(&dir.path().join("engine.sock"), state.subscribe());
+            let builder = || quick().data_dir(dir.path().join("data")).launch(in_containers(dir.path()));
+            let sup = supervisor(builder()).await;
+            let session = FakeNode::attend(&sup, hello("n-1f2e", &["w"])).await.unwrap();
+            sup.runs("n-1f2e", "w", 1).await;
+            sup.running.stop().await;
+            drop(session);
+            state.send_replace(now);
+
+            let sup = supervisor(builder()).await;
+            sup.node("n-1f2e", |node| node.left).await;
+            assert_eq!(sup.fleet().await.wards, []);
+        }
+    }))
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_container_with_a_wrong_name_is_not_taken_for_one_that_was_removed() {
+    within(async {
+        let dir = tempfile::tempdir().unwrap();
+        let _engine = engine(&dir.path().join("engine.sock"), watch::channel(None).1);
+        let steward = Config {
+            silence_floor: Duration::from_secs(3),
+            silence_ceiling: Duration::from_secs(3),
+            relaunch_after: Duration::ZERO,
+            ..Config::default()
+        };
+        let sup = supervisor(quick().steward(steward).launch(in_containers(dir.path()))).await;
+        let mut events = sup.events().await;
+        let (fake, _) = FakeNode::attend(&sup, hello("n-1f2e", &[])).await.unwrap();
+        let reporter = fake.keep_reporting();
+        events.says("cannot be launched: container 1f2e does not exist").await;
+        drop((reporter, fake));
+        events.says("its launcher failed: container 1f2e does not exist").await;
+        assert!(!sup.node("n-1f2e", |_| true).await.left);
+    })
+    .await;
+}
+
 fn touching(file: &std::path::Path) -> Launch {
     Launch {
         node: "n".to_owned(),
@@ -199,14 +312,7 @@ async fn a_node_that_ignores_a_restart_is_restarted_by_its_launcher_and_a_discon
 async fn a_node_in_a_container_is_matched_by_pattern_and_an_unreachable_engine_is_reported() {
     within(async {
         let dir = tempfile::tempdir().unwrap();
-        let launch = Launch {
-            node: "n-*".to_owned(),
-            how: LaunchKind::Docker { timeout: Duration::from_secs(10) },
-            program: "*".into(),
-            socket: dir.path().join("engine.sock"),
-            ..touching(dir.path())
-        };
-        let sup = supervisor(quick().launch(launch)).await;
+        let sup = supervisor(quick().launch(in_containers(dir.path()))).await;
         let (fake, _) = FakeNode::attend(&sup, hello("n-1f2e", &[])).await.unwrap();
         let _reporter = fake.keep_reporting();
         sup.node("n-1f2e", |n| n.launcher == "docker").await;

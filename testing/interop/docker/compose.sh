@@ -5,8 +5,9 @@
 #
 # Uses the existing images, or builds them with images.sh. First it tests the default supervisor, with two
 # nodes of one kind, and deploys a bad and a good image. Then it tests the supervisor that has access to the
-# engine's socket: containers that are killed or paused must be restarted, while calls still get answers. Last,
-# it pauses the leader of three supervisors. Stops with status 1 at the first failure.
+# engine's socket: containers that are killed or paused must be restarted, while calls still get answers, and one
+# that is stopped must stay so. Last, it pauses the leader of three supervisors. Each part ends with a second look when
+# all timers have run out. Stops with status 1 at the first failure.
 # Needs docker-compose or its plugin.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../../.."
@@ -18,6 +19,8 @@ export DOCKER_GID
 readonly QUERY='{"query":"fn main","limit":3}'
 # Time limit of each check, in seconds.
 readonly PATIENCE=${PATIENCE:-90}
+# The longest timer after which a supervisor acts is `attend_timeout`, 60 s. This is in seconds, with a margin.
+readonly LONGEST_TIMER=65
 # The image of a new release.
 readonly NEXT=$COMPOSE_PROJECT_NAME-next
 work=$(mktemp -d)
@@ -66,6 +69,22 @@ until_so() {
 # Whether this many nodes are healthy.
 well() {
   [[ $(wardkeep node ls -o json | grep -o '"verdict":"healthy"' | wc -l) == "$1" ]]
+}
+
+# Prints when the containers of the project were started, and whether they run.
+starts() {
+  compose ps -q | sort | xargs docker inspect --format '{{.Name}} {{.State.Status}} {{.State.StartedAt}}'
+}
+
+# Looks again when every timer has run out: this many nodes are healthy, `status` sees no problem, and nothing was
+# started or stopped meanwhile.
+stays_well() {
+  local before
+  before=$(starts)
+  sleep "$LONGEST_TIMER"
+  { well "$1" && wardkeep status >/dev/null; } || fail "$LONGEST_TIMER s after all was well: $(wardkeep status)"
+  [[ $(starts) == "$before" ]] || fail "containers have changed after all was well: $(diff <(echo "$before") <(starts))"
+  echo "$1 nodes, $LONGEST_TIMER s later: ok"
 }
 
 call() {
@@ -119,6 +138,7 @@ deploy "no hit" || fail "a good image has not passed"
 docker restart "$candidate" >/dev/null
 until_so "the new node, admitted also after a restart" docker exec "$candidate" /wardkeep health --address http://127.0.0.1:7500
 docker stop "$candidate" >/dev/null && docker rm --volumes "$candidate" >/dev/null
+stays_well 4
 compose stop --timeout 20 supervisor >/dev/null 2>&1
 compose rm --force supervisor >/dev/null 2>&1
 
@@ -135,6 +155,10 @@ for service in scan trigram; do
   until_so "$service restarted and explained" is_explained "$service"
 done
 until_so "three nodes again" well 3
+stays_well 3
+compose stop sqlite >/dev/null 2>&1
+until_so "two nodes, after one was stopped" well 2
+stays_well 2
 compose down --volumes --timeout 5 >/dev/null 2>&1
 
 # Runs the command in the container of the supervisor `standby`.
@@ -162,4 +186,5 @@ until_so "another leader" has_new_leader
 until_so "three nodes, with the new leader" well 3
 until_so "a call" call
 docker unpause "$old" >/dev/null
+stays_well 3
 wardkeep status

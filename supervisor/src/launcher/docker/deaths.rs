@@ -1,6 +1,6 @@
-//! Reports containers that have failed, from the events of their engines. So a node is restarted at once,
-//! instead of after it has been unreachable for a while. Events can be missed, for example while the engine
-//! is not reachable. Such a failure is still noticed, because the node is silent.
+//! Reports containers that have failed, or that somebody has stopped or started, from the events of their engines.
+//! So a node is restarted at once, instead of after it has been unreachable for a while. Events can be missed, for
+//! example while the engine is not reachable. The node is silent then, and its launch finds out why.
 
 use std::{
     collections::{BTreeSet, HashMap},
@@ -17,7 +17,8 @@ use futures_util::{
 use tokio::time::{sleep, timeout};
 
 use crate::launcher::{
-    docker::{Engine, REQUEST_TIMEOUT, SHORT_ID},
+    LauncherEvent,
+    docker::{ContainerNews, Engine, REQUEST_TIMEOUT, SHORT_ID, absence},
     spec::{Launch, LaunchKind},
 };
 
@@ -29,41 +30,52 @@ const RESTART_GRACE: Duration = Duration::from_secs(1);
 /// longest.
 const RECONNECT_PAUSES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
 
-/// Most failures that are checked at the same time. Further ones are ignored.
+/// Most containers that are checked at the same time. Further ones are ignored.
 const MAX_CHECKS: usize = 1_024;
 
-/// A container has failed.
-struct Death {
+/// A container has ended or started.
+#[derive(Clone)]
+struct Change {
     id: String,
     /// Everything by which a [`Launch`] may refer to it: its IDs, its name and its labels.
     names: Vec<String>,
-    code: String,
+    /// `None` if it has started.
+    exit_code: Option<String>,
 }
 
 /// Watches the containers of nodes; see the [module](self).
 #[derive(Default)]
 pub(crate) struct Deaths {
-    events: SelectAll<BoxStream<'static, (PathBuf, Death)>>,
-    checks: FuturesUnordered<BoxFuture<'static, Option<(String, String)>>>,
+    events: SelectAll<BoxStream<'static, (PathBuf, Change)>>,
+    checks: FuturesUnordered<BoxFuture<'static, Option<LauncherEvent>>>,
 }
 
 impl Deaths {
     /// Watches the containers of these launches from now on.
     pub(crate) fn follow(&mut self, launches: &[Launch]) {
         let sockets: BTreeSet<_> = launches.iter().filter(|it| is_docker(it)).map(|it| &it.socket).collect();
-        self.events = stream::select_all(sockets.into_iter().map(|socket| deaths(socket.clone()).boxed()));
+        self.events = stream::select_all(sockets.into_iter().map(|socket| changes(socket.clone()).boxed()));
     }
 
-    /// Waits for a container that has failed and is not restarted by its engine. Returns its node and how it
-    /// ended. Never returns while nothing is watched. Cancel safe.
-    pub(crate) async fn next(&mut self, launches: &[Launch]) -> (String, String) {
+    /// Has [`Self::next`] report it if the container of this launch was stopped or is unknown.
+    pub(crate) fn inspect(&mut self, launch: Launch) {
+        if is_docker(&launch) && self.checks.len() < MAX_CHECKS {
+            let node = launch.node.clone();
+            self.checks.push(Box::pin(async {
+                Some(LauncherEvent::Container { node, news: absence(launch).await? })
+            }));
+        }
+    }
+
+    /// Waits for a container that has started, or has ended and is not restarted by its engine. Never returns while
+    /// nothing is watched. Cancel safe.
+    pub(crate) async fn next(&mut self, launches: &[Launch]) -> LauncherEvent {
         loop {
             tokio::select! {
-                Some((socket, death)) = self.events.next() => {
-                    for node in nodes(launches, &socket, &death.names) {
+                Some((socket, change)) = self.events.next() => {
+                    for node in nodes(launches, &socket, &change.names) {
                         if self.checks.len() < MAX_CHECKS {
-                            let check = stays_down(socket.clone(), death.id.clone(), death.code.clone());
-                            self.checks.push(Box::pin(async { check.await.map(|how| (node, how)) }));
+                            self.checks.push(Box::pin(report(node, socket.clone(), change.clone())));
                         }
                     }
                 }
@@ -89,12 +101,12 @@ fn nodes(launches: &[Launch], socket: &Path, names: &[String]) -> BTreeSet<Strin
     named.filter(|node| Launch::find(launches, node).is_some_and(is_meant)).collect()
 }
 
-/// Returns the container failures of an engine. Reconnects whenever the connection is lost.
-fn deaths(socket: PathBuf) -> impl futures_util::Stream<Item = (PathBuf, Death)> {
+/// Returns the ends and starts of an engine's containers. Reconnects whenever the connection is lost.
+fn changes(socket: PathBuf) -> impl futures_util::Stream<Item = (PathBuf, Change)> {
     let connections = stream::unfold((socket, RECONNECT_PAUSES.0), |(socket, pause)| async move {
         let engine = timeout(REQUEST_TIMEOUT, Engine::reach(&socket)).await;
         let (pause, events) = match engine {
-            Ok(Ok(engine)) => (RECONNECT_PAUSES.0, engine.deaths().boxed()),
+            Ok(Ok(engine)) => (RECONNECT_PAUSES.0, engine.changes().boxed()),
             Ok(Err(why)) => {
                 tracing::debug!(?pause, "cannot watch containers, trying again: {why}");
                 sleep(pause).await;
@@ -105,40 +117,55 @@ fn deaths(socket: PathBuf) -> impl futures_util::Stream<Item = (PathBuf, Death)>
         let of = socket.clone();
         // The connection was lost: pause before the next attempt.
         let then = stream::once(sleep(RECONNECT_PAUSES.0)).filter_map(|()| async { None });
-        Some((events.map(move |death| (of.clone(), death)).chain(then), (socket, pause)))
+        Some((events.map(move |change| (of.clone(), change)).chain(then), (socket, pause)))
     });
     connections.flatten()
 }
 
 impl Engine {
-    fn deaths(self) -> impl futures_util::Stream<Item = Death> {
-        let only = |what: &str| vec![what.to_owned()];
-        let filters =
-            HashMap::from([("type".to_owned(), only("container")), ("event".to_owned(), only("die"))]);
+    fn changes(self) -> impl futures_util::Stream<Item = Change> {
+        let filters = HashMap::from([
+            ("type".to_owned(), vec!["container".to_owned()]),
+            ("event".to_owned(), vec!["die".to_owned(), "start".to_owned()]),
+        ]);
         let options = EventsOptions { filters: Some(filters), ..Default::default() };
         let events = self.docker.events(Some(options)).take_while(|event| std::future::ready(event.is_ok()));
         events.filter_map(|event| async {
-            let actor = event.ok()?.actor?;
+            let event = event.ok()?;
+            let actor = event.actor?;
             let (id, mut attributes) = (actor.id?, actor.attributes.unwrap_or_default());
-            let code = attributes.remove("exitCode").unwrap_or_default();
-            // Exit code 0: the container ended in order.
-            (code != "0").then(|| {
-                let short: String = id.chars().take(SHORT_ID).collect();
-                let own = [Some(id.clone()), Some(short), attributes.remove("name")].into_iter().flatten();
-                let labels = attributes.into_iter().map(|(key, value)| format!("{key}={value}"));
-                Death { names: own.chain(labels).collect(), id, code }
-            })
+            let has_ended = event.action.is_none_or(|action| action != "start");
+            let exit_code = has_ended.then(|| attributes.remove("exitCode").unwrap_or_default());
+            let short: String = id.chars().take(SHORT_ID).collect();
+            let own = [Some(id), Some(short.clone()), attributes.remove("name")].into_iter().flatten();
+            let labels = attributes.into_iter().map(|(key, value)| format!("{key}={value}"));
+            Some(Change { names: own.chain(labels).collect(), id: short, exit_code })
         })
     }
 }
 
-/// Waits a moment, and returns how the container ended unless its engine has restarted it.
-async fn stays_down(socket: PathBuf, id: String, code: String) -> Option<String> {
+/// What a change means for a node. After an end it waits a moment, and reports nothing if the engine has restarted
+/// the container.
+async fn report(
+    node: String,
+    socket: PathBuf,
+    Change { id, exit_code, .. }: Change,
+) -> Option<LauncherEvent> {
+    let Some(code) = exit_code else {
+        return Some(LauncherEvent::Container { node, news: ContainerNews::Started });
+    };
     sleep(RESTART_GRACE).await;
     let engine = timeout(REQUEST_TIMEOUT, Engine::reach(&socket)).await.ok()?.ok()?;
-    // A container that was removed does not belong to a node any more.
-    let state = engine.state(&id).await.ok()?;
-    let short: String = id.chars().take(SHORT_ID).collect();
+    let Some(state) = engine.state_if_known(&id).await.ok()? else {
+        let news = ContainerNews::Stopped(format!("container {id} was removed"));
+        return Some(LauncherEvent::Container { node, news });
+    };
+    if let Some(news) = engine.stopped_on_purpose(&id, &state).await {
+        return Some(LauncherEvent::Container { node, news });
+    }
     let memory = if state.oom_killed == Some(true) { ", out of memory" } else { "" };
-    (state.running == Some(false)).then(|| format!("in container {short}, exit code {code}{memory}"))
+    let how = format!("in container {id}, exit code {code}{memory}");
+    // After exit code 0, the state may be that of a later run. That has an event of its own.
+    let has_failed = code != "0" && state.running == Some(false);
+    has_failed.then_some(LauncherEvent::ProcessExited { node, how })
 }

@@ -14,7 +14,8 @@ use std::{
 use tokio::time::{sleep, timeout};
 
 use crate::launcher::{
-    docker::{SOCKET, deaths::Deaths, run},
+    LauncherEvent,
+    docker::{ContainerNews, IfStopped, Launched, SOCKET, deaths::Deaths},
     spec::{Launch, LaunchKind},
 };
 
@@ -31,11 +32,41 @@ fn launch(container: &str, socket: &Path) -> Launch {
     }
 }
 
+/// A launch that an operator has asked for.
+async fn run(launch: Launch, patience: Duration) -> Result<String, String> {
+    match super::run(launch, patience, IfStopped::Start).await? {
+        Launched::Done(done) => Ok(done),
+        Launched::LeftAlone(news) => panic!("{news:?}"),
+    }
+}
+
+/// A launch that the steward has decided.
+async fn repair(container: &str, socket: &Path) -> Launched {
+    super::run(launch(container, socket), PATIENCE, IfStopped::Leave).await.unwrap()
+}
+
+fn stopped(what: &str) -> ContainerNews {
+    ContainerNews::Stopped(what.to_owned())
+}
+
+/// Waits for the next container that has failed. Returns its node, and how it ended.
+async fn next_failure(deaths: &mut Deaths, launches: &[Launch]) -> (String, String) {
+    loop {
+        if let LauncherEvent::ProcessExited { node, how } = deaths.next(launches).await {
+            return (node, how);
+        }
+    }
+}
+
 /// The state of the fake engine. It has one container, `c`.
 #[derive(Debug, Default)]
 struct State {
     status: &'static str,
     starts: u32,
+    /// `None`: it was killed.
+    exit_code: Option<i32>,
+    /// The engine has a `stop` event of it.
+    was_told_to_stop: bool,
     /// How many containers have the label `a=b`.
     labelled: usize,
     /// Exit codes of `c` to report as events.
@@ -110,10 +141,11 @@ fn serve(listener: &UnixListener, state: &Mutex<State>) {
         }
         let mut words = request.split(' ');
         let (method, path) = (words.next().unwrap(), words.next().unwrap());
+        let is_about_the_past = path.contains("until=");
         let path = path.split('?').next().unwrap();
         let known = ["/version", "/containers", "/events"];
         let path = known.iter().find_map(|of| path.find(of)).map_or(path, |at| &path[at..]);
-        let asked = format!("{method} {path}");
+        let asked = format!("{method} {path}{}", if is_about_the_past { "/past" } else { "" });
         let (code, body) = answer(&mut state, &asked);
         state.asked.push(asked);
         let head = format!("HTTP/1.1 {code} x\r\nContent-Type: application/json\r\nConnection: close\r\n");
@@ -129,6 +161,8 @@ fn serve(listener: &UnixListener, state: &Mutex<State>) {
 fn answer(state: &mut State, asked: &str) -> (u16, String) {
     match asked {
         "GET /version" => (200, r#"{"ApiVersion":"1.41","MinAPIVersion":"1.12"}"#.to_owned()),
+        "GET /events/past" if state.was_told_to_stop => (200, "{\"Action\":\"stop\"}\n".to_owned()),
+        "GET /events/past" => (200, String::new()),
         "GET /events" => {
             let actor =
                 |code| format!(r#"{{"ID":"c","Attributes":{{"name":"box-1","a":"b","exitCode":"{code}"}}}}"#);
@@ -139,12 +173,13 @@ fn answer(state: &mut State, asked: &str) -> (u16, String) {
             let one = format!(r#"{{"Id":"c{}"}}"#, "0".repeat(63));
             (200, format!("[{}]", vec![one; state.labelled].join(",")))
         }
-        "GET /containers/c/json" | "GET /containers/c00000000000/json" => {
+        "GET /containers/c/json" | "GET /containers/c00000000000/json" if state.status != "removed" => {
+            let code = state.exit_code.unwrap_or(137);
             let (running, paused) = (state.status != "exited", state.status == "paused");
             let (status, starts) = (state.status, state.starts);
             let started = format!("2026-01-01T00:00:{starts:02}Z");
             let state = format!(
-                r#"{{"Status":"{status}","Running":{running},"Paused":{paused},"StartedAt":"{started}"}}"#
+                r#"{{"Status":"{status}","Running":{running},"Paused":{paused},"StartedAt":"{started}","ExitCode":{code}}}"#
             );
             (200, format!(r#"{{"Id":"c","State":{state}}}"#))
         }
@@ -176,6 +211,36 @@ async fn a_container_runs_after_a_launch_whatever_its_state_was() {
         assert!(done.starts_with(says), "{done}");
         assert_eq!(fake.changes(), requests);
         assert_eq!(fake.state.lock().unwrap().starts, 1);
+    }
+}
+
+#[tokio::test]
+async fn a_container_that_was_stopped_or_removed_is_left_alone_and_its_end_is_no_failure() {
+    let exited =
+        |code| State { status: "exited", exit_code: Some(code), ends: vec![code], ..State::default() };
+    let unknown = ContainerNews::NotFound("container c does not exist".to_owned());
+    for (state, of_launch, of_event) in [
+        (exited(0), stopped("container c was stopped"), "stopped"),
+        (exited(143), stopped("container c was stopped"), "stopped"),
+        (State { was_told_to_stop: true, ..exited(137) }, stopped("container c was stopped"), "stopped"),
+        (State { status: "removing", ..exited(137) }, stopped("container c was removed"), "removed"),
+        (State { status: "removed", ..exited(137) }, unknown, "removed"),
+    ] {
+        let fake = Fake::new(state);
+        assert_eq!(repair("c", &fake.socket()).await, Launched::LeftAlone(of_launch));
+        assert!(fake.changes().is_empty());
+
+        let launches = [launch("c", &fake.socket())];
+        let mut deaths = Deaths::default();
+        deaths.follow(&launches);
+        let news = stopped(&format!("container c was {of_event}"));
+        let reported = timeout(PATIENCE, deaths.next(&launches)).await.unwrap();
+        assert_eq!(reported, LauncherEvent::Container { node: "n".to_owned(), news });
+    }
+    for code in [1, 137] {
+        let fake = Fake::new(exited(code));
+        assert!(matches!(repair("c", &fake.socket()).await, Launched::Done(_)));
+        assert_eq!(fake.changes(), ["c/start"]);
     }
 }
 
@@ -223,7 +288,7 @@ async fn an_engine_that_does_not_answer_times_out() {
 async fn next_report(launches: Vec<Launch>, within: Duration) -> Option<(String, String)> {
     let mut deaths = Deaths::default();
     deaths.follow(&launches);
-    timeout(within, deaths.next(&launches)).await.ok()
+    timeout(within, next_failure(&mut deaths, &launches)).await.ok()
 }
 
 #[tokio::test]
@@ -243,7 +308,7 @@ async fn a_container_that_failed_and_stays_down_is_reported_whatever_name_the_la
 #[tokio::test]
 async fn containers_that_exited_normally_or_run_again_or_have_no_node_are_not_reported() {
     let [well, again, strange, taken] = [
-        State { status: "exited", ends: vec![0], ..State::default() },
+        State { status: "exited", ends: vec![0], exit_code: Some(0), ..State::default() },
         State { status: "running", ends: vec![1], ..State::default() },
         State { status: "exited", ends: vec![1], ..State::default() },
         State { status: "exited", ends: vec![1], ..State::default() },
@@ -272,7 +337,7 @@ async fn an_engine_that_was_away_is_followed_again() {
         fake.state.lock().unwrap().ends.push(3);
         std::future::pending::<()>().await
     };
-    let report = async { timeout(PATIENCE, deaths.next(&launches)).await.unwrap() };
+    let report = async { timeout(PATIENCE, next_failure(&mut deaths, &launches)).await.unwrap() };
     tokio::select! {
         report = report => assert_eq!(report.1, "in container c, exit code 3"),
         () = later => {}
@@ -361,6 +426,25 @@ async fn a_real_engine_restarts_a_container_that_runs_or_was_killed_or_paused() 
 }
 
 #[tokio::test]
+async fn a_real_engine_tells_a_stop_that_took_too_long_from_a_kill() {
+    let Some(real) = Real::here("stop") else { return };
+    let (name, socket) = (real.0.as_str(), Path::new(SOCKET));
+    // As PID 1, its program ignores SIGTERM.
+    docker(&["stop", "--time", "0", name]).unwrap();
+    assert_eq!(docker(&["inspect", "--format", "{{.State.ExitCode}}", name]).unwrap(), "137");
+    assert_eq!(
+        repair(name, socket).await,
+        Launched::LeftAlone(stopped(&format!("container {name} was stopped")))
+    );
+    docker(&["start", name]).unwrap();
+    docker(&["kill", name]).unwrap();
+    docker(&["wait", name]).unwrap();
+    assert!(matches!(repair(name, socket).await, Launched::Done(_)));
+    docker(&["rm", "--force", name]).unwrap();
+    assert!(matches!(repair(name, socket).await, Launched::LeftAlone(ContainerNews::NotFound(_))));
+}
+
+#[tokio::test]
 async fn a_real_engine_reports_that_a_container_was_killed() {
     let Some(real) = Real::here("events") else { return };
     let name = real.0.as_str();
@@ -376,7 +460,8 @@ async fn a_real_engine_reports_that_a_container_was_killed() {
             sleep(3 * Duration::from_secs(1)).await;
         }
     };
-    let report = async { timeout(PATIENCE, deaths.next(&launches)).await.expect("nothing is reported") };
+    let report =
+        async { timeout(PATIENCE, next_failure(&mut deaths, &launches)).await.expect("nothing is reported") };
     tokio::select! {
         (node, how) = report => assert_eq!((node.as_str(), how), ("n", format!("in container {}, exit code 137", &id[..12]))),
         () = kills => {}

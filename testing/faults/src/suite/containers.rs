@@ -28,6 +28,8 @@ const PAUSED: Duration = Duration::from_secs(2);
 const UNPLUGGED: Duration = Duration::from_secs(6);
 /// Limit for the detection when most nodes fall silent at once. The steward then suspects itself first.
 const DETECT_MOST_SILENT_WITHIN: Duration = Duration::from_secs(5);
+/// How long a stopped container is watched. A node that is expected back would be launched by then.
+const STOPPED: Duration = Duration::from_secs(30);
 /// How long there is no supervisor.
 const AWAY: Duration = Duration::from_secs(4);
 
@@ -195,11 +197,14 @@ async fn stop(scene: &mut Scene) -> Outcome<Finding> {
     let code = containers.field(VICTIM.name(), ".State.ExitCode").await?;
     // The supervisor does not restart a node that left in order. Whoever stopped its container has to start
     // it again.
+    sleep(STOPPED).await;
+    let status = containers.field(VICTIM.name(), ".State.Status").await?;
     containers.control("start", VICTIM.name()).await?;
-    let healed = Some(scene.heals(|now| scene.has_restarted(now, VICTIM)).await?);
+    let healed = Some(scene.heals(|now| scene.has_restarted(now, VICTIM)).await?.saturating_sub(STOPPED));
     slow.wait_for_calls(60).await;
     let mut found =
         Finding { detected, healed, nodes: vec![VICTIM], more: slow.stop().await, ..Finding::default() };
+    found.require(status == "exited", || format!("the stopped container is {status} after {STOPPED:?}"));
     found.require(code == "0", || format!("expected exit code 0, got {code}"));
     found.require(detected.is_some(), || {
         "the supervisor did not notice that the node left in order".to_owned()
