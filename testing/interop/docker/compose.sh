@@ -66,9 +66,9 @@ until_so() {
   echo "$1: ok"
 }
 
-# Whether this many nodes are healthy.
+# Whether this many nodes are healthy. Those that have left do not count.
 well() {
-  [[ $(wardkeep node ls -o json | grep -o '"verdict":"healthy"' | wc -l) == "$1" ]]
+  [[ $(wardkeep node ls -o table | awk '$2 == "healthy"' | wc -l) == "$1" ]]
 }
 
 # Prints when the containers of the project were started, and whether they run.
