@@ -97,14 +97,17 @@ impl Steward {
         self.touched_tries.insert(unit);
     }
 
-    /// A node reports a ward as quarantined. If this steward has been about to start it, the node was away when its
-    /// quarantine was lifted. The other wards may have recovered long ago, so it needs a try of its own.
+    /// A node reports a ward as quarantined. If this steward has lifted that quarantine, the start has not reached the
+    /// node. The other wards may have recovered long ago, so it needs a try of its own.
     pub(crate) fn expect_missed_try(&mut self, id: &WardId, is_same_boot: bool) {
-        let Some(ward) = self.wards.get(id).filter(|ward| ward.intent == Intent::Up) else { return };
-        let is_missed = match &ward.pending {
+        let Some(ward) = self.wards.get(id) else { return };
+        let is_missed = match (ward.intent, &ward.pending) {
             // A start by an operator needs no try.
-            Some(pending) => !(pending.free && is_same_boot),
-            None => ward.phase == Phase::Starting && !ward.live,
+            (Intent::Up, Some(pending)) => !(pending.free && is_same_boot),
+            (Intent::Up, None) => ward.phase == Phase::Starting && !ward.live,
+            // Its group has ended before its turn came. After a new boot, only the node's report is left of it.
+            (Intent::Ended | Intent::Resting, _) => !is_same_boot && ward.phase == Phase::Stopped,
+            (Intent::Down | Intent::Quarantined, _) => false,
         };
         let unit = self.outermost(id);
         let tries = match self.tries.get(&unit) {

@@ -495,6 +495,32 @@ fn a_ward_that_an_operator_starts_and_that_fails_while_its_group_gives_up_is_tri
     recovers_with_retries(Shape { restartable: [false; 3], ..Shape::plain() }, 0, mishaps);
 }
 
+#[test]
+fn a_ward_whose_group_has_failed_before_its_turn_in_a_try_is_tried_after_a_new_boot() {
+    use Mishap::{Away, Break, Connect, Crash, Delay, Done, Hang, Leak, Pass, Reboot, Start};
+    use wardkeep_steward::Strategy::{OneForOne, RestForOne};
+    let shape =
+        Shape { strategies: [OneForOne, RestForOne, OneForOne], restartable: [false; 3], ..Shape::plain() };
+    let first_of = |node| WardId::new(node, "a");
+    let gives_up = vec![
+        Crash(first_of("m")),
+        Delay(205),
+        Hang(first_of("n")),
+        Pass(1_001),
+        Connect("n"),
+        Crash(first_of("o")),
+        Crash(first_of("m")),
+        Leak("m", 0),
+        Break(WardId::new("n", "d"), true),
+        Pass(1_378),
+        Done(first_of("m")),
+        Reboot("m"),
+    ];
+    let is_tried =
+        vec![Away(3_929), Away(3_844), Pass(1_635), Start(first_of("m")), Pass(2_305), Reboot("o")];
+    recovers_with_retries(shape, 9_709_392_783_090_433_641, [gives_up, is_tried].concat());
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(192) })]
 
