@@ -13,6 +13,8 @@ const DOUBT: f64 = 3.0;
 const FIRST_CALLS: f64 = 6.0;
 /// The lowest mean doubles in this time, because the method may have become slower for good.
 const DOUBLING: Duration = Duration::from_secs(60);
+/// It stays as it is while more than this share of the calls fails slowly. That is an outage, however long it lasts.
+const OUTAGE: f64 = 0.05;
 /// There is a queue if the mean is this many times the lowest, and a single call is slow from this many times.
 const CONGESTED: f64 = 2.0;
 const SLOW: f64 = 3.0;
@@ -26,16 +28,21 @@ pub(crate) struct Congestion {
     mean: f64,
     lowest: f64,
     lowest_at: Duration,
+    slow_failures: f64,
 }
 
 impl Default for Congestion {
     fn default() -> Self {
-        Self { calls: 0.0, mean: 0.0, lowest: f64::INFINITY, lowest_at: Duration::ZERO }
+        Self { calls: 0.0, mean: 0.0, lowest: f64::INFINITY, lowest_at: Duration::ZERO, slow_failures: 0.0 }
     }
 }
 
 impl Congestion {
     pub(crate) fn answered(&mut self, now: Duration, took: Duration) {
+        if self.slow_failures > OUTAGE {
+            self.lowest_at = now;
+        }
+        self.slow_failures -= self.slow_failures / MEMORY;
         self.calls += 1.0;
         self.mean += (took.as_secs_f64() - self.mean) / self.calls.min(MEMORY);
         let doubt = if self.calls < MEMORY { 1.0 + DOUBT / self.calls.sqrt() } else { 1.0 };
@@ -51,6 +58,7 @@ impl Congestion {
     pub(crate) fn failed(&mut self, took: Duration) {
         if self.is_slow(took) {
             self.mean += (took.as_secs_f64() - self.mean) / MEMORY;
+            self.slow_failures += (1.0 - self.slow_failures) / MEMORY;
         }
     }
 
@@ -77,6 +85,17 @@ mod tests {
     /// 100 calls, of which two in three are answered from a cache.
     fn answer(congestion: &mut Congestion, now: Duration, uncached: Duration) {
         (0..100).for_each(|call| congestion.answered(now, if call % 3 == 0 { uncached } else { MS }));
+    }
+
+    #[test]
+    fn timeouts_never_become_usual() {
+        let mut congestion = Congestion::default();
+        answer(&mut congestion, Duration::ZERO, MS * 50);
+        for second in 0..1_000 {
+            congestion.failed(MS * 500);
+            congestion.answered(MS * 1_000 * second, MS);
+        }
+        assert!(congestion.has_queue() && congestion.is_slow(MS * 500));
     }
 
     #[test]
