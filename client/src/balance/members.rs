@@ -65,7 +65,7 @@ impl CallTargets {
                 link.peer.uri == name && link.record.is_some_and(|record| record.is_ipv4() == is_ipv4)
             };
             let family = self.links.iter().filter(is_of_family);
-            let healthy = family.clone().filter(|link| link.condition(now) != Condition::Unhealthy);
+            let healthy = family.clone().filter(|link| link.condition(now) < Condition::OnProbation);
             (healthy.count(), family.count(), is_ipv4)
         };
         // Decided once for each name, because conditions change meanwhile.

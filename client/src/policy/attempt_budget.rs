@@ -101,7 +101,7 @@ impl AttemptBudget {
         }
         let record = self.record(call);
         let do_repeats_fail = !record.retries.is_open();
-        let estimated = if record.congestion.has_queue() { 1.0 } else { load.of_method };
+        let estimated = if record.congestion.may_have_queue() { 1.0 } else { load.of_method };
         let is_paused = self.pause.holds(call.began_at, estimated);
         if is_paused || do_repeats_fail { level.max(LoadLevel::Hedge) } else { level }
     }

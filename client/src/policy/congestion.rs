@@ -7,7 +7,7 @@ use std::time::Duration;
 
 /// The mean is of about this many calls.
 const MEMORY: f64 = 32.0;
-/// The mean of `n` calls may be too low by this factor over √n. That only counts until there are [`MEMORY`] of them.
+/// The mean may be too low by this many standard errors. Until its calls show their spread, that is taken to be the mean.
 const DOUBT: f64 = 3.0;
 /// The mean of fewer calls is not remembered. The first call is often a trivial one.
 const FIRST_CALLS: f64 = 6.0;
@@ -18,6 +18,9 @@ const OUTAGE: f64 = 0.05;
 /// There is a queue if the mean is this many times the lowest, and a single call is slow from this many times.
 const CONGESTED: f64 = 2.0;
 const SLOW: f64 = 3.0;
+/// If many clients start together, the queue is in their lowest mean already. So at first, less of a rise counts.
+const EARLY_CALLS: f64 = 100.0;
+const EARLY_CONGESTED: f64 = 1.25;
 /// This many seconds more may be noise of the caller's own machine.
 const NOISE: f64 = 0.01;
 
@@ -26,6 +29,7 @@ pub(crate) struct Congestion {
     calls: f64,
     /// In seconds.
     mean: f64,
+    mean_square: f64,
     lowest: f64,
     lowest_at: Duration,
     slow_failures: f64,
@@ -33,7 +37,14 @@ pub(crate) struct Congestion {
 
 impl Default for Congestion {
     fn default() -> Self {
-        Self { calls: 0.0, mean: 0.0, lowest: f64::INFINITY, lowest_at: Duration::ZERO, slow_failures: 0.0 }
+        Self {
+            calls: 0.0,
+            mean: 0.0,
+            mean_square: 0.0,
+            lowest: f64::INFINITY,
+            lowest_at: Duration::ZERO,
+            slow_failures: 0.0,
+        }
     }
 }
 
@@ -44,26 +55,40 @@ impl Congestion {
         }
         self.slow_failures -= self.slow_failures / MEMORY;
         self.calls += 1.0;
-        self.mean += (took.as_secs_f64() - self.mean) / self.calls.min(MEMORY);
-        let doubt = if self.calls < MEMORY { 1.0 + DOUBT / self.calls.sqrt() } else { 1.0 };
+        self.add(took, self.calls.min(MEMORY));
+        let variance = (self.mean_square - self.mean * self.mean).max(0.0);
+        let spread = if self.calls < FIRST_CALLS { self.mean } else { variance.sqrt() };
+        // A moving average has the error of a mean of twice as many calls.
+        let doubt = DOUBT * spread / self.calls.min(MEMORY * 2.0).sqrt();
         // Compound interest: exact for frequent calls, and slower after a long gap.
         let risen =
             1.0 + now.saturating_sub(self.lowest_at).div_duration_f64(DOUBLING) * std::f64::consts::LN_2;
         let before = if self.calls <= FIRST_CALLS { f64::INFINITY } else { self.lowest * risen };
-        self.lowest = before.min(self.mean * doubt);
+        self.lowest = before.min(self.mean + doubt);
         self.lowest_at = now;
     }
 
     /// A quick failure says nothing about a queue.
     pub(crate) fn failed(&mut self, took: Duration) {
         if self.is_slow(took) {
-            self.mean += (took.as_secs_f64() - self.mean) / MEMORY;
+            self.add(took, MEMORY);
             self.slow_failures += (1.0 - self.slow_failures) / MEMORY;
         }
     }
 
+    fn add(&mut self, took: Duration, among: f64) {
+        let took = took.as_secs_f64();
+        self.mean += (took - self.mean) / among;
+        self.mean_square += (took * took - self.mean_square) / among;
+    }
+
     pub(crate) fn has_queue(&self) -> bool {
         self.mean > self.lowest * CONGESTED + NOISE
+    }
+
+    /// Whether there is a queue, or one is beginning to grow with the first calls.
+    pub(crate) fn may_have_queue(&self) -> bool {
+        self.has_queue() || self.calls < EARLY_CALLS && self.mean > self.lowest * EARLY_CONGESTED + NOISE
     }
 
     /// The time from which a single call is slow. `None` before the first answer.
@@ -96,6 +121,16 @@ mod tests {
             congestion.answered(MS * 1_000 * second, MS);
         }
         assert!(congestion.has_queue() && congestion.is_slow(MS * 500));
+    }
+
+    #[test]
+    fn times_that_differ_widely_are_no_queue() {
+        let (mut congestion, mut dice) = (Congestion::default(), crate::testing::Dice::new(1));
+        let has_queue = |call: &u32| {
+            congestion.answered(MS * 10 * *call, dice.lognormal(MS * 200, 0.8));
+            congestion.has_queue()
+        };
+        assert_eq!((0..10_000).filter(has_queue).count(), 0);
     }
 
     #[test]

@@ -120,6 +120,13 @@ fn whatever_recovers_without_retries_and_hedges_recovers_with_the_defaults() {
 }
 
 #[test]
+fn answers_from_a_cache_do_not_keep_an_outage_going() {
+    let stack = any_stack(103);
+    assert!(stack.cached > 0.3 && stack.load == 0.9);
+    assert!(recovery(&stack, &run(&stack, Way::Proxies, 103, SECOND * 100)).is_some());
+}
+
+#[test]
 fn five_calm_tiers_add_little_load() {
     let stack = Stack { timeouts: vec![SECOND; 5], ..shop(0.5, Trigger::Slow(1), SECOND * 20) };
     assert!(while_it_lasts(&stack, Way::Proxies).1 < 1.05);
