@@ -172,12 +172,16 @@ async fn children_that_the_program_around_a_node_started_are_left_to_it() {
         let dir = tempfile::tempdir().unwrap();
         let mut node = node_with(LEAVES_ORPHANS, dir.path(), &[("SUBREAPER", "1"), ("OWN", "1")]);
         let id = node.pid();
-        // The children of the surrounding program end before the orphans do.
-        until(|| children(id).iter().filter(|(_, zombie)| *zombie).count() == 2).await;
-        let own: Vec<_> = children(id).into_iter().filter(|(_, zombie)| *zombie).collect();
         until(|| fs::read_to_string(dir.path().join("orphans")).is_ok_and(|text| text.lines().count() == 3))
             .await;
-        until(|| children(id).len() == 7).await;
+        // The children of the surrounding program end before the orphans do. The ward's first run is a zombie for a moment, too.
+        let mut own = Vec::new();
+        until(|| {
+            let all = children(id);
+            own = all.iter().copied().filter(|(_, zombie)| *zombie).collect();
+            all.len() == 7 && own.len() == 2
+        })
+        .await;
         fs::write(dir.path().join("go"), "").unwrap();
         until(|| children(id).len() <= 4).await;
         assert!(own.iter().all(|child| children(id).contains(child)), "{own:?}, {:?}", children(id));
