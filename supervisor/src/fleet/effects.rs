@@ -404,7 +404,7 @@ impl Fleet {
             traceparent: traceparent.unwrap_or_default(),
             kind: Some(kind),
         });
-        self.outbox.effect(Effect::Send { session: session.id, message });
+        self.outbox.effect(Effect::Send { session: session.id, message: Box::new(message) });
         Some(id)
     }
 
@@ -417,7 +417,7 @@ impl Fleet {
                 Effect::Send { session, message } => {
                     // If the node has reconnected since, what still applies has been sent again.
                     let Some(node) = self.sessions.get(&session).cloned() else { continue };
-                    self.send(&node, message);
+                    self.send(&node, *message);
                     // The tests that use this failpoint cause no other commands than those of restarts.
                     failpoint::reach("restart-sent");
                 }

@@ -46,7 +46,7 @@ const MAX_FOLLOWER_LAG: usize = 1_024;
 /// Something to do once the decision behind it is written.
 pub(crate) enum Effect {
     /// A message for a node. Dropped if the session has ended by then.
-    Send { session: SessionId, message: v1::steward_message::Kind },
+    Send { session: SessionId, message: Box<v1::steward_message::Kind> },
     /// A command for the launcher.
     Launcher(LauncherCommand),
     /// Tell an operator whether the request was accepted.
