@@ -166,6 +166,10 @@ impl AttemptBudget {
         (waited >= overdue).then(|| Lateness::after(waited, overdue))
     }
 
+    pub(crate) fn is_longer_than_usual(&mut self, call: CallInfo, took: Duration) -> bool {
+        self.record(call).congestion.is_longer_than_usual(took)
+    }
+
     pub(crate) fn call_answered(&mut self, call: CallInfo, took: Duration) {
         let (record, now) = (self.record(call), call.began_at + took);
         record.retries.call_succeeded(now);

@@ -96,6 +96,11 @@ impl Congestion {
         Duration::try_from_secs_f64(self.lowest * SLOW + NOISE).ok()
     }
 
+    /// Before the first answer, any time is.
+    pub(crate) fn is_longer_than_usual(&self, took: Duration) -> bool {
+        self.calls == 0.0 || took.as_secs_f64() > self.lowest
+    }
+
     pub(crate) fn is_slow(&self, took: Duration) -> bool {
         self.slow_after().is_some_and(|slow| took > slow)
     }

@@ -145,8 +145,9 @@ impl<M: Clone> Race<M> {
         };
         let Some(winner) = winner.filter(has_answered) else {
             budget.call_failed(call, now);
-            // Copies that have all run into the deadline have failed like a retry.
-            let have_expired = self.rules.first > 1 && self.log.running.len() > 1 && now >= self.rules.until;
+            // Copies that have all taken too long have failed like a retry. Many callers keep their timeouts by going away.
+            let has_copies = self.rules.first > 1 && self.log.running.len() > 1;
+            let have_expired = has_copies && budget.is_longer_than_usual(call, now);
             let expired = have_expired.then_some(Failure { repeat: Repeat::Retry, took: now });
             if let Some(failure) = self.account.undecided.or(expired) {
                 budget.repeat_ended(call, now, failure, None);

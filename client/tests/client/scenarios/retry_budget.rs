@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use futures_util::future::join_all;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 use tonic::Code;
 use wardkeep_client::{HedgeDelay, HedgingLimits, Replicated, ReplicationPolicy, ResponseExt as _};
 use wardkeep_proto::{
@@ -49,6 +49,20 @@ async fn while_all_members_hang_each_call_is_sent_once() {
         let channel = stage.channel();
         attempts(&stage, &channel, 10).await;
         assert_eq!(attempts(&stage, &channel, 100).await, 100, "{policy:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn callers_that_give_up_end_the_copies_unless_they_go_before_the_usual_time() {
+    for (patience, copies) in [(10, 2), (150, 1)] {
+        let stage = three(|n| if n < 10 { Answers(100) } else { Hangs });
+        let channel = stage.channel();
+        attempts(&stage, &channel, 12).await;
+        for _ in 0..20 {
+            stage.clear();
+            let _ = timeout(MS * patience, get(&channel)).await;
+        }
+        assert_eq!(stage.starts().len(), copies, "after {patience} ms");
     }
 }
 

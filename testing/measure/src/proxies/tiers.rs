@@ -25,8 +25,8 @@ const WARM_UP: Duration = Duration::from_secs(8);
 const SETTLED: Duration = Duration::from_secs(2);
 const COUNTED: Duration = Duration::from_secs(10);
 const SLOW_FOR: Duration = Duration::from_secs(5);
-/// The load at which the last tier fails. Eight times as much is still below its capacity.
-const LIGHT_LOAD: f64 = 0.1;
+/// The load at which the last tier fails. Eight times as much still causes no queue.
+const LIGHT_LOAD: f64 = 0.04;
 
 const PLAIN: &str = "plain gRPC";
 const PROXIES: &str = "wardkeep's proxy";
@@ -104,7 +104,7 @@ impl Stack {
 
     /// While the last tier fails this share: the calls that it gets for each of a user, and the percentage that succeeds.
     async fn while_failing(&self, share: f64) -> Result<[Option<f64>; 2]> {
-        let calls = self.play(LIGHT_LOAD, format!("fail {share}"), SETTLED + COUNTED * 2).await?;
+        let calls = self.play(LIGHT_LOAD, format!("fail {share}"), SETTLED + COUNTED * 3).await?;
         let first = calls.partition_point(|(at, _)| *at < WARM_UP + SETTLED);
         let arrived: f64 = order(&self.last_tier, format!("count {first}")).await?.parse()?;
         Ok([Some(arrived / calls[first..].len() as f64), Some(share_good(&calls[first..]) * 100.0)])
@@ -205,11 +205,12 @@ fn tables() -> [Table; 4] {
         tier whose call fails answers `INTERNAL`. *Plain gRPC* is round robin without retries. The proxies stand in front of each tier. \
         With wardkeep's client the servers are nodes, and users call with the default `All(2)`. Envoy has up to four attempts and its retry \
         budget, and does not hedge. Each row is one run, in which all stacks run at the same time with the same seeds. Here the load is \
-        10 %, and 20 s are counted, from 2 s into the trouble.",
+        4 %, and 30 s are counted, from 2 s into the trouble.",
         tier::capacity()
     );
     let slowdown = "For 5 s, queries take ten times as long. The time is from the end of that until nine of ten calls succeed, in each \
-        of five seconds in a row. A dash: not within 20 s after the time that the queue needs without retries.";
+        of five seconds in a row. A dash: not within 20 s after the time that the queue needs without retries. Nodes \
+        refuse what their database cannot do in time, so their queue is shorter.";
     [
         table("Calls at the last tier for each call of a user", "calls", stack),
         table("Calls of users that succeed", "%", "The same runs.".into()),
