@@ -226,3 +226,55 @@ fn at_each_stage_a_new_supervisor_goes_on_and_a_lost_node_makes_it_go_back() {
         assert_eq!((run.finish(), &*run.deploy.why), (Outcome::Aborted, "node b does not answer"));
     }
 }
+
+/// When a run enters each stage, and how it ends.
+fn transcript(mut run: Run) -> String {
+    let mut text = String::new();
+    let mut before = None;
+    while run.deploy.stage() != Stage::End {
+        run.tick(None);
+        let place = (run.deploy.stage(), run.deploy.current);
+        if before.replace(place) != Some(place) {
+            text += &format!("{:?}/{}@{} ", place.0, place.1, run.now.timestamp_millis());
+        }
+    }
+    format!("{}\n  {:?} {}", text.trim_end(), run.deploy.outcome(), run.deploy.why).trim_end().to_owned()
+}
+
+/// After an intended change, `WARDKEEP_REWRITE=1` writes the file again.
+#[test]
+fn stages_and_verdicts_of_fixed_seeds_are_those_on_record() {
+    type Flaw = fn(usize, Conduct) -> Conduct;
+    let flaws: [(&str, Flaw); 5] = [
+        ("good", |_, old| old),
+        ("writes fail", |_, old| Conduct { failures: [0.0, 1.0], ..old }),
+        ("slow", |_, old| Conduct { slowness: 10.0, ..old }),
+        ("wrong", |_, old| Conduct { wrong: 0.1, ..old }),
+        ("wrong on c", |node, old| Conduct { wrong: if node == 2 { 0.3 } else { 0.0 }, ..old }),
+    ];
+    let requests = [
+        ("ward", DeployRequest { ward: "w".into(), ..Default::default() }),
+        ("undo", DeployRequest { ward: "w".into(), undo: true, ..Default::default() }),
+        ("node", DeployRequest { candidate: "a".into(), ..Default::default() }),
+    ];
+    let mut text = String::new();
+    for (kind, request) in &requests {
+        for (name, flaw) in flaws.iter().take(if request.undo { 1 } else { flaws.len() }) {
+            for seed in 0..2 {
+                let mut run = Run::new(seed, false, flaw);
+                let targets = run.deploy.targets.iter().map(|it| (it.node.clone(), it.ward.clone()));
+                let mut targets = Vec::from_iter(targets);
+                if !request.candidate.is_empty() {
+                    targets[0].1.clear();
+                }
+                run.deploy = begin("d".into(), request.clone(), targets, run.now);
+                text += &format!("{kind}, {name}, seed {seed}: {}\n", transcript(run));
+            }
+        }
+    }
+    let file = concat!(env!("CARGO_MANIFEST_DIR"), "/src/deploy/simulation.txt");
+    if std::env::var_os("WARDKEEP_REWRITE").is_some() {
+        std::fs::write(file, &text).unwrap();
+    }
+    assert_eq!(text, std::fs::read_to_string(file).unwrap());
+}
