@@ -9,7 +9,8 @@
 //! * [`telemetry`]: log lines, and spans for OpenTelemetry;
 //! * `log_queue`: writes to stderr, and never waits for its reader;
 //! * `wire`, `event_text`: convert the messages of `wardkeep.v1` to the steward's types and to text;
-//! * `config_diff`: finds what has changed in a configuration.
+//! * `config_diff`: finds what has changed in a configuration;
+//! * `deploys`: the counts of a trial, and which release is which.
 //!
 //! This crate is an internal part of `wardkeep-node` and `wardkeep` and changes with them. Do not depend on
 //! it directly. Modules of which `wardkeep-node` exposes nothing are hidden from these pages.
@@ -22,6 +23,8 @@ pub mod boxed_service;
 pub mod config_diff;
 #[doc(hidden)]
 pub mod connections;
+#[doc(hidden)]
+pub mod deploys;
 pub mod error;
 pub mod error_buffer;
 #[doc(hidden)]

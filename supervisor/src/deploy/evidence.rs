@@ -8,12 +8,16 @@
 use std::time::Duration;
 
 use wardkeep_proto::v1::{Deploy, DeployStage, MethodTrial, TrialCalls};
-use wardkeep_server::wire::to_duration;
-
-use crate::report::{
-    deploys::{is_expected, latencies, sides, sum},
-    services::short_method,
+use wardkeep_server::{
+    deploys::{
+        counts::{latencies, sides, sum},
+        is_expected,
+    },
+    wire::to_duration,
 };
+
+use super::plan::Kind;
+use crate::report::services::short_method;
 
 /// From these odds on, the release is worse.
 const SURE: f64 = 1_000.0;
@@ -30,9 +34,11 @@ const LEAST_SHARE: f64 = 0.005;
 /// The same for errors that are the caller's fault. They vary with what is asked.
 const LEAST_REFUSALS: f64 = 0.2;
 
-/// Half of the calls are slow if they take twice the old median and this much more: a candidate on the same node, and
-/// a node on trial, whose calls cross the network.
-const MEDIAN_MARGIN: [Duration; 2] = [Duration::from_millis(3), Duration::from_millis(10)];
+/// Half of the calls are slow if they take twice the old median and this much more.
+const MEDIAN_MARGIN: Duration = Duration::from_millis(3);
+
+/// The same for a node on trial, whose calls cross the network.
+const REMOTE_MEDIAN_MARGIN: Duration = Duration::from_millis(10);
 
 /// A twentieth are slow if they take twice the old p99 and this much more.
 const TAIL_MARGIN: Duration = Duration::from_millis(50);
@@ -124,7 +130,8 @@ fn signs(method: &MethodTrial, is_paired: bool, margin: Duration) -> Vec<Sign> {
 /// Judges each node, and all of them together.
 pub(crate) fn of(deploy: &Deploy) -> Finding {
     let Some(request) = deploy.request.as_ref().filter(|it| !it.undo) else { return Finding::Fine };
-    let margin = MEDIAN_MARGIN[usize::from(!request.candidate.is_empty())];
+    let kind = Kind::of(deploy);
+    let margin = if kind == Kind::Node { REMOTE_MEDIAN_MARGIN } else { MEDIAN_MARGIN };
     let mut found = Vec::new();
     let mut add = |node: &str, method: &MethodTrial, signs: Vec<Sign>| {
         let counts = |it: &Sign| {
@@ -138,7 +145,7 @@ pub(crate) fn of(deploy: &Deploy) -> Finding {
     let current = deploy.targets.get(deploy.current as usize).map(|it| &*it.node);
     let of_nodes = trials().map(|(node, _, it)| (node, &it.shadow, &it.canary));
     for (node, shadow, canary) in
-        of_nodes.filter(|_| request.candidate.is_empty()).chain([("", &deploy.shadow, &deploy.canary)])
+        of_nodes.filter(|_| kind == Kind::Ward).chain([("", &deploy.shadow, &deploy.canary)])
     {
         // No further call could clear a doubt about a shadow that has ended.
         let is_open = deploy.stage() == DeployStage::Shadow && (node.is_empty() || Some(node) == current);
@@ -191,13 +198,5 @@ mod tests {
         assert_eq!((needed(300, 300), needed(30, 270)), (Some(12), Some(4)));
         assert!(odds((30, 100), (270, 900)) < 1.0 && odds((0, 0), (0, 0)) == 1.0);
         assert!(odds((u64::MAX, u64::MAX), (0, u64::MAX)) >= SURE);
-    }
-
-    #[test]
-    fn an_expected_change_covers_its_method_or_a_field_with_those_inside() {
-        let expected = ["/a.B/C:size".to_owned(), "/a.B/D".to_owned()];
-        let covered = |method, field| is_expected(&expected, method, field);
-        assert!(covered("/a.B/C", "size") && covered("/a.B/C", "size.width") && covered("/a.B/D", "@status"));
-        assert!(!covered("/a.B/C", "sizes") && !covered("/a.B/D", "@latency") && !covered("/a.B/D", ""));
     }
 }

@@ -5,9 +5,12 @@
 //! and are judged until all have passed. Only then are the old copies replaced, node by node. So until then, going back
 //! needs none of the old files.
 //!
-//! [`evidence`] says whether the counts show a worse release.
+//! [`plan`] has the order of the stages, [`progress`] says when one is over, and [`evidence`] whether the counts show a
+//! worse release.
 
-pub(crate) mod evidence;
+mod evidence;
+mod plan;
+mod progress;
 #[cfg(test)]
 mod simulation;
 
@@ -16,30 +19,17 @@ use std::time::Duration;
 use chrono::{DateTime, Utc};
 use prost_types::Timestamp;
 use wardkeep_proto::{
-    date, duration, timestamp,
+    date, timestamp,
     v1::{Deploy, DeployOutcome as Outcome, DeployRequest, DeployStage as Stage, DeployTarget, Trial},
 };
-use wardkeep_server::wire::to_duration;
+use wardkeep_server::deploys::counts::{new_calls, sum};
 
-use self::evidence::Finding;
-use crate::report::{
-    deploys::{new_calls, sum},
-    format::count,
-    words::word,
+use self::{
+    evidence::Finding,
+    plan::{Kind, Plan},
+    progress::Progress,
 };
-
-const CALLS: u32 = 300;
-const WITHIN: Duration = Duration::from_secs(120);
-const WARM_UP: Duration = Duration::from_secs(2);
-
-/// How long a stage waits for calls that it can do without.
-const PATIENCE: Duration = Duration::from_secs(10);
-
-/// After its warm-up, the first candidate is shadowed for at least so long, and each later one.
-const SHADOW_FOR: [Duration; 2] = [Duration::from_secs(4), Duration::from_secs(1)];
-
-/// Real calls are watched for at least so long: those of a candidate, and those of a node that has rolled.
-const WATCH_FOR: Duration = Duration::from_secs(2);
+use crate::report::words::word;
 
 /// A report counts for so long.
 pub(crate) const FRESH_FOR: Duration = Duration::from_secs(1);
@@ -67,17 +57,14 @@ pub(crate) fn report(target: &DeployTarget) -> Option<&Trial> {
 /// A deploy in its first stage. `targets` are nodes and their wards, in order.
 pub(crate) fn begin(
     id: String,
-    mut request: DeployRequest,
+    request: DeployRequest,
     targets: Vec<(String, String)>,
     now: DateTime<Utc>,
 ) -> Deploy {
-    request.calls = if request.calls == 0 { CALLS } else { request.calls };
-    request.within.get_or_insert(duration(if request.allow_unproven { PATIENCE } else { WITHIN }));
-    request.warm_up.get_or_insert(duration(WARM_UP));
     let targets = targets.into_iter().map(|(node, ward)| DeployTarget { node, ward, ..Default::default() });
     let mut deploy = Deploy {
         id,
-        request: Some(request),
+        request: Some(plan::with_defaults(request)),
         started_at: Some(timestamp(now)),
         targets: targets.collect(),
         ..Default::default()
@@ -123,13 +110,9 @@ pub(crate) fn stop(deploy: &mut Deploy, outcome: Outcome, why: String, now: Date
     enter(deploy, Stage::Back, deploy.current as usize, now);
 }
 
-fn is_of_node(deploy: &Deploy) -> bool {
-    deploy.request.as_ref().is_some_and(|request| !request.candidate.is_empty())
-}
-
 /// Whether a node on trial has been told that it has passed. That is final.
 pub(crate) fn is_admitting(deploy: &Deploy) -> bool {
-    is_of_node(deploy) && deploy.stage() == Stage::Roll
+    Kind::of(deploy) == Kind::Node && deploy.stage() == Stage::Roll
 }
 
 /// The targets that still matter.
@@ -141,7 +124,7 @@ fn enter(deploy: &mut Deploy, stage: Stage, current: usize, now: DateTime<Utc>) 
     deploy.set_stage(stage);
     (deploy.current, deploy.stage_since) = (current as u32, Some(timestamp(now)));
     let is_for_all = matches!(stage, Stage::Prepare | Stage::Back | Stage::End)
-        || stage == Stage::Shadow && is_of_node(deploy);
+        || stage == Stage::Shadow && Kind::of(deploy) == Kind::Node;
     for (_, target) in deploy.targets.iter_mut().enumerate().filter(|(i, _)| is_for_all || *i == current) {
         target.set_stage(stage);
         target.reached_at = None;
@@ -180,59 +163,61 @@ fn add_up(deploy: &mut Deploy) {
 }
 
 fn go_on(deploy: &mut Deploy, now: DateTime<Utc>) -> Result<(), Stop> {
-    let (stage, current, request) =
-        (deploy.stage(), deploy.current as usize, deploy.request.clone().unwrap_or_default());
+    let plan = Plan::of(deploy);
     check_nodes(deploy, now)?;
-    let doubt = match evidence::of(deploy) {
-        _ if is_admitting(deploy) => None,
-        Finding::Worse { why, changes } => {
-            deploy.unexpected_changes = changes;
-            return Err(Stop(Outcome::Worse, why));
-        }
-        Finding::Doubt(doubt) => Some(doubt),
-        Finding::Fine => None,
-    };
-    let targets = || needed(deploy);
-    if stage < Stage::Roll && targets().any(|it| it.trial.as_ref().is_some_and(|it| it.interrupted)) {
+    let doubt = judge(deploy)?;
+    let is_interrupted = needed(deploy).any(|it| it.trial.as_ref().is_some_and(|it| it.interrupted));
+    if deploy.stage() < Stage::Roll && is_interrupted {
         if deploy.attempt >= MAX_ATTEMPTS {
             return Err(Stop(Outcome::Aborted, "nodes keep losing their supervisor".to_owned()));
         }
         begin_attempt(deploy, now);
         return Ok(());
     }
-    if let Some(late) = targets().find(|it| it.reached_at.is_none() && it.stage == deploy.stage) {
-        let why = || format!("node {} has not finished the stage {}", late.node, word(stage));
-        return if since(deploy.stage_since, now) > LONGEST_ORDER {
-            Err(Stop(Outcome::Aborted, why()))
-        } else {
-            Ok(())
-        };
-    }
-    if targets().any(|it| it.trial.is_none() || since(it.heard_at, now) > FRESH_FOR) {
+    if !have_obeyed(deploy, now)? {
         return Ok(());
     }
+    let current = deploy.current as usize;
     let age = since(deploy.targets.get(current).and_then(|it| it.reached_at), now);
-    let is_last = is_of_node(deploy) || current + 1 == deploy.targets.len();
-    let (stage, current) = match stage {
-        Stage::Prepare => (if request.undo { Stage::Roll } else { Stage::Start }, 0),
-        Stage::Start => (Stage::Shadow, current),
-        Stage::Shadow | Stage::Canary if !has_passed(deploy, &request, age, doubt.as_deref())? => {
-            return Ok(());
-        }
-        Stage::Shadow if !is_of_node(deploy) => (Stage::Canary, current),
-        Stage::Shadow | Stage::Canary if is_last => (Stage::Roll, 0),
-        Stage::Shadow | Stage::Canary => (Stage::Start, current + 1),
-        _ if !request.undo && !is_of_node(deploy) && age < doubt.map_or(WATCH_FOR, |_| PATIENCE) => {
-            return Ok(());
-        }
-        _ if is_last => {
-            deploy.set_outcome(Outcome::Passed);
-            (Stage::End, current)
-        }
-        _ => (Stage::Roll, current + 1),
-    };
+    match progress::of(deploy, &plan, age, doubt.as_deref()) {
+        Progress::Waiting => return Ok(()),
+        Progress::Done => {}
+        Progress::Unproven(_) if plan.allow_unproven => deploy.unproven = true,
+        Progress::Unproven(why) => return Err(Stop(Outcome::NotProven, why)),
+    }
+    let (stage, current) = plan.kind.next(deploy.stage(), current, deploy.targets.len());
+    if stage == Stage::End {
+        deploy.set_outcome(Outcome::Passed);
+    }
     enter(deploy, stage, current, now);
     Ok(())
+}
+
+/// Fails if the release is worse. Returns what may be wrong with it.
+fn judge(deploy: &mut Deploy) -> Result<Option<String>, Stop> {
+    if is_admitting(deploy) {
+        return Ok(None);
+    }
+    match evidence::of(deploy) {
+        Finding::Worse { why, changes } => {
+            deploy.unexpected_changes = changes;
+            Err(Stop(Outcome::Worse, why))
+        }
+        Finding::Doubt(doubt) => Ok(Some(doubt)),
+        Finding::Fine => Ok(None),
+    }
+}
+
+/// Whether all nodes have carried out their orders, and their reports are fresh.
+fn have_obeyed(deploy: &Deploy, now: DateTime<Utc>) -> Result<bool, Stop> {
+    let Some(late) = needed(deploy).find(|it| it.reached_at.is_none() && it.stage == deploy.stage) else {
+        return Ok(needed(deploy).all(|it| it.trial.is_some() && since(it.heard_at, now) <= FRESH_FOR));
+    };
+    if since(deploy.stage_since, now) > LONGEST_ORDER {
+        let why = format!("node {} has not finished the stage {}", late.node, word(deploy.stage()));
+        return Err(Stop(Outcome::Aborted, why));
+    }
+    Ok(false)
 }
 
 /// Fails if a process of the new release has, or if a node cannot take part.
@@ -254,52 +239,16 @@ fn check_nodes(deploy: &Deploy, now: DateTime<Utc>) -> Result<(), Stop> {
     Ok(())
 }
 
-/// Whether the stage of shadow or canary is over. The first candidate has to prove the release. Later ones show that
-/// it works on their nodes, too, and may get few calls.
-fn has_passed(
-    deploy: &mut Deploy,
-    request: &DeployRequest,
-    age: Duration,
-    doubt: Option<&str>,
-) -> Result<bool, Stop> {
-    let Some(target) = deploy.targets.get(deploy.current as usize) else { return Ok(true) };
-    let (is_later, all) = (deploy.current > 0, u64::from(request.calls));
-    let [within, warm_up] = [request.within, request.warm_up].map(|it| to_duration(it).unwrap_or_default());
-    let share = |part: u64| all.div_ceil(part * if is_later { 3 } else { 1 });
-    let (least, calls, needed, kind) = if deploy.stage() == Stage::Shadow {
-        let has_none = target.trial.as_ref().is_some_and(|it| it.shadowable_calls == 0 && it.other_calls > 0);
-        let calls = if is_of_node(deploy) { new_calls(&deploy.shadow) } else { target.shadow_calls };
-        let least = warm_up.saturating_add(SHADOW_FOR[usize::from(is_later)]);
-        (least, calls, if has_none { 0 } else { share(1) }, "compared")
-    } else {
-        let needed = share(if new_calls(&deploy.shadow) >= all { 10 } else { 3 });
-        (WATCH_FOR, target.canary_calls, needed, "given to the new release")
-    };
-    let has_enough = calls >= needed || is_later && age >= PATIENCE.min(within);
-    if age < least || doubt.is_none() && has_enough {
-        return Ok(age >= least);
-    }
-    // Nobody shadows calls to the first node of its kind.
-    if age < within && !(is_of_node(deploy) && deploy.targets.len() == 1) {
-        return Ok(false);
-    }
-    deploy.unproven = request.allow_unproven;
-    let lack = || format!("{calls} of the {} needed could be {kind} in time", count(needed, "call"));
-    request
-        .allow_unproven
-        .then_some(true)
-        .ok_or_else(|| Stop(Outcome::NotProven, doubt.map_or_else(lack, str::to_owned)))
-}
-
 /// Ends the deploy when no node has the new release any more. One that has not rolled stops its candidate by itself.
 fn go_back(deploy: &mut Deploy, now: DateTime<Utc>, is_forgotten: impl Fn(&str) -> bool) {
     let mut not_back = Vec::new();
     for target in &deploy.targets {
         let is_silent = since(target.heard_at, now) > SILENCE;
+        let has_new_copies = target.rolled && Kind::of(deploy) != Kind::Node;
+        if target.reached_at.is_some() || is_silent && !has_new_copies {
+            continue;
+        }
         let why = match report(target) {
-            _ if target.reached_at.is_some() || is_silent && (!target.rolled || target.ward.is_empty()) => {
-                continue;
-            }
             Some(it) if !it.failure.is_empty() || !it.obstacle.is_empty() => {
                 format!("{}{}", it.failure, it.obstacle)
             }

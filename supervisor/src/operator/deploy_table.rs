@@ -1,11 +1,12 @@
 //! The calls of a deploy as a table: the old and the new release side by side.
 
 use wardkeep_proto::v1::Deploy;
+use wardkeep_server::deploys::counts::sides;
 
 use crate::{
     operator::table::{Cell, Table},
     report::{
-        deploys::{differences, p99, sides},
+        proof::{differences, p99},
         services::short_method,
     },
 };

@@ -8,6 +8,7 @@ pub(crate) mod format;
 pub(crate) mod names;
 pub(crate) mod narrative;
 pub(crate) mod problems;
+pub(crate) mod proof;
 pub(crate) mod schedules;
 pub(crate) mod services;
 pub(crate) mod words;

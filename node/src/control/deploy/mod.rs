@@ -30,6 +30,17 @@ const REPORT_INTERVAL: Duration = Duration::from_millis(250);
 /// By the name of the ward. That of the node itself is empty.
 pub(crate) type Deploys = BTreeMap<String, Part>;
 
+/// What this node is in a deploy.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Role {
+    /// One of its wards gets a new release.
+    Ward,
+    /// It shadows the calls of a ward to another node, which is on trial.
+    Source,
+    /// It is on trial itself.
+    Candidate,
+}
+
 /// This node's part of one deploy.
 #[derive(Default)]
 pub(crate) struct Part {
@@ -67,6 +78,14 @@ impl Drop for Tapped {
 }
 
 impl Part {
+    fn role(&self) -> Role {
+        match (self.order.ward.is_empty(), self.order.candidate.is_empty()) {
+            (true, _) => Role::Candidate,
+            (false, true) => Role::Ward,
+            (false, false) => Role::Source,
+        }
+    }
+
     fn set_mode(&self, mode: Mode) {
         self.tapped.iter().for_each(|tapped| tapped.tap.set(mode));
     }
@@ -100,19 +119,29 @@ impl ControlLoop {
             if stage == Stage::Back {
                 part.report = v1::Trial::default();
             }
-            let begun = match stage {
-                _ if part.is_stopped() => Ok(()),
-                Stage::Roll if part.order.ward.is_empty() => self.admit(&mut part),
-                _ if !is_known && stage != Stage::Prepare && stage != Stage::Back => {
-                    Err("it has restarted".to_owned())
-                }
-                _ if part.order.ward.is_empty() => Ok(()),
-                _ if !part.order.candidate.is_empty() => self.shadow_to_node(&mut part),
-                _ => self.begin_stage(&mut part),
-            };
-            begun.unwrap_or_else(|why| part.report.obstacle = why);
+            if !part.is_stopped()
+                && let Err(why) = self.begin_order(&mut part, is_known)
+            {
+                part.report.obstacle = why;
+            }
         }
         self.deploys.insert(part.order.ward.clone(), part);
+    }
+
+    /// `is_known`: this process has had the earlier orders of the deploy.
+    fn begin_order(&mut self, part: &mut Part, is_known: bool) -> Result<(), String> {
+        let stage = part.order.stage();
+        if part.role() == Role::Candidate && stage == Stage::Roll {
+            return self.admit(part);
+        }
+        if !is_known && stage != Stage::Prepare && stage != Stage::Back {
+            return Err("it has restarted".to_owned());
+        }
+        match part.role() {
+            Role::Ward => self.begin_stage(part),
+            Role::Source => self.shadow_to_node(part),
+            Role::Candidate => Ok(()),
+        }
     }
 
     fn hosted(&mut self, ward: &str) -> Result<&mut HostedWard, String> {
@@ -175,7 +204,7 @@ impl ControlLoop {
     fn dismiss(&mut self, part: &mut Part) {
         part.set_mode(Mode::Pass);
         part.progress = None;
-        if part.order.ward.is_empty() {
+        if part.role() == Role::Candidate {
             self.setup.shadowed.store(None);
         } else if let Some(pool) = self.hosted(&part.order.ward).ok().and_then(|hosted| hosted.pool()) {
             pool.order(Order::EndTrial);
@@ -184,7 +213,7 @@ impl ControlLoop {
 
     fn end_part(&mut self, mut part: Part) {
         self.dismiss(&mut part);
-        if part.order.candidate.is_empty() {
+        if part.role() == Role::Ward {
             self.conclude(&part);
         }
     }
@@ -204,15 +233,13 @@ impl ControlLoop {
         let (mut all, now) = (std::mem::take(&mut self.deploys), self.now());
         for part in all.values_mut() {
             let reached = part.report.reached;
-            let looked = match &*part.order.ward {
-                _ if part.is_stopped() => Ok(()),
-                "" => {
+            if !part.is_stopped() {
+                if part.role() == Role::Candidate {
                     self.look_at_node(part);
-                    Ok(())
+                } else if let Err(why) = self.look_at_ward(part) {
+                    part.report.obstacle = why;
                 }
-                _ => self.look_at_ward(part),
-            };
-            looked.unwrap_or_else(|why| part.report.obstacle = why);
+            }
             if part.is_stopped() {
                 part.set_mode(Mode::Pass);
             }

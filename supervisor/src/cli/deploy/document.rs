@@ -2,10 +2,12 @@
 
 use serde_json::{Value as Json, json};
 use wardkeep_proto::v1::{Deploy, DeployOutcome, DeployStage, MethodTrial};
+use wardkeep_server::deploys::counts::{latencies, sides};
 
 use crate::report::{
-    deploys::{self, bounds, latencies, sides},
+    deploys,
     format::{fraction_ms, rfc3339, some},
+    proof::{bounds, tried},
     words::word,
 };
 
@@ -23,7 +25,7 @@ fn method(method: &MethodTrial) -> Json {
 }
 
 pub(crate) fn document(deploy: &Deploy) -> Json {
-    let (request, (tried, not_tried)) = (deploy.request.clone().unwrap_or_default(), deploys::tried(deploy));
+    let (request, (tried, not_tried)) = (deploy.request.clone().unwrap_or_default(), tried(deploy));
     let nodes = deploy.targets.iter().map(|it| {
         json!({ "node": it.node, "ward": some(&it.ward), "shadow_calls": it.shadow_calls, "canary_calls": it.canary_calls })
     });

@@ -16,6 +16,7 @@ use wardkeep_proto::{
         deploys_client::DeploysClient,
     },
 };
+use wardkeep_server::deploys::{Subject, counts::new_calls, is_undo};
 
 pub(crate) use self::document::document;
 use self::requests::Supplied;
@@ -32,6 +33,7 @@ use crate::{
         deploys,
         format::{count, list, one_line, quoted},
         names::{name_of, short_name},
+        proof,
     },
 };
 
@@ -76,8 +78,7 @@ pub(crate) async fn run(session: &Session, args: &DeployArgs) -> Result<Exit, Fa
     let mut document = document(&deploy);
     document["schema"] = "wardkeep.deploy/v1".into();
     session.out.result(&document, [&deploy.id], &text)?;
-    let has_stopped_it =
-        args.undo && deploy.request.as_ref().is_some_and(|it| !it.undo) && deploy.not_back.is_empty();
+    let has_stopped_it = args.undo && !is_undo(&deploy) && deploy.not_back.is_empty();
     Ok(if args.change.detach || has_stopped_it { Exit::Ok } else { exit(&deploy) })
 }
 
@@ -229,7 +230,7 @@ async fn follow(session: &Session, seen: &watch::Sender<Deploy>) -> Result<Deplo
 }
 
 fn progress(deploy: &Deploy) -> String {
-    let [compared, real] = [&deploy.shadow, &deploy.canary].map(|methods| deploys::new_calls(methods));
+    let [compared, real] = [&deploy.shadow, &deploy.canary].map(|methods| new_calls(methods));
     match deploy.stage() {
         DeployStage::Shadow if compared == 0 => {
             "no call has been compared yet; --requests FILE supplies some".to_owned()
@@ -248,12 +249,11 @@ fn report(deploy: &Deploy, supplied: Option<String>, out: &Out) -> String {
     }
     let table = deploy_table::table(deploy).map(|table| format!("\n{}\n", table.render(out)));
     let mut lines = Vec::from_iter(supplied);
-    if deploy.outcome() == DeployOutcome::Passed && deploy.request.as_ref().is_some_and(|it| !it.undo) {
-        lines.extend(deploys::proof(deploy));
-        let idle = deploy
-            .targets
-            .iter()
-            .filter(|it| it.shadow_calls + it.canary_calls == 0 && deploy.release.is_empty());
+    if deploy.outcome() == DeployOutcome::Passed && !is_undo(deploy) {
+        lines.extend(proof::proof(deploy));
+        let idle = deploy.targets.iter().filter(|it| {
+            it.shadow_calls + it.canary_calls == 0 && matches!(Subject::of(deploy), Subject::Ward(_))
+        });
         lines.extend(
             Some(list(idle.map(|it| &it.node), 5))
                 .filter(|it| !it.is_empty())

@@ -1,0 +1,97 @@
+//! Adds up the calls of a trial, and says what they bound.
+
+use std::collections::BTreeMap;
+
+use wardkeep_proto::v1::{CallResults, FieldTrial, MethodTrial, TrialCalls};
+
+use crate::latency::Latencies;
+
+/// The calls of the old release and of the new one.
+pub fn sides(method: &MethodTrial) -> [TrialCalls; 2] {
+    [&method.old, &method.new].map(|calls| calls.clone().unwrap_or_default())
+}
+
+/// The calls that the new release has had, of all methods.
+pub fn new_calls(methods: &[MethodTrial]) -> u64 {
+    methods.iter().filter_map(|it| it.new.as_ref()).fold(0, |sum, new| sum.saturating_add(new.calls))
+}
+
+fn histogram(calls: &TrialCalls) -> Latencies {
+    let mut all = Latencies::default();
+    let buckets = calls.buckets.clone();
+    all.merge_message(&CallResults { first_bucket: calls.first_bucket, buckets, ..Default::default() });
+    all
+}
+
+/// A message that has only the latencies.
+pub fn latencies(calls: &TrialCalls) -> CallResults {
+    histogram(calls).message()
+}
+
+fn add_calls(sum: &mut Option<TrialCalls>, more: Option<&TrialCalls>) {
+    let Some(more) = more else { return };
+    let sum = sum.get_or_insert_default();
+    let mut both = histogram(sum);
+    both.merge(&histogram(more));
+    let CallResults { first_bucket, buckets, .. } = both.message();
+    *sum = TrialCalls {
+        calls: sum.calls.saturating_add(more.calls),
+        failures: sum.failures.saturating_add(more.failures),
+        refusals: sum.refusals.saturating_add(more.refusals),
+        first_bucket,
+        buckets,
+    };
+}
+
+fn add_field(sum: &mut FieldTrial, more: &FieldTrial) {
+    sum.differences = sum.differences.saturating_add(more.differences);
+    sum.noise = sum.noise.saturating_add(more.noise);
+    sum.confirmed |= more.confirmed;
+}
+
+/// Adds counts of the same method.
+pub fn add(mut sum: MethodTrial, more: &MethodTrial) -> MethodTrial {
+    add_calls(&mut sum.old, more.old.as_ref());
+    add_calls(&mut sum.new, more.new.as_ref());
+    sum.open = sum.open.saturating_add(more.open);
+    for field in &more.fields {
+        match sum.fields.iter_mut().find(|it| it.name == field.name) {
+            Some(known) => add_field(known, field),
+            None => sum.fields.push(field.clone()),
+        }
+    }
+    sum
+}
+
+/// The counts of several nodes, by method.
+pub fn sum<'a>(parts: impl IntoIterator<Item = &'a MethodTrial>) -> Vec<MethodTrial> {
+    let mut by_name = BTreeMap::<&str, MethodTrial>::new();
+    for part in parts {
+        let before = by_name.remove(&*part.name).unwrap_or_default();
+        by_name.insert(&part.name, add(MethodTrial { name: part.name.clone(), ..before }, part));
+    }
+    by_name.into_values().collect()
+}
+
+/// Whether a field differs about as often when the old release is compared with itself.
+pub fn is_noise(field: &FieldTrial) -> bool {
+    field.noise > 0 && field.differences <= field.noise.saturating_mul(3)
+}
+
+/// With a confidence of 95 %, the share of bad calls is below this. It approximates the bound of Poisson's distribution.
+pub fn bound(bad: u64, calls: u64) -> f64 {
+    let most = if bad == 0 { 3.0 } else { bad as f64 + 1.7 * (bad as f64 + 1.0).sqrt() + 1.35 };
+    (most / calls as f64).min(1.0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn bounds_are_those_of_poissons_distribution() {
+        for (bad, exact) in [(0, 2.996), (1, 4.744), (3, 7.754), (10, 16.96), (100, 118.1)] {
+            assert!((bound(bad, 1_000) * 1e3 / exact - 1.0).abs() < 0.005, "{bad}");
+        }
+    }
+}

@@ -1,0 +1,62 @@
+//! What nodes, the supervisor and its reports share about deploys. Nothing here does I/O.
+
+pub mod counts;
+
+use wardkeep_proto::v1::{Deploy, DeployRequest};
+
+/// What a deploy is about.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Subject<'a> {
+    /// The programs of this name, on several nodes.
+    Ward(&'a str),
+    /// A node that is on trial as a whole.
+    Node(&'a str),
+}
+
+impl<'a> Subject<'a> {
+    /// The subject of a request.
+    pub fn asked_for(request: &'a DeployRequest) -> Self {
+        if request.candidate.is_empty() { Self::Ward(&request.ward) } else { Self::Node(&request.candidate) }
+    }
+
+    /// The subject of a deploy.
+    pub fn of(deploy: &'a Deploy) -> Self {
+        deploy.request.as_ref().map_or(Self::Ward(""), Self::asked_for)
+    }
+
+    /// The name of the ward or node.
+    pub fn name(self) -> &'a str {
+        match self {
+            Self::Ward(name) | Self::Node(name) => name,
+        }
+    }
+}
+
+/// Whether a deploy goes back to an earlier release.
+pub fn is_undo(deploy: &Deploy) -> bool {
+    deploy.request.as_ref().is_some_and(|request| request.undo)
+}
+
+/// Whether the operator has said that this field of a method changes.
+pub fn is_expected(expected: &[String], method: &str, field: &str) -> bool {
+    let fits = |entry: &String| match entry.split_once(':') {
+        Some((of, name)) => {
+            of == method && field.strip_prefix(name).is_some_and(|it| it.is_empty() || it.starts_with('.'))
+        }
+        None => entry == method && field != "@latency",
+    };
+    !field.is_empty() && expected.iter().any(fits)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_expected_change_covers_its_method_or_a_field_with_those_inside() {
+        let expected = ["/a.B/C:size".to_owned(), "/a.B/D".to_owned()];
+        let covered = |method, field| is_expected(&expected, method, field);
+        assert!(covered("/a.B/C", "size") && covered("/a.B/C", "size.width") && covered("/a.B/D", "@status"));
+        assert!(!covered("/a.B/C", "sizes") && !covered("/a.B/D", "@latency") && !covered("/a.B/D", ""));
+    }
+}
