@@ -15,6 +15,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         "jobs",
         "certificates",
         "deploys",
+        "releases",
     ]
     .map(|name| format!("wardkeep/v1/{name}.proto"));
     println!("cargo:rerun-if-changed=proto");
@@ -24,6 +25,9 @@ fn main() -> Result<(), Box<dyn Error>> {
     // Few commands and events have these large parts.
     let boxed = tonic_prost_build::configure()
         .boxed(".wardkeep.v1.Command.kind.trial")
+        .boxed(".wardkeep.v1.Command.kind.releases")
+        .boxed(".wardkeep.v1.Copies.releases")
+        .boxed(".wardkeep.v1.Event.releases")
         .boxed(".wardkeep.v1.Event.deploy");
     boxed.build_transport(false).compile_fds(descriptors)?;
     Ok(())

@@ -801,7 +801,7 @@ _wardkeep() {
             return 0
             ;;
         wardkeep__subcmd__config__subcmd__apply)
-            opts="-y -o -v -h --dry-run --trial --reason --detach --yes --supervisor --output --tls-dir --timeout --log-format --verbose --help"
+            opts="-y -o -v -h --dry-run --trial --force --reason --detach --yes --supervisor --output --tls-dir --timeout --log-format --verbose --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 3 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -885,7 +885,7 @@ _wardkeep() {
             return 0
             ;;
         wardkeep__subcmd__deploy)
-            opts="-l -y -o -v -h --node --label --undo --further --expect-change --shadow --requests --calls --within --warm-up --allow-unproven --reason --detach --yes --supervisor --output --tls-dir --timeout --log-format --verbose --help"
+            opts="-l -y -o -v -h --node --label --undo --further --expect-change --shadow --requests --calls --within --warm-up --allow-unproven --watch --release --reason --detach --yes --supervisor --output --tls-dir --timeout --log-format --verbose --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -924,6 +924,14 @@ _wardkeep() {
                     return 0
                     ;;
                 --warm-up)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --watch)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --release)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
@@ -5407,7 +5415,7 @@ _wardkeep() {
             return 0
             ;;
         wardkeep__subcmd__ward__subcmd__restart)
-            opts="-l -y -o -v -h --all --node --label --reason --detach --yes --together --supervisor --output --tls-dir --timeout --log-format --verbose --help"
+            opts="-l -y -o -v -h --all --node --label --reason --detach --yes --together --force --supervisor --output --tls-dir --timeout --log-format --verbose --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 3 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0

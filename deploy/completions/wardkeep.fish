@@ -352,6 +352,7 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from restart" -l detach -d 'Return at once, without waiting for the change to take effect'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from restart" -s y -l yes -d 'Skip the confirmation prompt'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from restart" -l together -d 'Restart all of them at the same time, not one by one'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from restart" -l force -d 'Start the release in the files even if a deploy has rejected it'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from restart" -s v -l verbose -d 'Log more; -vv logs everything'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from restart" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from unblock" -l node -d 'Only this node, or nodes whose names begin with NODE; can be repeated' -r
@@ -472,6 +473,7 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand config; and __fish_see
 json\t'One JSON object per line'"
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand config; and __fish_seen_subcommand_from apply" -l dry-run -d 'Show what would change, and change nothing'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand config; and __fish_seen_subcommand_from apply" -l trial -d 'Try changed programs that serve as `wardkeep deploy` does, before anything else is applied'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand config; and __fish_seen_subcommand_from apply" -l force -d 'Also apply changes that lead to a release that a deploy has rejected'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand config; and __fish_seen_subcommand_from apply" -l detach -d 'Return at once, without waiting for the change to take effect'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand config; and __fish_seen_subcommand_from apply" -s y -l yes -d 'Skip the confirmation prompt'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand config; and __fish_seen_subcommand_from apply" -s v -l verbose -d 'Log more; -vv logs everything'
@@ -480,12 +482,14 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand config; and __fish_see
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand config; and __fish_seen_subcommand_from help" -f -a "help" -d 'Print this message or the help of the given subcommand(s)'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand deploy" -l node -d 'Only this node, or nodes whose names begin with NODE; can be repeated' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand deploy" -s l -l label -d 'Only nodes with this label, zone or machine; can be repeated' -r
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand deploy" -l expect-change -d 'A difference that is intended: SERVICE/METHOD, or with :FIELD, :@status or :@latency; can be repeated' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand deploy" -l expect-change -d 'A difference that is intended: SERVICE/METHOD, or with :FIELD, :@status or :@latency; a field such as acme.Thumb.width; or @memory. Can be repeated' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand deploy" -l shadow -d 'Also shadow this unary method. Both releases then carry out each call; can be repeated' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand deploy" -l requests -d 'Make these calls again and again during the trial: one {"method": ..., "request": ...} on each line' -r -F
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand deploy" -l calls -d 'How many calls have to be compared [default: 300]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand deploy" -l within -d 'How long a stage may wait for its calls [default: 2m, or 10s with --allow-unproven]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand deploy" -l warm-up -d 'Do not time a candidate\'s calls for so long after its start [default: 2s]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand deploy" -l watch -d 'Keep the deploy open for so long after its roll, and go back if the service begins to fail' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand deploy" -l release -d 'A name for the new release. Nodes that join later know it by WARDKEEP_RELEASE=NAME' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand deploy" -l reason -d 'Reason to record in the history' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand deploy" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand deploy" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'

@@ -1,5 +1,7 @@
 //! Compares encoded messages by their fields. Equal messages need not have equal bytes: maps and fields have no order,
-//! lists may be packed or not, and default values may be left out.
+//! lists may be packed or not, and default values may be left out. Floating-point numbers are equal if only their last bits differ.
+
+mod values;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -16,6 +18,15 @@ use prost_types::{
 const MAX_DEPTH: usize = 100;
 
 const ANY: &str = ".google.protobuf.Any";
+
+/// Ends the name of a list that has the same items in another order.
+pub const ORDER: &str = ".@order";
+
+/// Ends the name of a field that is set in only one message, or whose values are of another type or size.
+pub const SHAPE: &str = ".@shape";
+
+/// The details of an error that describe the server or the single call, and not the error.
+const PRIVATE_DETAILS: [&str; 3] = ["wardkeep.", "google.rpc.DebugInfo", "google.rpc.RequestInfo"];
 
 /// The message types in descriptors, and which of them each method replies with.
 ///
@@ -106,10 +117,57 @@ impl Types {
     /// that the descriptors lack is named by its number. If the replies cannot be read, or the method is not known,
     /// their bytes are compared, and the name of the difference is empty.
     pub fn differences(&self, method: &str, one: &[u8], other: &[u8]) -> BTreeSet<String> {
+        let found = self.compare(method, one, other).into_iter().filter(|name| !name.ends_with(SHAPE));
+        found.map(|name| name.trim_end_matches(ORDER).to_owned()).collect()
+    }
+
+    /// Like [`differences`](Self::differences), and also says how they differ. A list in another order is named with
+    /// [`ORDER`]. A field with another shape is named twice: as it is, and with [`SHAPE`].
+    pub fn compare(&self, method: &str, one: &[u8], other: &[u8]) -> BTreeSet<String> {
         let mut comparison = Comparison { types: self, path: Vec::new(), found: BTreeSet::new() };
         comparison.messages(self.replies.get(method).map_or("", String::as_str), one, other);
         comparison.found
     }
+
+    /// Adds the types of Google's standard error details, such as `ErrorInfo`.
+    ///
+    /// # Errors
+    /// Fails if their descriptors cannot be decoded.
+    pub fn add_error_details(&mut self) -> Result<(), DecodeError> {
+        self.add(tonic_types::pb::FILE_DESCRIPTOR_SET)
+    }
+
+    /// Like [`compare`](Self::compare), for the details in two encoded `google.rpc.Status`. Each name begins with the
+    /// short name of a type, as in `ErrorInfo.reason`. Of several details of one type, the first counts.
+    pub fn compare_details(&self, one: &[u8], other: &[u8]) -> BTreeSet<String> {
+        let (one, other) = (details(one), details(other));
+        let mut comparison = Comparison { types: self, path: Vec::new(), found: BTreeSet::new() };
+        for name in one.keys().chain(other.keys()) {
+            comparison.path = vec![name.rsplit('.').next().unwrap_or_default().to_owned()];
+            match one.get(name).zip(other.get(name)) {
+                Some((one, other)) => comparison.messages(&format!(".{name}"), one, other),
+                None => comparison.differs_in_shape(),
+            }
+        }
+        comparison.found
+    }
+}
+
+/// Whether two texts are of another type or size. See [`SHAPE`].
+pub fn is_other_shape(one: &[u8], other: &[u8]) -> bool {
+    values::is_other_text(one, other)
+}
+
+/// The details of an encoded `google.rpc.Status`, by the full names of their types.
+fn details(status: &[u8]) -> BTreeMap<String, Vec<u8>> {
+    let mut by_type = BTreeMap::new();
+    for detail in tonic_types::pb::Status::decode(status).unwrap_or_default().details {
+        let name = detail.type_url.rsplit('/').next().unwrap_or_default();
+        if !PRIVATE_DETAILS.iter().any(|private| name.starts_with(private)) {
+            by_type.entry(name.to_owned()).or_insert(detail.value);
+        }
+    }
+    by_type
 }
 
 struct Comparison<'t> {
@@ -122,6 +180,19 @@ struct Comparison<'t> {
 impl Comparison<'_> {
     fn differs(&mut self) {
         self.found.insert(self.path.join("."));
+    }
+
+    fn differs_in_shape(&mut self) {
+        self.differs();
+        self.found.insert(self.path.join(".") + SHAPE);
+    }
+
+    fn differs_in_length(&mut self, one: usize, other: usize) {
+        if values::is_other_size(one, other) { self.differs_in_shape() } else { self.differs() }
+    }
+
+    fn differs_in_order(&mut self) {
+        self.found.insert(self.path.join(".") + ORDER);
     }
 
     fn messages(&mut self, name: &str, one: &[u8], other: &[u8]) {
@@ -150,24 +221,55 @@ impl Comparison<'_> {
     }
 
     fn field(&mut self, field: &Field, one: &[Value<'_>], other: &[Value<'_>]) {
-        let name = &field.type_name;
         match (field.kind == Type::Message, field.repeats) {
-            (false, true) if one != other => self.differs(),
-            (false, false) if last(field, one) != last(field, other) => self.differs(),
-            (false, _) => {}
-            (true, false) if field.has_presence && one.is_empty() != other.is_empty() => self.differs(),
-            // The parts of a message that occurs several times are merged.
-            (true, false) => self.messages(name, &joined(one), &joined(other)),
-            (true, true) => {
-                let map = self.types.messages.get(name).filter(|shape| shape.is_map_entry);
-                let (one, other) = (items(map, one), items(map, other));
-                if !one.keys().eq(other.keys()) {
-                    return self.differs();
-                }
-                one.values().zip(other.values()).for_each(|(one, other)| self.messages(name, one, other));
+            (false, false) => self.scalars(field.kind, last(field, one), last(field, other)),
+            (false, true) => self.lists_of_scalars(field.kind, one, other),
+            (true, false) if field.has_presence && one.is_empty() != other.is_empty() => {
+                self.differs_in_shape()
             }
+            // The parts of a message that occurs several times are merged.
+            (true, false) => self.messages(&field.type_name, &joined(one), &joined(other)),
+            (true, true) => self.lists_of_messages(&field.type_name, one, other),
         }
     }
+
+    fn scalars(&mut self, kind: Type, one: Option<Value<'_>>, other: Option<Value<'_>>) {
+        match (one, other) {
+            (None, None) => {}
+            (Some(one), Some(other)) if values::are_equal(kind, one, other) => {}
+            (Some(one), Some(other)) if !values::is_other_shape(kind, one, other) => self.differs(),
+            _ => self.differs_in_shape(),
+        }
+    }
+
+    fn lists_of_scalars(&mut self, kind: Type, one: &[Value<'_>], other: &[Value<'_>]) {
+        let are_equal = |one: &[Value<'_>], other: &[Value<'_>]| {
+            one.iter().zip(other).all(|(one, other)| values::are_equal(kind, *one, *other))
+        };
+        if one.len() != other.len() {
+            self.differs_in_length(one.len(), other.len());
+        } else if !are_equal(one, other) {
+            if are_equal(&sorted(one), &sorted(other)) { self.differs_in_order() } else { self.differs() }
+        }
+    }
+
+    fn lists_of_messages(&mut self, name: &str, one: &[Value<'_>], other: &[Value<'_>]) {
+        let map = self.types.messages.get(name).filter(|shape| shape.is_map_entry);
+        if map.is_none() && one != other && sorted(one) == sorted(other) {
+            return self.differs_in_order();
+        }
+        let (one, other) = (items(map, one), items(map, other));
+        if !one.keys().eq(other.keys()) {
+            return self.differs_in_length(one.len(), other.len());
+        }
+        one.values().zip(other.values()).for_each(|(one, other)| self.messages(name, one, other));
+    }
+}
+
+fn sorted<'a>(values: &[Value<'a>]) -> Vec<Value<'a>> {
+    let mut sorted = values.to_vec();
+    sorted.sort_unstable();
+    sorted
 }
 
 /// The entries of a map by key, or the messages of a list by position.
@@ -254,7 +356,7 @@ mod tests {
 
     const FILE: &str = r#"syntax = "proto3"; package t; import "google/protobuf/any.proto";
         message M { int32 n = 1; optional int32 set = 2; repeated int32 list = 3; map<string, M> map = 4; M inner = 5;
-                    repeated M items = 6; google.protobuf.Any any = 7; }
+                    repeated M items = 6; google.protobuf.Any any = 7; double real = 8; string text = 9; }
         service S { rpc Get(M) returns (M); }"#;
 
     static TYPES: std::sync::LazyLock<Types> = std::sync::LazyLock::new(|| {
@@ -319,6 +421,64 @@ mod tests {
         assert_eq!(TYPES.differences("/t.S/Other", &[8, 0], &[]).len(), 1);
     }
 
+    fn compared(one: &[u8], other: &[u8]) -> Vec<String> {
+        TYPES.compare("/t.S/Get", one, other).into_iter().collect()
+    }
+
+    fn real(value: f64) -> Vec<u8> {
+        [&[8 << 3 | 1][..], &value.to_le_bytes()].concat()
+    }
+
+    #[test]
+    fn doubles_are_equal_if_only_their_last_bits_differ() {
+        assert_eq!(compared(&real(0.1 + 0.2), &real(0.3)), [""; 0]);
+        assert_eq!(compared(&real(f64::NAN), &real(-f64::NAN)), [""; 0]);
+        for (one, other) in [(1e10, 1e10 + 0.01), (1e-30, 2e-30), (1.0, -1.0), (1.0, f64::INFINITY)] {
+            assert_eq!(compared(&real(one), &real(other)), ["real"], "{one}");
+        }
+    }
+
+    #[test]
+    fn another_order_and_another_shape_have_names_of_their_own() {
+        let text = |text: &str| field(9, text.as_bytes());
+        let items = |numbers: [u8; 2]| numbers.map(|n| field(6, &[8, n])).concat();
+        for (names, one, other) in [
+            (&["list.@order"][..], field(3, &[1, 2]), field(3, &[2, 1])),
+            (&["items.@order"], items([1, 2]), items([2, 1])),
+            (&["list"], field(3, &[1, 2, 3]), field(3, &[1, 2])),
+            (&["list", "list.@shape"], field(3, &[1, 2, 3]), field(3, &[1])),
+            (&["text"], text("c0ffee"), text("facade")),
+            (&["text"], text("100000"), text("5")),
+            (&["text", "text.@shape"], text("c0ffee"), vec![]),
+            (&["text", "text.@shape"], text("c0ffee"), text("c0")),
+            (&["text", "text.@shape"], text("12.5"), text("None")),
+            (&["real", "real.@shape"], real(1.8e9), real(1.8e12)),
+        ] {
+            assert_eq!(compared(&one, &other), names);
+        }
+    }
+
+    #[test]
+    fn the_details_of_errors_are_compared_by_type_and_field() {
+        use tonic_types::{ErrorDetails, StatusExt as _};
+
+        let details = |details: &ErrorDetails| {
+            tonic::Status::with_error_details(tonic::Code::NotFound, "", details.clone()).details().to_vec()
+        };
+        let info = |reason: &str| {
+            let metadata: HashMap<_, _> = (0..9).map(|n| (n.to_string(), String::new())).collect();
+            ErrorDetails::with_error_info(reason, "shop", metadata)
+        };
+        let mut types = Types::default();
+        types.add_error_details().unwrap();
+        let compared =
+            |other| Vec::from_iter(types.compare_details(&details(&info("GONE")), &details(other)));
+        let (same, other, none) = (info("GONE"), info("SOLD"), ErrorDetails::with_debug_info([], "stack"));
+        assert_eq!(compared(&same), [""; 0]);
+        assert_eq!(compared(&other), ["ErrorInfo.reason"]);
+        assert_eq!(compared(&none), ["ErrorInfo", "ErrorInfo.@shape"]);
+    }
+
     proptest! {
         #![proptest_config(ProptestConfig { rng_seed: proptest::test_runner::RngSeed::Fixed(7), ..Default::default() })]
 
@@ -327,7 +487,7 @@ mod tests {
             one in prop::collection::vec(0..60_u8, 0..12),
             other in prop::collection::vec(0..60_u8, 0..12),
         ) {
-            prop_assert_eq!(differences(&one, &other), differences(&other, &one));
+            prop_assert_eq!(compared(&one, &other), compared(&other, &one));
         }
     }
 }

@@ -7,6 +7,14 @@ use wardkeep_proto::{duration, v1};
 /// Four for each doubling, from 1 µs to over an hour.
 pub const BUCKETS: usize = 128;
 
+/// The bucket in which a call is counted.
+#[inline]
+pub fn bucket_of(took: Duration) -> u8 {
+    let micros = u32::try_from(took.as_micros()).unwrap_or(u32::MAX).max(1);
+    // The logarithm of the fourth power counts quarters of doublings.
+    u128::from(micros).pow(4).ilog2() as u8
+}
+
 /// Number of calls by their latency. Its quantiles are off by less than a fifth.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Latencies([u32; BUCKETS]);
@@ -21,9 +29,7 @@ impl Latencies {
     /// Counts a call.
     #[inline]
     pub fn add(&mut self, took: Duration) {
-        let micros = u32::try_from(took.as_micros()).unwrap_or(u32::MAX).max(1);
-        // The logarithm of the fourth power counts quarters of doublings.
-        let bucket = &mut self.0[u128::from(micros).pow(4).ilog2() as usize];
+        let bucket = &mut self.0[usize::from(bucket_of(took))];
         *bucket = bucket.saturating_add(1);
     }
 

@@ -24,17 +24,26 @@ use crate::{
 /// still records the result.
 const BY_SIGNAL: u64 = 0;
 
+fn restarts(changes: &[v1::ConfigChange], ward: &str) -> bool {
+    changes.iter().any(|change| change.name == ward && change.effect() == ConfigEffect::Restarts)
+}
+
+fn changes_release(changes: &[v1::ConfigChange], ward: &str) -> bool {
+    let is_of_release = |key: &str| matches!(key, "command" | "dir") || key.starts_with("env.");
+    changes.iter().any(|it| it.noun == "ward" && it.name == ward && is_of_release(&it.key))
+}
+
 impl ControlLoop {
     pub(crate) fn reload(&mut self) {
         if self.setup.config.is_none() {
             tracing::warn!(node = %self.name(), "there is no configuration file to apply");
-        } else if let Err(error) = self.begin_apply(BY_SIGNAL, false) {
+        } else if let Err(error) = self.begin_apply(BY_SIGNAL, v1::ApplyConfig::default()) {
             self.answer_apply_error(BY_SIGNAL, error);
         }
     }
 
     /// Starts to read the file, on a thread where that may block. [`Self::apply`] goes on with the result.
-    pub(crate) fn begin_apply(&mut self, command: u64, dry_run: bool) -> Result<(), Error> {
+    pub(crate) fn begin_apply(&mut self, command: u64, how: v1::ApplyConfig) -> Result<(), Error> {
         let Some(file) = &self.setup.config else {
             let answer = v1::ConfigAnswer { id: command, hosted_from_code: true, ..Default::default() };
             self.send(Up::ConfigAnswer(answer));
@@ -45,21 +54,52 @@ impl ControlLoop {
             return Err(NodeError::Unfit(busy.to_owned()).into());
         }
         let read = file.read.clone();
-        self.config_reads.spawn_blocking(move || ConfigRead { command, dry_run, read: read() });
+        self.config_reads.spawn_blocking(move || ConfigRead { command, how, read: read() });
         Ok(())
     }
 
     /// Applies the file that was read, or answers what it would change.
     pub(crate) fn apply(&mut self, asked: ConfigRead) {
-        let ConfigRead { command, dry_run, read } = asked;
-        let made = match read {
-            Ok(now) if dry_run => self.preview(command, &now),
-            Ok(now) => self.apply_changes(command, now),
-            Err(what) => Err(NodeError::Unfit(what).into()),
-        };
+        let ConfigRead { command, how, read } = asked;
+        let made = read.map_err(|what| NodeError::Unfit(what).into()).and_then(|mut now| {
+            let held_back = if how.force { Vec::new() } else { self.hold_back(&mut now) };
+            if how.dry_run {
+                return self.preview(command, &now, held_back);
+            }
+            self.apply_changes(command, now, held_back, how.force)
+        });
         if let Err(error) = made {
             self.answer_apply_error(command, error);
         }
+    }
+
+    /// Takes back the changes of wards that would restart with a rejected release. Returns their names.
+    fn hold_back(&mut self, after: &mut NodeConfig) -> Vec<String> {
+        let (changes, mut held_back) = (self.changes_to(after), Vec::new());
+        let host = &mut self.setup.host;
+        for ward in &mut after.wards {
+            let name = ward.name().to_owned();
+            let Some(before) = host.slot(&name).and_then(|slot| host.at(slot)).map(|it| it.ward.clone())
+            else {
+                continue;
+            };
+            if !restarts(&changes, &name)
+                || !host.would_start_rejected(ward, changes_release(&changes, &name))
+            {
+                continue;
+            }
+            *ward = before;
+            let entries = self.setup.config.iter().flat_map(|file| &file.now.entries);
+            for entry in entries.filter(|it| it.is("ward", &name)) {
+                after
+                    .entries
+                    .iter_mut()
+                    .filter(|it| it.is("ward", &name))
+                    .for_each(|it| it.clone_from(entry));
+            }
+            held_back.push(name);
+        }
+        held_back
     }
 
     pub(crate) fn answer_apply_error(&mut self, command: u64, error: Error) {
@@ -73,7 +113,7 @@ impl ControlLoop {
     }
 
     /// Answers a dry run with the changes, and the wards that would restart.
-    fn preview(&mut self, command: u64, after: &NodeConfig) -> Result<(), Error> {
+    fn preview(&mut self, command: u64, after: &NodeConfig, held_back: Vec<String>) -> Result<(), Error> {
         let changes = self.changes_to(after);
         self.check_changes(&changes, after)?;
         let host = &self.setup.host;
@@ -86,7 +126,7 @@ impl ControlLoop {
             .filter(|name| outdated.iter().any(|other| other == name) || (again.contains(name) && runs(name)))
             .map(str::to_owned)
             .collect();
-        let answer = v1::ConfigAnswer { id: command, changes, restarts, ..Default::default() };
+        let answer = v1::ConfigAnswer { id: command, changes, restarts, held_back, ..Default::default() };
         self.send(Up::ConfigAnswer(answer));
         Ok(())
     }
@@ -128,7 +168,13 @@ impl ControlLoop {
 
     /// Makes all changes except removals. [`Self::continue_applying`] removes wards and then answers the
     /// command.
-    fn apply_changes(&mut self, command: u64, after: NodeConfig) -> Result<(), Error> {
+    fn apply_changes(
+        &mut self,
+        command: u64,
+        after: NodeConfig,
+        held_back: Vec<String>,
+        force: bool,
+    ) -> Result<(), Error> {
         let changes = self.changes_to(&after);
         if let Some(why) = config_diff::refusal(&changes) {
             return Err(NodeError::Unfit(why).into());
@@ -137,9 +183,6 @@ impl ControlLoop {
         self.describe_groups(&changes, &after);
         let changed = named(&changes, "ward", ConfigAction::Changed);
         let added = named(&changes, "ward", ConfigAction::Added);
-        let restarts = |name: &str| {
-            changes.iter().any(|change| change.name == name && change.effect() == ConfigEffect::Restarts)
-        };
         for ward in &after.wards {
             let name = ward.name().to_owned();
             if added.contains(&ward.name()) {
@@ -147,12 +190,16 @@ impl ControlLoop {
             } else if changed.contains(&ward.name())
                 && let Some(slot) = self.setup.host.slot(&name)
             {
-                let is_of_release = |key: &str| matches!(key, "command" | "dir") || key.starts_with("env.");
-                if changes.iter().any(|it| it.noun == "ward" && it.name == name && is_of_release(&it.key)) {
-                    self.setup.host.forget_release(slot);
-                }
                 let before = self.setup.host.services(slot).to_vec();
-                self.setup.host.describe(slot, ward.clone(), self.setup.routes.route(ward)?, restarts(&name));
+                self.setup.host.describe(
+                    slot,
+                    ward.clone(),
+                    self.setup.routes.route(ward)?,
+                    restarts(&changes, &name),
+                );
+                if changes_release(&changes, &name) {
+                    self.setup.host.adopt_release(slot, force);
+                }
                 self.reroute(slot, &before)?;
                 self.announce_ward(slot);
             }
@@ -165,7 +212,7 @@ impl ControlLoop {
         if let Some(file) = &mut self.setup.config {
             file.now = after;
         }
-        self.applying = Some(Applying { command, changes, removing });
+        self.applying = Some(Applying { command, changes, removing, held_back });
         Ok(())
     }
 
@@ -200,15 +247,18 @@ impl ControlLoop {
                 None => drop(applying.removing.pop_front()),
             }
         }
-        let Some(Applying { command, changes, .. }) = self.applying.take() else { return };
+        let Some(Applying { command, changes, held_back, .. }) = self.applying.take() else { return };
         let restarts = self.setup.host.outdated();
         for change in &changes {
             tracing::info!(node = %self.name(), "configuration applied: {}", config_diff::sentence(change));
         }
+        for ward in &held_back {
+            tracing::warn!(node = %self.name(), "the changes of ward {ward} are not applied: they lead to a rejected release");
+        }
         if self.setup.leadership.is_own() {
             self.rolling_restart = restarts.iter().cloned().collect();
         }
-        let answer = v1::ConfigAnswer { id: command, changes, restarts, ..Default::default() };
+        let answer = v1::ConfigAnswer { id: command, changes, restarts, held_back, ..Default::default() };
         self.send(Up::ConfigAnswer(answer));
     }
 

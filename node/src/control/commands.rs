@@ -81,14 +81,18 @@ impl ControlLoop {
                 Ok(())
             }
             Some(Kind::ForgetRelease(forget)) => {
-                host.forget_release(forget.slot);
+                host.adopt_release(forget.slot, forget.force);
+                Ok(())
+            }
+            Some(Kind::Releases(service)) => {
+                host.learn_releases(*service);
                 Ok(())
             }
             Some(Kind::Drain(drain)) => {
                 self.drain(drain.on);
                 Ok(())
             }
-            Some(Kind::ApplyConfig(apply)) => self.begin_apply(id, apply.dry_run),
+            Some(Kind::ApplyConfig(apply)) => self.begin_apply(id, apply),
             Some(Kind::RestartNode(restart)) => {
                 self.begin_restart_check(id, restart);
                 return None;
@@ -145,6 +149,7 @@ fn command_name(kind: &v1::command::Kind) -> &'static str {
         Kind::ReplaceCopy(_) => "replace a copy",
         Kind::Trial(_) => "deploy",
         Kind::ForgetRelease(_) => "forget the last good release",
+        Kind::Releases(_) => "note the releases of a service",
         Kind::ApplyConfig(_) => "apply its configuration",
     }
 }

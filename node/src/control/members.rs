@@ -144,7 +144,9 @@ impl ControlLoop {
     /// Makes the steward in charge forget the ward, then stops it. [`Self::finish_removals`] does the rest.
     pub(crate) fn begin_removal(&mut self, slot: u32) {
         let Some(ward) = self.setup.host.name(slot) else { return };
-        self.setup.host.forget_release(slot);
+        if let Some(releases) = self.setup.host.releases(slot) {
+            releases.remove();
+        }
         self.setup.host.dismiss(slot);
         self.tell_own_steward(Event::WardLeft { ward: WardId::new(self.name(), ward) });
         self.send(Up::WardLeft(v1::WardLeft { slot }));

@@ -314,6 +314,7 @@ impl ControlLoop {
         self.report_request_evidence();
         self.output_requests.write(&self.setup.host);
         self.continue_deploys();
+        self.setup.host.review_due_releases();
         self.publish_if_due();
         if self.setup.leadership.grace_is_over(now) {
             tracing::warn!(node = %self.name(), "supervisor lost: the node now restarts its own wards");

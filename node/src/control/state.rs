@@ -179,7 +179,7 @@ pub(crate) struct ControlLoop {
 /// A configuration file that was read because of a command.
 pub(crate) struct ConfigRead {
     pub(crate) command: u64,
-    pub(crate) dry_run: bool,
+    pub(crate) how: v1::ApplyConfig,
     pub(crate) read: Result<NodeConfig, String>,
 }
 
@@ -190,4 +190,6 @@ pub(crate) struct Applying {
     pub(crate) changes: Vec<v1::ConfigChange>,
     /// Names of the wards that still have to be removed, in order.
     pub(crate) removing: VecDeque<String>,
+    /// Wards whose changes are left out.
+    pub(crate) held_back: Vec<String>,
 }

@@ -2,17 +2,33 @@
 //!
 //! A path is rewritten only if one of its links has moved since, and only as far as that link. So the `python` of a virtual
 //! environment keeps its name, although it is a link, too.
+//!
+//! [`link`] follows the links of one path, [`script`] finds those in a start script, and [`sources`] notices files that
+//! were changed in place.
+
+mod link;
+mod script;
+mod sources;
 
 use std::{
     ffi::{OsStr, OsString},
-    os::unix::{ffi::OsStrExt as _, fs::MetadataExt as _},
+    hash::Hasher as _,
+    os::unix::ffi::OsStrExt as _,
     path::{Path, PathBuf},
 };
 
-use crate::process::Program;
+use wardkeep_proto::v1::ReleaseMarks;
 
-/// Most links in one path, as in Linux.
-const MAX_LINKS: usize = 40;
+pub(crate) use self::sources::LastCheck;
+use self::{
+    link::Link,
+    script::StartScript,
+    sources::{Sources, is_code, is_of_system, stamp},
+};
+use crate::{fatal_requests::hasher, process::Program};
+
+/// Gives a release a name, by which other nodes know it.
+pub(crate) const RELEASE_VARIABLE: &str = "WARDKEEP_RELEASE";
 
 /// What separates paths from the rest of an argument or a variable, as in `--lib=a:b`.
 const SEPARATORS: [char; 4] = ['=', ':', ',', ' '];
@@ -41,20 +57,11 @@ pub(crate) struct Release {
     /// The variables in which placeholders are plain text.
     #[prost(string, repeated, tag = "8")]
     literal_env: Vec<String>,
-}
-
-/// A path that has links.
-#[derive(Clone, PartialEq, prost::Message)]
-struct Link {
-    /// As it was written.
-    #[prost(string, tag = "1")]
-    text: String,
-    /// See [`steps`].
-    #[prost(string, repeated, tag = "2")]
-    steps: Vec<String>,
-    /// It is part of the command, and something was there. The release is lost without that.
-    #[prost(bool, tag = "3")]
-    is_needed: bool,
+    /// Absent if an earlier release of wardkeep has stored it.
+    #[prost(message, optional, tag = "9")]
+    sources: Option<Sources>,
+    #[prost(message, optional, tag = "10")]
+    script: Option<StartScript>,
 }
 
 fn bytes(text: impl AsRef<OsStr>) -> Vec<u8> {
@@ -65,19 +72,11 @@ fn text(bytes: &[u8]) -> OsString {
     OsStr::from_bytes(bytes).to_owned()
 }
 
-/// An absolute path, and then the same with one link after the other followed, from the left.
-fn steps(path: &Path) -> Vec<String> {
-    let follow = |path: &PathBuf| {
-        let link = path.ancestors().filter(|it| it.is_symlink()).last()?;
-        let target = link.parent()?.join(link.read_link().ok()?);
-        Some(target.components().chain(path.strip_prefix(link).ok()?.components()).collect())
-    };
-    let all = std::iter::successors(Some(path.components().collect()), follow).take(MAX_LINKS);
-    all.map(|path| path.to_string_lossy().into_owned()).collect()
-}
-
-fn stamp(file: &Path) -> Vec<i64> {
-    file.metadata().map(|it| vec![it.size().cast_signed(), it.mtime(), it.mtime_nsec()]).unwrap_or_default()
+/// The folder in which a program runs: as it is written, and without links.
+fn dirs(program: &Program) -> (PathBuf, PathBuf) {
+    let dir = std::env::current_dir().unwrap_or_default().join(program.dir.clone().unwrap_or_default());
+    let real_dir = dir.canonicalize().unwrap_or_else(|_| dir.clone());
+    (dir, real_dir)
 }
 
 /// The file that a command stands for.
@@ -88,39 +87,31 @@ fn executable(program: &Program, dir: &Path) -> PathBuf {
     paths.find(|path| path.is_file()).unwrap_or_else(|| dir.join(&program.path))
 }
 
-impl Link {
-    fn of(text: &str, path: &Path) -> Option<Self> {
-        let steps = steps(path);
-        // Links in /proc lead elsewhere for each process.
-        let counts = steps.len() > 1 && !steps.iter().any(|step| step.starts_with("/proc/"));
-        counts.then(|| Self { text: text.to_owned(), steps, is_needed: path.exists() })
-    }
-
-    /// The first of its steps that still leads where it did. `None` if nothing is left there.
-    fn way(&self) -> Option<usize> {
-        for (i, step) in self.steps.iter().enumerate() {
-            match steps(step.as_ref()) {
-                now if now == self.steps[i..] => return Path::new(step).exists().then_some(i),
-                // A link inside the release has gone with it.
-                now if now.len() == 1 && i > 0 => return None,
-                _ => {}
-            }
-        }
-        None
-    }
-
-    /// Another way to where it led. `None` if it still leads there, or if nothing is left there.
-    fn moved(&self) -> Option<String> {
-        let end = if self.text.ends_with('/') { "/" } else { "" };
-        self.way().filter(|&i| i > 0).map(|i| format!("{}{end}", self.steps[i]))
-    }
-}
-
 impl Release {
     /// The release that a start of this program would run now. The program must be [resolved](Program::resolved).
     pub(crate) fn of(program: &Program) -> Self {
-        let dir = std::env::current_dir().unwrap_or_default().join(program.dir.clone().unwrap_or_default());
-        let real_dir = dir.canonicalize().unwrap_or_else(|_| dir.clone());
+        let outline = Self::outline(program);
+        let (_, dir) = dirs(program);
+        let script = StartScript::of(program, &executable(program, &dir), &dir);
+        let main_file = PathBuf::from(text(&outline.main_file));
+        let mut folders =
+            Vec::from_iter(main_file.parent().filter(|_| is_code(&main_file)).map(Path::to_owned));
+        let in_script = script.iter().flat_map(|it| &it.links);
+        folders.extend(in_script.filter_map(|link| Some(link.steps.last()?.into())));
+        // A module or a shell finds its files from where it runs.
+        if !is_code(&main_file) || main_file.extension().is_some_and(|it| it == "sh") {
+            folders.push(dir);
+        }
+        folders.retain(|folder| {
+            !is_of_system(folder) || main_file.parent() == Some(folder) && is_code(&main_file)
+        });
+        folders.dedup();
+        Self { sources: Some(Sources::of(&main_file, &folders, &outline.command[1..])), script, ..outline }
+    }
+
+    /// The same without what takes reading files.
+    fn outline(program: &Program) -> Self {
+        let (dir, real_dir) = dirs(program);
         let descriptors = program.serve.as_ref().and_then(|serve| serve.descriptors.as_ref());
         let executable = executable(program, &real_dir);
         let mut links = Vec::from_iter(Link::of(&program.path.to_string_lossy(), &executable));
@@ -161,6 +152,8 @@ impl Release {
             links,
             stamp: stamp(&main_file),
             main_file: bytes(main_file),
+            sources: None,
+            script: None,
         }
     }
 
@@ -188,27 +181,80 @@ impl Release {
         if let Some(serve) = &mut program.serve {
             serve.descriptors = self.descriptors.as_ref().map(|file| restored(file).into());
         }
+        if let Some(script) = &self.script {
+            script.restore(&mut program);
+        }
         program
     }
 
-    /// Whether its main file is as it was, and its other files and folders are still there.
-    pub(crate) fn is_intact(&self) -> bool {
-        let is_gone = |link: &Link| link.is_needed && link.way().is_none();
-        stamp(text(&self.main_file).as_ref()) == self.stamp && !self.links.iter().any(is_gone)
+    /// Adds what earlier releases of wardkeep have not stored, if the files are still there.
+    pub(crate) fn completed(self) -> Self {
+        if self.sources.is_some() || !self.is_intact() {
+            return self;
+        }
+        let Self { sources, script, .. } = Self::of(&self.program(&Program::new("")));
+        Self { sources, script, ..self }
     }
 
-    /// Whether both have the same command and the same paths. If they differ, files were overwritten.
-    pub(crate) fn has_place_of(&self, other: &Self) -> bool {
+    /// Whether its program and source files are as they were, and its other files and folders are still there.
+    pub(crate) fn is_intact(&self) -> bool {
+        self.is_still_intact(&mut LastCheck::default())
+    }
+
+    /// The same for a check that is repeated.
+    pub(crate) fn is_still_intact(&self, last: &mut LastCheck) -> bool {
+        let has_its_code = match &self.sources {
+            Some(sources) => sources.are_intact(last),
+            None => stamp(text(&self.main_file).as_ref()) == self.stamp,
+        };
+        has_its_code
+            && !self.links.iter().any(Link::is_gone)
+            && self.script.as_ref().is_none_or(StartScript::is_intact)
+    }
+
+    /// Whether a start of this program would certainly run this release. It reads no source file.
+    pub(crate) fn is_in_files(&self, program: &Program) -> bool {
+        self.has_command_of(&Self::outline(program))
+            && self.script.as_ref().is_none_or(StartScript::is_current)
+            && self.sources.as_ref().is_some_and(Sources::are_untouched)
+    }
+
+    fn has_command_of(&self, other: &Self) -> bool {
         let [ours, theirs] =
             [self, other].map(|it| (&it.command, &it.env, &it.literal_env, &it.dir, &it.descriptors));
         ours == theirs && self.links.iter().map(|it| &it.steps).eq(other.links.iter().map(|it| &it.steps))
     }
-}
 
-/// Whether an interpreter would run this file.
-fn is_code(file: &Path) -> bool {
-    let known = ["py", "pyz", "js", "mjs", "cjs", "ts", "jar", "dll", "rb", "php", "sh", "exs"];
-    file.extension().is_some_and(|it| known.iter().any(|known| it == *known))
+    fn all_links(&self) -> impl Iterator<Item = &Link> {
+        self.links.iter().chain(self.script.iter().flat_map(|script| &script.links))
+    }
+
+    /// Whether both have the same command and the same paths. If they differ, files were overwritten.
+    pub(crate) fn has_place_of(&self, other: &Self) -> bool {
+        self.has_command_of(other)
+            && self.all_links().map(|it| &it.steps).eq(other.all_links().map(|it| &it.steps))
+    }
+
+    /// How a supervisor tells it from others. They show no argument and no variable, except for its name.
+    pub(crate) fn marks(&self) -> ReleaseMarks {
+        let mut settings = hasher([0, 0]);
+        let texts =
+            self.command.iter().chain(&self.env).chain(&self.dir).chain(&self.descriptors).map(Vec::as_slice);
+        for part in texts.chain(self.all_links().flat_map(|link| &link.steps).map(String::as_bytes)) {
+            settings.write(part);
+            settings.write(&[0]);
+        }
+        let mut links = Vec::from_iter(self.all_links().flat_map(Link::hops));
+        links.sort();
+        links.dedup();
+        let name = self.env.as_chunks().0.iter().find(|[name, _]| name == RELEASE_VARIABLE.as_bytes());
+        ReleaseMarks {
+            name: name.map(|[_, value]| String::from_utf8_lossy(value).into_owned()).unwrap_or_default(),
+            links,
+            content: self.sources.as_ref().map_or(0, |sources| sources.hash),
+            settings: settings.finish(),
+        }
+    }
 }
 
 #[cfg(test)]
@@ -268,6 +314,55 @@ mod tests {
         assert!(release.is_intact());
         fs::write(root.join("1/app.py"), "new").unwrap();
         assert!(!release.is_intact() && release.has_place_of(&Release::of(&program)));
+    }
+
+    #[test]
+    fn a_module_that_the_script_names_belongs_to_the_release_and_its_neighbour_does_not() {
+        let (_dir, root) = site();
+        fs::create_dir(root.join("1/shop")).unwrap();
+        let files =
+            [("app.py", "import shop"), ("shop/__init__.py", "from . import cart"), ("shop/cart.py", "a")];
+        for (file, text) in files.into_iter().chain([("other.py", "a")]) {
+            fs::write(root.join("1").join(file), text).unwrap();
+        }
+        for args in [&["app.py"][..], &["-m", "app"]] {
+            let program = Program::new("sh").args(args).dir(root.join("current"));
+            let release = Release::of(&program);
+            fs::write(root.join("1/other.py"), args[0]).unwrap();
+            assert!(release.is_in_files(&program));
+            fs::write(root.join("1/shop/cart.py"), "longer").unwrap();
+            assert!(!release.is_intact() && Release::of(&program).marks() != release.marks());
+            fs::write(root.join("1/shop/cart.py"), "a").unwrap();
+            assert!(release.is_intact() && Release::of(&program).marks() == release.marks());
+        }
+    }
+
+    #[test]
+    fn a_start_script_runs_the_release_to_which_its_link_led() {
+        use std::os::unix::fs::PermissionsExt as _;
+
+        let (_dir, root) = site();
+        let at = root.display();
+        for text in [
+            "cd current && cat app.py".to_owned(),
+            format!("# Runs /current.\ncat {at}/current/app.py"),
+            format!("APP={at}\ncd /\ncat \"${{APP}}/current/app.py\""),
+            "cd \"$(dirname \"$0\")/current\"; [ -z \"$WARDKEEP_SCRIPT\" ] && cat app.py".to_owned(),
+        ] {
+            fs::write(root.join("start.sh"), format!("#!/bin/sh -e\n{text}")).unwrap();
+            fs::set_permissions(root.join("start.sh"), fs::Permissions::from_mode(0o755)).unwrap();
+            let sh = || Program::new("sh");
+            for program in [sh().arg("start.sh"), sh().args(["-ec", &text]), Program::new("./start.sh")] {
+                point(&root.join("current"), "1");
+                let program = program.dir(&root);
+                let release = Release::of(&program);
+                point(&root.join("current"), "2");
+                let Program { path, args, env, .. } = release.program(&program);
+                let ran = std::process::Command::new(path).args(args).envs(env).current_dir(&root).output();
+                assert_eq!(ran.unwrap().stdout, b"1", "{program:?}: {text}");
+                assert!(release.is_intact() && !release.has_place_of(&Release::of(&program)));
+            }
+        }
     }
 
     #[test]

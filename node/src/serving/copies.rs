@@ -23,7 +23,7 @@ use super::{
     upstream::{Address, Fault, Upstream},
 };
 use crate::{
-    process::{ProcessStats, Release, Usage},
+    process::{ProcessStats, Standings, Started, Usage},
     ward::{
         CallProgress,
         results::{Outcome, Window},
@@ -46,7 +46,7 @@ pub(super) struct Worker {
     pub(super) number: u64,
     pub(super) group: i32,
     pub(super) upstream: Upstream,
-    pub(super) release: Arc<Release>,
+    pub(super) started: Started,
     state: Mutex<State>,
 }
 
@@ -64,6 +64,8 @@ pub(super) struct State {
     pub(super) total_calls: u64,
     pub(super) usage: Usage,
     pub(super) is_frozen: bool,
+    /// Its release is rejected, or on trial.
+    is_withheld: bool,
     /// Set while it does worse than the others: the least time between two calls.
     pub(super) pause: Option<Duration>,
     last_call: Option<Instant>,
@@ -95,6 +97,7 @@ impl State {
                 && self.calls.values().all(|call| call.streams)
         };
         let condition = match self.pause {
+            _ if self.is_withheld => 4,
             _ if self.unhealthy.is_some() || self.has_just_failed() => 3,
             Some(pause) if may_test && is_due(pause) => 0,
             Some(_) => 2,
@@ -105,8 +108,8 @@ impl State {
 }
 
 impl Worker {
-    pub(super) fn new(number: u64, group: i32, address: Address, release: Arc<Release>) -> Arc<Self> {
-        Arc::new(Self { number, group, upstream: Upstream::new(address), release, state: Mutex::default() })
+    pub(super) fn new(number: u64, group: i32, address: Address, started: Started) -> Arc<Self> {
+        Arc::new(Self { number, group, upstream: Upstream::new(address), started, state: Mutex::default() })
     }
 
     pub(super) fn state(&self) -> MutexGuard<'_, State> {
@@ -189,12 +192,13 @@ pub(crate) struct Copies {
     /// By number. Lock it before the state of a copy.
     siblings: Mutex<Siblings<u64>>,
     origin: Instant,
+    standings: Mutex<Standings>,
 }
 
 impl Default for Copies {
     fn default() -> Self {
         let (ready, turn, cpu, siblings) = Default::default();
-        Self { ready, turn, cpu, siblings, origin: Instant::now() }
+        Self { ready, turn, cpu, siblings, origin: Instant::now(), standings: Mutex::default() }
     }
 }
 
@@ -210,7 +214,30 @@ impl Copies {
 
     /// Sets who takes calls. After this, no other copy gets a new one.
     pub(super) fn set(&self, ready: Option<Vec<Arc<Worker>>>) {
+        let standings = self.standings.lock().unwrap_or_else(PoisonError::into_inner);
+        for worker in ready.iter().flatten() {
+            worker.state().is_withheld = standings.withholds(&worker.started);
+        }
         self.ready.send_replace(ready);
+    }
+
+    /// Sets which releases get calls only if no other can serve.
+    pub(crate) fn set_standings(&self, standings: Standings) {
+        for worker in self.ready.borrow().iter().flatten() {
+            worker.state().is_withheld = standings.withholds(&worker.started);
+        }
+        *self.standings.lock().unwrap_or_else(PoisonError::into_inner) = standings;
+    }
+
+    /// The numbers of all copies but one. Consecutive turns leave different ones.
+    pub(super) fn all_but(&self, turn: usize) -> Vec<u64> {
+        let ready = self.ready.borrow();
+        let all = || ready.iter().flatten();
+        let in_use = Vec::from_iter(all().filter(|it| !it.state().is_withheld).map(|it| it.number));
+        let Some(chosen) = turn.checked_rem(in_use.len()).map(|index| in_use[index]) else {
+            return Vec::new();
+        };
+        all().map(|it| it.number).filter(|number| *number != chosen).collect()
     }
 
     /// The newest copy that takes calls.
@@ -269,9 +296,19 @@ impl Copies {
         self.ready.borrow().iter().filter(|ready| ready.len() > 1).flatten().map(describe).collect()
     }
 
-    /// The release of each copy, the oldest first.
-    pub(crate) fn releases(&self) -> Vec<Arc<Release>> {
-        self.ready.borrow().iter().flatten().map(|worker| worker.release.clone()).collect()
+    /// How each copy was started, the oldest first.
+    pub(crate) fn started(&self) -> Vec<Started> {
+        self.ready.borrow().iter().flatten().map(|worker| worker.started.clone()).collect()
+    }
+
+    /// The process group of each copy, and its number of calls so far.
+    pub(crate) fn calls(&self) -> Vec<(i32, u64)> {
+        self.ready
+            .borrow()
+            .iter()
+            .flatten()
+            .map(|worker| (worker.group, worker.state().total_calls))
+            .collect()
     }
 
     /// The process group of the oldest copy.

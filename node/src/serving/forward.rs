@@ -56,6 +56,10 @@ const TIMER_SKEW: Duration = Duration::from_millis(50);
 #[derive(Clone, Copy)]
 pub(crate) struct CallersFault;
 
+/// An extension of a request: only one copy may answer. Consecutive numbers choose different ones.
+#[derive(Clone, Copy)]
+pub(crate) struct OneCopy(pub(crate) usize);
+
 /// The service of a program ward.
 pub(super) struct Forward {
     copies: Arc<Copies>,
@@ -76,6 +80,7 @@ impl Serve for Forward {
         let retries = self.retries.clone();
         let mut extensions = std::mem::take(&mut head.extensions);
         let parts = extensions.remove().zip(extensions.remove());
+        let excluded = extensions.remove().map(|OneCopy(turn)| copies.all_but(turn)).unwrap_or_default();
         Box::pin(async move {
             // The request path adds both. Without them, it is a question of the node's own reflection.
             let Some((context, progress)) = parts else {
@@ -91,7 +96,7 @@ impl Serve for Forward {
                 is_open: false.into(),
             });
             let mut reply = match call.read_request(body).await {
-                Ok(payload) => call.clone().run(&copies, &retries, payload).await,
+                Ok(payload) => call.clone().run(&copies, &retries, payload, excluded).await,
                 Err(status) => status.into_http(),
             };
             if call.is_callers_fault(reply.headers()) {
@@ -169,8 +174,9 @@ impl Call {
         copies: &Arc<Copies>,
         retries: &Retries,
         mut payload: Payload,
+        mut tried: Vec<u64>,
     ) -> Response<Body> {
-        let (mut tried, mut is_lost, mut refusals) = (Vec::new(), false, 0);
+        let (mut is_lost, mut refusals) = (false, 0);
         let (path, mut repeat) = (self.head.uri.path(), None);
         let (mut last, mut request_id) = (None, None);
         loop {

@@ -22,9 +22,10 @@ mod retries;
 mod upstream;
 
 pub(crate) use self::{
-    forward::CallersFault,
+    copies::Copies,
+    forward::{CallersFault, OneCopy},
     headers::{prepare, status_of},
     offer::Offer,
-    pool::{Order, PoolHandle, Progress, SLOW_START, start},
+    pool::{Candidate, Order, PoolHandle, Progress, SLOW_START, start},
     process::Run,
 };

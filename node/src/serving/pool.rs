@@ -19,8 +19,8 @@ use wardkeep_proto::{
     v1::{self, ExitKind},
 };
 
-pub(crate) use self::trial::Progress;
 use self::trial::Trial;
+pub(crate) use self::trial::{Candidate, Progress};
 use super::{
     copies::{Copies, Worker},
     forward::Forward,
@@ -31,7 +31,7 @@ use super::{
     upstream::Fault,
 };
 use crate::{
-    process::{Kept, Listen},
+    process::Listen,
     ward::{Ended, Handler, ServiceDescription, WardEvent, open_route},
 };
 
@@ -84,6 +84,8 @@ pub(crate) enum Order {
     Try(Arc<Run>, watch::Sender<Progress>),
     /// Replace the copies with those of another release.
     Roll(Arc<Run>, watch::Sender<Progress>),
+    /// Stop the second process of the old release that a trial may have.
+    EndControl,
     EndTrial,
 }
 
@@ -120,7 +122,7 @@ pub(crate) fn start(run: Arc<Run>) -> (PoolHandle, impl Future<Output = ()>) {
         next_start: Instant::now(),
         pause: FIRST_PAUSE,
         failed_start: None,
-        last_failure: None,
+        last_failures: [None; 2],
         incident: None,
         worse: None,
         to_replace: None,
@@ -145,7 +147,6 @@ enum Phase {
 struct Member {
     worker: Arc<Worker>,
     incarnation: u64,
-    release: Kept,
     stage: Stage,
     /// When it became ready, and what it offers.
     ready: Option<(Instant, Arc<Offer>)>,
@@ -159,8 +160,11 @@ struct Member {
 impl Member {
     fn is_of(&self, run: &Run) -> bool {
         // Until a release is kept, copies of one generation may have started from different files.
-        let is_kept = run.release.get().is_none_or(|kept| kept.has_place_of(&self.worker.release));
-        self.incarnation == run.incarnation.number && Arc::ptr_eq(&self.release, &run.release) && is_kept
+        let started = &self.worker.started;
+        let is_kept = run.release.get().is_none_or(|kept| kept.has_place_of(&started.release));
+        self.incarnation == run.incarnation.number
+            && Arc::ptr_eq(&started.generation, &run.release)
+            && is_kept
     }
 
     fn is_stuck(&self) -> bool {
@@ -189,7 +193,8 @@ struct Pool {
     pause: Duration,
     /// Why the latest copy has not become ready.
     failed_start: Option<String>,
-    last_failure: Option<Instant>,
+    /// When the last two copies failed that had been ready. The latest is first.
+    last_failures: [Option<Instant>; 2],
     /// See [`SHOWN_FOR`].
     incident: Option<(String, Instant)>,
     /// What the results of the copies say.
@@ -268,6 +273,7 @@ impl Pool {
             Order::Replace(copy) => self.allowed = Some(copy),
             Order::Try(run, progress) => self.try_out(run, progress),
             Order::Roll(run, progress) => self.roll(run, progress),
+            Order::EndControl => self.end_control(),
             Order::EndTrial => self.end_trial(Progress::Down),
         }
     }
@@ -453,7 +459,6 @@ impl Pool {
         Ok(Member {
             worker,
             incarnation: run.incarnation.number,
-            release: run.release.clone(),
             stage: Stage::Starting,
             ready: None,
             worn_out: None,
@@ -502,8 +507,12 @@ impl Pool {
         exit.text = format!("copy {} has failed, and is replaced: {what:.400}", exit.copy);
         if ready_since.is_none() {
             self.failed_start = Some(format!("new copies fail to start: {what:.400}"));
-        } else if self.last_failure.replace(now).is_some_and(|last| now - last < SHOWN_FOR) {
-            self.incident = Some((format!("several copies have failed within a minute: {what:.400}"), now));
+        } else {
+            self.last_failures = [Some(now), self.last_failures[0]];
+            if self.copies_keep_failing() {
+                self.incident =
+                    Some((format!("several copies have failed within a minute: {what:.400}"), now));
+            }
         }
         if ready_since.is_some_and(|since| now - since > STABLE_AFTER) {
             self.pause = FIRST_PAUSE;
@@ -513,6 +522,10 @@ impl Pool {
         exit.error = error.map(|error| error.into_proto());
         self.publish_offer();
         self.report(Some(exit));
+    }
+
+    fn copies_keep_failing(&self) -> bool {
+        matches!(self.last_failures, [Some(last), Some(before)] if last - before < SHOWN_FOR && last.elapsed() < SHOWN_FOR)
     }
 
     /// Tells the table of wards about the copies, if there is news.
@@ -539,6 +552,8 @@ impl Pool {
             cannot_start,
             to_replace,
             release: None,
+            releases: None,
+            keep_failing: self.copies_keep_failing(),
         };
         if self.is_up() {
             let waits_for = of(Stage::Starting).find_map(|it| Some(it.worker.state().unhealthy.clone()?.0));

@@ -27,7 +27,8 @@ use super::{
 use crate::{
     error::NodeError,
     process::{
-        Group, Kept, LastWords, Listen, Program, Release, Serve, Socket, StartError, Tail, inspect, output,
+        Group, Kept, LastWords, Listen, Program, Release, Serve, Socket, StartError, Started, Tail, inspect,
+        output,
     },
     ward::{
         Ended, Incarnation, Route,
@@ -160,6 +161,9 @@ impl Run {
                 (program, release)
             }
         };
+        let is_substitute = self.release.get().is_some() && !release.is_intact();
+        let marks = if is_substitute { Release::of(&program).marks() } else { release.marks() };
+        let origin = Started { generation: self.release.clone(), release, marks, at: Instant::now() };
         let mut serve = program.serve.clone().unwrap_or_default();
         serve.descriptors = serve.descriptors.map(|file| program.dir.clone().unwrap_or_default().join(file));
         let (address, reservation) = self.reserve(&program).map_err(|error| {
@@ -177,7 +181,7 @@ impl Run {
         let started = self.incarnation.home.guard.start(program.command(None));
         let (child, group) =
             started.map_err(|error| self.failure().start_failed(StartError::new(&program, error)))?;
-        let worker = Worker::new(number, group.id().as_raw(), address, release);
+        let worker = Worker::new(number, group.id().as_raw(), address, origin);
         let copy = Process { run: self, serve, worker: worker.clone(), changed };
         Ok((worker, copy.run(child, group, orders).inspect(|_| drop(reservation)).boxed()))
     }

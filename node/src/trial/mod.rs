@@ -1,12 +1,16 @@
 //! The calls of a ward during a deploy. The node only sends and counts them, and its supervisor judges.
 //!
 //! [`Tap`] stands between the request path and the ward. It gives copies of calls to [`shadow`], or a share of them to
-//! the candidate. [`observe`] sees how a call ends, and [`tally`] counts. [`candidate`] is about a whole node on trial.
+//! the candidate. [`observe`] sees how a call ends, and [`tally`] counts. [`replies`] says in what two answers differ,
+//! [`schema`] compares descriptors, and [`usage`] memory and CPU. [`candidate`] is about a whole node on trial.
 
 pub(crate) mod candidate;
 mod observe;
+mod replies;
+pub(crate) mod schema;
 mod shadow;
 mod tally;
+pub(crate) mod usage;
 
 use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
@@ -19,7 +23,7 @@ use tokio::{runtime::Handle, sync::mpsc, time::Instant};
 use tokio_util::task::AbortOnDropHandle;
 use tonic::body::Body;
 use wardkeep_proto::{descriptors::Methods, error::Code, fields::Types, headers, v1};
-use wardkeep_server::boxed_service::BoxedService;
+use wardkeep_server::{boxed_service::BoxedService, deploys::schema::Schema};
 
 use self::{
     observe::{Status, Whole, observed},
@@ -51,12 +55,16 @@ pub(crate) struct Sides {
     pub(crate) copies: usize,
     pub(crate) attempts: Arc<AttemptRegistry>,
     pub(crate) new: BoxedService,
+    /// A new process of the old release.
+    pub(crate) control: Option<BoxedService>,
     /// Whether `new` is another node, which has to be told who calls.
     pub(crate) needs_caller: bool,
     /// What both releases say.
     pub(crate) methods: Methods,
     /// Those of the old release, so that a new field is no difference.
     pub(crate) types: Types,
+    pub(crate) schema: Schema,
+    pub(crate) services: Vec<String>,
     /// Methods that are shadowed on the operator's word.
     pub(crate) named: Vec<String>,
     /// The candidate's calls are timed from then on.
@@ -78,6 +86,11 @@ struct State {
     rolled: Tally,
     shadowable_calls: u64,
     other_calls: u64,
+    /// All shadowed calls, with their repeats. No copy counts them.
+    sent_to_candidate: u64,
+    usage: Option<v1::TrialUsage>,
+    /// `None` unless both releases have descriptors.
+    schema_changes: Option<Vec<v1::SchemaChange>>,
 }
 
 impl Tap {
@@ -96,17 +109,17 @@ impl Tap {
         self.state().mode = mode;
     }
 
-    /// A report that has only the counts.
-    pub(crate) fn report(&self) -> v1::Trial {
+    /// Adds the counts to a report.
+    pub(crate) fn report(&self, trial: &mut v1::Trial) {
         let state = self.state();
-        v1::Trial {
-            shadow: state.shadow.message(),
-            canary: state.canary.message(),
-            rolled: state.rolled.message(),
-            shadowable_calls: state.shadowable_calls,
-            other_calls: state.other_calls,
-            ..Default::default()
-        }
+        trial.shadow = state.shadow.message();
+        trial.canary = state.canary.message();
+        trial.rolled = state.rolled.message();
+        trial.shadowable_calls = state.shadowable_calls;
+        trial.other_calls = state.other_calls;
+        trial.usage.clone_from(&state.usage);
+        trial.schemas_compared = state.schema_changes.is_some();
+        trial.schema_changes = state.schema_changes.clone().unwrap_or_default();
     }
 
     /// The name under which a method is counted. Callers can send any path.

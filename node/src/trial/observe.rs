@@ -50,6 +50,8 @@ pub(super) struct Ending {
     pub(super) took: Duration,
     /// The body of the reply. `None` if it is longer than what was to be kept.
     pub(super) body: Option<Vec<u8>>,
+    /// Its headers and trailers, if the body was to be kept.
+    pub(super) metadata: HeaderMap,
 }
 
 impl Ending {
@@ -65,13 +67,23 @@ struct Observer<F: FnOnce(Ending)> {
     deadline: Option<Instant>,
     keep: usize,
     body: Option<Vec<u8>>,
+    metadata: HeaderMap,
     report: Option<F>,
 }
 
 impl<F: FnOnce(Ending)> Observer<F> {
+    fn keep_metadata(&mut self, more: Option<&HeaderMap>) {
+        if self.keep > 0 {
+            for (key, value) in more.into_iter().flatten() {
+                self.metadata.append(key, value.clone());
+            }
+        }
+    }
+
     fn end(&mut self, status: Option<Status>) {
         if let Some(report) = self.report.take() {
-            report(Ending { status, took: self.begun.elapsed(), body: self.body.take() });
+            let metadata = std::mem::take(&mut self.metadata);
+            report(Ending { status, took: self.begun.elapsed(), body: self.body.take(), metadata });
         }
     }
 }
@@ -94,15 +106,23 @@ pub(super) fn observed(
 ) -> BoxFuture<'static, Response<Body>> {
     let begun = Instant::now();
     let deadline = left.map(|left| begun + left);
-    let mut observer = Observer { begun, deadline, keep, body: Some(Vec::new()), report: Some(report) };
-    Box::pin(reply.map(move |reply| match Status::of(reply.headers()) {
-        Some(status) => {
-            // That a caller or a service is refused is an answer.
-            let may_pass = matches!(status.code, Code::Unavailable | Code::ResourceExhausted);
-            observer.end(Some(status).filter(|_| !(may_pass && reply.headers().contains_key(REFUSED))));
-            reply
-        }
-        None => reply.map(|body| Body::new(Observed { body, observer })),
+    let mut observer = Observer {
+        begun,
+        deadline,
+        keep,
+        body: Some(Vec::new()),
+        metadata: HeaderMap::new(),
+        report: Some(report),
+    };
+    Box::pin(reply.map(move |reply| {
+        observer.keep_metadata(Some(reply.headers()));
+        let Some(status) = Status::of(reply.headers()) else {
+            return reply.map(|body| Body::new(Observed { body, observer }));
+        };
+        // That a caller or a service is refused is an answer.
+        let may_pass = matches!(status.code, Code::Unavailable | Code::ResourceExhausted);
+        observer.end(Some(status).filter(|_| !(may_pass && reply.headers().contains_key(REFUSED))));
+        reply
     }))
 }
 
@@ -127,7 +147,10 @@ impl<F: FnOnce(Ending) + Unpin> http_body::Body for Observed<F> {
                     observer.body.take_if(|kept| kept.len() + chunk.len() > observer.keep);
                     observer.body.iter_mut().for_each(|kept| kept.extend_from_slice(chunk));
                 }
-                None => observer.end(frame.trailers_ref().and_then(Status::of)),
+                None => {
+                    observer.keep_metadata(frame.trailers_ref());
+                    observer.end(frame.trailers_ref().and_then(Status::of));
+                }
             },
             Some(Err(status)) => observer.end(Some(Status::new(status.code().into(), status.message()))),
             None => observer.end(Some(Status::new(Code::Unknown, ""))),

@@ -1,10 +1,11 @@
 //! Sends calls that the old release has answered to the candidate, and compares the replies.
 //!
-//! If they differ, the old release is asked again. A field in which it then disagrees with itself is noise. If it does
-//! not, both are asked a few more times, so that one rare request can show a difference.
+//! If they differ, the old release is asked again, and not only the process that has answered. A field in which it then
+//! disagrees with itself is noise for this request. If it does not, the candidate has to repeat its answer a few times, so
+//! that one rare request can show a difference.
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     sync::{Arc, Mutex, PoisonError},
     time::Duration,
 };
@@ -18,15 +19,17 @@ use tokio::{
     time::{Instant, timeout},
 };
 use tonic::body::Body;
-use wardkeep_proto::{context::format_timeout, error::Code, framing::Framing, headers};
+use wardkeep_proto::{context::format_timeout, error::Code, fields::SHAPE, framing::Framing, headers};
 
 use super::{
     Mode, Tap, left,
     observe::{Ending, Status, observed},
-    tally::Side,
+    replies,
+    tally::{Finding, Side},
 };
 use crate::{
-    request, serving,
+    request,
+    serving::{self, OneCopy},
     ward::{CallProgress, Live, WardContext},
 };
 
@@ -42,12 +45,24 @@ const BUSY: usize = 80;
 /// A call may take this long, and ten times as long as it took the old release.
 const PATIENCE: Duration = Duration::from_secs(1);
 
-/// How often both releases have to repeat their answers to confirm a difference.
+/// How often the old release has to repeat its answer. It is asked once more after a reversal, and once if the real
+/// reply was compressed. So it carries out a request up to six times.
+const REPEATS: usize = 3;
+
+/// How often the candidate has to repeat its answer to confirm a difference.
 const CONFIRMATIONS: usize = 4;
 
 /// An extension of a request that asks the old release again.
 #[derive(Clone)]
 pub(super) struct Again;
+
+/// Who gets a shadowed call.
+#[derive(Clone, Copy)]
+enum Asked {
+    Candidate,
+    /// The old release. Consecutive numbers choose different processes.
+    Old(usize),
+}
 
 /// A call that the old release has answered.
 pub(super) struct Sample {
@@ -126,13 +141,18 @@ impl Tap {
     }
 
     /// `None` if the call was refused before it began.
-    async fn ask(&self, side: Side, sample: &Sample) -> Option<Ending> {
+    async fn ask(&self, asked: Asked, sample: &Sample) -> Option<Ending> {
         let patience = PATIENCE + 10 * sample.old.took;
         let mut request = Request::from_parts(sample.head.clone(), Body::new(Full::new(sample.body.clone())));
         request.headers_mut().insert(headers::GRPC_TIMEOUT, format_timeout(patience));
-        let reply = match side {
-            Side::New => self.sides.new.serve(request),
-            Side::Old => {
+        let reply = match (asked, &self.sides.control) {
+            (Asked::Candidate, _) => {
+                self.state().sent_to_candidate += 1;
+                self.sides.new.serve(request)
+            }
+            (Asked::Old(turn), Some(control)) if turn % 2 == 0 => control.serve(request),
+            (Asked::Old(turn), _) => {
+                request.extensions_mut().insert(OneCopy(turn));
                 request.headers_mut().remove(headers::ON_BEHALF_OF);
                 request::serve(self.sides.old.current.load_full()?, &self.sides.attempts, None, request)
             }
@@ -148,74 +168,113 @@ impl Tap {
     }
 
     /// Asks once more. `None` if that gives no answer to compare.
-    async fn answer(&self, side: Side, sample: &Sample) -> Option<Ending> {
-        self.ask(side, sample).await.filter(is_answer)
+    async fn answer(&self, asked: Asked, sample: &Sample) -> Option<Ending> {
+        self.ask(asked, sample).await.filter(is_answer)
     }
 
-    /// The fields in which two answers differ.
-    fn differences(&self, path: &str, one: &Ending, other: &Ending) -> BTreeSet<String> {
-        if one.status != other.status {
-            return ["@status".to_owned()].into();
-        }
-        let found = match (one.message(), other.message()) {
-            (Some(one), Some(other)) => self.sides.types.differences(path, one, other),
-            _ if one.body == other.body => BTreeSet::new(),
-            _ => [String::new()].into(),
-        };
-        // A field that the old release does not know is named by its number.
-        let is_new = |name: &String| name.rsplit('.').next().is_some_and(|it| it.parse::<u32>().is_ok());
-        let named = |name: String| if name.is_empty() { "@reply".to_owned() } else { name };
-        found.into_iter().filter(|name| !is_new(name)).map(named).collect()
+    fn differences(&self, sample: &Sample, one: &Ending, other: &Ending) -> BTreeSet<String> {
+        replies::differences(&self.sides.types, sample.head.uri.path(), one, other)
     }
 
-    /// Shadows one call. `None` if it cannot be compared.
+    /// Shadows one call. `None` if it says nothing.
     async fn compare(&self, sample: Sample) -> Option<()> {
         let (path, is_warm) = (sample.head.uri.path(), Instant::now() >= self.sides.warm_at);
         let is_compressed = sample.old.body.as_ref()?.first() == Some(&1);
-        let plain = if is_compressed { Some(self.answer(Side::Old, &sample).await?) } else { None };
+        let plain = if is_compressed { Some(self.answer(Asked::Old(1), &sample).await?) } else { None };
         let old = plain.as_ref().unwrap_or(&sample.old);
-        let new =
-            self.ask(Side::New, &sample).await.filter(|it| is_warm || it.status != Some(Status::LATE))?;
-        let differing = if is_answer(old) && is_answer(&new) {
-            self.differences(path, old, &new)
-        } else {
-            BTreeSet::new()
-        };
-        let known = self.state().shadow.of(path).known_noise(&differing);
-        let noise = match known {
-            Some(noise) => noise,
-            None => self.differences(path, old, &self.answer(Side::Old, &sample).await?),
-        };
-        let mut to_confirm = BTreeSet::new();
-        {
+        let new = self
+            .ask(Asked::Candidate, &sample)
+            .await
+            .filter(|it| is_warm || it.status != Some(Status::LATE))?;
+        let has_answers = is_answer(old) && is_answer(&new);
+        let findings =
+            if has_answers { self.examine(&sample, old, &new, is_warm).await? } else { BTreeMap::new() };
+        let says_nothing =
+            |(name, finding): (&String, &Finding)| replies::is_whole(name) && *finding != Finding::Difference;
+        let mut to_confirm = {
             let mut state = self.state();
             let counts = state.shadow.of(path);
             counts.count(Side::Old, &sample.old, is_warm);
             counts.count(Side::New, &new, is_warm);
-            for name in differing {
-                let (is_noise, field) = (noise.iter().any(|it| overlap(it, &name)), counts.field(&name));
-                field.noise += u64::from(is_noise);
-                field.differences += u64::from(!is_noise);
-                to_confirm.extend(Some(name).filter(|_| field.noise == 0 && !field.confirmed));
-            }
-        }
-        for (side, first) in [(Side::New, &new), (Side::Old, old)].repeat(CONFIRMATIONS) {
+            counts.not_compared += u64::from(!has_answers || findings.iter().any(says_nothing));
+            counts.count_findings(findings)
+        };
+        for _ in 0..CONFIRMATIONS {
             to_confirm.first()?;
-            let changed = self.differences(path, first, &self.answer(side, &sample).await?);
-            to_confirm.retain(|name| !changed.iter().any(|it| overlap(it, name)));
+            let changed = self.differences(&sample, &new, &self.answer(Asked::Candidate, &sample).await?);
+            to_confirm.retain(|name| !replies::covers(&changed, name));
         }
         to_confirm.iter().for_each(|name| self.state().shadow.of(path).field(name).confirmed = true);
         Some(())
+    }
+
+    /// Finds the fields in which two answers differ, and which of those are noise. `None` if the old release does not
+    /// answer again.
+    async fn examine(
+        &self,
+        sample: &Sample,
+        old: &Ending,
+        new: &Ending,
+        is_warm: bool,
+    ) -> Option<BTreeMap<String, Finding>> {
+        let mut differing = self.differences(sample, old, new);
+        let extras = replies::extras(&self.sides.types, old);
+        let (mut findings, mut open) = (BTreeMap::new(), Vec::new());
+        let first_turn = {
+            let mut state = self.state();
+            let counts = state.shadow.of(sample.head.uri.path());
+            let known_extras = counts.know(extras);
+            // A process that has just started may not have set all fields yet, such as its uptime.
+            differing.retain(|name| {
+                !replies::is_addition(name, known_extras) && (is_warm || !name.ends_with(SHAPE))
+            });
+            for name in differing {
+                match counts.settled(&name) {
+                    Some(finding) => _ = findings.insert(name, finding),
+                    None => open.push(name),
+                }
+            }
+            // The control is first, because no caller waits for it.
+            if self.sides.control.is_some() { 0 } else { counts.calls() as usize }
+        };
+        let (mut repeats, mut reversed) = (0, Vec::new());
+        for turn in first_turn..first_turn + REPEATS {
+            if open.is_empty() {
+                break;
+            }
+            let Some(again) = self.answer(Asked::Old(turn), sample).await else { continue };
+            repeats += 1;
+            let from_old = self.differences(sample, old, &again);
+            let noisy = Vec::from_iter(open.extract_if(.., |name| replies::covers(&from_old, name)));
+            let from_new = self.differences(sample, &again, new);
+            findings.extend(noisy.iter().map(|name| (name.clone(), Finding::Noise)));
+            reversed.extend(
+                noisy.into_iter().filter(|name| !replies::covers(&from_new, name)).map(|name| (name, turn)),
+            );
+        }
+        // A field with few values often meets the candidate's by chance. That would hide its differences for other requests.
+        if let Some((_, turn)) = reversed.first()
+            && let Some(again) = self.answer(Asked::Old(*turn), sample).await
+        {
+            let (from_new, turn) = (self.differences(sample, &again, new), *turn);
+            reversed.retain(|(name, seen_at)| *seen_at != turn || !replies::covers(&from_new, name));
+        }
+        findings.extend(reversed.into_iter().map(|(name, _)| (name, Finding::Reversal)));
+        if !open.is_empty() && repeats == 0 {
+            return None;
+        }
+        findings.extend(open.into_iter().map(|name| (name, Finding::Difference)));
+        // The shape matters only where the value is noise.
+        let all = findings.clone();
+        findings.retain(|name, _| {
+            name.strip_suffix(SHAPE).is_none_or(|of| all.get(of) != Some(&Finding::Difference))
+        });
+        Some(findings)
     }
 }
 
 fn is_answer(ending: &Ending) -> bool {
     ending.status.is_some_and(|status| !status.is_failure)
-}
-
-/// Whether one field is the other, or has it inside. A list whose length varies is named without its fields.
-fn overlap(one: &str, other: &str) -> bool {
-    one.starts_with('@') || one.split('.').zip(other.split('.')).all(|(one, other)| one == other)
 }
 
 /// Makes the shadowed calls of a tap.

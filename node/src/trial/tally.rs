@@ -1,9 +1,13 @@
 //! The counts of a trial, by method.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
-use wardkeep_proto::{error::Code, prefix, v1};
-use wardkeep_server::latency::Latencies;
+use tokio::time::Instant;
+use wardkeep_proto::{duration, error::Code, prefix, v1};
+use wardkeep_server::latency::{Latencies, bucket_of};
 
 use super::observe::Ending;
 
@@ -12,8 +16,25 @@ const MAX_METHODS: usize = 64;
 const MAX_FIELDS: usize = 32;
 const MAX_NAME: usize = 128;
 
-/// After so many differences of one kind, the old release is not asked about a field any more.
+/// After so many differences without noise, the old release is not asked about a field any more.
 const SETTLED_AFTER: u64 = 30;
+
+/// The same for a field that was noise in every call. It is then noise for nearly all requests.
+const ALWAYS_NOISE_AFTER: u64 = 100;
+
+/// How many of the candidate's times are kept in order.
+const MAX_IN_ORDER: usize = 1_024;
+
+/// What it means that the candidate's answer to one request differs in a field.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Finding {
+    /// The old release has kept to its answer.
+    Difference,
+    /// It has given a third answer.
+    Noise,
+    /// One of its processes has given the candidate's answer twice.
+    Reversal,
+}
 
 /// Its multiples spread evenly between 0 and 1, in step with no pattern of calls.
 const GOLDEN_RATIO: f64 = 0.618_033_988_749_895;
@@ -35,6 +56,34 @@ pub(super) struct Counts {
     is_unary: bool,
     /// Calls that the candidate is working on.
     open: u64,
+    pub(super) not_compared: u64,
+    /// The headers and details that the old release has sent.
+    extras: BTreeSet<String>,
+    times: TimeSeries,
+}
+
+/// The buckets of the candidate's times, in order.
+#[derive(Default)]
+struct TimeSeries {
+    buckets: Vec<u8>,
+    since: Option<Instant>,
+    calls: u64,
+    /// How often every second one was dropped.
+    halvings: u32,
+}
+
+impl TimeSeries {
+    fn add(&mut self, took: Duration) {
+        self.since.get_or_insert_with(Instant::now);
+        if self.calls.is_multiple_of(1 << self.halvings) {
+            self.buckets.push(bucket_of(took));
+        }
+        self.calls += 1;
+        if self.buckets.len() > MAX_IN_ORDER {
+            self.buckets = self.buckets.iter().step_by(2).copied().collect();
+            self.halvings += 1;
+        }
+    }
 }
 
 impl Tally {
@@ -56,6 +105,9 @@ impl Tally {
                 new,
                 fields,
                 open: if counts.is_unary { open } else { 0 },
+                not_compared: counts.not_compared,
+                buckets_in_order: counts.times.buckets.clone(),
+                timed_for: counts.times.since.map(|since| duration(since.elapsed())),
             }
         };
         self.0.iter().map(method).collect()
@@ -68,7 +120,7 @@ impl Counts {
     pub(super) fn is_candidates_turn(&mut self, share: f64, is_unary: bool) -> bool {
         let is_turn = (f64::from(self.turns) * GOLDEN_RATIO).fract() < share;
         (self.turns, self.is_unary) = (self.turns.wrapping_add(1), is_unary);
-        is_turn && self.open <= self.sides[Side::New as usize].0.calls
+        is_turn && self.open <= self.calls()
     }
 
     pub(super) fn begin(&mut self, side: Side) {
@@ -82,6 +134,9 @@ impl Counts {
 
     /// A cancelled call is only timed: it would have taken at least so long.
     pub(super) fn count(&mut self, side: Side, ending: &Ending, is_timed: bool) {
+        if is_timed && side == Side::New {
+            self.times.add(ending.took);
+        }
         let (calls, latencies) = &mut self.sides[side as usize];
         if is_timed {
             latencies.add(ending.took);
@@ -97,22 +152,49 @@ impl Counts {
         let name = prefix(name, MAX_NAME);
         let name =
             if self.fields.len() < MAX_FIELDS || self.fields.contains_key(name) { name } else { "@other" };
-        let new = || v1::FieldTrial { name: name.to_owned(), ..Default::default() };
+        let new = || v1::FieldTrial { name: name.to_owned(), reversals: Some(0), ..Default::default() };
         self.fields.entry(name.to_owned()).or_insert_with(new)
     }
 
-    /// Which of these fields are noise, if earlier calls have settled that for all of them.
-    pub(super) fn known_noise(&mut self, fields: &BTreeSet<String>) -> Option<BTreeSet<String>> {
-        let mut noisy = BTreeSet::new();
-        for name in fields {
-            let v1::FieldTrial { differences, noise, .. } = *self.field(name);
-            if noise >= SETTLED_AFTER && differences == 0 {
-                noisy.insert(name.clone());
-            } else if differences < SETTLED_AFTER || noise > 0 {
-                return None;
+    /// The calls that the candidate has ended.
+    pub(super) fn calls(&self) -> u64 {
+        self.sides[Side::New as usize].0.calls
+    }
+
+    /// Adds to the headers and details of the old release, and returns them all.
+    pub(super) fn know(&mut self, extras: Vec<String>) -> &BTreeSet<String> {
+        let room = MAX_FIELDS.saturating_sub(self.extras.len());
+        let new = Vec::from_iter(extras.into_iter().filter(|it| !self.extras.contains(it)).take(room));
+        self.extras.extend(new);
+        &self.extras
+    }
+
+    /// What a difference in this field is, if earlier calls have settled that.
+    pub(super) fn settled(&self, name: &str) -> Option<Finding> {
+        let field = self.fields.get(name)?;
+        if field.noise >= ALWAYS_NOISE_AFTER.max(self.calls()) {
+            return Some(Finding::Noise);
+        }
+        (field.noise == 0 && field.differences >= SETTLED_AFTER).then_some(Finding::Difference)
+    }
+
+    /// Counts the findings of one call. Returns the differences that the candidate has yet to confirm.
+    pub(super) fn count_findings(&mut self, findings: BTreeMap<String, Finding>) -> Vec<String> {
+        let mut to_confirm = Vec::new();
+        for (name, finding) in findings {
+            let field = self.field(&name);
+            match finding {
+                Finding::Difference => field.differences += 1,
+                Finding::Noise | Finding::Reversal => field.noise += 1,
+            }
+            if finding == Finding::Reversal {
+                *field.reversals.get_or_insert(0) += 1;
+            }
+            if field.noise == 0 && !field.confirmed {
+                to_confirm.push(name);
             }
         }
-        Some(noisy)
+        to_confirm
     }
 }
 

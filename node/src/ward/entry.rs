@@ -75,6 +75,8 @@ pub(crate) struct More {
     pub(crate) copies: Option<v1::Copies>,
     /// See [`WardTable::releases`](crate::ward::WardTable::releases).
     pub(crate) releases: Option<Box<Releases>>,
+    /// What the last review of them has reported.
+    pub(crate) reviewed: Option<Box<(Option<v1::KeptRelease>, v1::WardReleases)>>,
     /// Services of the program that cannot be offered, and why.
     pub(crate) not_offered: Option<(Arc<Offer>, String)>,
 }
@@ -191,7 +193,8 @@ impl HostedWard {
         let copies = more.copies.clone()?;
         Some(v1::Copies {
             problem: more.not_offered.clone().map_or(copies.problem, |(_, why)| why),
-            release: more.releases.as_ref().and_then(|releases| releases.message()),
+            release: more.releases.as_ref().and_then(|releases| releases.kept_message()),
+            releases: more.releases.as_ref().map(|releases| releases.message(&self.started()).into()),
             ..copies
         })
     }

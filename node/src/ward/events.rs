@@ -57,7 +57,10 @@ impl WardTable {
                 }
             }
             WardEvent::Offers(slot, offer) => {
+                // Its copies have changed, even if their number has not.
+                self.note(slot, None);
                 self.note_release(slot);
+                self.review_releases(slot);
                 self.offers.push((slot, offer));
             }
             WardEvent::LeftoverEnded => {}
@@ -67,10 +70,10 @@ impl WardTable {
     /// Notes the release of a program that serves, once all its copies have the same.
     fn note_release(&self, slot: u32) {
         let Some(pool) = self.at(slot).and_then(|hosted| hosted.pool()) else { return };
-        if let [first, others @ ..] = pool.copies.releases().as_slice()
-            && others.iter().all(|other| other == first)
+        if let [first, others @ ..] = pool.copies.started().as_slice()
+            && others.iter().all(|other| other.marks == first.marks)
         {
-            self.home.fatal_requests.set_ward_release(slot, &first.encode_to_vec());
+            self.home.fatal_requests.set_ward_release(slot, &first.marks.encode_to_vec());
         }
     }
 

@@ -27,6 +27,7 @@ pub(crate) mod incarnation;
 pub(crate) mod notify_state;
 pub(crate) mod process;
 pub(crate) mod progress;
+mod releases;
 pub(crate) mod reply_cache;
 pub(crate) mod report;
 pub(crate) mod results;

@@ -65,14 +65,15 @@ impl WardTable {
             Work::Process(program, _) if program.serve.is_some() => {
                 hosted.control = Some(Control::Pool);
                 let releases = hosted.more().releases.get_or_insert_default();
-                releases.compare(&program);
-                let release = releases.good.clone();
+                releases.look(&program);
+                let (release, standings) = (releases.own.good.clone(), releases.standings());
                 let Some(run) = hosted.run(&hosted.ward, release) else { return Ok(()) };
                 let more = hosted.more();
                 if let Some(pool) = &more.pool {
                     pool.order(Order::Start(run));
                 } else {
                     let (pool, task) = serving::start(run);
+                    pool.copies.set_standings(standings);
                     more.pool = Some(pool);
                     self.pools.spawn(task);
                 }

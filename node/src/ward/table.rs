@@ -17,7 +17,7 @@ use wardkeep_steward::GroupSpec;
 use crate::{
     error::NodeError,
     overload::ConfiguredLimits,
-    process::{Releases, Tail},
+    process::Tail,
     serving::Offer,
     state_dir::StateDir,
     ward::{Ended, Home, HostedWard, Incarnation, Route, Ward, WardEvent, Work, rules},
@@ -137,20 +137,6 @@ impl WardTable {
         hosted.ward = ward;
     }
 
-    /// The releases that the node remembers of a program that serves.
-    pub(crate) fn releases(&mut self, slot: u32) -> Option<&mut Releases> {
-        let index = self.index(slot)?;
-        let HostedWard { ward, more, .. } = &mut self.wards[index];
-        ward.serve()?;
-        let load = || Box::new(Releases::load(self.state.file("release", ward.name())));
-        Some(more.as_mut()?.releases.get_or_insert_with(load))
-    }
-
-    /// Lets the next start of a ward use what is in its files.
-    pub(crate) fn forget_release(&mut self, slot: u32) {
-        self.releases(slot).into_iter().for_each(Releases::forget);
-    }
-
     /// Sets the services of a program that serves, and returns those that it had.
     pub(crate) fn replace_offer(&mut self, slot: u32, offer: Arc<Offer>) -> Option<Arc<Offer>> {
         match &mut self.at_mut(slot).filter(|hosted| !hosted.leaving)?.ward.work {
@@ -208,7 +194,7 @@ impl WardTable {
         self.wards.iter().map(|hosted| hosted.slot).collect()
     }
 
-    fn index(&self, slot: u32) -> Option<usize> {
+    pub(super) fn index(&self, slot: u32) -> Option<usize> {
         // Until the first ward is removed, each slot equals the position.
         match self.wards.get(slot as usize) {
             Some(hosted) if hosted.slot == slot => Some(slot as usize),

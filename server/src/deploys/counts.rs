@@ -2,7 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use wardkeep_proto::v1::{CallResults, FieldTrial, MethodTrial, TrialCalls};
+use wardkeep_proto::{
+    fields::ORDER,
+    v1::{CallResults, FieldTrial, MethodTrial, TrialCalls},
+};
 
 use crate::latency::Latencies;
 
@@ -14,6 +17,16 @@ pub fn sides(method: &MethodTrial) -> [TrialCalls; 2] {
 /// The calls that the new release has had, of all methods.
 pub fn new_calls(methods: &[MethodTrial]) -> u64 {
     methods.iter().filter_map(|it| it.new.as_ref()).fold(0, |sum, new| sum.saturating_add(new.calls))
+}
+
+/// The shadowed calls of a method whose replies were compared.
+pub fn compared(method: &MethodTrial) -> u64 {
+    method.new.as_ref().map_or(0, |new| new.calls.saturating_sub(method.not_compared))
+}
+
+/// The same of all methods.
+pub fn all_compared(methods: &[MethodTrial]) -> u64 {
+    methods.iter().map(compared).fold(0, u64::saturating_add)
 }
 
 fn histogram(calls: &TrialCalls) -> Latencies {
@@ -44,6 +57,7 @@ fn add_calls(sum: &mut Option<TrialCalls>, more: Option<&TrialCalls>) {
 }
 
 fn add_field(sum: &mut FieldTrial, more: &FieldTrial) {
+    sum.reversals = Some(reversals(sum).saturating_add(reversals(more)));
     sum.differences = sum.differences.saturating_add(more.differences);
     sum.noise = sum.noise.saturating_add(more.noise);
     sum.confirmed |= more.confirmed;
@@ -54,6 +68,12 @@ pub fn add(mut sum: MethodTrial, more: &MethodTrial) -> MethodTrial {
     add_calls(&mut sum.old, more.old.as_ref());
     add_calls(&mut sum.new, more.new.as_ref());
     sum.open = sum.open.saturating_add(more.open);
+    sum.not_compared = sum.not_compared.saturating_add(more.not_compared);
+    // The order of calls is known only for one node.
+    if more.buckets_in_order.len() > sum.buckets_in_order.len() {
+        sum.buckets_in_order.clone_from(&more.buckets_in_order);
+        sum.timed_for = more.timed_for;
+    }
     for field in &more.fields {
         match sum.fields.iter_mut().find(|it| it.name == field.name) {
             Some(known) => add_field(known, field),
@@ -73,9 +93,18 @@ pub fn sum<'a>(parts: impl IntoIterator<Item = &'a MethodTrial>) -> Vec<MethodTr
     by_name.into_values().collect()
 }
 
-/// Whether a field differs about as often when the old release is compared with itself.
+fn reversals(field: &FieldTrial) -> u64 {
+    field.reversals.unwrap_or(field.noise)
+}
+
+/// How many differences in a field chance explains. A list whose order varies for some requests has no order at all.
+pub fn by_chance(field: &FieldTrial) -> u64 {
+    if field.name.ends_with(ORDER) && field.noise > 0 { field.differences } else { reversals(field) }
+}
+
+/// Whether the old release disagrees with itself in a field, and that explains the differences.
 pub fn is_noise(field: &FieldTrial) -> bool {
-    field.noise > 0 && field.differences <= field.noise.saturating_mul(3)
+    field.noise > 0 && field.differences <= by_chance(field).saturating_mul(3)
 }
 
 /// With a confidence of 95 %, the share of bad calls is below this. It approximates the bound of Poisson's distribution.

@@ -1,8 +1,10 @@
 //! What nodes, the supervisor and its reports share about deploys. Nothing here does I/O.
 
 pub mod counts;
+pub mod releases;
+pub mod schema;
 
-use wardkeep_proto::v1::{Deploy, DeployRequest};
+use wardkeep_proto::v1::{Deploy, DeployRequest, DeployStage};
 
 /// What a deploy is about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,15 +39,32 @@ pub fn is_undo(deploy: &Deploy) -> bool {
     deploy.request.as_ref().is_some_and(|request| request.undo)
 }
 
+/// Whether all nodes have rolled, and the deploy stays open to see whether the service fails.
+pub fn is_watching(deploy: &Deploy) -> bool {
+    deploy.stage() == DeployStage::Roll && deploy.watch_until.is_some()
+}
+
+/// The entry of `expected_changes` that accepts memory that grows.
+pub const MEMORY: &str = "@memory";
+
 /// Whether the operator has said that this field of a method changes.
 pub fn is_expected(expected: &[String], method: &str, field: &str) -> bool {
     let fits = |entry: &String| match entry.split_once(':') {
-        Some((of, name)) => {
-            of == method && field.strip_prefix(name).is_some_and(|it| it.is_empty() || it.starts_with('.'))
-        }
+        Some((of, name)) => of == method && is_within(field, name),
         None => entry == method && field != "@latency",
     };
     !field.is_empty() && expected.iter().any(fits)
+}
+
+/// Whether the operator has said that this method, field or value changes in the descriptors. The name of a type
+/// covers all its fields.
+pub fn is_expected_in_schema(expected: &[String], name: &str) -> bool {
+    expected.iter().any(|entry| is_within(name, entry))
+}
+
+/// Whether a name is `outer`, or that of something inside it.
+pub fn is_within(name: &str, outer: &str) -> bool {
+    name.strip_prefix(outer).is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
 }
 
 #[cfg(test)]

@@ -3,6 +3,10 @@
 
 use prost::Message as _;
 use wardkeep_proto::v1;
+use wardkeep_server::deploys::{
+    releases::{MAX_NODES, MAX_RELEASES},
+    schema::MAX_CHANGES,
+};
 use wardkeep_server::{latency::BUCKETS, wire::MOST_METHODS};
 
 use crate::fleet::validate;
@@ -43,6 +47,12 @@ const COPIES: usize = 512;
 /// Maximum number of methods in a stage of a deploy, and of fields in each.
 const TRIAL_METHODS: usize = 65;
 const TRIAL_FIELDS: usize = 33;
+
+/// Most measurements in one series of a trial.
+const TRIAL_TIMES: usize = 1_024;
+
+/// Most links of a release.
+const LINKS: usize = 16;
 
 /// Maximum number of tenants whose calls wait.
 const TENANTS: usize = 16;
@@ -136,6 +146,39 @@ fn copies(copies: &mut v1::Copies) {
         id(&mut release.deploy);
         sentence(&mut release.not_stored);
     }
+    if let Some(own) = copies.releases.as_deref_mut() {
+        own.running.truncate(COPIES);
+        for release in
+            own.running.iter_mut().chain(&mut own.in_files).chain(&mut own.kept).chain(&mut own.previous)
+        {
+            release.marks.iter_mut().for_each(marks);
+            id(&mut release.deploy);
+            // These are for the supervisor to say.
+            release.number = 0;
+            release.name.clear();
+            release.set_standing(v1::ReleaseStanding::Unspecified);
+        }
+        own.of_service.iter_mut().for_each(service_releases);
+    }
+}
+
+fn marks(marks: &mut v1::ReleaseMarks) {
+    marks.links.truncate(LINKS);
+    marks.links.iter_mut().chain([&mut marks.name]).for_each(id);
+}
+
+fn service_releases(service: &mut v1::ServiceReleases) {
+    sentence(&mut service.ward);
+    id(&mut service.deploy);
+    service.releases.truncate(MAX_RELEASES);
+    for release in &mut service.releases {
+        release.marks.truncate(MAX_NODES);
+        release.marks.iter_mut().for_each(marks);
+        release.nodes.truncate(MAX_NODES);
+        release.rejected_on.truncate(MAX_NODES);
+        release.nodes.iter_mut().chain(&mut release.rejected_on).for_each(sentence);
+        [&mut release.name, &mut release.deploy].into_iter().for_each(id);
+    }
 }
 
 /// Limits a node's report about a deploy.
@@ -143,11 +186,16 @@ pub(crate) fn trial(trial: &mut v1::Trial) {
     [&mut trial.deploy, &mut trial.ward, &mut trial.failure, &mut trial.obstacle]
         .into_iter()
         .for_each(sentence);
+    trial.old_release.iter_mut().chain(&mut trial.new_release).for_each(marks);
+    trial.usage.iter_mut().for_each(|usage| usage.new_bytes.truncate(TRIAL_TIMES));
+    trial.schema_changes.truncate(MAX_CHANGES);
+    trial.schema_changes.iter_mut().flat_map(|it| [&mut it.name, &mut it.what]).for_each(sentence);
     for methods in [&mut trial.shadow, &mut trial.canary, &mut trial.rolled] {
         methods.truncate(TRIAL_METHODS);
         for method in methods {
             sentence(&mut method.name);
             method.fields.truncate(TRIAL_FIELDS);
+            method.buckets_in_order.truncate(TRIAL_TIMES);
             method.fields.iter_mut().for_each(|field| id(&mut field.name));
             method.old.iter_mut().chain(&mut method.new).for_each(|calls| calls.buckets.truncate(BUCKETS));
         }

@@ -49,6 +49,7 @@ fn diff(target: &str, outcome: &ConfigOutcome) -> Json {
         "hosted_from_code": outcome.hosted_from_code,
         "changes": changes.collect::<Json>(),
         "restarts": outcome.restarts,
+        "held_back": outcome.held_back,
     })
 }
 
@@ -62,7 +63,7 @@ fn lines((target, outcome): &(String, ConfigOutcome)) -> Vec<String> {
     if outcome.hosted_from_code {
         return vec![format!("{target}: has no configuration file, nothing to apply")];
     }
-    if !is_changed(outcome) {
+    if !is_changed(outcome) && outcome.held_back.is_empty() {
         return vec![format!("{target}: nothing has changed")];
     }
     let is_listed = |ward: &String| {
@@ -72,7 +73,14 @@ fn lines((target, outcome): &(String, ConfigOutcome)) -> Vec<String> {
     // Wards that an earlier `config apply` changed but could not restart.
     let older = outcome.restarts.iter().filter(|ward| !is_listed(ward));
     let older = older.map(|ward| format!("{target}: ward {ward}: still runs with old settings (restarts)"));
-    changes.iter().map(|change| format!("{target}: {}", one_line(&sentence(change)))).chain(older).collect()
+    let changed = changes.iter().map(|change| format!("{target}: {}", one_line(&sentence(change))));
+    changed.chain(older).chain(outcome.held_back.iter().map(|ward| held_back(target, ward))).collect()
+}
+
+fn held_back(target: &str, ward: &str) -> String {
+    one_line(&format!(
+        "{target}: ward {ward} is held back, because its changes lead to a release that was rejected; add --trial to try it again, or --force"
+    ))
 }
 
 /// Runs `config apply`.
@@ -80,7 +88,7 @@ fn lines((target, outcome): &(String, ConfigOutcome)) -> Vec<String> {
 /// # Errors
 /// Fails if the supervisor does not answer, a file cannot be applied, or the change was refused.
 pub(crate) async fn run(session: &Session, command: &ConfigCommand) -> Result<Exit, Failure> {
-    let ConfigCommand::Apply { targets, dry_run, trial, change } = command;
+    let ConfigCommand::Apply { targets, dry_run, trial, force, change } = command;
     let (operator, fleet) = session.fleet().await?;
     let apply = async |target: &str, dry_run: bool| {
         let request = session.request(ConfigRequest {
@@ -89,6 +97,8 @@ pub(crate) async fn run(session: &Session, command: &ConfigCommand) -> Result<Ex
             reason: change.reason.clone(),
             detach: change.detach,
             actor: actor(),
+            // A rejected release can be tried again.
+            force: *force || *trial && dry_run,
         });
         session.answer(&session.supervisor, operator.clone().apply_config(request)).await
     };
@@ -110,8 +120,12 @@ pub(crate) async fn run(session: &Session, command: &ConfigCommand) -> Result<Ex
     }
     let changing = outcomes.iter().filter(|(_, outcome)| is_changed(outcome));
     let changing: Vec<_> = changing.map(|(target, _)| target.clone()).collect();
+    let first_held = outcomes.iter().find_map(|(target, it)| Some(held_back(target, it.held_back.first()?)));
     if changing.is_empty() {
-        return show(session, &outcomes);
+        return match first_held {
+            Some(why) => Err(Failure::usage(why)),
+            None => show(session, &outcomes),
+        };
     }
     outcomes.iter().flat_map(lines).for_each(|line| session.out.progress(&line));
     confirm(change, "apply the configuration of", &changing).await?;
@@ -119,7 +133,7 @@ pub(crate) async fn run(session: &Session, command: &ConfigCommand) -> Result<Ex
         Box::pin(deploy::ward(session, ward, nodes, &change.reason)).await?;
     }
     let operation = Operation::new("apply_config", "configuring", change);
-    change::each(session, operation, &changing, async |i| {
+    let exit = change::each(session, operation, &changing, async |i| {
         let target = &changing[i];
         let outcome = apply(target, false).await?;
         let restarted = match (outcome.restarts.len(), change.detach) {
@@ -130,7 +144,8 @@ pub(crate) async fn run(session: &Session, command: &ConfigCommand) -> Result<Ex
         let line = format!("{target}: {} applied, {restarted}", count(outcome.changes.len(), "change"));
         Ok(Made { line, before: None, after: Some(diff(target, &outcome)) })
     })
-    .await
+    .await?;
+    Ok(if exit == Exit::Ok && first_held.is_some() { Exit::Partial } else { exit })
 }
 
 /// The programs that serve and would be restarted, each with its nodes.

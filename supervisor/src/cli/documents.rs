@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use serde_json::{Value as Json, json};
 use wardkeep_proto::v1;
 
+use crate::report::releases;
 use crate::report::{
     format::{fraction_ms, millis, rfc3339, site, some},
     words::{code_name, in_each_state, word},
@@ -84,6 +85,7 @@ pub(crate) fn ward(ward: &v1::Ward) -> Json {
             "wanted": copies.wanted,
             "ready": copies.ready,
             "problem": some(&copies.problem),
+            "releases": releases::running(ward).map(release).collect::<Json>(),
         })),
         "blocked_requests": ward.blocked_requests.iter().map(|blocked| json!({
             "method": blocked.request.as_ref().map(|request| &request.method),
@@ -106,6 +108,27 @@ pub(crate) fn ward(ward: &v1::Ward) -> Json {
         "copies": results.copies.iter().map(call_results).collect::<Json>(),
     })));
     document
+}
+
+fn release(release: &v1::WardRelease) -> Json {
+    let number = (release.number > 0).then_some(release.number);
+    json!({ "number": number, "name": some(&release.name), "standing": word(release.standing()), "copies": release.copies })
+}
+
+/// The releases of a service: the fields of `wardkeep.v1.ServiceReleases`.
+pub(crate) fn service_releases(service: &v1::ServiceReleases) -> Json {
+    let releases = service.releases.iter().map(|it| {
+        json!({
+            "number": it.number,
+            "name": some(&it.name),
+            "state": word(it.state()),
+            "since": rfc3339(it.since),
+            "deploy": some(&it.deploy),
+            "rejected_on": it.rejected_on,
+        })
+    });
+    let on_trial = (service.on_trial > 0).then_some(service.on_trial);
+    json!({ "ward": service.ward, "current": service.current, "on_trial": on_trial, "releases": releases.collect::<Json>() })
 }
 
 fn retry(retry: &v1::Retry) -> Json {

@@ -49,6 +49,7 @@ pub(crate) async fn run(session: &Session, all: bool) -> Result<Exit, Failure> {
         "wards": fleet.wards.iter().map(documents::ward).collect::<Json>(),
         "groups": fleet.groups.iter().map(documents::group).collect::<Json>(),
         "deploys": fleet.deploys.iter().map(deploy::document).collect::<Json>(),
+        "releases": fleet.releases.iter().map(documents::service_releases).collect::<Json>(),
         "events": events.iter().map(documents::event).collect::<Json>(),
     });
     let mut text = headline(session, &fleet, &findings, all);

@@ -1,5 +1,7 @@
 //! `ward`: list, show, start, stop and restart wards.
 
+use std::collections::BTreeMap;
+
 use chrono::{DateTime, Utc};
 use serde_json::json;
 use wardkeep_proto::v1::{Ward, WardOutcome, WardRequest, WardState};
@@ -17,8 +19,8 @@ use crate::{
         ward_table::{cells, details, table},
     },
     report::{
-        format::{count, now, one_line, quoted, some},
-        names,
+        format::{count, list, now, one_line, quoted, some},
+        names, releases,
         services::Service,
         words::{state_phrase, ward_state, word},
     },
@@ -28,7 +30,7 @@ use crate::{
 enum Action {
     Start,
     Stop,
-    Restart { together: bool },
+    Restart { together: bool, force: bool },
     Unblock,
 }
 
@@ -37,8 +39,8 @@ impl Action {
     /// ready, as the members of a consensus cluster do, so none of them is waited for alone.
     fn batches(self, wards: &[&Ward]) -> Vec<Vec<usize>> {
         let is_first = |i: &usize| match self {
-            Self::Start | Self::Restart { together: true } => true,
-            Self::Restart { together: false } => {
+            Self::Start | Self::Restart { together: true, .. } => true,
+            Self::Restart { together: false, .. } => {
                 !matches!(wards[*i].state(), WardState::Running | WardState::Unknown)
             }
             Self::Stop | Self::Unblock => false,
@@ -59,8 +61,8 @@ pub(crate) async fn run(session: &Session, command: &WardCommand) -> Result<Exit
         WardCommand::Show { ward } => show(session, ward).await,
         WardCommand::Start(target) => change_wards(session, Action::Start, target).await,
         WardCommand::Stop(target) => change_wards(session, Action::Stop, target).await,
-        WardCommand::Restart(WardRestart { target, together }) => {
-            change_wards(session, Action::Restart { together: *together }, target).await
+        WardCommand::Restart(WardRestart { target, together, force }) => {
+            change_wards(session, Action::Restart { together: *together, force: *force }, target).await
         }
         WardCommand::Unblock(target) => change_wards(session, Action::Unblock, target).await,
     }
@@ -108,7 +110,15 @@ fn show_service(session: &Session, service: &Service<'_>, now: DateTime<Utc>) ->
     });
     let (name, nodes) = (service.name, count(service.wards.len(), "node"));
     let head = format!("{name} is on {nodes}; for one of them: wardkeep ward show NODE/{}", quoted(name));
-    let lines = [head].into_iter().chain(service.failure(now)).chain(service.slowness());
+    let mut by_release = BTreeMap::<_, Vec<_>>::new();
+    service
+        .wards
+        .iter()
+        .for_each(|ward| by_release.entry(releases::cell(ward)).or_default().push(&ward.node));
+    by_release.remove("");
+    let running =
+        by_release.into_iter().map(|(release, nodes)| format!("release {release}: {}", list(nodes, 5)));
+    let lines = [head].into_iter().chain(running).chain(service.failure(now)).chain(service.slowness());
     let text = lines.map(|line| out.paragraph(&one_line(&line), 0)).collect::<String>()
         + &result_tables::render(&result_tables::of_service(service), out);
     out.result(&document, service.wards.iter().map(|ward| names::path(ward)), &text)
@@ -143,6 +153,7 @@ async fn change_wards(session: &Session, action: Action, target: &WardTarget) ->
             reason: change.reason.clone(),
             detach: change.detach,
             actor: actor(),
+            force: matches!(action, Action::Restart { force: true, .. }),
         });
         let address = &session.supervisor;
         let outcome = match action {
@@ -181,7 +192,11 @@ fn effect(action: Action, outcome: &WardOutcome) -> Result<String, Failure> {
     Ok(match action {
         Action::Start => format!("started, incarnation {}", after.incarnation),
         Action::Stop => "stopped".to_owned(),
-        Action::Restart { .. } => format!("restarted, incarnation {from} -> {}", after.incarnation),
+        Action::Restart { .. } => {
+            let release = outcome.before.as_ref().and_then(|before| releases::after_restart(before, after));
+            let release = release.map(|it| format!("; {}", one_line(&it))).unwrap_or_default();
+            format!("restarted, incarnation {from} -> {}{release}", after.incarnation)
+        }
         Action::Unblock => {
             let blocked = outcome.before.as_ref().map_or(0, |before| before.blocked_requests.len());
             format!("{} accepted again", count(blocked, "blocked request"))

@@ -57,6 +57,7 @@ impl Action {
                 reason: reason.into(),
                 actor: actor(),
                 detach: false,
+                force: false,
             })
         };
         let node = || {

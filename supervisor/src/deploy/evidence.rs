@@ -7,17 +7,21 @@
 
 use std::time::Duration;
 
-use wardkeep_proto::v1::{Deploy, DeployStage, MethodTrial, TrialCalls};
+use wardkeep_proto::v1::{Deploy, DeployStage, DeployTarget, MethodTrial, Trial, TrialCalls, TrialUsage};
 use wardkeep_server::{
     deploys::{
-        counts::{latencies, sides, sum},
-        is_expected,
+        MEMORY,
+        counts::{by_chance, compared, latencies, sides, sum},
+        is_expected, is_expected_in_schema,
     },
     wire::to_duration,
 };
 
-use super::plan::Kind;
-use crate::report::services::short_method;
+use super::{plan::Kind, warm_up};
+use crate::report::{
+    format::bytes,
+    services::{latency, short_method},
+};
 
 /// From these odds on, the release is worse.
 const SURE: f64 = 1_000.0;
@@ -50,6 +54,13 @@ const CALLS_WITHOUT_NOISE: u64 = 20;
 const ASSUMED: TrialCalls =
     TrialCalls { calls: 20, failures: 2, refusals: 0, first_bucket: 0, buckets: Vec::new() };
 
+/// Memory that grows steadily may reach so many times that of the old copies. A small program gets the margin instead.
+const MEMORY_FACTOR: u64 = 3;
+const MEMORY_MARGIN: u64 = 32 << 20;
+
+/// If its growth would get there within so many seconds, the stage waits for that.
+const MEMORY_HORIZON: u64 = 60;
+
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Finding {
     Fine,
@@ -79,113 +90,243 @@ fn weigh(new: Bad, old: Bad, least: f64) -> f64 {
     if share(new) - share(old) >= least { odds(new, old) } else { 0.0 }
 }
 
-fn slower_than(calls: &TrialCalls, limit: Duration) -> Bad {
-    let first = ((limit.as_secs_f64() * 1e6).log2() * 4.0).ceil() as u32;
-    let counts = || calls.buckets.iter().copied().map(u64::from);
-    (counts().skip(first.saturating_sub(calls.first_bucket) as usize).sum(), counts().sum())
+/// The first bucket of calls that take longer.
+fn first_above(limit: Duration) -> u32 {
+    ((limit.as_secs_f64() * 1e6).log2() * 4.0).ceil() as u32
 }
 
-/// One way in which a method may be worse.
+fn slower_than(calls: &TrialCalls, limit: Duration) -> Bad {
+    let counts = || calls.buckets.iter().copied().map(u64::from);
+    (counts().skip(first_above(limit).saturating_sub(calls.first_bucket) as usize).sum(), counts().sum())
+}
+
+/// One way in which a release may be worse.
+#[derive(Clone, Default)]
 struct Sign {
     odds: f64,
     what: &'static str,
-    /// Empty if it cannot be intended.
+    /// The figures that say so, if the table of calls lacks them.
+    figures: String,
+    /// The path of a method, and the name of a node. Empty: all.
+    method: String,
+    node: String,
+    /// The field that the operator can declare as changed. Empty if it cannot be intended.
     field: String,
+}
+
+impl Sign {
+    fn new(odds: f64, what: &'static str, field: &str) -> Self {
+        Self { odds, what, field: field.to_owned(), ..Self::default() }
+    }
+
+    /// The entry for `expected_changes`.
+    fn change(&self) -> String {
+        if self.field == MEMORY { MEMORY.to_owned() } else { format!("{}:{}", self.method, self.field) }
+    }
+
+    /// "is slower (Resize on n1): ...".
+    fn text(&self) -> String {
+        let place = match (self.field == MEMORY, &*self.node) {
+            (true, node) => format!("on {node}"),
+            (false, "") => short_method(&self.method).to_owned(),
+            (false, node) => format!("{} on {node}", short_method(&self.method)),
+        };
+        let colon = if self.figures.is_empty() { "" } else { ": " };
+        format!("{} ({place}){colon}{}", self.what, self.figures)
+    }
 }
 
 const FAILS: &str = "fails more calls";
 const DIFFERS: &str = "answers differently";
 const SLOWER: &str = "is slower";
+const WARMS_UP: &str = "is still warming up";
+const GROWS: &str = "needs more and more memory";
 
-/// `is_paired`: both releases have had the same requests.
-fn signs(method: &MethodTrial, is_paired: bool, margin: Duration) -> Vec<Sign> {
-    let sign = |odds, what, field: &str| Sign { odds, what, field: field.to_owned() };
+fn failures(method: &MethodTrial) -> Sign {
     let [old, new] = sides(method);
-    let of =
-        |bad: fn(&TrialCalls) -> u64, least| weigh((bad(&new), new.calls), (bad(&old), old.calls), least);
-    let mut signs = vec![sign(of(|it| it.failures, LEAST_SHARE), FAILS, "")];
-    signs.extend((!is_paired).then(|| sign(of(|it| it.refusals, LEAST_REFUSALS), DIFFERS, "@status")));
-    signs.extend((method.open > 0 && new.calls == 0).then(|| sign(DOUBTFUL, "does not answer", "")));
-    let usual = latencies(&old);
-    for (time, margin, least) in [(usual.p50, margin, 0.5), (usual.p99, TAIL_MARGIN, 0.05)] {
+    Sign::new(weigh((new.failures, new.calls), (old.failures, old.calls), LEAST_SHARE), FAILS, "")
+}
+
+/// A candidate is slower only if its latest calls are, and if it is not getting faster.
+fn slowness(method: &MethodTrial, median_margin: Duration) -> Vec<Sign> {
+    let [old, new] = sides(method);
+    let (usual, latest) = (latencies(&old), warm_up::latest(method));
+    let mut signs = Vec::new();
+    for (time, margin, least) in [(usual.p50, median_margin, 0.5), (usual.p99, TAIL_MARGIN, 0.05)] {
         let Some(limit) = to_duration(time).map(|time| 2 * time + margin) else { continue };
-        signs.push(sign(
-            weigh(slower_than(&new, limit), slower_than(&old, limit), least),
-            SLOWER,
-            "@latency",
-        ));
-    }
-    for field in &method.fields {
-        let odds = weigh((field.differences, new.calls), (field.noise, new.calls), LEAST_SHARE);
-        let confirmed = if new.calls >= CALLS_WITHOUT_NOISE { SURE } else { DOUBTFUL };
-        signs.push(sign(
-            if field.confirmed && field.noise == 0 { odds.max(confirmed) } else { odds },
-            DIFFERS,
-            &field.name,
-        ));
+        let (slow, slow_before) = (slower_than(&new, limit), slower_than(&old, limit));
+        let mut sign = Sign::new(weigh(slow, slow_before, least), SLOWER, "@latency");
+        if !latest.is_empty() {
+            let slow_lately =
+                latest.iter().filter(|bucket| u32::from(**bucket) >= first_above(limit)).count();
+            if weigh((slow_lately as u64, latest.len() as u64), slow_before, least) == 0.0 {
+                continue;
+            }
+        }
+        if warm_up::is_getting_faster(method) {
+            sign.what = WARMS_UP;
+        }
+        if sign.what == WARMS_UP || warm_up::is_too_early(method) {
+            sign.odds = sign.odds.min(DOUBTFUL);
+        }
+        let [new, old] = [slow, slow_before].map(|(slow, all)| slow.saturating_mul(100) / all.max(1));
+        sign.figures =
+            format!("{new}% of its calls take over {}, and {old}% of the old release's", latency(limit));
+        signs.push(sign);
     }
     signs
 }
 
-/// Judges each node, and all of them together.
-pub(crate) fn of(deploy: &Deploy) -> Finding {
-    let Some(request) = deploy.request.as_ref().filter(|it| !it.undo) else { return Finding::Fine };
+/// Both releases have had the same requests.
+fn in_shadow(method: &MethodTrial, margin: Duration) -> Vec<Sign> {
+    let (mut signs, calls) = (vec![failures(method)], compared(method));
+    signs.extend(slowness(method, margin));
+    for field in &method.fields {
+        let mut odds = weigh((field.differences, calls), (by_chance(field), calls), LEAST_SHARE);
+        if field.confirmed && field.noise == 0 {
+            odds = odds.max(if calls >= CALLS_WITHOUT_NOISE { SURE } else { DOUBTFUL });
+        }
+        signs.push(Sign::new(odds, DIFFERS, &field.name));
+    }
+    signs
+}
+
+/// `shadow` has the earlier calls of the same candidate.
+fn in_canary(method: &MethodTrial, shadow: &[MethodTrial], margin: Duration) -> Vec<Sign> {
+    let [old, new] = sides(method);
+    let refusals = weigh((new.refusals, new.calls), (old.refusals, old.calls), LEAST_REFUSALS);
+    let mut signs = vec![failures(method), Sign::new(refusals, DIFFERS, "@status")];
+    if method.open > 0 && new.calls == 0 {
+        signs.push(Sign::new(DOUBTFUL, "does not answer", ""));
+    }
+    // It goes on warming up, and has too few calls here to show that.
+    if !shadow.iter().any(|it| it.name == method.name && warm_up::is_getting_faster(it)) {
+        signs.extend(slowness(method, margin));
+    }
+    signs
+}
+
+/// The old copies end in the roll, so these calls are compared with those of another time. Only failures count.
+fn in_roll(method: &MethodTrial, deploy: &Deploy) -> Sign {
+    let earlier = sum(deploy.shadow.iter().chain(&deploy.canary).filter(|it| it.name == method.name));
+    let old = earlier.first().and_then(|it| it.old.clone()).filter(|it| it.calls >= ASSUMED.calls);
+    failures(&MethodTrial { old: old.or(Some(ASSUMED)), new: method.new.clone(), ..Default::default() })
+}
+
+/// Memory grows steadily if each of the last three pairs of seconds has more than the one before.
+fn memory(usage: &TrialUsage) -> Option<Sign> {
+    let old = Some(usage.old_bytes).filter(|bytes| *bytes > 0)?;
+    let [a, b, c, d, e, f] = *usage.new_bytes.last_chunk()?;
+    let [first, second, now] = [a.max(b), c.max(d), e.max(f)];
+    let has_grown = |before: u64, after: u64| after.saturating_sub(before) > old / 1_000;
+    if !has_grown(first, second) || !has_grown(second, now) || now <= old {
+        return None;
+    }
+    let limit = old.saturating_mul(MEMORY_FACTOR).max(old.saturating_add(MEMORY_MARGIN));
+    let per_second = (now - first) / 4;
+    if now.saturating_add(per_second.saturating_mul(MEMORY_HORIZON)) <= limit {
+        return None;
+    }
+    let figures = format!("{} so far, and an old copy {}", bytes(now), bytes(old));
+    Some(Sign { figures, ..Sign::new(if now > limit { SURE } else { DOUBTFUL }, GROWS, MEMORY) })
+}
+
+fn trials(deploy: &Deploy) -> impl Iterator<Item = (&DeployTarget, &Trial)> {
+    deploy.targets.iter().filter_map(|target| Some((target, target.trial.as_ref()?)))
+}
+
+/// The signs on each node, and on all of them together.
+fn signs(deploy: &Deploy) -> Vec<Sign> {
     let kind = Kind::of(deploy);
     let margin = if kind == Kind::Node { REMOTE_MEDIAN_MARGIN } else { MEDIAN_MARGIN };
     let mut found = Vec::new();
-    let mut add = |node: &str, method: &MethodTrial, signs: Vec<Sign>| {
-        let counts = |it: &Sign| {
-            it.odds >= DOUBTFUL && !is_expected(&request.expected_changes, &method.name, &it.field)
-        };
-        found.extend(
-            signs.into_iter().filter(counts).map(|sign| (node.to_owned(), method.name.clone(), sign)),
-        );
+    let mut add = |node: &str, method: &str, signs: Vec<Sign>| {
+        found.extend(signs.into_iter().map(|it| Sign {
+            node: node.to_owned(),
+            method: method.to_owned(),
+            ..it
+        }));
     };
-    let trials = || deploy.targets.iter().filter_map(|it| Some((&*it.node, it, it.trial.as_ref()?)));
     let current = deploy.targets.get(deploy.current as usize).map(|it| &*it.node);
-    let of_nodes = trials().map(|(node, _, it)| (node, &it.shadow, &it.canary));
-    for (node, shadow, canary) in
-        of_nodes.filter(|_| kind == Kind::Ward).chain([("", &deploy.shadow, &deploy.canary)])
-    {
+    let of_nodes = trials(deploy)
+        .filter(|_| kind == Kind::Ward)
+        .map(|(it, trial)| (&*it.node, &trial.shadow, &trial.canary));
+    for (node, shadow, canary) in of_nodes.chain([("", &deploy.shadow, &deploy.canary)]) {
         // No further call could clear a doubt about a shadow that has ended.
         let is_open = deploy.stage() == DeployStage::Shadow && (node.is_empty() || Some(node) == current);
-        let counts = |sign: &Sign| is_open || sign.odds >= SURE;
-        shadow.iter().for_each(|method| {
-            add(node, method, signs(method, true, margin).into_iter().filter(counts).collect())
-        });
-        canary.iter().for_each(|method| add(node, method, signs(method, false, margin)));
-    }
-    // The old copies end there, so these are compared with calls of another time. Only failures count.
-    for (node, _, trial) in trials().filter(|(_, target, _)| target.stage() == DeployStage::Roll) {
-        for method in &trial.rolled {
-            let earlier = sum(deploy.shadow.iter().chain(&deploy.canary).filter(|it| it.name == method.name));
-            let old = earlier.first().and_then(|it| it.old.clone()).filter(|it| it.calls >= ASSUMED.calls);
-            let old = old.or(Some(ASSUMED));
-            let signs = signs(&MethodTrial { old, ..method.clone() }, false, margin);
-            add(node, method, signs.into_iter().filter(|it| it.what == FAILS).collect());
+        // Each candidate warms up at a time of its own.
+        let is_judged = |sign: &Sign| kind == Kind::Node || !node.is_empty() || sign.field != "@latency";
+        for method in shadow {
+            let signs = in_shadow(method, margin).into_iter().filter(is_judged);
+            add(node, &method.name, signs.filter(|it| is_open || it.odds >= SURE).collect());
+        }
+        for method in canary {
+            add(
+                node,
+                &method.name,
+                in_canary(method, shadow, margin).into_iter().filter(is_judged).collect(),
+            );
         }
     }
-    let place = |node: &str| if node.is_empty() { String::new() } else { format!(" on {node}") };
-    let mut sure = found.iter().filter(|(.., sign)| sign.odds >= SURE);
-    if let Some((node, method, sign)) = sure.next() {
+    for (target, trial) in trials(deploy) {
+        for method in trial.rolled.iter().filter(|_| target.stage() == DeployStage::Roll) {
+            add(&target.node, &method.name, vec![in_roll(method, deploy)]);
+        }
+        add(&target.node, "", trial.usage.iter().filter_map(memory).collect());
+    }
+    found
+}
+
+/// What the descriptors say. That needs no call.
+fn in_schema(deploy: &Deploy, expected: &[String]) -> Option<Finding> {
+    trials(deploy).find_map(|(_, trial)| {
+        let breaking =
+            trial.schema_changes.iter().filter(|it| it.breaks && !is_expected_in_schema(expected, &it.name));
+        let breaking = Vec::from_iter(breaking);
+        let (first, others) = breaking.split_first()?;
+        let more = if others.is_empty() { String::new() } else { format!(", and {} more", others.len()) };
+        Some(Finding::Worse {
+            why: format!(
+                "the new release breaks its callers: `{}` {}{more}",
+                first.name.trim_start_matches('/'),
+                first.what
+            ),
+            changes: breaking.iter().map(|it| it.name.clone()).collect(),
+        })
+    })
+}
+
+/// Judges all that the nodes have reported.
+pub(crate) fn of(deploy: &Deploy) -> Finding {
+    let Some(request) = deploy.request.as_ref().filter(|it| !it.undo) else { return Finding::Fine };
+    let expected = &request.expected_changes;
+    if let Some(worse) = in_schema(deploy, expected) {
+        return worse;
+    }
+    let mut found = signs(deploy);
+    found.retain(|it| {
+        it.odds >= DOUBTFUL
+            && !is_expected(expected, &it.method, &it.field)
+            && !expected.contains(&it.change())
+    });
+    if let Some(sure) = found.iter().find(|it| it.odds >= SURE) {
         // With those that are about to be sure, so that the operator need not try once for each.
-        let intended = found.iter().filter(|(.., it)| !it.field.is_empty() && !sign.field.is_empty());
-        let mut changes = Vec::from_iter(intended.map(|(_, method, it)| format!("{method}:{}", it.field)));
+        let intended =
+            found.iter().filter(|it| !it.field.is_empty() && !sure.field.is_empty() && it.what != WARMS_UP);
+        let mut changes = Vec::from_iter(intended.map(Sign::change));
         changes.sort();
         changes.dedup();
-        return Finding::Worse {
-            why: format!("the new release {} ({}{})", sign.what, short_method(method), place(node)),
-            changes,
-        };
+        return Finding::Worse { why: format!("the new release {}", sure.text()), changes };
     }
-    found.first().map_or(Finding::Fine, |(node, method, sign)| {
-        Finding::Doubt(format!(
-            "too few calls to tell whether the new release {} ({}{})",
-            sign.what,
-            short_method(method),
-            place(node)
-        ))
-    })
+    match found.first() {
+        None => Finding::Fine,
+        Some(sign) if [WARMS_UP, GROWS].contains(&sign.what) => {
+            Finding::Doubt(format!("the new release {}", sign.text()))
+        }
+        Some(sign) => {
+            Finding::Doubt(format!("too few calls to tell whether the new release {}", sign.text()))
+        }
+    }
 }
 
 #[cfg(test)]
@@ -198,5 +339,23 @@ mod tests {
         assert_eq!((needed(300, 300), needed(30, 270)), (Some(12), Some(4)));
         assert!(odds((30, 100), (270, 900)) < 1.0 && odds((0, 0), (0, 0)) == 1.0);
         assert!(odds((u64::MAX, u64::MAX), (0, u64::MAX)) >= SURE);
+    }
+
+    #[test]
+    fn only_memory_that_grows_steadily_beyond_three_times_the_old_is_worse() {
+        for (mebibytes, odds) in [
+            ([80, 90, 100, 110, 120, 130], Some(SURE)),
+            ([40, 50, 60, 70, 80, 90], Some(DOUBTFUL)),
+            ([10, 15, 20, 25, 30, 35], None),
+            ([40, 41, 41, 42, 42, 43], None),
+            ([40, 200, 400, 400, 400, 400], None),
+        ] {
+            let usage = TrialUsage {
+                old_bytes: 40 << 20,
+                new_bytes: mebibytes.map(|it| it << 20).into(),
+                ..Default::default()
+            };
+            assert_eq!(memory(&usage).map(|it| it.odds), odds, "{mebibytes:?}");
+        }
     }
 }

@@ -6,13 +6,23 @@
 //! needs none of the old files.
 //!
 //! [`plan`] has the order of the stages, [`progress`] says when one is over, and [`evidence`] whether the counts show a
-//! worse release.
+//! worse release. [`watch`] keeps a deploy open after its roll.
+//!
+//! [`book`] has all deploys of a fleet and the [`releases`] of its services, and says what to record and to order.
+//! [`undo`] decides what an undo is about.
 
+pub(crate) mod book;
 mod evidence;
+#[cfg(test)]
+mod fleet_simulation;
 mod plan;
 mod progress;
+mod releases;
 #[cfg(test)]
 mod simulation;
+pub(crate) mod undo;
+mod warm_up;
+mod watch;
 
 use std::time::Duration;
 
@@ -22,7 +32,11 @@ use wardkeep_proto::{
     date, timestamp,
     v1::{Deploy, DeployOutcome as Outcome, DeployRequest, DeployStage as Stage, DeployTarget, Trial},
 };
-use wardkeep_server::deploys::counts::{new_calls, sum};
+use wardkeep_server::deploys::{
+    counts::{new_calls, sum},
+    is_undo, is_watching,
+    releases::is_same,
+};
 
 use self::{
     evidence::Finding,
@@ -107,6 +121,7 @@ pub(crate) fn heard(deploy: &mut Deploy, node: &str, trial: Trial, now: DateTime
 pub(crate) fn stop(deploy: &mut Deploy, outcome: Outcome, why: String, now: DateTime<Utc>) {
     deploy.set_outcome(outcome);
     deploy.why = why;
+    deploy.targets.iter_mut().for_each(|target| target.left_out = false);
     enter(deploy, Stage::Back, deploy.current as usize, now);
 }
 
@@ -117,7 +132,7 @@ pub(crate) fn is_admitting(deploy: &Deploy) -> bool {
 
 /// The targets that still matter.
 fn needed(deploy: &Deploy) -> impl Iterator<Item = &DeployTarget> {
-    deploy.targets.iter().take(if is_admitting(deploy) { 1 } else { usize::MAX })
+    deploy.targets.iter().take(if is_admitting(deploy) { 1 } else { usize::MAX }).filter(|it| !it.left_out)
 }
 
 fn enter(deploy: &mut Deploy, stage: Stage, current: usize, now: DateTime<Utc>) {
@@ -128,16 +143,17 @@ fn enter(deploy: &mut Deploy, stage: Stage, current: usize, now: DateTime<Utc>) 
     for (_, target) in deploy.targets.iter_mut().enumerate().filter(|(i, _)| is_for_all || *i == current) {
         target.set_stage(stage);
         target.reached_at = None;
-        target.rolled |= stage == Stage::Roll;
+        target.rolled |= stage == Stage::Roll && !target.left_out;
     }
 }
 
 /// Does what is due. Returns whether the stage has changed.
 pub(crate) fn advance(deploy: &mut Deploy, now: DateTime<Utc>, is_forgotten: impl Fn(&str) -> bool) -> bool {
-    let before = (deploy.stage, deploy.current, deploy.attempt);
+    let before = place(deploy);
     match deploy.stage() {
         Stage::End | Stage::Unspecified => {}
         Stage::Back => go_back(deploy, now, is_forgotten),
+        _ if is_watching(deploy) => {}
         _ => {
             add_up(deploy);
             if let Err(Stop(outcome, why)) = go_on(deploy, now) {
@@ -145,7 +161,11 @@ pub(crate) fn advance(deploy: &mut Deploy, now: DateTime<Utc>, is_forgotten: imp
             }
         }
     }
-    before != (deploy.stage, deploy.current, deploy.attempt)
+    before != place(deploy)
+}
+
+fn place(deploy: &Deploy) -> (Stage, u32, u32, bool) {
+    (deploy.stage(), deploy.current, deploy.attempt, deploy.watch_until.is_some())
 }
 
 fn add_up(deploy: &mut Deploy) {
@@ -156,7 +176,12 @@ fn add_up(deploy: &mut Deploy) {
     let trials = || deploy.targets.iter().filter_map(|target| target.trial.as_ref());
     (deploy.shadow, deploy.canary) =
         (sum(trials().flat_map(|it| &it.shadow)), sum(trials().flat_map(|it| &it.canary)));
+    if let Some(compared) = trials().find(|it| it.schemas_compared) {
+        deploy.schemas_compared = true;
+        deploy.schema_changes.clone_from(&compared.schema_changes);
+    }
     for target in &mut deploy.targets {
+        target.usage = target.trial.as_ref().and_then(|it| it.usage.clone());
         let calls = target.trial.as_ref().map(|it| (new_calls(&it.shadow), new_calls(&it.canary)));
         (target.shadow_calls, target.canary_calls) = calls.unwrap_or_default();
     }
@@ -164,8 +189,12 @@ fn add_up(deploy: &mut Deploy) {
 
 fn go_on(deploy: &mut Deploy, now: DateTime<Utc>) -> Result<(), Stop> {
     let plan = Plan::of(deploy);
+    if is_undo(deploy) {
+        leave_out_lost_nodes(deploy, now);
+    }
     check_nodes(deploy, now)?;
     let doubt = judge(deploy)?;
+    deploy.doubt = doubt.clone().unwrap_or_default();
     let is_interrupted = needed(deploy).any(|it| it.trial.as_ref().is_some_and(|it| it.interrupted));
     if deploy.stage() < Stage::Roll && is_interrupted {
         if deploy.attempt >= MAX_ATTEMPTS {
@@ -186,11 +215,51 @@ fn go_on(deploy: &mut Deploy, now: DateTime<Utc>) -> Result<(), Stop> {
         Progress::Unproven(why) => return Err(Stop(Outcome::NotProven, why)),
     }
     let (stage, current) = plan.kind.next(deploy.stage(), current, deploy.targets.len());
+    if deploy.stage() == Stage::Prepare {
+        order_targets(deploy);
+    }
+    if stage == Stage::End && !plan.watch.is_zero() {
+        deploy.watch_until = Some(timestamp(now + plan.watch));
+        deploy.stage_since = Some(timestamp(now));
+        return Ok(());
+    }
     if stage == Stage::End {
         deploy.set_outcome(Outcome::Passed);
     }
     enter(deploy, stage, current, now);
     Ok(())
+}
+
+/// Notes what the nodes have found in their files. One that runs the new release already can prove nothing, so it goes last.
+fn order_targets(deploy: &mut Deploy) {
+    for target in &mut deploy.targets {
+        let Some(trial) = &target.trial else { continue };
+        target.in_place = trial.in_place;
+        target.unchanged = trial
+            .old_release
+            .as_ref()
+            .zip(trial.new_release.as_ref())
+            .is_some_and(|(old, new)| is_same(old, new));
+    }
+    deploy.targets.sort_by_key(|target| target.unchanged);
+}
+
+/// One node must not bring the undone release back to all others. If no node can even begin, nothing is undone.
+fn leave_out_lost_nodes(deploy: &mut Deploy, now: DateTime<Utc>) {
+    let why_lost = |target: &DeployTarget| match &target.trial {
+        Some(trial) if !trial.obstacle.is_empty() => Some(trial.obstacle.clone()),
+        _ => (since(target.heard_at, now) > SILENCE).then(|| "it does not answer".to_owned()),
+    };
+    if deploy.stage() == Stage::Prepare && needed(deploy).all(|it| why_lost(it).is_some()) {
+        return;
+    }
+    for target in deploy.targets.iter_mut().filter(|it| !it.left_out) {
+        let Some(why) = why_lost(target) else { continue };
+        target.left_out = true;
+        if !target.rolled || target.reached_at.is_none() {
+            deploy.not_back.push(format!("{}: {why}", target.node));
+        }
+    }
 }
 
 /// Fails if the release is worse. Returns what may be wrong with it.

@@ -16,6 +16,9 @@ const CALLS: u32 = 300;
 const WITHIN: Duration = Duration::from_secs(120);
 const WARM_UP: Duration = Duration::from_secs(2);
 
+/// The next supervisor recalls the deploys of one day.
+const LONGEST_WATCH: Duration = Duration::from_secs(86_400);
+
 /// How long a stage waits for calls that it can do without.
 pub(super) const PATIENCE: Duration = Duration::from_secs(10);
 
@@ -63,6 +66,8 @@ pub(super) struct Plan {
     pub(super) within: Duration,
     pub(super) warm_up: Duration,
     pub(super) allow_unproven: bool,
+    /// Zero: it ends with its roll.
+    pub(super) watch: Duration,
 }
 
 impl Plan {
@@ -74,6 +79,7 @@ impl Plan {
             within: to_duration(request.within).unwrap_or_default(),
             warm_up: to_duration(request.warm_up).unwrap_or_default(),
             allow_unproven: request.allow_unproven,
+            watch: to_duration(request.watch).unwrap_or_default().min(LONGEST_WATCH),
         }
     }
 }

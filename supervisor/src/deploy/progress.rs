@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use wardkeep_proto::v1::{Deploy, DeployStage as Stage, DeployTarget};
-use wardkeep_server::deploys::counts::new_calls;
+use wardkeep_server::deploys::counts::{all_compared, new_calls};
 
 use super::plan::{Kind, PATIENCE, Plan};
 use crate::report::format::count;
@@ -62,8 +62,14 @@ pub(super) fn of(deploy: &Deploy, plan: &Plan, age: Duration, doubt: Option<&str
         return Progress::Waiting;
     }
     let Need { has, calls, verb, .. } = need;
-    let lack = || format!("{has} of the {} needed could be {verb} in time", count(calls, "call"));
-    Progress::Unproven(doubt.map_or_else(lack, str::to_owned))
+    let mut lack = format!("{has} of the {} needed could be {verb} in time", count(calls, "call"));
+    let in_vain = new_calls(&deploy.shadow).saturating_sub(all_compared(&deploy.shadow));
+    if deploy.stage() == Stage::Shadow && in_vain > has {
+        lack += &format!(
+            "; {in_vain} others have failed, or got another status when the old release was asked again"
+        );
+    }
+    Progress::Unproven(doubt.map_or(lack, str::to_owned))
 }
 
 /// One `part` of the plan's calls, and a third of that for a later candidate.
@@ -73,16 +79,20 @@ fn share(plan: &Plan, part: u64, is_later: bool) -> u64 {
 
 fn of_shadow(deploy: &Deploy, plan: &Plan, target: &DeployTarget, is_later: bool) -> Need {
     let has_none = target.trial.as_ref().is_some_and(|it| it.shadowable_calls == 0 && it.other_calls > 0);
+    let shadow = match &target.trial {
+        Some(trial) if plan.kind == Kind::Ward => &trial.shadow,
+        _ => &deploy.shadow,
+    };
     Need {
         time: plan.warm_up.saturating_add(if is_later { LATER_SHADOW_FOR } else { FIRST_SHADOW_FOR }),
         calls: if has_none { 0 } else { share(plan, 1, is_later) },
-        has: if plan.kind == Kind::Node { new_calls(&deploy.shadow) } else { target.shadow_calls },
+        has: all_compared(shadow),
         verb: "compared",
     }
 }
 
 fn of_canary(deploy: &Deploy, plan: &Plan, target: &DeployTarget, is_later: bool) -> Need {
-    let part = if new_calls(&deploy.shadow) >= plan.calls { 10 } else { 3 };
+    let part = if all_compared(&deploy.shadow) >= plan.calls { 10 } else { 3 };
     Need {
         time: WATCH_FOR,
         calls: share(plan, part, is_later),

@@ -1,8 +1,11 @@
 //! Deploys over three simulated nodes with 100 calls a second, of which a fifth are writes.
 
 use fastrand::Rng;
-use wardkeep_proto::v1::{CallResults, FieldTrial, MethodTrial, TrialCalls};
-use wardkeep_server::latency::Latencies;
+use wardkeep_proto::{
+    duration,
+    v1::{FieldTrial, MethodTrial},
+};
+use wardkeep_server::{latency::bucket_of, wire::to_duration};
 
 use super::*;
 
@@ -19,6 +22,8 @@ struct Conduct {
     /// The share of replies with a random value in one field.
     noise: f64,
     wrong: f64,
+    /// The share of reads that take 30 ms more at first. It halves with each 700 calls.
+    cold: f64,
 }
 
 impl Conduct {
@@ -31,18 +36,27 @@ impl Conduct {
             hiccups: often(0.1),
             noise: often(1.0),
             wrong: 0.0,
+            cold: 0.0,
         }
     }
 
-    /// Counts a call. Returns its answer, unless it has failed.
-    fn call(&self, method: usize, calls: &mut Option<TrialCalls>, rng: &mut Rng) -> Option<u8> {
-        let (calls, mut latencies) = (calls.get_or_insert_default(), Latencies::default());
-        let millis = 4.0 * self.slowness * (rng.f64() + rng.f64() - 1.0).exp();
-        let millis = millis + if rng.f64() < self.hiccups { 100.0 } else { 0.0 };
-        latencies.add(Duration::from_secs_f64(millis / 1e3));
-        let CallResults { first_bucket, .. } = latencies.message();
-        calls.buckets.resize(calls.buckets.len().max(first_bucket as usize + 1), 0);
-        calls.buckets[first_bucket as usize] += 1;
+    /// Counts a call, for the new release or the old one. Returns its answer, unless it has failed.
+    fn call(&self, method: usize, counts: &mut MethodTrial, is_new: bool, rng: &mut Rng) -> Option<u8> {
+        let calls = if is_new { &mut counts.new } else { &mut counts.old }.get_or_insert_default();
+        let mut millis = 4.0 * self.slowness * (rng.f64() + rng.f64() - 1.0).exp();
+        if rng.f64() < self.hiccups {
+            millis += 100.0;
+        }
+        if self.cold > 0.0 && method == 0 && rng.f64() < self.cold * (-(calls.calls as f64) / 1e3).exp() {
+            millis += 30.0;
+        }
+        let bucket = bucket_of(Duration::from_secs_f64(millis / 1e3));
+        calls.buckets.resize(calls.buckets.len().max(usize::from(bucket) + 1), 0);
+        calls.buckets[usize::from(bucket)] += 1;
+        if is_new {
+            counts.buckets_in_order.push(bucket);
+            counts.timed_for.get_or_insert_default();
+        }
         let has_failed = rng.f64() < self.failures[method];
         (calls.calls, calls.failures) = (calls.calls + 1, calls.failures + u64::from(has_failed));
         (!has_failed).then(|| self.answer(rng))
@@ -59,11 +73,16 @@ struct Node {
     trial: Trial,
     /// Callers that got a failure or a wrong answer from the new release.
     harmed: u32,
+    /// The share of requests to which both releases give one of two answers at random.
+    live_share: f64,
 }
 
 impl Node {
     fn call(&mut self, rng: &mut Rng) {
-        let (method, Self { old, new, trial, harmed }) = (usize::from(rng.u8(..5) == 0), self);
+        let (method, Self { old, new, trial, harmed, live_share }) = (usize::from(rng.u8(..5) == 0), self);
+        let is_live = *live_share > 0.0 && rng.f64() < *live_share;
+        let [old, new] =
+            [*old, *new].map(|it| if is_live { Conduct { noise: 1.0, wrong: 0.0, ..it } } else { it });
         let all = match trial.stage() {
             Stage::Shadow if method == 1 => return trial.other_calls += 1,
             Stage::Shadow => &mut trial.shadow,
@@ -77,23 +96,30 @@ impl Node {
         let counts = &mut all[method];
         if trial.stage == Stage::Shadow as i32 {
             trial.shadowable_calls += 1;
-            let (first, theirs) = (old.call(0, &mut counts.old, rng), new.call(0, &mut counts.new, rng));
-            if let Some((first, theirs)) = first.zip(theirs).filter(|(first, theirs)| first != theirs) {
-                counts.fields.resize(1, FieldTrial { name: "width".into(), ..Default::default() });
-                let (field, is_noise) = (&mut counts.fields[0], old.answer(rng) != first);
-                (field.noise, field.differences) =
-                    (field.noise + u64::from(is_noise), field.differences + u64::from(!is_noise));
-                field.confirmed |=
-                    !is_noise && (0..4).all(|_| new.answer(rng) == theirs && old.answer(rng) == first);
+            let answers = old.call(0, counts, false, rng).zip(new.call(0, counts, true, rng));
+            counts.not_compared += u64::from(answers.is_none());
+            if let Some((first, theirs)) = answers.filter(|(first, theirs)| first != theirs) {
+                counts
+                    .fields
+                    .resize(1, FieldTrial { name: "width".into(), reversals: Some(0), ..Default::default() });
+                let field = &mut counts.fields[0];
+                if let Some(other) = (0..3).map(|_| old.answer(rng)).find(|again| *again != first) {
+                    field.noise += 1;
+                    *field.reversals.get_or_insert(0) +=
+                        u64::from(other == theirs && old.answer(rng) == theirs);
+                } else {
+                    field.differences += 1;
+                    field.confirmed |= (0..4).all(|_| new.answer(rng) == theirs);
+                }
             }
         } else if trial.stage == Stage::Roll as i32 || rng.u8(..10) == 0 {
-            let answer = new.call(method, &mut counts.new, rng);
+            let answer = new.call(method, counts, true, rng);
             // A read that fails in the canary goes to an old copy.
             *harmed += u32::from(
                 answer == Some(9) || answer.is_none() && (method == 1 || trial.stage == Stage::Roll as i32),
             );
         } else {
-            old.call(method, &mut counts.old, rng);
+            old.call(method, counts, false, rng);
         }
     }
 }
@@ -112,8 +138,9 @@ impl Run {
         let (mut rng, now) = (Rng::with_seed(seed), DateTime::UNIX_EPOCH);
         let old =
             if is_perfect { Conduct { slowness: 1.0, ..Default::default() } } else { Conduct::any(&mut rng) };
-        let nodes =
-            (0..3).map(|i| Node { old, new: flaw(i, old), trial: Trial::default(), harmed: 0 }).collect();
+        let nodes = (0..3)
+            .map(|i| Node { old, new: flaw(i, old), trial: Trial::default(), harmed: 0, live_share: 0.0 })
+            .collect();
         let targets = ["a", "b", "c"].map(|node| (node.to_owned(), "w".to_owned())).into();
         Self {
             deploy: begin("d".into(), DeployRequest::default(), targets, now),
@@ -135,6 +162,11 @@ impl Run {
             if trial.attempt != self.deploy.attempt {
                 *trial =
                     Trial { deploy: "d".into(), attempt: self.deploy.attempt, ward, ..Default::default() };
+            }
+            for time in
+                trial.shadow.iter_mut().chain(&mut trial.canary).filter_map(|it| it.timed_for.as_mut())
+            {
+                *time = duration(to_duration(Some(*time)).unwrap() + TICK);
             }
             trial.reached = std::mem::replace(&mut trial.stage, stage) == stage;
             heard(&mut self.deploy, &node, trial.clone(), self.now);
@@ -197,6 +229,22 @@ fn bad_releases_are_stopped_and_only_writes_harm_a_few_callers() {
         let harmed: u32 = run.nodes.iter().map(|node| node.harmed).sum();
         assert!(run.deploy.why.contains(why) && harmed <= harm, "{}, {harmed}, seed {seed}", run.deploy.why);
     }
+}
+
+#[test]
+fn a_wrong_answer_is_seen_behind_noise_in_the_same_field() {
+    for seed in 0..5 {
+        let mut run = Run::new(seed, true, |_, old| Conduct { wrong: 0.3, ..old });
+        run.nodes.iter_mut().for_each(|node| node.live_share = 0.3);
+        assert_eq!(run.finish(), Outcome::Worse, "seed {seed}");
+    }
+}
+
+#[test]
+fn a_candidate_that_is_getting_faster_is_waited_for() {
+    let passes =
+        |seed: &u64| Run::new(*seed, true, |_, old| Conduct { cold: 1.0, ..old }).finish() == Outcome::Passed;
+    assert!((0..10).filter(passes).count() >= 8);
 }
 
 #[test]

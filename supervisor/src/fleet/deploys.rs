@@ -1,6 +1,6 @@
-//! Runs deploys: finds their nodes, passes reports to [`crate::deploy`], records each stage and sends its orders.
+//! Runs deploys: finds their nodes, and records and orders what [`crate::deploy::book`] says.
 //!
-//! An event has the state of its deploy, so the history is all that the next supervisor needs.
+//! An event has the state of its deploy, or the releases of its service, so the history is all that the next supervisor needs.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -10,76 +10,22 @@ use wardkeep_proto::{
     date, new_id, timestamp,
     v1::{self, DeployOutcome as Outcome, DeployStage as Stage, command::Kind},
 };
+use wardkeep_server::deploys::{Subject, is_undo};
 use wardkeep_steward::{Cause, Event, Phase, WardId};
 
 use crate::{
-    deploy::{self, FRESH_FOR},
+    deploy::{
+        self,
+        book::{Effect, MAX_DEPLOYS, is_running},
+        undo::{self, Undo},
+    },
     error::SupervisorError,
     fleet::{node_record::NodeRecord, state::Fleet},
-    report::{deploys, format::list, services, words::word},
+    report::{deploys, format::list, releases, services, words::word},
 };
 
 /// Time between two looks at the deploys, and between two orders that are not confirmed.
 const INTERVAL: Duration = Duration::from_millis(250);
-
-/// Most deploys in progress, and most that are kept after their end.
-const MAX_DEPLOYS: usize = 32;
-
-/// The oldest first.
-#[derive(Default)]
-pub(crate) struct Deploys {
-    pub(crate) all: Vec<v1::Deploy>,
-    next_look: Option<Instant>,
-}
-
-fn is_running(deploy: &v1::Deploy) -> bool {
-    deploy.stage() != Stage::End
-}
-
-impl Deploys {
-    /// Restores the deploys from the events of earlier supervisors.
-    pub(crate) fn recall(events: &[v1::Event], now: DateTime<Utc>) -> Self {
-        let mut deploys = Self::default();
-        for deploy in events.iter().filter_map(|event| event.deploy.as_deref()) {
-            match deploys.all.iter_mut().find(|it| it.id == deploy.id) {
-                Some(known) => known.clone_from(deploy),
-                None => deploys.add(deploy.clone()),
-            }
-        }
-        deploys.all.iter_mut().filter(|it| is_running(it)).for_each(|it| deploy::resume(it, now));
-        deploys
-    }
-
-    fn add(&mut self, deploy: v1::Deploy) {
-        let ended = self.all.iter().filter(|it| !is_running(it)).count();
-        if let Some(oldest) = self.all.iter().position(|it| !is_running(it)).filter(|_| ended >= MAX_DEPLOYS)
-        {
-            self.all.remove(oldest);
-        }
-        self.all.push(deploy);
-    }
-
-    /// The index of the deploy in progress that is about a ward of this name, or about this node as a whole.
-    fn running(&self, node: &str, ward: &str) -> Option<usize> {
-        let is_it = |it: &v1::DeployTarget| it.ward == ward && (!ward.is_empty() || it.node == node);
-        self.all.iter().position(|deploy| is_running(deploy) && deploy.targets.iter().any(is_it))
-    }
-
-    /// For operators: without the reports of single nodes.
-    pub(crate) fn view(&self) -> Vec<v1::Deploy> {
-        self.all.iter().map(without_reports).collect()
-    }
-
-    pub(crate) fn due(&self) -> Option<Instant> {
-        self.next_look.filter(|_| self.all.iter().any(is_running))
-    }
-}
-
-fn without_reports(deploy: &v1::Deploy) -> v1::Deploy {
-    let mut deploy = deploy.clone();
-    deploy.targets.iter_mut().for_each(|target| (target.trial, target.heard_at) = (None, None));
-    deploy
-}
 
 fn refused(why: String) -> SupervisorError {
     SupervisorError::NotDeployed(why)
@@ -98,28 +44,40 @@ impl Fleet {
         cause: &Cause,
         actor: String,
     ) -> Result<String, SupervisorError> {
-        let now = self.deploy_time();
-        if let Some(index) = self.deploys.running(&request.candidate, &request.ward).filter(|_| request.undo)
+        let (now, subject) = (self.deploy_time(), Subject::asked_for(&request));
+        if request.undo
+            && let Some(running) = self.deploys.running(subject)
+            && undo::is_about(&request, running)
         {
-            if deploy::is_admitting(&self.deploys.all[index]) {
+            if deploy::is_admitting(running) {
                 return Err(refused(format!(
                     "node {} has passed; to take it out of service, drain it",
-                    request.candidate
+                    deploys::subject(running)
                 )));
-            } else if self.deploys.all[index].stage() != Stage::Back {
-                deploy::stop(
-                    &mut self.deploys.all[index],
-                    Outcome::Aborted,
-                    format!("an undo was {}", cause.reason),
-                    now,
-                );
-                self.record_deploy(index, "", &actor);
             }
-            return Ok(self.deploys.all[index].id.clone());
+            let id = running.id.clone();
+            self.deploys.stop_for_undo(subject, &cause.reason, &actor, now);
+            self.carry_out_deploys();
+            return Ok(id);
         }
-        let targets = if request.ward.is_empty() { self.sources(&request)? } else { self.targets(&request)? };
+        self.check_not_deployed(subject)?;
+        let targets = match subject {
+            Subject::Node(_) => self.sources(&request)?,
+            Subject::Ward(name) if request.undo => {
+                self.wards_of(&request)?;
+                self.publish_snapshot();
+                match undo::decide(&self.deploys, &request, &self.snapshots.latest()) {
+                    Undo::Nodes(nodes) => nodes.into_iter().map(|node| (node, name.to_owned())).collect(),
+                    Undo::Done(id) => return Ok(id),
+                    Undo::Refused(why) => return Err(refused(why)),
+                }
+            }
+            Subject::Ward(_) => self.targets(&request)?,
+        };
         for (node, ward) in &targets {
-            self.check_not_deployed(node, ward)?;
+            if !ward.is_empty() {
+                self.check_not_deployed(Subject::Ward(ward))?;
+            }
             self.reachable_node(node)?;
             if self.nodes.get(&**node).is_none_or(|record| !record.info.deploys) {
                 return Err(refused(format!(
@@ -127,7 +85,7 @@ impl Fleet {
                 )));
             }
         }
-        if self.deploys.all.iter().filter(|it| is_running(it)).count() >= MAX_DEPLOYS {
+        if self.deploys.deploys().iter().filter(|it| is_running(it)).count() >= MAX_DEPLOYS {
             return Err(SupervisorError::Full { what: "deploys at a time", most: MAX_DEPLOYS });
         }
         let specs =
@@ -139,42 +97,45 @@ impl Fleet {
         request.actor.clone_from(&actor);
         let begun = deploy::begin(new_id().to_string(), request, targets, now);
         let id = begun.id.clone();
-        self.deploys.add(v1::Deploy { methods: methods.into_iter().collect(), release, ..begun });
-        self.record_deploy(self.deploys.all.len() - 1, &cause.reason, &actor);
+        self.deploys.begin(
+            v1::Deploy { methods: methods.into_iter().collect(), release, ..begun },
+            &cause.reason,
+            &actor,
+        );
+        self.carry_out_deploys();
         Ok(id)
     }
 
-    /// Fails while a deploy is about wards of this name.
-    pub(crate) fn check_not_deployed(&self, node: &str, ward: &str) -> Result<(), SupervisorError> {
-        let Some(other) = self.deploys.running(node, ward).map(|index| &self.deploys.all[index]) else {
-            return Ok(());
-        };
+    /// Fails while it takes part in a deploy.
+    pub(crate) fn check_not_deployed(&self, subject: Subject<'_>) -> Result<(), SupervisorError> {
+        let Some(other) = self.deploys.running(subject) else { return Ok(()) };
         let (subject, state, command) =
             (deploys::subject(other), deploys::state(other), deploys::command(other));
+        if is_undo(other) {
+            return Err(refused(format!("an undo of {subject} is in progress ({state}); wait for it")));
+        }
         Err(refused(format!(
             "a deploy of {subject} is in progress ({state}); wait for it, or stop it: {command} --undo"
         )))
     }
 
-    /// The nodes of a ward's deploy. The busiest is first, because it proves the release soonest.
-    fn targets(&self, request: &v1::DeployRequest) -> Result<Vec<(String, String)>, SupervisorError> {
+    /// The wards that a request names, each with its node.
+    fn wards_of(&self, request: &v1::DeployRequest) -> Result<Vec<(&String, &v1::Ward)>, SupervisorError> {
         let name = &request.ward;
         let is_chosen = |it: &&NodeRecord| match &request.nodes[..] {
             [] => !it.left && !it.info.on_trial,
             nodes => nodes.contains(&it.info.name),
         };
-        let mut wards = Vec::from_iter(
+        let wards = Vec::from_iter(
             self.nodes.values().filter(is_chosen).filter_map(|it| Some((&it.info.name, it.ward(name)?))),
         );
         if let Some(node) = request.nodes.iter().find(|node| !wards.iter().any(|(known, _)| known == node)) {
             return Err(SupervisorError::NoSuchWard { node: node.clone(), ward: name.clone() });
         }
-        let made_by = |ward: &v1::Ward| {
-            ward.copies.as_ref()?.release.as_ref().map(|it| it.deploy.clone()).filter(|id| !id.is_empty())
-        };
+        if wards.is_empty() {
+            return Err(refused(format!("no node has a ward named {name}")));
+        }
         for (node, ward) in &wards {
-            self.reachable_node(node)?;
-            let phase = self.steward.ward(&WardId::new(node.as_str(), name.as_str())).map(|view| view.phase);
             if ward
                 .spec
                 .as_ref()
@@ -182,35 +143,22 @@ impl Fleet {
             {
                 let how = "to try a whole node, start it with WARDKEEP_TRIAL=1 and run `wardkeep deploy --node NAME`";
                 return Err(refused(format!("{node}/{name} is not a program with `serve`; {how}")));
-            } else if phase != Some(Phase::Running) && !request.undo {
+            }
+        }
+        Ok(wards)
+    }
+
+    /// The nodes of a ward's deploy. The busiest is first, because it proves the release soonest.
+    fn targets(&self, request: &v1::DeployRequest) -> Result<Vec<(String, String)>, SupervisorError> {
+        let (name, mut wards) = (&request.ward, self.wards_of(request)?);
+        for (node, _) in &wards {
+            self.reachable_node(node)?;
+            let phase = self.steward.ward(&WardId::new(node.as_str(), name.as_str())).map(|view| view.phase);
+            if phase != Some(Phase::Running) {
                 return Err(refused(format!(
                     "{node}/{name} does not run; restart it, or choose other nodes with --node"
                 )));
             }
-        }
-        if request.undo {
-            // IDs begin with their time.
-            let last = wards.iter().filter_map(|(_, ward)| made_by(ward)).max();
-            wards.retain(|(_, ward)| last.is_some() && made_by(ward) == last);
-            let is_of_ward =
-                |it: &&v1::Deploy| it.request.as_ref().is_some_and(|it| it.ward == *name && !it.undo);
-            let latest = self.deploys.all.iter().rfind(is_of_ward);
-            if !wards.is_empty()
-                && !request.further
-                && latest.is_some_and(|it| it.outcome() != Outcome::Passed)
-            {
-                let how = "to undo the deploy before that one, add --further";
-                return Err(refused(format!(
-                    "the last deploy of {name} was stopped, and has gone back already; {how}"
-                )));
-            }
-        }
-        if wards.is_empty() {
-            return Err(refused(if request.undo {
-                format!("{name} has no deploy to undo")
-            } else {
-                format!("no node has a ward named {name}")
-            }));
         }
         let rate = |ward: &v1::Ward| services::results(ward).map_or(0.0, |it| it.per_second);
         let busiest = (0..wards.len()).rev().max_by(|a, b| rate(wards[*a].1).total_cmp(&rate(wards[*b].1)));
@@ -241,99 +189,78 @@ impl Fleet {
         Ok(targets)
     }
 
-    /// Records the stage of a deploy. Its orders follow once that is stored.
-    fn record_deploy(&mut self, index: usize, reason: &str, actor: &str) {
-        let mut deploy = without_reports(&self.deploys.all[index]);
-        let what = if deploy.request.as_ref().is_some_and(|it| it.undo) { "undo" } else { "deploy" };
+    /// Advances the deploys, and repeats the orders that nodes have not confirmed.
+    pub(crate) fn continue_deploys(&mut self) {
+        if self.next_look_at_deploys.is_some_and(|at| Instant::now() < at) {
+            return;
+        }
+        self.next_look_at_deploys = Some(Instant::now() + INTERVAL);
+        self.snapshots.counters_changed |= self.deploys.deploys().iter().any(is_running);
+        self.deploys.advance(&self.snapshots.latest(), self.deploy_time());
+        self.carry_out_deploys();
+    }
+
+    /// When [`Self::continue_deploys`] has to be called again. Without a deploy, reports of nodes come often enough.
+    pub(crate) fn deploys_due(&self) -> Option<Instant> {
+        self.deploys
+            .deploys()
+            .iter()
+            .any(is_running)
+            .then(|| self.next_look_at_deploys.unwrap_or_else(Instant::now))
+    }
+
+    fn carry_out_deploys(&mut self) {
+        for effect in self.deploys.take_effects() {
+            match effect {
+                Effect::Record { deploy, reason, actor } => {
+                    self.start_undone(&deploy);
+                    self.record_deploy(deploy, &reason, actor);
+                }
+                Effect::RecordReleases(service) => {
+                    let (ward, text) = (service.ward.clone(), releases::summary(&service));
+                    self.add_deploy_event(v1::Event {
+                        ward,
+                        text,
+                        releases: Some(service.into()),
+                        ..Default::default()
+                    });
+                }
+                Effect::Order { node, order } => self.order_trial(&node, *order),
+                Effect::Tell { node, releases } => {
+                    self.command(
+                        &node,
+                        Kind::Releases(releases.into()),
+                        &Cause::because("they have changed"),
+                    );
+                }
+            }
+        }
+    }
+
+    fn record_deploy(&mut self, deploy: Box<v1::Deploy>, reason: &str, actor: String) {
+        let what = if is_undo(&deploy) { "undo" } else { "deploy" };
         let state = if reason.is_empty() { &deploys::state(&deploy) } else { reason };
         let text = format!("{what} of {}: {state}", deploys::subject(&deploy));
-        tracing::info!(actor, "{text}");
-        // Until the roll, the next supervisor begins again.
-        if deploy.stage() < Stage::Roll {
-            (deploy.shadow, deploy.canary) = Default::default();
-        }
         let v1::DeployTarget { node, ward, .. } =
             deploy.targets.get(deploy.current as usize).cloned().unwrap_or_default();
-        let (at, kind, actor) = (Some(timestamp(Utc::now())), v1::EventKind::Deploy.into(), actor.to_owned());
-        self.add_event(v1::Event {
-            at,
-            kind,
+        self.add_deploy_event(v1::Event {
             node,
             ward,
             text,
             actor,
-            deploy: Some(deploy.into()),
+            deploy: Some(deploy),
             ..Default::default()
         });
-        self.deploys.next_look = None;
     }
 
-    /// Advances the deploys, and repeats the orders that nodes have not confirmed.
-    pub(crate) fn continue_deploys(&mut self) {
-        if self.deploys.next_look.is_some_and(|at| Instant::now() < at) {
-            return;
-        }
-        let now = self.deploy_time();
-        for index in 0..self.deploys.all.len() {
-            if !is_running(&self.deploys.all[index]) {
-                self.take_back(index);
-                continue;
-            }
-            self.snapshots.counters_changed = true;
-            if deploy::advance(&mut self.deploys.all[index], now, |node| !self.nodes.contains_key(node)) {
-                self.record_deploy(index, "", "");
-            }
-            let deploy = self.deploys.all[index].clone();
-            let is_confirmed = |it: &&v1::DeployTarget| {
-                deploy::report(it).is_some() && deploy::since(it.heard_at, now) <= FRESH_FOR
-            };
-            for target in deploy.targets.iter().filter(|it| !is_confirmed(it)) {
-                let order = self.order_for(&deploy, target);
-                self.order_trial(&target.node, order);
-            }
-            if !is_running(&deploy) {
-                self.deploys.all[index] = without_reports(&deploy);
-                self.start_undone(&deploy);
-            }
-        }
-        self.deploys.next_look = Some(Instant::now() + INTERVAL);
-    }
-
-    /// Makes a node go back that was forgotten during a deploy, and has returned with its release.
-    fn take_back(&mut self, index: usize) {
-        let deploy = &self.deploys.all[index];
-        let has_it = |it: &&v1::DeployTarget| {
-            let release = self
-                .nodes
-                .get(&*it.node)
-                .and_then(|node| node.ward(&it.ward)?.copies.as_ref()?.release.as_ref());
-            release.is_some_and(|release| release.deploy == deploy.id)
-                && self.deploys.running(&it.node, &it.ward).is_none()
-        };
-        if let Some(target) = deploy.targets.iter().filter(|_| !deploy.not_back.is_empty()).find(has_it) {
-            let order = v1::TrialOrder { stage: Stage::Back.into(), ..self.order_for(deploy, target) };
-            self.order_trial(&target.node.clone(), order);
-        }
-    }
-
-    fn order_for(&self, deploy: &v1::Deploy, target: &v1::DeployTarget) -> v1::TrialOrder {
-        let v1::DeployRequest { candidate, undo, shadowed_methods, warm_up, .. } =
-            deploy.request.clone().unwrap_or_default();
-        let sources = deploy.targets.iter().filter(|_| target.ward.is_empty()).skip(1);
-        v1::TrialOrder {
-            deploy: deploy.id.clone(),
-            attempt: deploy.attempt,
-            ward: target.ward.clone(),
-            stage: target.stage,
-            outcome: deploy.outcome,
-            undo,
-            shadowed_methods,
-            warm_up,
-            candidate_uri: self.nodes.get(&*candidate).map(|it| it.info.uri.clone()).unwrap_or_default(),
-            candidate,
-            release: deploy.release.clone(),
-            sources: sources.map(|it| it.node.clone()).collect(),
-        }
+    fn add_deploy_event(&mut self, event: v1::Event) {
+        tracing::info!(actor = event.actor, "{}", wardkeep_proto::text::clean(&event.text));
+        self.add_event(v1::Event {
+            at: Some(timestamp(Utc::now())),
+            kind: v1::EventKind::Deploy.into(),
+            ..event
+        });
+        self.next_look_at_deploys = None;
     }
 
     fn order_trial(&mut self, node: &str, order: v1::TrialOrder) {
@@ -343,8 +270,7 @@ impl Fleet {
 
     /// After an undo, a ward that the undone release has got quarantined need not wait for its next try.
     fn start_undone(&mut self, deploy: &v1::Deploy) {
-        let is_undone =
-            deploy.outcome() == Outcome::Passed && deploy.request.as_ref().is_some_and(|it| it.undo);
+        let is_undone = deploy.outcome() == Outcome::Passed && is_undo(deploy);
         for target in deploy.targets.iter().filter(|_| is_undone) {
             let ward = WardId::new(target.node.as_str(), target.ward.as_str());
             if self.steward.ward(&ward).is_some_and(|view| view.phase == Phase::Quarantined) {
@@ -353,33 +279,9 @@ impl Fleet {
         }
     }
 
-    /// Takes a node's report. If its deploy is over or unknown, the node goes back, unless that deploy has passed.
     pub(crate) fn trial_reported(&mut self, node: &str, trial: v1::Trial) {
-        let now = self.deploy_time();
-        let (deploy, attempt, ward) = (trial.deploy.clone(), trial.attempt, trial.ward.clone());
-        let is_back = trial.stage() == Stage::Back
-            && (trial.reached || !trial.failure.is_empty() || !trial.obstacle.is_empty());
-        if let Some(index) = self.deploys.running(node, &ward)
-            && deploy::heard(&mut self.deploys.all[index], node, trial, now)
-        {
-            return;
-        }
-        let known = self.deploys.all.iter().find(|it| it.id == deploy);
-        let outcome = known.map_or(Outcome::Aborted, v1::Deploy::outcome);
-        let v1::DeployRequest { candidate, undo, .. } =
-            known.and_then(|it| it.request.clone()).unwrap_or_default();
-        let stage = if is_back || outcome == Outcome::Passed { Stage::End } else { Stage::Back }.into();
-        let order = v1::TrialOrder {
-            deploy,
-            attempt,
-            ward,
-            stage,
-            outcome: outcome.into(),
-            candidate,
-            undo,
-            ..Default::default()
-        };
-        self.order_trial(node, order);
+        self.deploys.heard(node, trial, self.deploy_time());
+        self.carry_out_deploys();
     }
 
     /// Admits a node again whose release has passed before, if it could not store that itself.
@@ -388,20 +290,26 @@ impl Fleet {
         self.order_trial(node, v1::TrialOrder { stage, candidate, release, ..Default::default() });
     }
 
-    /// Lets an operator's restart pick up what is in the files.
-    pub(crate) fn forget_release(&mut self, id: &WardId, cause: &Cause) {
+    /// Lets an operator's restart pick up what is in the files. The node holds back a rejected release, unless forced.
+    pub(crate) fn forget_release(&mut self, id: &WardId, force: bool, cause: &Cause) {
         let Some(record) = self.nodes.get(&id.node) else { return };
-        let is_kept =
-            record.ward(&id.ward).and_then(|it| it.copies.as_ref()).is_some_and(|it| it.release.is_some());
+        let copies = record.ward(&id.ward).and_then(|it| it.copies.as_ref());
+        let is_kept = copies.is_some_and(|it| {
+            it.release.is_some() || it.releases.as_ref().is_some_and(|it| it.known_at.is_some())
+        });
         if let Some(slot) = record.slot(&id.ward).filter(|_| is_kept) {
-            self.command(&id.node, Kind::ForgetRelease(v1::ForgetRelease { slot }), cause);
+            self.command(&id.node, Kind::ForgetRelease(v1::ForgetRelease { slot, force }), cause);
         }
     }
 }
 
 /// Fails if a request names a method that the wards certainly lack.
 fn check_methods(request: &v1::DeployRequest, known: &BTreeSet<String>) -> Result<(), SupervisorError> {
-    let named = request.expected_changes.iter().filter_map(|it| it.split(':').next());
+    let named = request
+        .expected_changes
+        .iter()
+        .filter(|it| it.starts_with('/'))
+        .filter_map(|it| it.split(':').next());
     let mut named = named.chain(request.shadowed_methods.iter().map(String::as_str));
     let Some(unknown) = named.find(|path| !known.is_empty() && !known.contains(*path)) else { return Ok(()) };
     let known = list(known.iter().map(|it| it.trim_start_matches('/')), 8);

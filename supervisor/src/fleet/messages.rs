@@ -33,6 +33,7 @@ pub(crate) type ConfigAnswer = Result<v1::ConfigOutcome, Error>;
 /// Who wants a configuration file applied, and where the answer goes.
 pub(crate) struct ConfigRequest {
     pub(crate) dry_run: bool,
+    pub(crate) force: bool,
     pub(crate) cause: Cause,
     pub(crate) actor: String,
     pub(crate) answer: oneshot::Sender<ConfigAnswer>,
@@ -158,8 +159,12 @@ pub(crate) type OutputAnswer = Result<(Uuid, v1::Output), Error>;
 
 /// What operators can ask for.
 pub(crate) enum OperatorRequest {
-    /// Something about a ward: the event for the steward.
-    Ward(WardId, fn(WardId, Cause) -> Event),
+    /// Something about a ward: the event for the steward. With `force`, a restart picks up a rejected release.
+    Ward {
+        ward: WardId,
+        event: fn(WardId, Cause) -> Event,
+        force: bool,
+    },
     StartGroup(String),
     /// An order for a node: to restart, to drain, or to undrain.
     Order(CommandKind, v1::NodeRequest),

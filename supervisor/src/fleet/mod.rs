@@ -55,11 +55,11 @@ use wardkeep_steward::{Cause, Event, Steward};
 
 use crate::{
     config::file::SupervisorConfig,
+    deploy::book::Book,
     error::NAME,
     fleet::{
         clock::Clock,
         decision::Decision,
-        deploys::Deploys,
         errors::ErrorStore,
         fatal_requests::FatalRequests,
         messages::{FleetMessage, Measured},
@@ -129,7 +129,8 @@ impl Fleet {
             lateness: Histogram::new(LATENESS_BUCKETS),
             pending_restarts: PendingRestarts::default(),
             rollouts: Rollouts::default(),
-            deploys: Deploys::recall(&state.decisions, began),
+            deploys: Book::recall(&state.decisions, began),
+            next_look_at_deploys: None,
             names: Names::default(),
             namesakes: Namesakes::default(),
             stalls: Stalls::recall(&state.recent),
@@ -271,7 +272,7 @@ impl Fleet {
     /// [`MAX_SLEEP`] is the limit.
     fn idle_for(&self) -> Duration {
         let step = self.steward.next_wake().map(|at| at.saturating_sub(self.now()));
-        let due = [self.snapshots.due(), self.outbox.due(), self.names.due(), self.deploys.due()]
+        let due = [self.snapshots.due(), self.outbox.due(), self.names.due(), self.deploys_due()]
             .into_iter()
             .flatten();
         let due = due.map(|at| at.saturating_duration_since(Instant::now()));
@@ -377,7 +378,9 @@ impl Fleet {
             // Jobs and certificates are filled in when somebody asks.
             ..Default::default()
         };
-        self.snapshots.publish(view::fleet(supervisor, self, self.now()), begun);
+        let mut fleet = view::fleet(supervisor, self, self.now());
+        self.deploys.describe(&mut fleet);
+        self.snapshots.publish(fleet, begun);
     }
 
     fn measured(&mut self) -> Measured {

@@ -9,6 +9,7 @@ use wardkeep_proto::{
 };
 use wardkeep_server::{
     config_diff::{self, sentence},
+    deploys::Subject,
     wire,
 };
 use wardkeep_steward::{Cause, Event, Verdict, WardId};
@@ -44,12 +45,12 @@ impl Fleet {
     ) -> Result<Option<(Arc<str>, u64)>, Error> {
         let why = cause.clone();
         let event = match request {
-            OperatorRequest::Ward(ward, event) => {
+            OperatorRequest::Ward { ward, event, force } => {
                 self.check_ward(&ward)?;
                 let event = event(ward, why);
                 if let Event::RestartWard { ward, .. } = &event {
-                    self.check_not_deployed(&ward.node, &ward.ward)?;
-                    self.forget_release(ward, cause);
+                    self.check_not_deployed(Subject::Ward(&ward.ward))?;
+                    self.forget_release(ward, force, cause);
                 }
                 event
             }
@@ -260,7 +261,8 @@ impl Fleet {
             let text = format!("applying its configuration: {}", wanted.cause.reason);
             self.record_event(EventKind::Operator, node, text, &wanted.actor);
         }
-        let kind = command::Kind::ApplyConfig(v1::ApplyConfig { dry_run: wanted.dry_run });
+        let kind =
+            command::Kind::ApplyConfig(v1::ApplyConfig { dry_run: wanted.dry_run, force: wanted.force });
         let command = self.command(node, kind, &wanted.cause);
         let session = self.nodes.get_mut(node).and_then(|record| record.session.as_mut());
         if let (Some(command), Some(session)) = (command, session) {
@@ -278,12 +280,13 @@ impl Fleet {
     ) {
         let by_signal = || ConfigRequest {
             dry_run: false,
+            force: false,
             cause: Cause::because("its process received SIGHUP"),
             actor: String::new(),
             answer: oneshot::channel().0,
         };
         let Some(wanted) = wanted.or_else(|| (answer.id == 0).then(by_signal)) else { return };
-        let v1::ConfigAnswer { changes, restarts, hosted_from_code, error, .. } = answer;
+        let v1::ConfigAnswer { changes, restarts, hosted_from_code, error, held_back, .. } = answer;
         if let Some(error) = error {
             let _ = wanted.answer.send(Err(Error::from_proto(error)));
             return;
@@ -292,7 +295,7 @@ impl Fleet {
             self.record_changes(node, &changes, &wanted);
             self.rollouts.begin(node, &restarts, wanted.cause, wanted.actor);
         }
-        let _ = wanted.answer.send(Ok(v1::ConfigOutcome { changes, restarts, hosted_from_code }));
+        let _ = wanted.answer.send(Ok(v1::ConfigOutcome { changes, restarts, hosted_from_code, held_back }));
     }
 
     fn record_changes(&mut self, node: &str, changes: &[v1::ConfigChange], wanted: &ConfigRequest) {

@@ -9,6 +9,8 @@ use std::{
 use tokio::{sync::watch, time::Instant};
 use wardkeep_proto::v1;
 
+use crate::report::releases;
+
 /// Minimum interval between snapshots in which only work counters have changed. Changes of state are
 /// published sooner.
 const COUNTERS_INTERVAL: Duration = Duration::from_millis(250);
@@ -90,6 +92,7 @@ fn directory_members(fleet: &v1::Fleet, before: &v1::DirectoryView) -> Vec<v1::M
     let specs =
         fleet.wards.iter().filter(|ward| !left.contains(&ward.node)).filter_map(|ward| ward.spec.as_ref());
     let methods: BTreeSet<&str> = specs.flat_map(|spec| &spec.methods).map(String::as_str).collect();
+    let withheld = releases::withheld(fleet);
     let attended = fleet.nodes.iter().filter_map(|node| Some((node, node.info.as_ref()?)));
     attended
         .filter(|(_, info)| !info.boot_id.is_empty() && !info.on_trial)
@@ -100,7 +103,8 @@ fn directory_members(fleet: &v1::Fleet, before: &v1::DirectoryView) -> Vec<v1::M
             let healthy = node.verdict() == v1::Verdict::Healthy;
             let ready = healthy && node.attending && !node.draining;
             let wards = wards.get(info.name.as_str()).into_iter().flatten();
-            let offers = wards.flat_map(|ward| offers(ward, ready, &methods)).collect();
+            let takes_calls = |ward: &v1::Ward| ready && !withheld.iter().any(|it| std::ptr::eq(*it, ward));
+            let offers = wards.flat_map(|ward| offers(ward, takes_calls(ward), &methods)).collect();
             Some(v1::Member {
                 ready,
                 offers,
@@ -114,7 +118,7 @@ fn directory_members(fleet: &v1::Fleet, before: &v1::DirectoryView) -> Vec<v1::M
 }
 
 /// `methods` are those of all wards.
-fn offers(ward: &v1::Ward, node_ready: bool, methods: &BTreeSet<&str>) -> impl Iterator<Item = v1::Offer> {
+fn offers(ward: &v1::Ward, takes_calls: bool, methods: &BTreeSet<&str>) -> impl Iterator<Item = v1::Offer> {
     let up = ward.state() == v1::WardState::Running && ward.verdict() == v1::Verdict::Healthy;
     // Copies go on while their ward restarts.
     let up = ward.copies.as_ref().map_or(up, |copies| copies.ready > 0);
@@ -123,7 +127,7 @@ fn offers(ward: &v1::Ward, node_ready: bool, methods: &BTreeSet<&str>) -> impl I
             service: service.clone(),
             ward: spec.name.clone(),
             incarnation: ward.incarnation,
-            ready: node_ready && up,
+            ready: takes_calls && up,
             suspected: ward.suspected,
             missing_methods: missing_methods(spec, service, methods),
         })

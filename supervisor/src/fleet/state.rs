@@ -14,10 +14,11 @@ use wardkeep_steward::Steward;
 
 use crate::{
     config::file::{ConfigFile, NotifyEntry, SupervisorConfig},
+    deploy::book::Book,
     fleet::{
-        deploys::Deploys, errors::ErrorStore, fatal_requests::FatalRequests, launchers::Launchers,
-        messages::SessionId, names::Names, namesakes::Namesakes, node_record::Nodes, outbox::Outbox,
-        restarts::PendingRestarts, rollout::Rollouts, snapshots::Snapshots, stalls::Stalls, tally::Tally,
+        errors::ErrorStore, fatal_requests::FatalRequests, launchers::Launchers, messages::SessionId,
+        names::Names, namesakes::Namesakes, node_record::Nodes, outbox::Outbox, restarts::PendingRestarts,
+        rollout::Rollouts, snapshots::Snapshots, stalls::Stalls, tally::Tally,
     },
     histogram::Histogram,
     jobs::JobStats,
@@ -61,7 +62,8 @@ pub(crate) struct Fleet {
     pub(crate) lateness: Histogram,
     pub(crate) pending_restarts: PendingRestarts,
     pub(crate) rollouts: Rollouts,
-    pub(crate) deploys: Deploys,
+    pub(crate) deploys: Book,
+    pub(crate) next_look_at_deploys: Option<Instant>,
     pub(crate) names: Names,
     pub(crate) namesakes: Namesakes,
     pub(crate) stalls: Stalls,

@@ -9,7 +9,7 @@ use wardkeep_steward::{MAX_DEPTH, NodeView, Phase, Steward, Time, Verdict, WardV
 
 use crate::{fleet::state::Fleet, launcher::spec::LaunchKind};
 
-/// Makes a snapshot of everything that is known.
+/// Makes a snapshot of everything that is known, except for deploys and releases.
 pub(crate) fn fleet(supervisor: v1::Supervisor, from: &Fleet, now: Time) -> v1::Fleet {
     let views: BTreeMap<_, _> = from.steward.nodes().map(|view| (view.name.clone(), view)).collect();
     let mut wards = Vec::new();
@@ -43,7 +43,7 @@ pub(crate) fn fleet(supervisor: v1::Supervisor, from: &Fleet, now: Time) -> v1::
         nodes: views.values().map(|view| node(view, from)).collect(),
         wards,
         groups: groups(&from.steward, now),
-        deploys: from.deploys.view(),
+        ..Default::default()
     }
 }
 

@@ -1,37 +1,68 @@
 //! The calls of a deploy as a table: the old and the new release side by side.
 
 use wardkeep_proto::v1::Deploy;
-use wardkeep_server::deploys::counts::sides;
+use wardkeep_server::{
+    deploys::counts::{compared, sides},
+    wire::to_duration,
+};
 
 use crate::{
     operator::table::{Cell, Table},
     report::{
+        format::bytes,
         proof::{differences, p99},
-        services::short_method,
+        services::{latency, short_method},
     },
 };
 
-/// `None` until there are calls.
-pub(crate) fn table(deploy: &Deploy) -> Option<Table> {
+/// The calls, and what the processes use. A table without rows is left out.
+pub(crate) fn tables(deploy: &Deploy) -> Vec<Table> {
+    [calls(deploy), usage(deploy)].into_iter().filter(|table| !table.rows.is_empty()).collect()
+}
+
+fn both(new: String, old: String) -> Cell {
+    Cell::from(if new.is_empty() || old.is_empty() { new } else { format!("{new} ({old})") })
+}
+
+fn usage(deploy: &Deploy) -> Table {
+    let mut table = Table::new(["NODE", "MEMORY (OLD)", "CPU/CALL (OLD)"]).optional(&["CPU/CALL (OLD)"]);
+    for target in &deploy.targets {
+        let Some((usage, memory)) = target.usage.as_ref().and_then(|it| Some((it, *it.new_bytes.last()?)))
+        else {
+            continue;
+        };
+        let [new_cpu, old_cpu] =
+            [usage.new_cpu, usage.old_cpu].map(|it| to_duration(it).map(latency).unwrap_or_default());
+        table.row([
+            (&target.node).into(),
+            both(bytes(memory), bytes(usage.old_bytes)),
+            both(new_cpu, old_cpu),
+        ]);
+    }
+    table
+}
+
+fn calls(deploy: &Deploy) -> Table {
     let heading = ["STAGE", "METHOD", "CALLS (OLD)", "FAILED (OLD)", "P99 (OLD)", "REPLIES THAT DIFFER"];
-    let mut table = Table::new(heading).optional(&["P99 (OLD)", "STAGE"]);
+    let mut table = Table::new(heading).optional(&["P99 (OLD)", "STAGE", "FAILED (OLD)"]);
     for (stage, methods) in [("shadow", &deploy.shadow), ("canary", &deploy.canary)] {
         for method in methods {
             let [old, new] = sides(method);
-            let both = |new: String, old: String| {
-                Cell::from(if new.is_empty() { new } else { format!("{new} ({old})") })
+            let differences = match differences(deploy, method) {
+                _ if stage == "canary" => String::new(),
+                _ if compared(method) == 0 => "not compared".to_owned(),
+                none if none.is_empty() => "none".to_owned(),
+                some => some,
             };
-            let differences =
-                Some(differences(deploy, method)).filter(|it| !it.is_empty() || stage == "canary");
             table.row([
                 stage.into(),
                 short_method(&method.name).into(),
                 both(new.calls.to_string(), old.calls.to_string()),
                 both(new.failures.to_string(), old.failures.to_string()),
                 both(p99(&new), p99(&old)),
-                differences.unwrap_or_else(|| "none".to_owned()).into(),
+                differences.into(),
             ]);
         }
     }
-    (!table.rows.is_empty()).then_some(table)
+    table
 }

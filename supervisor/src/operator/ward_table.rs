@@ -14,13 +14,13 @@ use crate::{
             age, blocked_request, bytes, call_load, count, millis, next_try, percent, refusal,
             short_duration, some, tenants,
         },
-        names, services,
+        names, releases, services,
         words::{ward_state, word},
     },
 };
 
 /// Number of columns in the table of wards.
-pub(crate) const COLUMNS: usize = 19;
+pub(crate) const COLUMNS: usize = 20;
 
 /// An empty table of wards. [`cells`] makes its rows.
 pub(crate) fn table() -> Table {
@@ -43,10 +43,12 @@ pub(crate) fn table() -> Table {
         "GROUP",
         "RESTART",
         "LAST ERROR",
+        "RELEASE",
         "NOTE",
     ];
     Table::new(heading).wide_only(&["INCARNATION", "DONE", "GROUP", "RESTART", "LAST ERROR"]).optional(&[
-        "KIND", "OLDEST", "WORK", "CPU", "AGE", "MEMORY", "P50", "RESTARTS", "P99", "CALLS/S", "FAILED",
+        "KIND", "OLDEST", "WORK", "CPU", "AGE", "MEMORY", "P50", "RESTARTS", "P99", "CALLS/S", "RELEASE",
+        "FAILED",
     ])
 }
 
@@ -77,6 +79,7 @@ pub(crate) fn cells(name: String, ward: &Ward, now: DateTime<Utc>) -> [Cell; COL
         (&spec.group).into(),
         word(spec.restart()).into(),
         some(&ward.last_error_id).unwrap_or("-").into(),
+        releases::cell(ward).into(),
         (&ward.status).into(),
     ]
 }
@@ -134,6 +137,7 @@ pub(crate) fn details(ward: &Ward, now: DateTime<Utc>) -> Table {
         let problem = some(&copies.problem).map(|problem| format!("; {problem}")).unwrap_or_default();
         table.fact("copies", format!("{} of {} ready{problem}", copies.ready, copies.wanted));
     }
+    table.fact("release", releases::details(ward));
     for blocked in &ward.blocked_requests {
         table.fact("blocked", blocked_request(blocked, now));
     }

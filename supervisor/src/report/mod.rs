@@ -9,6 +9,7 @@ pub(crate) mod names;
 pub(crate) mod narrative;
 pub(crate) mod problems;
 pub(crate) mod proof;
+pub(crate) mod releases;
 pub(crate) mod schedules;
 pub(crate) mod services;
 pub(crate) mod words;

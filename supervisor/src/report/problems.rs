@@ -6,9 +6,7 @@ use chrono::{DateTime, SecondsFormat, TimeDelta, Utc};
 use prost_types::Timestamp;
 use wardkeep_proto::{
     date,
-    v1::{
-        DeployStage, Fleet, JobState, KeptRelease, Leadership, MemoryGrowth, Node, Restart, Ward, WardState,
-    },
+    v1::{DeployStage, Fleet, JobState, Leadership, MemoryGrowth, Node, Restart, Ward, WardState},
 };
 use wardkeep_steward::{INTENSITY, PERIOD};
 
@@ -19,8 +17,8 @@ use crate::report::{
         rfc3339, short_duration, some,
     },
     names::{group_name, name_of, path, short_name},
-    schedules,
-    services::services,
+    releases, schedules,
+    services::{Service, services},
     words::{Tone, node_state, state_phrase, ward_state, word},
 };
 
@@ -135,6 +133,7 @@ pub(crate) fn findings(fleet: &Fleet) -> Findings {
     for ward in wards() {
         found.ward(ward, fleet);
     }
+    found.releases(wards(), fleet);
     // Each node that has the service lists them.
     let mut blocked = BTreeMap::new();
     for ward in &fleet.wards {
@@ -211,37 +210,43 @@ impl Findings {
             );
             self.notices.push(About::Deploy(name.to_owned()).is("on_trial", text));
         }
-        let mut kept = BTreeMap::<_, Vec<_>>::new();
-        for ward in fleet.wards.iter().filter(|it| !running.contains(&short_name(it))) {
-            if let Some(release) = ward.copies.as_ref().and_then(|copies| copies.release.as_ref()) {
-                kept.entry(short_name(ward)).or_default().push((&ward.node, release));
-            }
-        }
-        kept.into_iter().for_each(|(ward, releases)| self.releases(ward, &releases));
     }
 
-    /// Reports how the last good release of a ward stands on its nodes.
-    fn releases(&mut self, ward: &str, releases: &[(&String, &KeptRelease)]) {
-        let (it, deploy) = (About::Deploy(ward.to_owned()), format!("wardkeep deploy {}", quoted(ward)));
-        let on = |is: fn(&KeptRelease) -> bool| {
-            Some(list(releases.iter().filter(|(_, it)| is(it)).map(|(node, _)| *node), 5))
-                .filter(|it| !it.is_empty())
-        };
-        if let Some(nodes) = on(|it| it.overwritten) {
-            self.problems.push(it.is("release_overwritten", format!(
-                "the files of {ward} on {nodes} were overwritten: the old release exists only in copies that still run, and each new copy has the one that did not pass; put good files there, then: {deploy}"
-            )));
+    /// Reports the releases of each service, and names a deploy that may be behind one of its problems.
+    fn releases<'a>(&mut self, wards: impl Iterator<Item = &'a Ward>, fleet: &Fleet) {
+        let mut by_name = BTreeMap::<_, Vec<_>>::new();
+        for ward in wards.filter(|it| {
+            it.spec.as_ref().is_some_and(|spec| !spec.services.is_empty()) || it.copies.is_some()
+        }) {
+            by_name.entry(short_name(ward)).or_default().push(ward);
         }
-        if let Some(nodes) = on(|it| it.differs && !it.overwritten) {
-            self.notices.push(it.is("release", format!("{ward} on {nodes} runs its last good release, not the one in its files; to try that: {deploy}")));
+        for (name, wards) in by_name {
+            if !fleet.deploys.is_empty() {
+                self.name_deploy(name, &wards, fleet);
+            }
+            for remark in releases::remarks(name, &wards, fleet) {
+                let finding = About::Deploy(name.to_owned()).is(remark.kind, remark.text);
+                if remark.is_problem { self.problems.push(finding) } else { self.notices.push(finding) }
+            }
         }
-        if let Some((node, KeptRelease { not_stored, .. })) =
-            releases.iter().find(|(_, it)| !it.not_stored.is_empty())
-        {
-            self.notices.push(it.is(
-                "release_not_stored",
-                format!("node {node} forgets the releases of {ward} when it restarts: {not_stored}"),
-            ));
+    }
+
+    fn name_deploy(&mut self, name: &str, wards: &[&Ward], fleet: &Fleet) {
+        for problem in self.problems.iter_mut().filter(|it| it.kind != "overload") {
+            let unwell = match &problem.subject {
+                About::Service(service) if service == name => {
+                    let service = Service { name, wards: wards.to_vec() };
+                    Vec::from_iter(service.failing().into_iter().map(|(ward, _)| ward))
+                }
+                About::Ward(of) => wards.iter().copied().filter(|ward| path(ward) == *of).collect(),
+                _ => Vec::new(),
+            };
+            if !unwell.is_empty()
+                && let Some(deploy) = releases::suspected_deploy(name, &unwell, fleet)
+            {
+                problem.text += &format!("; {}", one_line(&deploy));
+                return;
+            }
         }
     }
 

@@ -1,10 +1,13 @@
 //! What the calls of a deploy show, and what they do not.
 
-use wardkeep_proto::v1::{Deploy, MethodTrial, TrialCalls};
+use wardkeep_proto::{
+    fields::SHAPE,
+    v1::{Deploy, MethodTrial, SchemaChange, TrialCalls},
+};
 use wardkeep_server::{
     deploys::{
-        counts::{add, bound, is_noise, latencies, sides},
-        is_expected,
+        counts::{add, bound, compared, is_noise, latencies, sides},
+        is_expected, is_expected_in_schema,
     },
     wire::to_duration,
 };
@@ -22,17 +25,20 @@ pub(crate) fn p99(calls: &TrialCalls) -> String {
     to_duration(latencies(calls).p99).map(latency).unwrap_or_default()
 }
 
+/// The fields in which the old release has disagreed with itself.
+fn noise_in(method: &MethodTrial) -> Option<String> {
+    let noisy = method.fields.iter().filter(|it| it.noise > 0 && !it.name.ends_with(SHAPE));
+    some(&list(noisy.map(|it| format!("`{}`", it.name)), MAX_NAMED)).map(str::to_owned)
+}
+
 /// The fields in which the replies of a method differ: "9 in `width`; noise in `id`".
 pub(crate) fn differences(deploy: &Deploy, method: &MethodTrial) -> String {
     let expected = deploy.request.as_ref().map_or(&[][..], |it| &it.expected_changes);
-    let (noise, real): (Vec<_>, Vec<_>) =
-        method.fields.iter().filter(|it| it.differences > 0 || it.noise > 0).partition(|it| is_noise(it));
-    let real = real.iter().map(|it| {
+    let real = method.fields.iter().filter(|it| it.differences > 0 && !is_noise(it)).map(|it| {
         let note = if is_expected(expected, &method.name, &it.name) { " (expected)" } else { "" };
         format!("{} in `{}`{note}", it.differences, it.name)
     });
-    let noise = some(&list(noise.iter().map(|it| format!("`{}`", it.name)), MAX_NAMED))
-        .map(|it| format!("noise in {it}"));
+    let noise = noise_in(method).map(|it| format!("noise in {it}"));
     Vec::from_iter(some(&list(real, MAX_NAMED)).map(str::to_owned).into_iter().chain(noise)).join("; ")
 }
 
@@ -42,10 +48,10 @@ pub(crate) fn bounds(deploy: &Deploy, path: &str) -> [Option<f64>; 2] {
     let of = |all: &[MethodTrial]| all.iter().filter(|it| it.name == path).fold(MethodTrial::default(), add);
     let (shadow, expected) =
         (of(&deploy.shadow), deploy.request.as_ref().map_or(&[][..], |it| &it.expected_changes));
-    let ([_, compared], [_, all]) = (sides(&shadow), sides(&add(of(&deploy.canary), &shadow)));
+    let [_, all] = sides(&add(of(&deploy.canary), &shadow));
     let real = shadow.fields.iter().filter(|it| !is_noise(it) && !is_expected(expected, path, &it.name));
     let differences = real.fold(0, |sum: u64, it| sum.saturating_add(it.differences));
-    [(differences, compared.calls), (all.failures, all.calls)]
+    [(differences, compared(&shadow)), (all.failures, all.calls)]
         .map(|(bad, calls)| (calls > 0).then(|| bound(bad, calls)))
 }
 
@@ -65,24 +71,73 @@ pub(crate) fn tried(deploy: &Deploy) -> (Vec<&str>, Vec<&str>) {
     (tried, others)
 }
 
+/// What the calls of one method prove. A bound of more than a half says nothing.
+fn about_method(deploy: &Deploy, path: &str) -> String {
+    let [differ, fail] = bounds(deploy, path);
+    let percent = |share: f64| rough(share * 100.0);
+    let shadow = deploy.shadow.iter().find(|it| it.name == path);
+    let mut apart = Vec::from_iter(shadow.and_then(noise_in).map(|_| "noise"));
+    let expected = deploy.request.as_ref().map_or(&[][..], |it| &it.expected_changes);
+    if shadow.is_some_and(|method| method.fields.iter().any(|it| is_expected(expected, path, &it.name))) {
+        apart.push("expected changes");
+    }
+    let apart =
+        if apart.is_empty() { String::new() } else { format!(", apart from {}", apart.join(" and ")) };
+    let replies = match differ {
+        None => "replies were not compared".to_owned(),
+        Some(0.5..) => "too few replies were compared".to_owned(),
+        Some(share) => format!(
+            "at most {}% of requests get another answer when they are repeated{apart}",
+            percent(share)
+        ),
+    };
+    let failures = match fail {
+        None | Some(0.5..) => "too few calls to tell how many fail".to_owned(),
+        Some(share) => format!("at most {}% of calls fail", percent(share)),
+    };
+    format!("  {}: {replies}; {failures}", short_method(path))
+}
+
 /// What the calls of a deploy prove, and what they do not.
 pub(crate) fn proof(deploy: &Deploy) -> Vec<String> {
     let (tried, others) = tried(deploy);
-    let of_method = |path: &&str| {
-        let [differ, fail] =
-            bounds(deploy, path).map(|share| share.map(|share| format!("at most {}%", rough(share * 100.0))));
-        let differ = differ.map_or_else(
-            || "replies were not compared".to_owned(),
-            |share| format!("{share} of replies differ"),
-        );
-        format!("{}: {differ}, and {} of calls fail", short_method(path), fail.unwrap_or_default())
-    };
-    let mut lines = Vec::from_iter(tried.iter().map(of_method));
+    let mut lines = Vec::from_iter(tried.iter().map(|path| about_method(deploy, path)));
     if !lines.is_empty() {
         lines.insert(0, "With 95% confidence, for calls like these:".to_owned());
-        lines[1..].iter_mut().for_each(|line| line.insert_str(0, "  "));
+    }
+    if deploy.shadow.iter().any(|method| compared(method) > 0) {
+        lines.push(
+            "The old release answered first, so a cache that both releases share can hide a difference."
+                .to_owned(),
+        );
     }
     let others = list(others.into_iter().map(short_method), MAX_NAMED);
     lines.extend(some(&others).map(|names| format!("Not tried: {names}")));
+    if !deploy.schemas_compared {
+        lines.push("The descriptors were not compared.".to_owned());
+    }
+    lines
+}
+
+/// How the descriptors have changed.
+pub(crate) fn schema_changes(deploy: &Deploy) -> Vec<String> {
+    let expected = deploy.request.as_ref().map_or(&[][..], |it| &it.expected_changes);
+    let mut lines = Vec::new();
+    for (breaks, heading) in
+        [(true, "Changes that break callers:"), (false, "Changes that can break callers that use JSON:")]
+    {
+        let changes = Vec::from_iter(deploy.schema_changes.iter().filter(|it| it.breaks == breaks));
+        let line = |SchemaChange { name, what, .. }: &SchemaChange| {
+            let note = if is_expected_in_schema(expected, name) { " (expected)" } else { "" };
+            format!("  `{}` {what}{note}", name.trim_start_matches('/'))
+        };
+        if !changes.is_empty() {
+            lines.push(heading.to_owned());
+            lines.extend(changes.iter().take(MAX_NAMED).map(|it| line(it)));
+        }
+        if changes.len() > MAX_NAMED {
+            lines.push(format!("  and {} more", changes.len() - MAX_NAMED));
+        }
+    }
     lines
 }

@@ -175,13 +175,17 @@ impl<'a> Service<'a> {
         if have_all_failed && row >= FEW { called } else { Vec::new() }
     }
 
+    pub(crate) fn failing_since(&self) -> Option<DateTime<Utc>> {
+        let began =
+            |it: &CallResults| date(it.failing_since.or(it.failure.as_ref().and_then(|it| it.occurred_at)));
+        self.failing().into_iter().filter_map(|(_, it)| began(it)).min()
+    }
+
     /// "calc fails 100 % of its calls on 3 of 3 nodes since 14:02 UTC: db pool is broken [error ID]".
     pub(crate) fn failure(&self, now: DateTime<Utc>) -> Option<String> {
         let failing = self.failing();
         let parts = || failing.iter().map(|(_, it)| *it);
-        let began =
-            |it: &CallResults| date(it.failing_since.or(it.failure.as_ref().and_then(|it| it.occurred_at)));
-        let since = parts().filter_map(began).min()?;
+        let since = self.failing_since()?;
         let since = since.format(if since.date_naive() == now.date_naive() { "%R" } else { "%F %R" });
         let failures = parts().fold(0_u64, |sum, it| sum.saturating_add(it.failures));
         // Calls that succeeded before the first failure do not count.

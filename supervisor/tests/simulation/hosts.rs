@@ -225,6 +225,7 @@ async fn carry_out(ask: &Ask, book: &Book) -> String {
         reason: "a simulation".into(),
         detach: true,
         actor: "ana@ops".into(),
+        ..Default::default()
     };
     let node = |node: &str| v1::NodeRequest {
         node: node.into(),

@@ -1,28 +1,24 @@
 //! The node's part of deploys. The supervisor says in which stage each has to be, and the node reports how far it is.
 //!
-//! [`ward`] carries out the stages of a program, and [`node`] those of a node that is on trial.
+//! [`ward`] carries out the stages of a program, and [`node`] those of a node that is on trial. [`tap`] connects a
+//! ward's calls to either kind of candidate.
 
 mod node;
+mod tap;
 mod ward;
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, time::Duration};
 
 use tokio::{sync::watch, task::JoinSet, time::Instant};
-use tokio_util::task::AbortOnDropHandle;
-use wardkeep_proto::{
-    descriptors::Methods,
-    fields::Types,
-    v1::{self, DeployStage as Stage, node_message::Kind as Up},
-};
-use wardkeep_server::{boxed_service::BoxedService, wire};
+use wardkeep_proto::v1::{self, DeployStage as Stage, node_message::Kind as Up};
 
-use self::ward::Version;
+use self::{tap::Tapped, ward::Version};
 use crate::{
     config::NodeConfig,
     control::ControlLoop,
     serving::{Order, Progress},
-    trial::{Mode, Sides, Tap, candidate},
-    ward::{HostedWard, Route},
+    trial::Mode,
+    ward::HostedWard,
 };
 
 const REPORT_INTERVAL: Duration = Duration::from_millis(250);
@@ -54,27 +50,14 @@ pub(crate) struct Part {
     old: Option<Version>,
     progress: Option<watch::Receiver<Progress>>,
     tapped: Option<Tapped>,
-    /// A process of the new release was started here.
-    has_tried: bool,
+    /// When a process of the new release was started here.
+    tried_at: Option<Instant>,
     /// How often a copy of the earlier release has failed while the ward went back to it.
     setbacks: u32,
     /// When the latest order came.
     ordered_at: Duration,
     /// For a node on trial: the sum of its wards' incarnations when they were all ready.
     incarnations: Option<u64>,
-}
-
-/// A ward's calls go through the tap until this is dropped.
-struct Tapped {
-    tap: Arc<Tap>,
-    route: Arc<Route>,
-    _shadows: AbortOnDropHandle<()>,
-}
-
-impl Drop for Tapped {
-    fn drop(&mut self) {
-        self.route.record.intercept(None);
-    }
 }
 
 impl Part {
@@ -149,57 +132,6 @@ impl ControlLoop {
         host.slot(ward).and_then(|slot| host.at_mut(slot)).ok_or_else(|| format!("it has no ward {ward}"))
     }
 
-    /// The part of a ward whose calls are shadowed to another node.
-    fn shadow_to_node(&mut self, part: &mut Part) -> Result<(), String> {
-        part.set_mode(Mode::Pass);
-        if part.order.stage() == Stage::Shadow {
-            let runtime = self.setup.host.home.runtime.clone();
-            let _for_its_tasks = runtime.enter();
-            let tls = self.setup.supervisor.as_ref().and_then(|supervisor| supervisor.tls.clone());
-            let (new, needs_caller) =
-                candidate::connect(&part.order, tls).map_err(|it| it.what().to_owned())?;
-            self.tap(part, new, &Methods::default(), needs_caller)?;
-            part.set_mode(Mode::Shadow);
-        }
-        part.report.reached = true;
-        Ok(())
-    }
-
-    /// Leads the ward's calls through a tap. `theirs` are the candidate's methods.
-    fn tap(
-        &mut self,
-        part: &mut Part,
-        new: BoxedService,
-        theirs: &Methods,
-        needs_caller: bool,
-    ) -> Result<(), String> {
-        let (attempts, runtime) = (self.setup.attempts.clone(), self.setup.host.home.runtime.clone());
-        let (mut types, of_node) = (Types::default(), self.setup.routes.descriptors.clone());
-        let hosted = self.hosted(&part.order.ward)?;
-        let route = hosted.more().route.clone().ok_or("its ward answers no calls")?;
-        for encoded in hosted.ward.described().into_iter().chain(of_node) {
-            types.add(encoded).map_err(|error| error.to_string())?;
-        }
-        let mut methods = Methods::clone(&route.record.methods.load());
-        methods.merge(theirs);
-        let sides = Sides {
-            old: route.clone(),
-            copies: hosted.ward.serve().map_or(1, |serve| serve.copies),
-            attempts,
-            new,
-            needs_caller,
-            methods,
-            types,
-            named: part.order.shadowed_methods.clone(),
-            warm_at: Instant::now() + wire::to_duration(part.order.warm_up).unwrap_or_default(),
-        };
-        part.tapped = None;
-        let (tap, shadows) = Tap::start(sides, &runtime);
-        route.record.intercept(Some(tap.clone()));
-        part.tapped = Some(Tapped { tap, route, _shadows: shadows });
-        Ok(())
-    }
-
     /// Gives the candidate no more calls, and stops it.
     fn dismiss(&mut self, part: &mut Part) {
         part.set_mode(Mode::Pass);
@@ -246,19 +178,10 @@ impl ControlLoop {
             if self.welcomed && (now >= part.next_report || reached != part.report.reached) {
                 part.next_report = now + REPORT_INTERVAL;
                 let v1::TrialOrder { deploy, attempt, ward, stage, .. } = part.order.clone();
-                let v1::Trial { reached, failure, obstacle, interrupted, .. } = part.report.clone();
-                let counts = part.tapped.as_ref().map(|it| it.tap.report()).unwrap_or_default();
-                let trial = v1::Trial {
-                    deploy,
-                    attempt,
-                    ward,
-                    stage,
-                    reached,
-                    failure,
-                    obstacle,
-                    interrupted,
-                    ..counts
-                };
+                let mut trial = v1::Trial { deploy, attempt, ward, stage, ..part.report.clone() };
+                if let Some(tapped) = &part.tapped {
+                    tapped.tap.report(&mut trial);
+                }
                 self.send(Up::Trial(trial));
             }
         }

@@ -2,15 +2,18 @@
 
 use std::sync::Arc;
 
-use tokio::sync::watch;
+use tokio::{sync::watch, time::Instant};
 use wardkeep_proto::v1::{DeployOutcome, DeployStage as Stage};
-use wardkeep_server::config_diff::{self, Entry};
+use wardkeep_server::{
+    config_diff::{self, Entry},
+    deploys::releases::is_same,
+};
 
 use super::Part;
 use crate::{
     config::NodeConfig,
     control::{ControlLoop, check_ward},
-    process::{Listen, Release, Releases, kept},
+    process::{Listen, OwnReleases, Release, kept},
     serving::{Order, Progress, Run},
     trial::Mode,
     ward::Ward,
@@ -25,14 +28,15 @@ pub(super) struct Version {
     ward: Ward,
     /// What the node's file says about it.
     entry: Option<Entry>,
-    releases: Releases,
+    releases: OwnReleases,
 }
 
 impl ControlLoop {
     fn version(&mut self, name: &str) -> Result<Version, String> {
         let entry = self.setup.config.as_ref().and_then(|file| entry_of(&file.now, name));
         let slot = self.hosted(name)?.slot;
-        let releases = self.setup.host.releases(slot).ok_or("its ward is not a program that serves")?.clone();
+        let releases =
+            self.setup.host.releases(slot).ok_or("its ward is not a program that serves")?.own.clone();
         Ok(Version { ward: self.hosted(name)?.ward.clone(), entry, releases })
     }
 
@@ -57,11 +61,14 @@ impl ControlLoop {
                 }
             }
             Stage::Start => {
-                part.has_tried = true;
+                part.tried_at = Some(Instant::now());
                 self.order_pool(part, &part.new.clone().ok_or(not_prepared)?, Order::Try)?;
             }
             stage @ (Stage::Shadow | Stage::Canary) => {
                 let mode = if stage == Stage::Shadow { Mode::Shadow } else { Mode::Canary };
+                if let Some(pool) = self.hosted(&name)?.pool().filter(|_| mode == Mode::Canary) {
+                    pool.order(Order::EndControl);
+                }
                 part.set_mode(if part.report.interrupted { Mode::Pass } else { mode });
                 part.report.reached = true;
             }
@@ -74,17 +81,17 @@ impl ControlLoop {
             Stage::Back => {
                 self.dismiss(part);
                 // After a restart of the node, only the stored releases say that it had rolled.
-                let mut now =
-                    self.version(&name).ok().filter(|it| it.releases.state.deploy == part.order.deploy);
+                let mut now = self.version(&name).ok().filter(|it| it.releases.deploy == part.order.deploy);
                 now.iter_mut().for_each(|it| {
-                    it.releases.good = it.releases.previous.take().map(kept).unwrap_or_default();
-                    it.releases.state = Default::default();
+                    let good = it.releases.previous.take().map(kept).unwrap_or_default();
+                    it.releases =
+                        OwnReleases { is_stored: good.get().is_some(), good, ..OwnReleases::default() };
                 });
                 let old = part.old.take().or(now);
                 part.report.reached = old.is_none();
                 old.map_or(Ok(()), |old| self.switch(part, old))?;
                 self.conclude(part);
-                if !part.report.reached && self.version(&name)?.releases.state.overwritten {
+                if !part.report.reached && self.version(&name)?.releases.overwritten_at.is_some() {
                     return Err("its files were overwritten or removed".to_owned());
                 }
             }
@@ -115,26 +122,38 @@ impl ControlLoop {
             (new.ward, new.entry) = (ward.clone(), entry);
         }
         let hosted = self.hosted(name)?;
-        let running = hosted.pool().map(|pool| pool.copies.releases()).unwrap_or_default();
-        let resolved = new.ward.program().filter(|_| !part.order.undo).map(|program| program.resolved());
-        let resolved = resolved.transpose().map_err(|error| error.to_string())?;
-        let (slot, in_files) = (hosted.slot, resolved.map(|program| Arc::new(Release::of(&program))));
-        let old =
-            new.releases.good.get().or(running.first()).cloned().ok_or("no copy of its ward is ready")?;
-        let release =
-            if part.order.undo { to_undo(&new.releases, &old)? } else { in_files.unwrap_or_default() };
+        let (slot, copies) = (hosted.slot, hosted.started());
+        let old = new.releases.good.get().or(copies.first().map(|it| &it.release));
+        let old = old.cloned().ok_or("no copy of its ward is ready")?;
+        let release = match new.ward.program() {
+            Some(program) if !part.order.undo => {
+                Arc::new(Release::of(&program.resolved().map_err(|error| error.to_string())?))
+            }
+            _ => to_undo(&new.releases, &old)?,
+        };
+        // If the old release is lost, all copies may run something else.
+        let (old_marks, new_marks) = (old.marks(), release.marks());
+        let runs = copies.iter().map(|it| &it.marks).find(|it| is_same(it, &old_marks));
+        let runs =
+            runs.or(copies.first().map(|it| &it.marks)).filter(|_| !part.order.undo).unwrap_or(&old_marks);
         if let Some(releases) = self.setup.host.releases(slot) {
-            releases.good.get_or_init(|| old.clone());
+            releases.own.good.get_or_init(|| old.clone());
+            releases.own.is_stored = true;
             releases.store();
+            part.report.old_release = releases.named(runs);
+            part.report.new_release = releases.named(&new_marks);
         }
-        let is_mixed = !part.order.undo && running.iter().any(|it| !it.has_place_of(&old));
+        part.report.in_place = release.has_place_of(&old) || !old.is_intact();
+        let is_mixed = !part.order.undo && copies.iter().any(|it| !it.release.has_place_of(&old));
+        new.releases =
+            OwnReleases { good: kept(release), is_stored: true, overwritten_at: None, ..new.releases };
         // If the same release is deployed again, an undo still leads to the one before it.
-        let mut deploy = std::mem::take(&mut new.releases.state).deploy;
-        if release != old {
-            (new.releases.previous, deploy) = (Some(old), part.order.deploy.clone());
+        if !is_same(&old_marks, &new_marks) {
+            new.releases.previous = Some(old);
+            new.releases.deploy.clone_from(&part.order.deploy);
         }
-        (new.releases.good, new.releases.state.deploy) = (kept(release), deploy);
-        (part.new, part.report.reached) = (Some(new), !is_mixed);
+        part.new = Some(new);
+        part.report.reached = !is_mixed;
         // Copies that were started since the files have changed must not count as old ones.
         if is_mixed { self.replace_others(part) } else { Ok(()) }
     }
@@ -162,12 +181,15 @@ impl ControlLoop {
     }
 
     /// Makes a version that of the ward, and replaces the copies that have another.
-    fn switch(&mut self, part: &mut Part, mut version: Version) -> Result<(), String> {
+    fn switch(&mut self, part: &mut Part, version: Version) -> Result<(), String> {
         let (slot, name) = (self.hosted(&part.order.ward)?.slot, &part.order.ward);
         let route = self.setup.routes.route(&version.ward).map_err(|error| error.what().to_owned())?;
-        version.releases.store();
         self.setup.host.describe(slot, version.ward.clone(), route, false);
-        self.setup.host.releases(slot).into_iter().for_each(|it| *it = version.releases.clone());
+        if let Some(releases) = self.setup.host.releases(slot) {
+            releases.own = version.releases.clone();
+            releases.store();
+        }
+        self.setup.host.review_releases(slot);
         if let Some((file, entry)) = self.setup.config.as_mut().zip(version.entry.as_ref()) {
             file.now.entries.iter_mut().filter(|it| it.is("ward", name)).for_each(|it| it.clone_from(entry));
         }
@@ -183,8 +205,8 @@ impl ControlLoop {
         let stage = part.order.stage();
         let is_earlier = part.order.undo || stage == Stage::Back;
         match progress {
-            Progress::Ready(service, offer) if part.tapped.is_none() => {
-                self.tap(part, service, &offer.methods, false)?;
+            Progress::Ready(candidate) if part.tapped.is_none() => {
+                self.tap_for_process(part, &candidate)?;
                 part.report.reached = true;
             }
             Progress::Begun | Progress::Ready(..) => {}
@@ -206,21 +228,26 @@ impl ControlLoop {
 
     /// Notes what a deploy has left in the ward's files.
     pub(super) fn conclude(&mut self, part: &Part) {
-        let Ok(hosted) = self.hosted(&part.order.ward) else { return };
-        let (slot, Some(program)) = (hosted.slot, hosted.ward.program().cloned()) else { return };
+        let Some(slot) = self.setup.host.slot(&part.order.ward) else { return };
         let Some(releases) = self.setup.host.releases(slot) else { return };
-        let Some(good) = releases.good.get().cloned() else { return };
+        let Some(good) = releases.own.good.get().cloned() else { return };
         let outcome = part.order.outcome();
-        if outcome == DeployOutcome::Passed && part.order.undo {
-            (releases.previous, releases.state.deploy) = Default::default();
+        if outcome == DeployOutcome::Passed && part.order.undo && part.old.is_some() {
+            releases.own.previous = None;
+            releases.own.deploy.clear();
+        }
+        if outcome == DeployOutcome::Passed {
+            releases.end_adoption();
         }
         // A worse release in the same place has overwritten some file, whichever that is.
-        let tried = part.new.as_ref().filter(|_| part.has_tried).and_then(|new| new.releases.good.get());
+        let tried =
+            part.new.as_ref().filter(|_| part.tried_at.is_some()).and_then(|new| new.releases.good.get());
         let is_in_place = outcome == DeployOutcome::Worse && tried.is_some_and(|new| new.has_place_of(&good));
-        releases.state.overwritten |= outcome != DeployOutcome::Passed && (is_in_place || !good.is_intact());
-        releases.compare(&program);
+        if outcome != DeployOutcome::Passed && (is_in_place || !good.is_intact()) {
+            releases.own.overwritten_at.get_or_insert(part.tried_at.unwrap_or_else(Instant::now));
+        }
         releases.store();
-        self.setup.host.note(slot, None);
+        self.setup.host.review_releases(slot);
     }
 }
 
@@ -241,7 +268,7 @@ fn check(ward: &Ward) -> Result<(), String> {
 }
 
 /// The release before the last deploy.
-fn to_undo(releases: &Releases, now: &Release) -> Result<Arc<Release>, String> {
+fn to_undo(releases: &OwnReleases, now: &Release) -> Result<Arc<Release>, String> {
     let previous = releases.previous.clone().ok_or("it knows no earlier release")?;
     if !previous.is_intact() || previous.has_place_of(now) {
         return Err(

@@ -1,4 +1,7 @@
 //! The pool's part of a deploy: it runs a candidate beside its copies, or replaces them with another release.
+//!
+//! A ward with one copy also gets a *control*: a second process of the old release, which takes no real calls. What differs
+//! from one process to the next, such as the order of a set, then shows as noise.
 
 use std::{sync::Arc, time::Duration};
 
@@ -14,13 +17,24 @@ use crate::{
 /// How long a candidate that is not wanted may work on its last calls, at least. Its callers may have no deadline.
 const LAST_CALLS: Duration = Duration::from_secs(30);
 
+/// How long a candidate that is ready waits for the control.
+const CONTROL_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A candidate that is ready.
+pub(crate) struct Candidate {
+    pub(crate) service: BoxedService,
+    pub(crate) offer: Arc<Offer>,
+    /// Has only its process.
+    pub(crate) copies: Arc<Copies>,
+    pub(crate) control: Option<BoxedService>,
+}
+
 /// How far the pool has come with an order of a deploy.
 #[derive(Clone, Default)]
 pub(crate) enum Progress {
     #[default]
     Begun,
-    /// The candidate answers calls to this service.
-    Ready(BoxedService, Arc<Offer>),
+    Ready(Arc<Candidate>),
     /// All copies have the release.
     Rolled,
     /// A process of the release has failed like this.
@@ -34,6 +48,7 @@ pub(super) struct Trial {
     progress: watch::Sender<Progress>,
     /// With the list by which calls find it. `None` when the copies are replaced.
     candidate: Option<(Member, Arc<Copies>)>,
+    control: Option<(Member, Arc<Copies>)>,
 }
 
 impl Pool {
@@ -42,10 +57,33 @@ impl Pool {
         self.end_trial(Progress::Down);
         match self.launch(&run) {
             Ok(member) => {
-                self.trial = Some(Trial { run, progress, candidate: Some((member, Arc::default())) })
+                let control = self.start_control(&member);
+                self.trial =
+                    Some(Trial { run, progress, candidate: Some((member, Arc::default())), control });
             }
             Err(ended) => _ = progress.send_replace(failed(&ended)),
         }
+    }
+
+    /// `None` if there are several copies, or if a new process might have the candidate's files.
+    fn start_control(&mut self, candidate: &Member) -> Option<(Member, Arc<Copies>)> {
+        let old = self.run.release.get()?;
+        if self.run.serve.copies > 1
+            || old.has_place_of(&candidate.worker.started.release)
+            || !old.is_intact()
+        {
+            return None;
+        }
+        Some((self.launch(&self.run.clone()).ok()?, Arc::default()))
+    }
+
+    pub(super) fn end_control(&mut self) {
+        let Some((member, copies)) = self.trial.as_mut().and_then(|trial| trial.control.take()) else {
+            return;
+        };
+        copies.set(None);
+        self.members.push(member);
+        self.retire(self.members.len() - 1, self.run.spec.grace, self.run.spec.grace, false);
     }
 
     /// Replaces the copies that have another release, one by one. A candidate of this one is the first new copy.
@@ -54,13 +92,15 @@ impl Pool {
             progress.send_replace(Progress::Down);
             return;
         }
+        self.end_control();
         let fits = |trial: &mut Trial| Arc::ptr_eq(&trial.run.release, &run.release);
         let candidate = self.trial.take_if(fits).and_then(|trial| trial.candidate);
         self.end_trial(Progress::Down);
         self.members.extend(candidate.map(|(member, _)| Member { ready: None, ..member }));
         (self.run, self.failed_start, self.incident) = (run.clone(), None, None);
         (self.next_start, self.pause) = (Instant::now(), FIRST_PAUSE);
-        self.trial = Some(Trial { run, progress, candidate: None });
+        self.last_failures = [None; 2];
+        self.trial = Some(Trial { run, progress, candidate: None, control: None });
         if self.run.route.current.load().is_some() {
             self.open();
         }
@@ -68,7 +108,8 @@ impl Pool {
 
     /// Ends the trial, and lets its candidate finish its calls.
     pub(super) fn end_trial(&mut self, end: Progress) {
-        let Some(Trial { run, progress, candidate }) = self.trial.take() else { return };
+        self.end_control();
+        let Some(Trial { run, progress, candidate, .. }) = self.trial.take() else { return };
         progress.send_replace(end);
         if let Some((member, copies)) = candidate {
             copies.set(None);
@@ -82,6 +123,9 @@ impl Pool {
     /// Fails the trial if this process was of its release.
     pub(super) fn ended_in_trial(&mut self, number: u64, ended: &Ended) {
         let Some(trial) = &mut self.trial else { return };
+        if let Some((_, copies)) = trial.control.take_if(|(member, _)| member.worker.number == number) {
+            return copies.set(None);
+        }
         let candidate = trial.candidate.take_if(|(member, _)| member.worker.number == number);
         candidate.iter().for_each(|(_, copies)| copies.set(None));
         let is_new = |it: &Member| it.stage != Stage::Leaving && it.is_of(&trial.run);
@@ -94,7 +138,7 @@ impl Pool {
 
     pub(super) fn look_at_trial(&mut self) {
         let is_up = self.is_up();
-        let Some(Trial { run, progress, candidate }) = &mut self.trial else { return };
+        let Some(Trial { run, progress, candidate, control }) = &mut self.trial else { return };
         if !is_up || run.incarnation.number != self.run.incarnation.number {
             return self.end_trial(Progress::Down);
         }
@@ -110,13 +154,23 @@ impl Pool {
         {
             return self.end_trial(Progress::Failed(why));
         }
+        let is_announced = !matches!(*progress.borrow(), Progress::Begun);
         match candidate {
-            Some((member, copies)) if member.ready.is_none() => {
+            Some((member, copies)) if !is_announced => {
                 let Some(offer) = member.worker.state().offer.clone() else { return };
-                member.ready = Some((Instant::now(), offer.clone()));
-                copies.set(Some(vec![member.worker.clone()]));
-                let service = Forward::new(copies.clone(), run.route.record.clone());
-                progress.send_replace(Progress::Ready(Arc::new(service), offer));
+                let (ready_at, _) = *member.ready.get_or_insert_with(|| (Instant::now(), offer.clone()));
+                let ready_control = control.as_ref().filter(|(it, _)| it.worker.state().offer.is_some());
+                if control.is_some() && ready_control.is_none() && ready_at.elapsed() < CONTROL_TIMEOUT {
+                    return;
+                }
+                let open = |member: &Member, copies: &Arc<Copies>| -> BoxedService {
+                    copies.set(Some(vec![member.worker.clone()]));
+                    Arc::new(Forward::new(copies.clone(), run.route.record.clone()))
+                };
+                let control = ready_control.map(|(member, copies)| open(member, copies));
+                let candidate =
+                    Candidate { service: open(member, copies), offer, copies: copies.clone(), control };
+                progress.send_replace(Progress::Ready(Arc::new(candidate)));
             }
             None if members().all(|it| it.is_of(run))
                 && members().filter(|it| it.stage == Stage::Ready).count() >= run.serve.copies =>

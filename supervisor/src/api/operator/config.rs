@@ -53,7 +53,8 @@ impl Api {
     async fn have_applied(&self, request: &v1::ConfigRequest) -> Result<v1::ConfigOutcome, Error> {
         let (cause, actor) = cause_and_actor(&request.reason, &request.actor);
         let (answer, answered) = oneshot::channel();
-        let wanted = messages::ConfigRequest { dry_run: request.dry_run, cause, actor, answer };
+        let wanted =
+            messages::ConfigRequest { dry_run: request.dry_run, force: request.force, cause, actor, answer };
         let node = request.node.clone();
         let msg = if node.is_empty() {
             let Some(read) = self.config.clone() else {

@@ -1,18 +1,42 @@
 //! The service that begins deploys.
 
-use tokio::sync::oneshot;
+use std::time::Duration;
+
+use tokio::{sync::oneshot, time::sleep};
 use tonic::{Request, Response};
 use wardkeep_proto::{Error, v1};
 
-use super::{Api, cause_and_actor};
+use super::{Api, cause_and_actor, find_ward};
 use crate::{
     api::{Answer, truncate},
     error::SupervisorError,
     fleet::messages::{FleetMessage, OperatorRequest},
+    report::releases,
 };
 
 /// Most methods or changes that a request may name.
 const MAX_NAMED: usize = 256;
+
+/// A node looks at the files of a lost release four times a second. The operator may have mended them just now.
+const TIME_TO_NOTICE: Duration = Duration::from_millis(750);
+
+impl Api {
+    /// Fails if a restart would replace good copies with those of a rejected release.
+    pub(super) async fn check_release(&self, request: &v1::WardRequest) -> Result<(), Error> {
+        let refusal = async || {
+            let ward = find_ward(&*self.fleet_now().await?, &request.node, &request.ward);
+            Ok::<_, Error>(ward.as_ref().and_then(releases::restart_refusal))
+        };
+        if request.force || refusal().await?.is_none() {
+            return Ok(());
+        }
+        sleep(TIME_TO_NOTICE).await;
+        match refusal().await? {
+            Some(why) => Err(SupervisorError::NotDeployed(why).into()),
+            None => Ok(()),
+        }
+    }
+}
 
 #[tonic::async_trait]
 impl v1::deploys_server::Deploys for Api {
@@ -25,6 +49,12 @@ impl v1::deploys_server::Deploys for Api {
         if wanted.shadowed_methods.len().max(wanted.expected_changes.len()) > MAX_NAMED {
             return bad(format!("it names more than {MAX_NAMED} methods or changes"));
         }
+        if !wanted.candidate.is_empty() && (wanted.watch.is_some() || !wanted.release_name.is_empty()) {
+            return bad(
+                "a node on trial has no watch and no named release, because it cannot go back".to_owned()
+            );
+        }
+        truncate::id(&mut wanted.release_name);
         let lists =
             wanted.nodes.iter_mut().chain(&mut wanted.shadowed_methods).chain(&mut wanted.expected_changes);
         lists

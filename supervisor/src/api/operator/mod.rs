@@ -179,7 +179,7 @@ impl Api {
         truncate::sentence(&mut request.ward);
         let id = WardId::new(request.node.as_str(), request.ward.as_str());
         let before = find_ward(&*self.fleet_now().await?, &request.node, &request.ward);
-        let change = OperatorRequest::Ward(id.clone(), event);
+        let change = OperatorRequest::Ward { ward: id.clone(), event, force: request.force };
         self.request(change, &request.reason, &request.actor).await?;
         let before = before.unwrap_or_default();
         if request.detach {
@@ -370,6 +370,7 @@ impl Operator for Api {
     }
 
     async fn restart_ward(&self, request: Request<v1::WardRequest>) -> Answer<v1::WardOutcome> {
+        self.check_release(request.get_ref()).await?;
         let seen = |before: &v1::Ward, now: &v1::Ward| {
             now.state() == v1::WardState::Running && now.incarnation > before.incarnation
         };

@@ -22,6 +22,9 @@ pub enum ConfigCommand {
         /// Try changed programs that serve as `wardkeep deploy` does, before anything else is applied
         #[arg(long, conflicts_with_all = ["dry_run", "detach"])]
         trial: bool,
+        /// Also apply changes that lead to a release that a deploy has rejected
+        #[arg(long)]
+        force: bool,
         /// Options of every change.
         #[command(flatten)]
         change: Change,

@@ -16,12 +16,12 @@ pub struct DeployArgs {
     #[command(flatten)]
     pub of: OfNodes,
     /// Stop the deploy in progress, or else go back to the release before the last deploy
-    #[arg(long, conflicts_with_all = ["expect_change", "shadow", "requests", "calls", "within", "warm_up", "allow_unproven"])]
+    #[arg(long, conflicts_with_all = ["expect_change", "shadow", "requests", "calls", "within", "warm_up", "allow_unproven", "watch", "release"])]
     pub undo: bool,
     /// Undo the last deploy that has passed, even if a later one was stopped
     #[arg(long, requires = "undo")]
     pub further: bool,
-    /// A difference that is intended: SERVICE/METHOD, or with :FIELD, :@status or :@latency; can be repeated
+    /// A difference that is intended: SERVICE/METHOD, or with :FIELD, :@status or :@latency; a field such as acme.Thumb.width; or @memory. Can be repeated
     #[arg(long, value_name = "CHANGE")]
     pub expect_change: Vec<String>,
     /// Also shadow this unary method. Both releases then carry out each call; can be repeated
@@ -42,6 +42,12 @@ pub struct DeployArgs {
     /// Go on if there are too few calls. A release that is seen to be worse is still stopped
     #[arg(long)]
     pub allow_unproven: bool,
+    /// Keep the deploy open for so long after its roll, and go back if the service begins to fail
+    #[arg(long, value_name = "DURATION", value_parser = time, requires = "ward")]
+    pub watch: Option<Duration>,
+    /// A name for the new release. Nodes that join later know it by WARDKEEP_RELEASE=NAME
+    #[arg(long, value_name = "NAME", requires = "ward")]
+    pub release: Option<String>,
     /// Options of every change.
     #[command(flatten)]
     pub change: Change,

@@ -130,7 +130,7 @@ pub enum Command {
         file. It first gets copies of calls, then a small share of them, node by node.\n\
         Exits with 0 if it has passed, 1 if it was stopped, 8 if there were too few calls.\n\n\
         Examples:\n  wardkeep deploy thumbs\n  wardkeep deploy thumbs --expect-change acme.Thumbs/Resize:width\n  \
-        wardkeep deploy thumbs --undo\n  wardkeep deploy --node shop-4"
+        wardkeep deploy thumbs --release v1.4 --watch 10m\n  wardkeep deploy thumbs --undo\n  wardkeep deploy --node shop-4"
     )]
     Deploy(DeployArgs),
     /// List errors, and look one up by its ID

@@ -90,4 +90,7 @@ pub struct WardRestart {
     /// Restart all of them at the same time, not one by one
     #[arg(long)]
     pub together: bool,
+    /// Start the release in the files even if a deploy has rejected it
+    #[arg(long)]
+    pub force: bool,
 }

@@ -1,7 +1,7 @@
 //! A deploy for `-o json`.
 
 use serde_json::{Value as Json, json};
-use wardkeep_proto::v1::{Deploy, DeployOutcome, DeployStage, MethodTrial};
+use wardkeep_proto::v1::{Deploy, DeployOutcome, DeployStage, MethodTrial, TrialUsage};
 use wardkeep_server::deploys::counts::{latencies, sides};
 
 use crate::report::{
@@ -21,18 +21,33 @@ fn method(method: &MethodTrial) -> Json {
         .fields
         .iter()
         .map(|it| json!({ "field": it.name, "differences": it.differences, "noise": it.noise }));
-    json!({ "method": method.name, "old": old, "new": new, "fields": fields.collect::<Json>() })
+    json!({ "method": method.name, "old": old, "new": new, "not_compared": method.not_compared, "fields": fields.collect::<Json>() })
+}
+
+fn usage(usage: &TrialUsage) -> Json {
+    let side = |bytes: Option<u64>, cpu: Option<_>| json!({ "resident_bytes": bytes, "cpu_per_call_ms": cpu.map(|_| fraction_ms(cpu)) });
+    json!({ "old": side(Some(usage.old_bytes), usage.old_cpu), "new": side(usage.new_bytes.last().copied(), usage.new_cpu) })
 }
 
 pub(crate) fn document(deploy: &Deploy) -> Json {
     let (request, (tried, not_tried)) = (deploy.request.clone().unwrap_or_default(), tried(deploy));
     let nodes = deploy.targets.iter().map(|it| {
-        json!({ "node": it.node, "ward": some(&it.ward), "shadow_calls": it.shadow_calls, "canary_calls": it.canary_calls })
+        json!({
+            "node": it.node,
+            "ward": some(&it.ward),
+            "shadow_calls": it.shadow_calls,
+            "canary_calls": it.canary_calls,
+            "usage": it.usage.as_ref().map(usage),
+        })
     });
     let bounds = tried.into_iter().map(|path| {
         let [differences, failures] = bounds(deploy, path);
         json!({ "method": path, "differences_below": differences, "failures_below": failures })
     });
+    let schema_changes = deploy
+        .schema_changes
+        .iter()
+        .map(|it| json!({ "name": it.name, "what": it.what, "breaks": it.breaks }));
     json!({
         "id": deploy.id,
         "ward": some(&request.ward),
@@ -53,5 +68,11 @@ pub(crate) fn document(deploy: &Deploy) -> Json {
         "not_tried": not_tried,
         "unexpected_changes": deploy.unexpected_changes,
         "not_back": deploy.not_back,
+        "from_release": (deploy.from_release > 0).then_some(deploy.from_release),
+        "to_release": (deploy.to_release > 0).then_some(deploy.to_release),
+        "elsewhere": deploy.elsewhere,
+        "watch_until": rfc3339(deploy.watch_until),
+        "schema_changes": deploy.schemas_compared.then(|| schema_changes.collect::<Json>()),
+        "warnings": deploys::warnings(deploy),
     })
 }

@@ -1,6 +1,7 @@
 //! `deploy`: asks the supervisor for a deploy, shows how it goes on, and reports its verdict.
 
 mod document;
+mod expected;
 mod requests;
 
 use std::time::Duration;
@@ -16,7 +17,7 @@ use wardkeep_proto::{
         deploys_client::DeploysClient,
     },
 };
-use wardkeep_server::deploys::{Subject, counts::new_calls, is_undo};
+use wardkeep_server::deploys::{Subject, is_undo};
 
 pub(crate) use self::document::document;
 use self::requests::Supplied;
@@ -31,7 +32,7 @@ use crate::{
     },
     report::{
         deploys,
-        format::{count, list, one_line, quoted},
+        format::{count, list, now, one_line, quoted},
         names::{name_of, short_name},
         proof,
     },
@@ -49,6 +50,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 pub(crate) async fn run(session: &Session, args: &DeployArgs) -> Result<Exit, Failure> {
     let (_, fleet) = session.fleet().await?;
     let (request, scope) = request(&fleet, args)?;
+    expected::check(session, &fleet, &request).await?;
     let mut supplied = match &args.requests {
         Some(file) => Some(Supplied::read(session, file, &request.shadowed_methods).await?),
         None => None,
@@ -112,8 +114,8 @@ pub(crate) async fn ward(
 
 fn exit(deploy: &Deploy) -> Exit {
     match deploy.outcome() {
-        DeployOutcome::Passed => Exit::Ok,
         _ if !deploy.not_back.is_empty() => Exit::Partial,
+        DeployOutcome::Passed => Exit::Ok,
         DeployOutcome::NotProven => Exit::NotProven,
         _ => Exit::Failed,
     }
@@ -129,11 +131,17 @@ fn request(fleet: &Fleet, args: &DeployArgs) -> Result<(DeployRequest, String), 
         undo: args.undo,
         further: args.further,
         shadowed_methods: paths(&args.shadow)?,
-        expected_changes: paths(&args.expect_change)?,
+        expected_changes: args
+            .expect_change
+            .iter()
+            .map(|it| expected::parse(it))
+            .collect::<Result<_, _>>()?,
         calls: args.calls.unwrap_or_default(),
         within: args.within.map(duration),
         warm_up: args.warm_up.map(duration),
         allow_unproven: args.allow_unproven,
+        watch: args.watch.map(duration),
+        release_name: args.release.clone().unwrap_or_default(),
         reason: args.change.reason.clone(),
         actor: actor(),
         ..Default::default()
@@ -201,6 +209,7 @@ async fn follow(session: &Session, seen: &watch::Sender<Deploy>) -> Result<Deplo
                     fleet
                 }
             };
+            let at = now(&fleet);
             let Some(deploy) = fleet.deploys.into_iter().find(|deploy| deploy.id == id) else {
                 let why = "the supervisor has restarted without a history, so the nodes go back; give it a --data-dir";
                 return Err(Failure::new(Exit::Failed, why));
@@ -209,11 +218,14 @@ async fn follow(session: &Session, seen: &watch::Sender<Deploy>) -> Result<Deplo
                 return Ok(deploy);
             }
             let state = one_line(&deploys::state(&deploy));
+            if deploy.to_release > 0 && seen.borrow().to_release == 0 {
+                deploys::warnings(&deploy).iter().for_each(|it| session.out.progress(&one_line(it)));
+            }
             if state != said {
                 session.out.progress(&format!("{state} ..."));
                 (said, said_at) = (state, Instant::now());
             } else if said_at.elapsed() >= PROGRESS_INTERVAL {
-                session.out.progress(&format!("  {}", progress(&deploy)));
+                session.out.progress(&format!("  {}", one_line(&deploys::progress(&deploy, at))));
                 said_at = Instant::now();
             }
             seen.send_replace(deploy);
@@ -229,28 +241,21 @@ async fn follow(session: &Session, seen: &watch::Sender<Deploy>) -> Result<Deplo
     }
 }
 
-fn progress(deploy: &Deploy) -> String {
-    let [compared, real] = [&deploy.shadow, &deploy.canary].map(|methods| new_calls(methods));
-    match deploy.stage() {
-        DeployStage::Shadow if compared == 0 => {
-            "no call has been compared yet; --requests FILE supplies some".to_owned()
-        }
-        DeployStage::Shadow => format!("{} compared", count(compared, "call")),
-        DeployStage::Canary => format!("it has had {}", count(real, "real call")),
-        DeployStage::Back => format!("waiting for {}", list(deploys::awaited(deploy), 5)),
-        _ => "still waiting".to_owned(),
-    }
-}
-
 fn report(deploy: &Deploy, supplied: Option<String>, out: &Out) -> String {
     if deploy.stage() != DeployStage::End {
         return out
             .paragraph(&format!("{}: {}", deploys::subject(deploy), one_line(&deploys::state(deploy))), 0);
     }
-    let table = deploy_table::table(deploy).map(|table| format!("\n{}\n", table.render(out)));
+    let mut text: String =
+        deploy_table::tables(deploy).iter().map(|table| format!("\n{}", table.render(out))).collect();
+    if !text.is_empty() {
+        text.push('\n');
+    }
     let mut lines = Vec::from_iter(supplied);
+    lines.extend(proof::schema_changes(deploy));
     if deploy.outcome() == DeployOutcome::Passed && !is_undo(deploy) {
         lines.extend(proof::proof(deploy));
+        lines.extend(deploys::warnings(deploy));
         let idle = deploy.targets.iter().filter(|it| {
             it.shadow_calls + it.canary_calls == 0 && matches!(Subject::of(deploy), Subject::Ward(_))
         });
@@ -263,7 +268,7 @@ fn report(deploy: &Deploy, supplied: Option<String>, out: &Out) -> String {
     lines.push(deploys::verdict(deploy));
     let paragraph =
         |line: &String| out.paragraph(one_line(line).trim_start(), if line.starts_with(' ') { 2 } else { 0 });
-    let mut text = table.unwrap_or_default() + &lines.iter().map(paragraph).collect::<String>();
+    text.extend(lines.iter().map(paragraph));
     // Commands are not wrapped, so that they can be copied.
     if !deploy.unexpected_changes.is_empty() {
         let known = deploy.request.iter().flat_map(|it| &it.expected_changes);
@@ -272,9 +277,12 @@ fn report(deploy: &Deploy, supplied: Option<String>, out: &Out) -> String {
         };
         let flags: String = known.chain(&deploy.unexpected_changes).map(flag).collect();
         text += &format!("If the change is intended: {}{flags}\n", deploys::command(deploy));
+        if deploy.unexpected_changes.iter().any(|it| it.ends_with(":@latency")) {
+            text += &format!("If it needs longer to warm up: {} --warm-up 1m\n", deploys::command(deploy));
+        }
     } else if deploy.outcome() == DeployOutcome::NotProven {
         text += &out.paragraph(
-            "Supply calls with --requests FILE, wait longer with --within, or pass --allow-unproven.",
+            "Supply calls with --requests FILE, wait longer with --within or --warm-up, or pass --allow-unproven.",
             0,
         );
     }

@@ -39,7 +39,7 @@ pub(super) fn list(fleet: &Fleet) -> Markup {
                     @if let Some(reason) = some(&request.reason) { ": " (text(reason)) }
                 } }
             }
-            @if let Some(table) = deploy_table::table(deploy) { (listed(&table)) }
+            @for table in deploy_table::tables(deploy) { (listed(&table)) }
         }
     }
 }

@@ -1,10 +1,12 @@
 //! Services: the wards of one name on all their nodes.
 
+use std::collections::BTreeSet;
+
 use maud::{Markup, html};
 
 use super::{
     overview,
-    page::{Page, link, listed, state, table},
+    page::{Page, link, listed, state, table, text},
 };
 use crate::{
     console::{
@@ -14,6 +16,7 @@ use crate::{
     operator::{exit::Failure, result_tables},
     report::{
         names::path,
+        releases,
         services::{Service, figures, services},
     },
 };
@@ -28,8 +31,11 @@ pub(super) fn list(summary: &Summary) -> Markup {
     let more = all.split_off(all.len().min(MAX_LISTED)).len();
     let is_empty = all.is_empty();
     let row = |(present, it): (_, Service<'_>)| {
+        let running: BTreeSet<_> =
+            it.wards.iter().map(|ward| releases::cell(ward)).filter(|it| !it.is_empty()).collect();
+        let running = html! { @if !running.is_empty() { " " small { "release " (text(Vec::from_iter(running).join("; "))) } } };
         let [rate, failed, p50, p99] = figures(Some(&it.results())).map(|text| html! { (text) });
-        let name = html! { a href=(link("show", &service_path(it.name))) { (it.name) } };
+        let name = html! { a href=(link("show", &service_path(it.name))) { (it.name) } (running) };
         [name, state(present), html! { (it.wards.len()) }, rate, failed, p50, p99]
     };
     html! {

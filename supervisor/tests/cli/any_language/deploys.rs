@@ -135,7 +135,12 @@ async fn a_wrong_release_reaches_no_caller_and_the_old_one_outlives_its_processe
         )
         .await;
         assert_eq!(load.answers(), ["v1"]);
-        lab.ends("status", 0, &["runs its last good release, not the one in its files"]).await;
+        lab.ends(
+            "status",
+            0,
+            &["runs its last good release, not the one in its files: release 2 was rejected"],
+        )
+        .await;
 
         let view = lab.site.view().await;
         signal(view.ward("n", "thumbs", |it| it.usage.is_some()).await.usage.unwrap().pid, Signal::SIGKILL);
@@ -155,12 +160,107 @@ async fn a_wrong_release_reaches_no_caller_and_the_old_one_outlives_its_processe
         lab.ends("deploy thumbs --undo --further -y", 0, &["undone"]).await;
         assert_eq!(load.answers(), ["v1", "v2", "wrong"]);
         assert_eq!(node.thumb("Resize").await, "v1");
-        lab.ends("deploy thumbs --undo -y", 2, &["thumbs has no deploy to undo"]).await;
+        lab.ends("deploy thumbs --undo -y", 0, &["undone"]).await;
+        lab.ends("deploy thumbs --undo --further -y", 2, &["thumbs has no deploy to undo"]).await;
         lab.ends("events", 0, &["deploy of thumbs: requested by", ": rounding"]).await;
 
         lab.release("v3", "none 0");
         lab.ok("ward restart thumbs -y").await;
         assert_eq!(node.thumb("Resize").await, "v3");
+        lab.ends("status", 0, &["runs an untried release"]).await;
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_rejected_release_gets_no_calls_however_it_comes_back_unless_it_is_forced() {
+    with_thumbs(async |lab| {
+        let node = lab.thumbs_with("a", "copies = 2").await;
+        lab.release("v2", "wrong 1");
+        let proto = fs::read_to_string(lab.site.path("v2/thumbs.proto")).unwrap();
+        lab.site.write("v2/thumbs.proto", &proto.replace("id = 2", "id = 9"));
+        lab.ends(
+            &format!("{DEPLOY} --expect-change acme.Thumbs/Resize:height"),
+            2,
+            &["has no field `height`"],
+        )
+        .await;
+        let hint = "--expect-change acme.Thumb.id\n";
+        lab.ends(&format!("{DEPLOY} --release blue"), 1, &["`acme.Thumb.id` has number 9, not 2", hint])
+            .await;
+        lab.ends("ward restart thumbs -y", 0, &["it keeps its last good release"]).await;
+        assert_eq!(node.thumb("Resize").await, "v1");
+
+        lab.thumbs_with("b", "env = { ZONE = 'b' }").await;
+        let problem = "thumbs on b runs release 2 (blue), which was rejected; it gets no calls";
+        lab.ends("status", 1, &[problem]).await;
+        for _ in 0..5 {
+            lab.ends(r#"call acme.Thumbs/Resize {"width":10} -o json"#, 0, &[r#""width":5"#]).await;
+        }
+        lab.processes.remove(0).killed().await;
+        fs::remove_dir_all(lab.site.path("data")).unwrap();
+        lab.processes.insert(0, daemon(&["supervisor", "--config", &lab.site.path("supervisor.toml")]));
+        let view = lab.site.view().await;
+        let rejected_copies = |ward: &v1::Ward| {
+            let running = ward.copies.iter().flat_map(|it| &it.releases).flat_map(|it| &it.running);
+            running
+                .filter(|it| it.standing() == v1::ReleaseStanding::Rejected)
+                .map(|it| it.copies)
+                .sum::<u32>()
+        };
+        view.ward("b", "thumbs", |it| rejected_copies(it) == 1).await;
+
+        let is_whole =
+            |it: &v1::Ward| it.copies.as_ref().is_some_and(|it| it.ready == 2) && it.usage.is_some();
+        view.ward("a", "thumbs", is_whole).await;
+        fs::remove_dir_all(lab.site.path("v1")).unwrap();
+        let is_lost = |it: &v1::Ward| it.copies.iter().flat_map(|it| &it.releases).any(|it| it.kept_is_lost);
+        view.ward("a", "thumbs", is_lost).await;
+        lab.ends("ward restart a/thumbs -y", 2, &["put good files there, or add --force"]).await;
+        let is_alive = |it: &v1::Ward| {
+            it.usage.as_ref().is_some_and(|it| fs::exists(format!("/proc/{}", it.pid)).unwrap())
+        };
+        signal(view.ward("a", "thumbs", is_alive).await.usage.unwrap().pid, Signal::SIGKILL);
+        view.ward("a", "thumbs", |it| rejected_copies(it) == 1).await;
+        for _ in 0..10 {
+            assert_eq!(node.thumb("Resize").await, "v1");
+        }
+        lab.ends("ward restart a/thumbs -y --force", 0, &["it runs the rejected release 2 (blue)"]).await;
+        lab.ends("ward ls", 0, &["2 (blue) forced", "2 (blue) rejected"]).await;
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_watch_goes_back_when_the_service_fails_and_status_names_a_deploy_without_one() {
+    with_thumbs(async |lab| {
+        let node = lab.thumbs("n").await;
+        lab.release("v2", "writes-fail 1");
+        let deploy = format!("{DEPLOY} --allow-unproven --within 1s");
+        lab.ok(&format!("{deploy} --watch 10m --detach")).await;
+        while lab.reaches(DeployStage::Roll, None).await.watch_until.is_none() {
+            sleep(Duration::from_millis(50)).await;
+        }
+        let load = Load::on(&[&node], "Save");
+        assert!(lab.reaches(DeployStage::End, None).await.why.starts_with("after the roll"));
+        assert_eq!(node.thumb("Save").await, "v1");
+        let view = lab.site.view().await;
+        let is_failing = |it: &v1::Ward| {
+            it.results
+                .iter()
+                .flat_map(|it| it.all.iter().chain(&it.methods))
+                .any(|it| it.failing_since.is_some())
+        };
+        view.ward("n", "thumbs", |it| !is_failing(it)).await;
+        drop(load);
+
+        lab.ends(&deploy, 0, &["deployed without proof"]).await;
+        let _load = Load::on(&[&node], "Save");
+        view.ward("n", "thumbs", is_failing).await;
+        lab.ends("status", 1, &["release 2 was deployed", "to go back: wardkeep deploy thumbs --undo"]).await;
+        lab.ok("deploy thumbs --undo -y --detach").await;
+        lab.ends("deploy thumbs --undo -y", 0, &["undone"]).await;
+        assert_eq!(node.thumb("Save").await, "v1");
     })
     .await;
 }

@@ -118,6 +118,7 @@ pub fn fleet() -> Fleet {
             gave_up: false,
             retry: None,
         }],
+        ..Default::default()
     }
 }
 

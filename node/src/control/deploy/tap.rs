@@ -1,0 +1,103 @@
+//! Leads a ward's calls through a tap: to a candidate beside its copies, or to a node on trial.
+
+use std::sync::Arc;
+
+use tokio::{runtime::Handle, time::Instant};
+use tokio_util::task::AbortOnDropHandle;
+use wardkeep_proto::{descriptors::Methods, fields::Types, v1::DeployStage as Stage};
+use wardkeep_server::{boxed_service::BoxedService, deploys::schema::Schema, wire};
+
+use super::Part;
+use crate::{
+    control::ControlLoop,
+    serving::Candidate,
+    trial::{Mode, Sides, Tap, candidate, schema, usage},
+    ward::Route,
+};
+
+/// A ward's calls go through the tap until this is dropped.
+pub(super) struct Tapped {
+    pub(super) tap: Arc<Tap>,
+    route: Arc<Route>,
+    tasks: Vec<AbortOnDropHandle<()>>,
+}
+
+impl Tapped {
+    fn start(sides: Sides, runtime: &Handle) -> Self {
+        let route = sides.old.clone();
+        let (tap, shadows) = Tap::start(sides, runtime);
+        route.record.intercept(Some(tap.clone()));
+        Self { tap, route, tasks: vec![shadows] }
+    }
+}
+
+impl Drop for Tapped {
+    fn drop(&mut self) {
+        self.route.record.intercept(None);
+    }
+}
+
+impl ControlLoop {
+    /// The part of a ward whose calls are shadowed to another node.
+    pub(super) fn shadow_to_node(&mut self, part: &mut Part) -> Result<(), String> {
+        part.set_mode(Mode::Pass);
+        if part.order.stage() == Stage::Shadow {
+            let runtime = self.setup.host.home.runtime.clone();
+            let _for_its_tasks = runtime.enter();
+            let tls = self.setup.supervisor.as_ref().and_then(|supervisor| supervisor.tls.clone());
+            let (new, needs_caller) =
+                candidate::connect(&part.order, tls).map_err(|it| it.what().to_owned())?;
+            let sides = Sides { needs_caller, ..self.sides(part, new)? };
+            part.tapped = None;
+            let mut tapped = Tapped::start(sides, &runtime);
+            tapped
+                .tasks
+                .push(AbortOnDropHandle::new(runtime.spawn(schema::compare_with_node(tapped.tap.clone()))));
+            part.tapped = Some(tapped);
+            part.set_mode(Mode::Shadow);
+        }
+        part.report.reached = true;
+        Ok(())
+    }
+
+    /// The part of a ward whose candidate has become ready.
+    pub(super) fn tap_for_process(&mut self, part: &mut Part, candidate: &Candidate) -> Result<(), String> {
+        let runtime = self.setup.host.home.runtime.clone();
+        let copies = self.hosted(&part.order.ward)?.pool().ok_or("its ward has no copies")?.copies.clone();
+        let mut sides =
+            Sides { control: candidate.control.clone(), ..self.sides(part, candidate.service.clone())? };
+        sides.methods.merge(&candidate.offer.methods);
+        let described = Schema::read(&candidate.offer.descriptors).map_err(|error| error.to_string())?;
+        let mut tapped = Tapped::start(sides, &runtime);
+        tapped.tap.compare_schemas(&described, &candidate.offer.services);
+        let measure = usage::measure(tapped.tap.clone(), copies, candidate.copies.clone());
+        tapped.tasks.push(AbortOnDropHandle::new(runtime.spawn(measure)));
+        part.tapped = Some(tapped);
+        Ok(())
+    }
+
+    /// What the old release says, for a candidate at `new`.
+    fn sides(&mut self, part: &Part, new: BoxedService) -> Result<Sides, String> {
+        let (attempts, of_node) = (self.setup.attempts.clone(), self.setup.routes.descriptors.clone());
+        let hosted = self.hosted(&part.order.ward)?;
+        let route = hosted.more().route.clone().ok_or("its ward answers no calls")?;
+        let described = Vec::from_iter(hosted.ward.described().into_iter().chain(of_node));
+        let mut types = Types::default();
+        let added = described.iter().try_for_each(|encoded| types.add(encoded));
+        added.and_then(|()| types.add_error_details()).map_err(|error| error.to_string())?;
+        Ok(Sides {
+            methods: Methods::clone(&route.record.methods.load()),
+            old: route,
+            copies: hosted.ward.serve().map_or(1, |serve| serve.copies),
+            attempts,
+            new,
+            control: None,
+            needs_caller: false,
+            types,
+            schema: Schema::read(described).map_err(|error| error.to_string())?,
+            services: hosted.ward.services().to_vec(),
+            named: part.order.shadowed_methods.clone(),
+            warm_at: Instant::now() + wire::to_duration(part.order.warm_up).unwrap_or_default(),
+        })
+    }
+}
