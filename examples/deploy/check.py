@@ -21,6 +21,12 @@ BAD = [
     ("has a wrong field for one request in 200", "wrong-for 77", None),
     ("fails only in writes", "writes-fail 1", 8),
     ("is wrong on one node only", "wrong 0.3 n3", 0),
+    ("is wrong in a field that is noise for other requests", "wrong-id 1", 0),
+    ("no longer sets a field that is noise", "no-time 1", 0),
+    ("no longer sends a trailer", "no-trailer 1", 0),
+    ("gives a field another number", "renumbered 1", 0),
+    ("lacks a method", "no-save 1", 0),
+    ("leaks 10 MiB a second", "leaks 10", 0),
 ]
 broken: list[str] = []
 
@@ -68,6 +74,16 @@ def good(fleet: Fleet, number: int) -> None:
         row(now == {name} and harm(fleet) == before, name, deploy["text"], f"{took:.1f} s", harm(fleet) - before)
 
 
+def watch(fleet: Fleet) -> None:
+    """A release passes, and begins to fail a minute after its start."""
+    old, before, begun = serving(fleet), harm(fleet), time.monotonic()
+    fleet.release("fails-after 60")
+    deploy = fleet.json("deploy", "thumbs", "-y", "--watch", "10m")
+    took, is_back = time.monotonic() - begun, serving(fleet) == old
+    verdict = deploy["text"].removeprefix("stopped: ")
+    row(deploy["outcome"] == "worse" and is_back, "fails after 60 s", verdict, f"{took:.1f} s", harm(fleet) - before)
+
+
 def latency(fleet: Fleet) -> None:
     """Compares callers' p99 with and without shadowing, in turns."""
     times: list[list[float]] = [[], []]
@@ -87,12 +103,12 @@ def latency(fleet: Fleet) -> None:
 
 
 parser = argparse.ArgumentParser(description=__doc__)
-parser.add_argument("parts", nargs="+", choices=["bad", "good", "latency"])
+parser.add_argument("parts", nargs="+", choices=["bad", "watch", "good", "latency"])
 parser.add_argument("--wardkeep", help="path of the command [default: cargo builds it]")
 parser.add_argument("-n", type=int, default=1, help="number of good releases")
 args = parser.parse_args()
 with Fleet(program(args.wardkeep)) as running:
     running.begin()
     for part in args.parts:
-        good(running, args.n) if part == "good" else {"bad": bad, "latency": latency}[part](running)
+        good(running, args.n) if part == "good" else {"bad": bad, "watch": watch, "latency": latency}[part](running)
 sys.exit("\n".join(["broken:", *broken]) if broken else 0)

@@ -21,6 +21,7 @@ import grpc
 
 HERE = pathlib.Path(__file__).resolve().parent
 NODES = ["n1", "n2", "n3"]
+PROTO_EDITS = {"renumbered": ("width = 1", "width = 7"), "no-save": ("rpc Save(Picture) returns (Thumb);", "")}
 T = TypeVar("T")
 protos, services = grpc.protos_and_services("thumbs.proto")
 
@@ -105,6 +106,8 @@ class Fleet(contextlib.ExitStack):
         for file in ["thumbs.py", "thumbs.proto"]:
             shutil.copy(HERE / file, folder)
         (folder / "flaw").write_text(flaw)
+        if edit := PROTO_EDITS.get(flaw.split()[0]):
+            (folder / "thumbs.proto").write_text((HERE / "thumbs.proto").read_text().replace(*edit, 1))
         (self.dir / "next").symlink_to(folder.name)
         (self.dir / "next").replace(self.dir / "current")
         return folder.name

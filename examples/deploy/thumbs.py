@@ -16,6 +16,7 @@ from grpc_reflection.v1alpha import reflection  # type: ignore[import-untyped]
 
 FLAW, AMOUNT, *ONLY_ON = pathlib.Path("flaw").read_text().split()
 RELEASE = pathlib.Path.cwd().name
+STARTED = time.monotonic()
 protos, services = grpc.protos_and_services("thumbs.proto")
 
 
@@ -29,13 +30,18 @@ def strikes(flaw: str) -> bool:
 
 class Thumbs:
     def Resize(self, request: Any, context: grpc.ServicerContext) -> Any:
-        context.set_trailing_metadata((("release", RELEASE),))
+        trailers = (("release", RELEASE), ("format", "jpeg"))
+        context.set_trailing_metadata(trailers[:1] if has("no-trailer") else trailers)
         time.sleep(3600 if strikes("hangs") else 0.005 * (float(AMOUNT) if has("slow") else 1))
-        if strikes("fails"):
+        if strikes("fails") or has("fails-after") and time.monotonic() > STARTED + float(AMOUNT):
             context.abort(grpc.StatusCode.INTERNAL, "cannot read the picture")
         is_wrong = strikes("wrong") or has("wrong-for") and request.width == int(AMOUNT)
         tags = {name: name.upper() for name in random.sample("abcde", 5)}
-        return protos.Thumb(width=request.width // 2 + is_wrong, id=str(uuid.uuid4()), made_at=time.time(), tags=tags)
+        # Some pictures have a fixed ID, so this field is noise only for the others.
+        is_fixed = request.width % 4 == 1
+        name = uuid.UUID(int=request.width + has("wrong-id")) if is_fixed else uuid.uuid4()
+        made_at = 0 if has("no-time") else time.time()
+        return protos.Thumb(width=request.width // 2 + is_wrong, id=str(name), made_at=made_at, tags=tags)
 
     def Save(self, request: Any, context: grpc.ServicerContext) -> Any:
         if strikes("writes-fail"):
@@ -43,6 +49,15 @@ class Thumbs:
         return self.Resize(request, context)
 
 
+def leak() -> None:
+    kept = []
+    while True:
+        kept.append(b"x" * int(AMOUNT) * 2**20)
+        time.sleep(1)
+
+
+if has("leaks"):
+    threading.Thread(target=leak, daemon=True).start()
 if has("exits"):
     sys.exit("cannot load libjpeg")
 if has("dies"):
