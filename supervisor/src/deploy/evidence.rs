@@ -156,17 +156,14 @@ fn slowness(method: &MethodTrial, median_margin: Duration) -> Vec<Sign> {
         let Some(limit) = to_duration(time).map(|time| 2 * time + margin) else { continue };
         let (slow, slow_before) = (slower_than(&new, limit), slower_than(&old, limit));
         let mut sign = Sign::new(weigh(slow, slow_before, least), SLOWER, "@latency");
-        if !latest.is_empty() {
-            let slow_lately =
-                latest.iter().filter(|bucket| u32::from(**bucket) >= first_above(limit)).count();
-            if weigh((slow_lately as u64, latest.len() as u64), slow_before, least) == 0.0 {
-                continue;
-            }
+        let slow_lately = latest.iter().filter(|bucket| u32::from(**bucket) >= first_above(limit)).count();
+        if !latest.is_empty() && weigh((slow_lately as u64, latest.len() as u64), slow_before, least) == 0.0 {
+            continue;
         }
         if warm_up::is_getting_faster(method) {
             sign.what = WARMS_UP;
         }
-        if sign.what == WARMS_UP || warm_up::is_too_early(method) {
+        if sign.what == WARMS_UP || warm_up::is_too_early(method, slow_lately) {
             sign.odds = sign.odds.min(DOUBTFUL);
         }
         let [new, old] = [slow, slow_before].map(|(slow, all)| slow.saturating_mul(100) / all.max(1));

@@ -8,6 +8,9 @@ use wardkeep_server::wire::to_duration;
 /// A candidate is timed for so long before it is called slower. A cache that fills within a minute shows by then.
 const TIMED_FOR: Duration = Duration::from_secs(10);
 
+/// The same if one of its latest calls in ten is fast already. That is how a cache begins, and few calls hide its trend.
+const TIMED_FOR_IF_SOME_ARE_FAST: Duration = Duration::from_secs(30);
+
 /// The later half of the calls has to be faster by so many buckets, which is 4 %, and by more than its standard error.
 /// Chance often meets that, but not for long.
 const LEAST_GAIN: f64 = 0.25;
@@ -32,9 +35,11 @@ pub(super) fn is_getting_faster(method: &MethodTrial) -> bool {
     earlier - later > LEAST_GAIN.max((earlier_variance + later_variance).sqrt())
 }
 
-/// Whether it is too early to say so.
-pub(super) fn is_too_early(method: &MethodTrial) -> bool {
-    to_duration(method.timed_for).is_some_and(|time| time < TIMED_FOR)
+/// Whether it is too early to say so. `slow` of its [`latest`] calls were slow.
+pub(super) fn is_too_early(method: &MethodTrial, slow: usize) -> bool {
+    let are_some_fast = slow * 10 <= latest(method).len() * 9;
+    let needed = if are_some_fast { TIMED_FOR_IF_SOME_ARE_FAST } else { TIMED_FOR };
+    to_duration(method.timed_for).is_some_and(|time| time < needed)
 }
 
 /// The buckets of the latest calls. Empty for nodes of earlier releases.
