@@ -23,9 +23,17 @@ fn get(service: &mut ServiceReleases, number: u32) -> Option<&mut ServiceRelease
     service.releases.iter_mut().find(|it| it.number == number)
 }
 
-/// The number of a release that has these files.
+/// The release that has these files.
+fn with_files<'a>(
+    service: &'a ServiceReleases,
+    node: &str,
+    marks: &ReleaseMarks,
+) -> Option<&'a ServiceRelease> {
+    identify(service, node, marks).filter(|it| has_content(it, marks))
+}
+
 fn number_of(service: &ServiceReleases, node: &str, marks: &ReleaseMarks) -> Option<u32> {
-    identify(service, node, marks).filter(|it| has_content(it, marks)).map(|it| it.number)
+    with_files(service, node, marks).map(|it| it.number)
 }
 
 fn add(service: &mut ServiceReleases) -> u32 {
@@ -91,10 +99,9 @@ fn reported(deploy: &Deploy) -> impl Iterator<Item = (&str, &ReleaseMarks, &Rele
 
 /// Why a trial of what the nodes have found in their files would mislead.
 pub(super) fn objection(service: &ServiceReleases, deploy: &Deploy) -> Option<String> {
-    let known =
-        |node: &str, marks: &ReleaseMarks| identify(service, node, marks).filter(|it| has_content(it, marks));
-    let is_rejected =
-        |node: &str, marks: &ReleaseMarks| known(node, marks).is_some_and(|it| it.state() == State::Rejected);
+    let is_rejected = |node: &str, marks: &ReleaseMarks| {
+        with_files(service, node, marks).is_some_and(|it| it.state() == State::Rejected)
+    };
     let changed = Vec::from_iter(reported(deploy).filter(|(_, old, new)| !is_same(old, new)));
     if changed.is_empty() {
         let allows_unproven = deploy.request.as_ref().is_some_and(|it| it.allow_unproven);
@@ -104,9 +111,10 @@ pub(super) fn objection(service: &ServiceReleases, deploy: &Deploy) -> Option<St
             "{node} runs the rejected release already, so there is nothing to compare it with; to accept it, add --allow-unproven"
         ));
     }
-    let (one, release) = changed.iter().find_map(|(node, _, new)| Some((node, known(node, new)?)))?;
+    let (one, release) =
+        changed.iter().find_map(|(node, _, new)| Some((node, with_files(service, node, new)?)))?;
     let is_other = |node: &str, new: &ReleaseMarks| {
-        known(node, new).map_or(!has_content(release, new), |it| it.number != release.number)
+        with_files(service, node, new).map_or(!has_content(release, new), |it| it.number != release.number)
     };
     if let Some((other, ..)) = changed.iter().find(|(node, _, new)| is_other(node, new)) {
         return Some(format!(
