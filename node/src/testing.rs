@@ -160,6 +160,7 @@ pub async fn serve<L: Listener>(
     let Node { mut setup, listener, router, limits, tls, .. } =
         builder.serve_on(listener, address, reexec::Plan::none())?;
     setup.symbolizer.without_names = true;
+    setup.hooks.is_simulated = true;
     setup.host.hurries = setup.hooks.has(Flaw::HurriesStops);
     let stop = setup.shutdown.clone();
     let server = http2::serve(listener, router, limits, setup.ending.clone(), tls);

@@ -7,6 +7,8 @@ use std::sync::Arc;
 pub(crate) struct Hooks {
     pub(crate) obeyed: Option<Arc<dyn Fn(u64) + Send + Sync>>,
     pub(crate) flaw: Option<Flaw>,
+    /// Other processes may have nodes with the same name and the same supervisor.
+    pub(crate) is_simulated: bool,
 }
 
 impl Hooks {

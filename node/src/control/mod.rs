@@ -122,7 +122,11 @@ impl ControlLoop {
             let requests = self.setup.host.home.fatal_requests.clone();
             let (name, boot) = (self.name(), Uuid::from_u128(self.setup.leadership.boot));
             requests.set_node_release(crate::trial::candidate::release("").as_bytes());
-            self.died = requests.open(name, supervisor.address(), boot);
+            let fleet = supervisor.address().to_owned();
+            #[cfg(any(test, feature = "testing"))]
+            let fleet =
+                if self.setup.hooks.is_simulated { format!("{fleet}-{}", std::process::id()) } else { fleet };
+            self.died = requests.open(name, &fleet, boot);
             let claim = session::claim(&supervisor, &self.setup.info, self.died.clone());
             match shutdown.run_until_cancelled(claim).await {
                 None => return Ok(()),
