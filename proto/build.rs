@@ -22,11 +22,12 @@ fn main() -> Result<(), Box<dyn Error>> {
     let descriptors = protox::compile(&files, ["proto"])?;
     let out = PathBuf::from(env::var("OUT_DIR")?);
     fs::write(out.join("wardkeep.v1.bin"), descriptors.encode_to_vec())?;
-    // Few commands and events have these large parts.
+    // Few commands, events and errors have these large parts.
     let boxed = tonic_prost_build::configure()
         .boxed(".wardkeep.v1.Command.kind.trial")
         .boxed(".wardkeep.v1.Command.kind.releases")
         .boxed(".wardkeep.v1.Copies.releases")
+        .boxed(".wardkeep.v1.Error.failed_call")
         .boxed(".wardkeep.v1.Event.releases")
         .boxed(".wardkeep.v1.Event.deploy");
     boxed.build_transport(false).compile_fds(descriptors)?;

@@ -315,7 +315,9 @@ impl ReplicatedBuilder {
             let pool = pool.clone();
             async move { pool.stream(Pings::Quick).await?.send(request)?.await }
         });
-        tasks.run(reports.send(WellFormedLayer::of(&uri).quiet().layer(for_errors), uri.clone()));
+        let for_errors = WellFormedLayer::of(&uri).quiet().layer(for_errors);
+        tasks.run(reports.clone().send_proxy_reports(for_errors.clone()));
+        tasks.run(reports.send(for_errors, uri.clone()));
         let channel = tower::service_fn(move |request| {
             // Each watch has a connection of its own, because another supervisor may be the best by now.
             let pool = Arc::new(Pool::new(address.clone(), dialer.clone()));

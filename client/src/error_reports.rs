@@ -1,5 +1,5 @@
 //! Sends the errors that a channel makes itself to the supervisor of its directory, so that `wardkeep error show` finds their
-//! IDs. No call waits for that. While the supervisor is away, they wait in a bounded queue.
+//! IDs. No call waits for that. While the supervisor is away, they wait in a bounded queue. A proxy's reports go the same way.
 
 use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
@@ -17,7 +17,7 @@ use wardkeep_proto::{
     Error,
     context::Recorder,
     error::unsent::UnsentErrors,
-    v1::{ErrorRecords, operator_client::OperatorClient},
+    v1::{ErrorRecords, Proxy, operator_client::OperatorClient},
 };
 
 use crate::{WellFormedChannel, connection::BoxError};
@@ -39,6 +39,8 @@ pub(crate) struct ErrorReports {
     unsent: Mutex<UnsentErrors>,
     /// Whether errors wait or are being sent. It changes only while `unsent` is locked.
     is_busy: watch::Sender<bool>,
+    /// The latest report, if the channel is that of a proxy.
+    pub(crate) proxy: watch::Sender<Option<Proxy>>,
 }
 
 impl ErrorReports {
@@ -86,6 +88,23 @@ impl ErrorReports {
             };
             self.unsent().give_back(message);
             sleep(pause).await;
+        }
+    }
+
+    /// Sends the reports of a proxy. One that does not arrive is not repeated, because the next one follows soon.
+    pub(crate) async fn send_proxy_reports<S>(self: Arc<Self>, channel: WellFormedChannel<S>)
+    where
+        S: Service<Request<Body>, Response = Response<Body>, Error: Into<BoxError>, Future: Send + 'static>,
+    {
+        let mut supervisor = OperatorClient::new(channel);
+        let mut reports = self.proxy.subscribe();
+        while reports.changed().await.is_ok() {
+            let message = ErrorRecords { proxy: reports.borrow_and_update().clone(), ..Default::default() };
+            if let Ok(Err(status)) = timeout(SEND_TIMEOUT, supervisor.record_errors(message)).await
+                && is_refusal(&status)
+            {
+                sleep(REFUSED_PAUSE).await;
+            }
         }
     }
 

@@ -16,6 +16,8 @@ use wardkeep_proto::{
     context::{NEVER, Recorder},
     descriptors::Methods,
     fields::Types,
+    outgoing::{self, Reply},
+    v1,
 };
 
 use crate::{
@@ -95,6 +97,21 @@ impl Replicated {
         self.errors.as_ref().map(|(_, recorder)| recorder)
     }
 
+    /// Whether the descriptors say that the requests or the replies of a method are a stream.
+    #[doc(hidden)]
+    pub fn is_stream(&self, path: &str) -> bool {
+        let known = self.shared.methods.read().unwrap_or_else(PoisonError::into_inner);
+        known.declared.shapes.get(path).is_some_and(|shape| shape.streams())
+    }
+
+    /// Tells the supervisor of the directory how the calls of a proxy end. It replaces a report that has not been sent yet.
+    #[doc(hidden)]
+    pub fn report(&self, proxy: v1::Proxy) {
+        if let Some((reports, _)) = &self.errors {
+            reports.proxy.send_replace(Some(proxy));
+        }
+    }
+
     /// Stops following the directory, cancels losing attempts that still run, and waits until they have
     /// ended. Clones of this channel keep working with the last known members. The connections close when the
     /// last clone and the last call are gone.
@@ -124,7 +141,15 @@ impl Service<Request<Body>> for Replicated {
         Poll::Ready(Ok(()))
     }
 
-    fn call(&mut self, mut request: Request<Body>) -> Self::Future {
+    fn call(&mut self, request: Request<Body>) -> Self::Future {
+        let Some(observer) = outgoing::current() else { return self.send(request) };
+        let is_stream = self.is_stream(request.uri().path());
+        observer.observe(request, is_stream, &|request| self.send(request))
+    }
+}
+
+impl Replicated {
+    fn send(&self, mut request: Request<Body>) -> Reply {
         let now = Instant::now();
         let shared = self.shared.clone();
         let method = shared.method(request.uri().path());

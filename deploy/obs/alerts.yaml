@@ -27,16 +27,24 @@ groups:
         annotations:
           summary: "The clock of node {{ $labels.node }} differs from the supervisor's by more than 5 s. See wardkeep status"
       - alert: WardQuarantined
-        # The second part keeps the alert firing while the ward is tried again.
-        expr: sum(wardkeep_wards{state="quarantined"}) > 0 or sum(wardkeep_ward_gave_up) > 0
+        # The last part is for fleets that are too large for series of each ward.
+        expr: >-
+          sum(wardkeep_ward_gave_up unless on (ward) wardkeep_service_is_affected == 1) > 0
+          or (sum(wardkeep_wards{state="quarantined"}) > 0 unless on () wardkeep_ward_gave_up)
         annotations:
           summary: "A ward is quarantined. See wardkeep status"
       - alert: ServiceFailing
-        expr: sum by (ward) (wardkeep_ward_failing) > 0
+        # Only the cause fires, and not the services that call it.
+        expr: max by (ward) (wardkeep_service_is_cause) == 1 unless on (ward) wardkeep_ward_gave_up == 1
+        for: 15s
         annotations:
-          summary: "{{ $labels.ward }} fails its calls on {{ $value }} of its nodes. See wardkeep status"
+          summary: "{{ $labels.ward }} fails, hangs or has become slow. See wardkeep status and wardkeep graph"
       - alert: RestartsInARow
-        expr: sum by (of, reason) (increase(wardkeep_restarts_total{reason!="operator"}[10m])) > 5
+        # Like Bug, it is silent about what a known cause explains.
+        expr: >-
+          sum by (of, reason) (increase(wardkeep_restarts_total{reason!="operator"}[10m])) > 5
+          unless on () max_over_time(ALERTS{alertstate="firing",alertname=~"ServiceFailing|WardQuarantined"}[11m])
+        for: 30s
         annotations:
           summary: "More than 5 restarts in 10 minutes ({{ $labels.of }}, {{ $labels.reason }}). See wardkeep events --since 10m"
       - alert: HistoryNotWritten
@@ -44,6 +52,9 @@ groups:
         annotations:
           summary: "The supervisor cannot write its history. See wardkeep status"
       - alert: Bug
-        expr: increase(wardkeep_errors_total{malformed="true"}[10m]) > 0
+        expr: >-
+          increase(wardkeep_errors_total{malformed="true"}[10m]) > 0
+          unless on () max_over_time(ALERTS{alertstate="firing",alertname=~"ServiceFailing|WardQuarantined"}[11m])
+        for: 30s
         annotations:
           summary: "Malformed errors, which point to bugs. See wardkeep error ls"

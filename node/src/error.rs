@@ -274,6 +274,16 @@ pub enum NodeError {
     /// The node could not answer the command to restart in time, so its operator was told that it did not restart.
     #[error("not restarted, because the command was too old by the time the node could carry it out")]
     RestartTooLate,
+    /// The node has ended a call that a ward has made, because the ward could not keep its time limit while it waited.
+    #[error(
+        "{method} has not answered for {waited:.1?}, which holds up its caller; the call may still be carried out"
+    )]
+    WaitedTooLong {
+        /// The method that was called.
+        method: String,
+        /// How long the call has waited.
+        waited: Duration,
+    },
 }
 
 impl NodeError {
@@ -310,6 +320,7 @@ impl NodeError {
             Self::BadAnswer { code, .. } => ("NO_ANSWER", *code),
             Self::NotServing { .. } => ("NOT_SERVING", Code::Unavailable),
             Self::Stalled(_) => ("STALLED", Code::Unavailable),
+            Self::WaitedTooLong { .. } => ("WAITED_TOO_LONG", Code::DeadlineExceeded),
             Self::RestartWanted { .. } => ("RESTART_WANTED", Code::Unavailable),
             Self::OverMemory { .. } => ("OVER_MEMORY", Code::Unavailable),
             Self::Overstayed { .. } => ("OVERSTAYED", Code::Unavailable),
@@ -356,7 +367,7 @@ impl Kind for NodeError {
                 "The service had problems with this request and does not accept it for now. Please report this ID."
             }
             Self::Stalled(_) | Self::NoAnswer { .. } | Self::BadAnswer { .. } => "The service did not answer. Please try again in a moment.",
-Self::OutcomeUnknown { .. } => OUTCOME_UNKNOWN_LINE,
+            Self::OutcomeUnknown { .. } | Self::WaitedTooLong { .. } => OUTCOME_UNKNOWN_LINE,
             Self::DeadlineExceeded { .. } => "It took too long. Please try again.",
             Self::Unfit(_) => "The configuration was not applied.",
             Self::RestartRefused(_) | Self::RestartTooLate => "The node was not restarted and keeps running.",

@@ -35,10 +35,13 @@ mod deprecated;
 mod error;
 mod fatal_requests;
 mod node;
+#[doc(hidden)]
+pub mod outgoing;
 mod overload;
 mod process;
 mod reexec;
 mod request;
+mod results;
 mod serving;
 mod stall;
 mod state_dir;

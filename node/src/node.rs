@@ -17,6 +17,7 @@ use wardkeep_server::{
 use crate::{
     control::{self, Answer, NodeSnapshot, OwnerRequest, Setup},
     error::NodeError,
+    outgoing::way_out::{self, WayOut},
     request::Router,
     ward::Ward,
 };
@@ -142,6 +143,12 @@ impl Node {
     /// The address that the node listens on.
     pub fn local_addr(&self) -> SocketAddr {
         self.handle.address
+    }
+
+    /// Gives each program an address for its own calls, which this proxy serves.
+    #[doc(hidden)]
+    pub fn give_way_out(&self, proxy: Arc<dyn way_out::Proxy>) {
+        let _ = self.setup.host.home.way_out.set(WayOut::new(proxy));
     }
 
     /// Runs the node until `shutdown` completes. Then the node drains: it refuses new calls, lets calls in

@@ -17,6 +17,7 @@ use uuid::Uuid;
 use crate::{
     convert::{machine_name, new_id, timestamp},
     headers::{self, find_header},
+    outgoing::Observer,
     v1,
 };
 
@@ -89,17 +90,36 @@ impl ServedBy {
 
 /// Stores errors so that they can be looked up by ID. A node passes its own recorder to the calls it serves.
 #[derive(Clone)]
-pub struct Recorder(Arc<dyn Fn(&v1::Error) + Send + Sync>);
+pub struct Recorder(Arc<RecorderParts<WriteError>>);
+
+type WriteError = dyn Fn(&v1::Error) + Send + Sync;
+
+struct RecorderParts<W: ?Sized> {
+    observer: Option<Arc<dyn Observer>>,
+    write: W,
+}
 
 impl Recorder {
     /// Creates a recorder that calls `write` with the record of each error.
     pub fn new(write: impl Fn(&v1::Error) + Send + Sync + 'static) -> Self {
-        Self(Arc::new(write))
+        Self(Arc::new(RecorderParts { observer: None, write }))
+    }
+
+    /// Adds who sees the calls that are made while a request is served.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_observer(self, observer: Arc<dyn Observer>) -> Self {
+        let write = move |error: &v1::Error| self.write(error);
+        Self(Arc::new(RecorderParts { observer: Some(observer), write }))
+    }
+
+    pub(crate) fn observer(&self) -> Option<&Arc<dyn Observer>> {
+        self.0.observer.as_ref()
     }
 
     /// Stores an error.
     pub fn write(&self, error: &v1::Error) {
-        (self.0)(error);
+        (self.0.write)(error);
     }
 }
 

@@ -28,8 +28,14 @@ pub const FORWARDED_FOR: HeaderName = HeaderName::from_static("wardkeep-forwarde
 /// named by this header.
 pub const CALLER: HeaderName = HeaderName::from_static("wardkeep-caller");
 
-/// `1` marks a call that a node makes for a deploy. No caller gets its reply.
+/// `1` marks a call that a node makes for a deploy, and the calls that a candidate makes for those. No user gets its reply.
 pub const SHADOW: HeaderName = HeaderName::from_static("wardkeep-shadow");
+
+/// During the canary of a deploy, which release has answered: `old DEPLOY` or `new DEPLOY`. Sent in the head.
+pub const CANARY: HeaderName = HeaderName::from_static("wardkeep-canary");
+
+/// A node makes this call for a program of another user. So the call does not get the rights of the node's user.
+pub const OTHER_USER: HeaderName = HeaderName::from_static("wardkeep-other-user");
 
 /// The attempt's number, from 1.
 pub const ATTEMPT: HeaderName = HeaderName::from_static("wardkeep-attempt");

@@ -37,6 +37,8 @@ pub mod framing;
 pub mod headers;
 pub mod http2;
 pub mod identity;
+#[doc(hidden)]
+pub mod outgoing;
 pub mod reflection;
 #[doc(hidden)]
 pub mod retry_budget;

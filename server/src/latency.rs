@@ -59,6 +59,11 @@ impl Latencies {
         None
     }
 
+    /// `None` without calls.
+    pub fn median(&self) -> Option<Duration> {
+        self.quantile(0.5)
+    }
+
     /// A message that has only the latencies.
     pub fn message(&self) -> v1::CallResults {
         let first = self.0.iter().position(|count| *count > 0).unwrap_or(0);

@@ -21,6 +21,7 @@ use wardkeep_proto::{
     context::{self, Recorder, RequestContext, ServedBy},
     error::{Came, ERROR_ID_KEY, read_headers, write_headers},
     headers,
+    outgoing::Observer,
     tls::Caller,
     trace,
 };
@@ -134,6 +135,16 @@ impl Place {
         Self { is_proxy: true, ..Self::new(served_by, ErrorBuffer::passing_to(recorder)) }
     }
 
+    /// Creates it for a ward. `observer` sees the calls that the ward makes while it serves a request.
+    #[doc(hidden)]
+    pub fn of_ward(served_by: ServedBy, error_buffer: ErrorBuffer, observer: Arc<dyn Observer>) -> Self {
+        let mut place = Self::new(served_by, error_buffer);
+        if let Some(served_by) = Arc::get_mut(&mut place.served_by) {
+            served_by.recorder = served_by.recorder.take().map(|it| it.with_observer(observer));
+        }
+        place
+    }
+
     fn write(&self, error: &Error) {
         match &self.stranger {
             Some(caller) => self.error_buffer.write_limited(caller, error),
@@ -153,7 +164,19 @@ impl Place {
     /// Like [`check`](Self::check), and returns the error if there is one. If the reply is that of a program, its
     /// exceptions are grouped by cause.
     pub fn check_reply(&self, headers: &mut HeaderMap, of_program: bool) -> Option<Error> {
-        let (mut error, came) = read_headers(headers)?;
+        self.check_reply_with(headers, of_program, |error| error)
+    }
+
+    /// Like [`check_reply`](Self::check_reply). `complete` can add to the error before it is stored.
+    #[doc(hidden)]
+    pub fn check_reply_with(
+        &self,
+        headers: &mut HeaderMap,
+        of_program: bool,
+        complete: impl FnOnce(Error) -> Error,
+    ) -> Option<Error> {
+        let (error, came) = read_headers(headers)?;
+        let mut error = complete(error);
         if came == Came::Whole && !error.as_proto().node.is_empty() {
             error.log_passing();
             return Some(error);

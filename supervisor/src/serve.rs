@@ -278,12 +278,12 @@ pub fn node(args: ServeNode, log_args: &LogArgs) -> LocalBoxFuture<'_, Result<()
             |host| all_addresses(&format!("{host}:7500")),
         );
         let name = name.or(certified).unwrap_or_else(|| machine_name().to_owned());
-        let mut builder = Node::builder(name).restartable().check_flag("--check").notifies_systemd();
+        let mut builder = Node::builder(&name).restartable().check_flag("--check").notifies_systemd();
         let supervisors =
             args.supervisor.or(file.supervisor).or(joined).map(|text| addresses(&text, tls.is_some()));
         let supervisors = supervisors.transpose().map_err(|wrong| ServeError::Usage(wrong.message))?;
-        builder = with(builder, supervisors, NodeBuilder::supervisor);
-        builder = with(builder, tls, NodeBuilder::tls);
+        builder = with(builder, supervisors.clone(), NodeBuilder::supervisor);
+        builder = with(builder, tls.clone(), NodeBuilder::tls);
         builder = with(builder, file.advertise, NodeBuilder::advertise);
         builder = with(builder, file.machine, NodeBuilder::machine);
         builder = with(builder, file.zone, NodeBuilder::zone);
@@ -305,6 +305,7 @@ pub fn node(args: ServeNode, log_args: &LogArgs) -> LocalBoxFuture<'_, Result<()
             return Ok(builder.check(&listen).await?);
         }
         let node = builder.bind(&listen).await?;
+        node.give_way_out(proxy::WayOut::new(name, node.local_addr(), supervisors, tls));
         let handle = node.handle();
         let result = run_with_reload(node.run_until(shutdown), async || handle.reload().await).await;
         drop(telemetry);

@@ -19,7 +19,8 @@ use wardkeep_proto::v1;
 
 use crate::{
     process::{Orphans, ProcessStats},
-    ward::{WardTable, results::Results},
+    results::Results,
+    ward::WardTable,
 };
 
 /// Shortest time between two scans of the processes of this machine.
@@ -58,7 +59,9 @@ impl Maintenance {
         }
         if now >= self.next_results {
             self.next_results = now + Results::INTERVAL;
-            usages.wards.extend(host.measure_results(now, std::mem::take(&mut self.owes_results)));
+            let everything = std::mem::take(&mut self.owes_results);
+            usages.wards.extend(host.measure_results(now, everything));
+            usages.wards.extend(host.measure_dependencies(now, everything));
         }
         if let Some(Ok((stats, took))) = self.scans.try_join_next() {
             self.next = now + CHECK_INTERVAL.max((took * PAUSE_FACTOR).min(MAX_PAUSE));

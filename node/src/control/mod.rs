@@ -301,6 +301,7 @@ impl ControlLoop {
         wardkeep_proto::error::tell_kept_back(Instant::now());
         let active_time = self.setup.runtime.sweep(now);
         self.setup.host.sweep(active_time);
+        self.setup.host.excuse_waiting_wards();
         if let Some(systemd @ Systemd { interval: Some(interval), .. }) = &self.setup.systemd
             && now >= self.next_pulse
         {
@@ -358,6 +359,7 @@ impl ControlLoop {
             if on_trial { "the node is on trial" } else { "the node is drained or stopping" },
         );
         self.setup.draining.store(on, Relaxed);
+        self.setup.host.home.outgoing.is_on_trial.store(on_trial, Relaxed);
         self.setup.health.set_problem(on.then_some(why));
         for slot in self.setup.host.slots() {
             if let Some(hosted) = self.setup.host.at(slot) {

@@ -16,6 +16,7 @@ use wardkeep_server::process_state::start_clean;
 
 use crate::{
     error::NodeError,
+    outgoing::way_out,
     process::{
         Listen, OutputLimits, Probe, Serve, StartError,
         env_file::{EnvFile, Variables},
@@ -54,6 +55,8 @@ pub struct Program {
     pub(crate) captures: usize,
     pub(crate) probe: Option<Probe>,
     pub(crate) serve: Option<Serve>,
+    /// `None`: only if it runs as the node's user.
+    uses_proxy: Option<bool>,
 }
 
 /// Signals that do not end a program by default.
@@ -117,6 +120,7 @@ impl Program {
             captures: 16 * 1024 * 1024,
             probe: None,
             serve: None,
+            uses_proxy: None,
         }
     }
 
@@ -411,6 +415,24 @@ impl Program {
     pub fn serves(mut self, serve: Serve) -> Self {
         self.serve = Some(serve);
         self
+    }
+
+    /// Sets whether `wardkeep serve node` gives the program an address for its own calls, in `WARDKEEP_PROXY`. By default it
+    /// does, unless the program runs as another [user](Self::user) than the node.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn uses_proxy(mut self, uses_proxy: bool) -> Self {
+        self.uses_proxy = Some(uses_proxy);
+        self
+    }
+
+    /// The user who may connect to its way out. `None` if it is to have none. The program must be [resolved](Self::resolved).
+    pub(crate) fn user_of_way_out(&self) -> Option<u32> {
+        let own = nix::unistd::geteuid().as_raw();
+        let user = self.user.as_ref().map_or(own, |user| user.uid);
+        let is_set = self.env.contains_key(OsStr::new(way_out::VARIABLE))
+            || std::env::var_os(way_out::VARIABLE).is_some();
+        (!is_set && self.uses_proxy.unwrap_or(user == own)).then_some(user)
     }
 
     /// Whether an argument or a variable contains this placeholder.

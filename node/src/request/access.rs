@@ -5,7 +5,7 @@ use std::sync::Arc;
 use http::Request;
 use tonic::body::Body;
 use wardkeep_proto::{
-    headers::{ON_BEHALF_OF, find_header},
+    headers::{ON_BEHALF_OF, OTHER_USER, find_header},
     identity::{Identity, Role},
     tls::Caller,
 };
@@ -27,6 +27,13 @@ pub(crate) fn identity(request: &Request<Body>) -> Option<&Arc<Identity>> {
 
 /// If the supervisor, a proxy or a shadowed call is on behalf of somebody else, makes that one the caller.
 pub(crate) fn delegate(request: &mut Request<Body>) {
+    // The connection is that of another node, whose user may do more than the program that calls.
+    if find_header(request.headers(), &OTHER_USER).is_some() {
+        request.headers_mut().remove(OTHER_USER);
+        if let Some(peer @ Peer::User(_)) = request.extensions_mut().get_mut() {
+            *peer = Peer::Address(None);
+        }
+    }
     let Some(header) = find_header(request.headers(), &ON_BEHALF_OF) else { return };
     let named = header.to_str().ok().and_then(|id| id.parse::<Identity>().ok());
     request.headers_mut().remove(ON_BEHALF_OF);
@@ -81,7 +88,11 @@ pub(crate) fn check(
             {
                 return Ok(());
             }
-            Err(Denied::known(identity, path, &format!("it is not in `allow` of ward {}", route.ward)))
+            let why = format!(
+                "it is not in `allow` of ward {}; to let it call, add: allow = [\"{identity}\"]",
+                route.ward
+            );
+            Err(Denied::known(identity, path, &why))
         }
         // The caller hears that there is no such service.
         (None, Caller::Known { .. }) => Ok(()),

@@ -180,7 +180,7 @@ impl Call {
         let incarnation = self.incarnation();
         // An error that names a node was logged by that node.
         let here = error.as_proto().node.is_empty();
-        let error = error.at(&incarnation.home.node, &incarnation.ward, incarnation.number);
+        let error = self.with_cause(error).at(&incarnation.home.node, &incarnation.ward, incarnation.number);
         self.span.in_scope(|| {
             // The call was withdrawn, or nobody waits for its reply any more: that is no failure.
             let wanted = self.is_cancelled() && !incarnation.is_aborted();

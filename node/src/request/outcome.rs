@@ -1,4 +1,4 @@
-//! Counts how a call has ended, once, if its handler has begun. [`results`](crate::ward::results) has the rules.
+//! Counts how a call has ended, once, if its handler has begun. [`results`](crate::results) has the rules.
 
 use std::{
     sync::{
@@ -10,10 +10,10 @@ use std::{
 
 use http::HeaderMap;
 use tokio::time::Instant;
-use wardkeep_proto::Error;
+use wardkeep_proto::{Error, error::Code};
 use wardkeep_server::peer::Peer;
 
-use crate::{request::Call, ward::results::Outcome};
+use crate::{outgoing::CopyCalls, request::Call, results::Outcome};
 
 /// How far a call has come.
 pub(crate) struct Timing {
@@ -63,10 +63,31 @@ impl Call {
     /// Makes the headers or trailers with which the ward has ended the call well-formed, and counts the call.
     #[inline]
     pub(crate) fn check_end(&self, end: &mut HeaderMap) {
-        match self.incarnation().place().check_reply(end, self.live.forwards) {
+        match self
+            .incarnation()
+            .place()
+            .check_reply_with(end, self.live.forwards, |error| self.with_cause(error))
+        {
             Some(error) => self.count_error(&error),
             None => self.count(Some(Outcome::Answered), None),
         }
+    }
+
+    /// Adds to an error the call to a dependency that has led to it, if there is one.
+    pub(crate) fn with_cause(&self, error: Error) -> Error {
+        if self.timing.began.load(Relaxed) == 0 || error.code() == Code::Cancelled {
+            return error;
+        }
+        let cause = self.with_copy(|copy| copy.cause_of(&error, self.context(), self.timing.arrived));
+        error.after_call(cause.flatten())
+    }
+
+    /// Looks at the outgoing calls of the process or incarnation that works on this call.
+    fn with_copy<T>(&self, look: impl FnOnce(&CopyCalls) -> T) -> Option<T> {
+        if !self.live.forwards {
+            return Some(look(self.incarnation().calls()));
+        }
+        self.parts.copy.lock().unwrap_or_else(PoisonError::into_inner).as_deref().map(look)
     }
 
     pub(crate) fn count_error(&self, error: &Error) {
@@ -91,6 +112,9 @@ impl Call {
             }
             Some(outcome) => outcome,
         };
+        if matches!(outcome, Outcome::Answered | Outcome::Failed) {
+            self.with_copy(|copy| copy.call_ended(outcome == Outcome::Failed));
+        }
         let took = answered.unwrap_or_else(|| timing.arrived.elapsed());
         let mut results = self.live.record.results.lock().unwrap_or_else(PoisonError::into_inner);
         results.add(&self.context().method, (outcome, took), timing.caller, error);

@@ -1,9 +1,9 @@
 //! The processes of a ward as its calls see them: which take calls, and how busy each is.
 
 use std::{
-    collections::HashMap,
+    collections::{BTreeMap, HashMap},
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc, Mutex, MutexGuard, PoisonError, Weak,
         atomic::{AtomicUsize, Ordering::Relaxed},
     },
     time::Duration,
@@ -23,11 +23,10 @@ use super::{
     upstream::{Address, Fault, Upstream},
 };
 use crate::{
+    outgoing::CopyCalls,
     process::{ProcessStats, Standings, Started, Usage},
-    ward::{
-        CallProgress,
-        results::{Outcome, Window},
-    },
+    results::{MIN_FAIR_TIME, Outcome, Window},
+    ward::{CallProgress, Heartbeat},
 };
 
 /// After a fault, a copy gets calls only if there is no other. One that fails at once would otherwise always be the
@@ -47,6 +46,8 @@ pub(super) struct Worker {
     pub(super) group: i32,
     pub(super) upstream: Upstream,
     pub(super) started: Started,
+    /// The calls that it makes itself.
+    pub(super) outgoing: Arc<CopyCalls>,
     state: Mutex<State>,
 }
 
@@ -108,8 +109,21 @@ impl State {
 }
 
 impl Worker {
-    pub(super) fn new(number: u64, group: i32, address: Address, started: Started) -> Arc<Self> {
-        Arc::new(Self { number, group, upstream: Upstream::new(address), started, state: Mutex::default() })
+    pub(super) fn new(
+        number: u64,
+        group: i32,
+        address: Address,
+        started: Started,
+        outgoing: Arc<CopyCalls>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            number,
+            group,
+            upstream: Upstream::new(address),
+            started,
+            outgoing,
+            state: Mutex::default(),
+        })
     }
 
     pub(super) fn state(&self) -> MutexGuard<'_, State> {
@@ -158,6 +172,10 @@ impl Lease {
         let Some(outcome) = outcome(worked).filter(says_something) else { return };
         let took = answered.unwrap_or(worked);
         let outcome = self.worker.state().results.add(outcome, took);
+        let may_count_against_it = outcome != Outcome::Answered || took >= MIN_FAIR_TIME;
+        if may_count_against_it && self.worker.outgoing.had_trouble(begun) {
+            return;
+        }
         let (now, mut siblings) = (copies.now(), copies.siblings());
         if outcome != Outcome::Cancelled {
             siblings.called(now, &number, &method, 1, (outcome == Outcome::Failed).into());
@@ -182,6 +200,15 @@ impl Drop for Lease {
     }
 }
 
+/// The calls of one copy since its start.
+pub(crate) struct Totals {
+    /// Its process group.
+    pub(crate) group: i32,
+    pub(crate) calls: u64,
+    /// Those that it has made itself, by service.
+    pub(crate) outgoing: BTreeMap<String, u64>,
+}
+
 /// The copies that take calls.
 pub(crate) struct Copies {
     /// `None` while the ward is down.
@@ -193,12 +220,22 @@ pub(crate) struct Copies {
     siblings: Mutex<Siblings<u64>>,
     origin: Instant,
     standings: Mutex<Standings>,
+    /// All that may have calls: also candidates, and those that finish their last ones.
+    workers: Mutex<Vec<Weak<Worker>>>,
 }
 
 impl Default for Copies {
     fn default() -> Self {
         let (ready, turn, cpu, siblings) = Default::default();
-        Self { ready, turn, cpu, siblings, origin: Instant::now(), standings: Mutex::default() }
+        Self {
+            ready,
+            turn,
+            cpu,
+            siblings,
+            origin: Instant::now(),
+            standings: Mutex::default(),
+            workers: Mutex::default(),
+        }
     }
 }
 
@@ -286,6 +323,29 @@ impl Copies {
         Some(Lease { worker: worker.clone(), key, trial })
     }
 
+    /// Resets the age of the calls in these slices of a heartbeat, if their copy only waits for a dependency.
+    pub(crate) fn excuse_waiting(&self, heart: &Heartbeat, slices: &[usize], limit: Duration) {
+        let mut workers = self.workers.lock().unwrap_or_else(PoisonError::into_inner);
+        workers.retain(|worker| worker.strong_count() > 0);
+        for worker in workers.iter().filter_map(Weak::upgrade) {
+            let is_overdue =
+                |call: &&CallInProgress| slices.iter().any(|slice| call.progress.work.is_in(heart, *slice));
+            let overdue = Vec::from_iter(
+                worker.state().calls.values().filter(is_overdue).map(|call| call.progress.clone()),
+            );
+            if !overdue.is_empty() && worker.outgoing.excuse(limit) {
+                overdue.iter().for_each(|progress| progress.work.renew_unless_paused());
+            }
+        }
+    }
+
+    /// Notes a process that has been started.
+    pub(super) fn add(&self, worker: &Arc<Worker>) {
+        let mut workers = self.workers.lock().unwrap_or_else(PoisonError::into_inner);
+        workers.retain(|worker| worker.strong_count() > 0);
+        workers.push(Arc::downgrade(worker));
+    }
+
     /// Describes the latest calls of each copy, if there are several.
     pub(crate) fn results(&self, now: Duration, today: DateTime<Utc>, max_rate: f64) -> Vec<v1::CallResults> {
         let describe = |worker: &Arc<Worker>| {
@@ -301,14 +361,13 @@ impl Copies {
         self.ready.borrow().iter().flatten().map(|worker| worker.started.clone()).collect()
     }
 
-    /// The process group of each copy, and its number of calls so far.
-    pub(crate) fn calls(&self) -> Vec<(i32, u64)> {
-        self.ready
-            .borrow()
-            .iter()
-            .flatten()
-            .map(|worker| (worker.group, worker.state().total_calls))
-            .collect()
+    /// The calls of each copy so far.
+    pub(crate) fn totals(&self) -> Vec<Totals> {
+        let of = |worker: &Arc<Worker>| {
+            let calls = worker.state().total_calls;
+            Totals { group: worker.group, calls, outgoing: worker.outgoing.counts() }
+        };
+        self.ready.borrow().iter().flatten().map(of).collect()
     }
 
     /// The process group of the oldest copy.

@@ -40,7 +40,8 @@ use super::{
 };
 use crate::{
     error::NodeError,
-    ward::{CallProgress, ServiceRecord, WardContext, results::Outcome},
+    results::Outcome,
+    ward::{CallProgress, ServiceRecord, WardContext},
 };
 
 /// How often a call is sent again that a healthy copy has not begun, for example because it renews its connections.
@@ -189,6 +190,7 @@ impl Call {
             let left = self.context.remaining();
             let Some(lease) = copies.lease(path, &tried, counted, left) else { break };
             let worker = lease.worker.clone();
+            self.context.set_copy(worker.outgoing.clone());
             let fault = match self.attempt(lease, &mut payload).await {
                 Ok(reply) => {
                     retries.answered(copies.now(), path, repeat);
@@ -258,6 +260,7 @@ impl Call {
         let mut reply = connection.send(request).await?;
         // A program may pass on the headers of a call that it has made itself.
         reply.headers_mut().remove(headers::REFUSED);
+        reply.headers_mut().remove(headers::CANARY);
         if find_header(reply.headers(), &GRPC_STATUS).is_some() {
             // The gRPC status counts, whatever HTTP's says.
             *reply.status_mut() = StatusCode::OK;

@@ -56,6 +56,10 @@ async fn rests(worker: &Worker, is_wanted: impl Fn() -> bool) {
         let used = spawn_blocking(move || ProcessStats::take().ok()?.cpu_at_rest(group)).await.ok().flatten();
         let has_rested = used.is_some() && std::mem::replace(&mut before, used) == used;
         lasted = if has_rested { lasted + STEP } else { Duration::ZERO };
+        // A server with one thread looks the same while it waits for a call of its own.
+        if lasted >= FROZEN_AFTER / 2 && worker.outgoing.excuse(FROZEN_AFTER) {
+            lasted = Duration::ZERO;
+        }
         worker.state().is_frozen = lasted >= SHOWN_AFTER;
     }
 }

@@ -22,7 +22,7 @@ mod retries;
 mod upstream;
 
 pub(crate) use self::{
-    copies::Copies,
+    copies::{Copies, Totals},
     forward::{CallersFault, OneCopy},
     headers::{prepare, status_of},
     offer::Offer,

@@ -84,8 +84,8 @@ pub(crate) enum Order {
     Try(Arc<Run>, watch::Sender<Progress>),
     /// Replace the copies with those of another release.
     Roll(Arc<Run>, watch::Sender<Progress>),
-    /// Stop the second process of the old release that a trial may have.
-    EndControl,
+    /// The candidate is about to get real calls. Stop the second process of the old release that a trial may have.
+    BeginCanary,
     EndTrial,
 }
 
@@ -273,7 +273,7 @@ impl Pool {
             Order::Replace(copy) => self.allowed = Some(copy),
             Order::Try(run, progress) => self.try_out(run, progress),
             Order::Roll(run, progress) => self.roll(run, progress),
-            Order::EndControl => self.end_control(),
+            Order::BeginCanary => self.begin_canary(),
             Order::EndTrial => self.end_trial(Progress::Down),
         }
     }
@@ -455,6 +455,7 @@ impl Pool {
         self.started += 1;
         let (number, (orders, received)) = (self.started, watch::channel(None));
         let (worker, process) = run.clone().start(number, received, self.changed.clone())?;
+        self.copies.add(&worker);
         self.processes.push(process.map(move |ended| (number, ended)).boxed());
         Ok(Member {
             worker,

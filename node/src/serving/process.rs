@@ -26,6 +26,7 @@ use super::{
 };
 use crate::{
     error::NodeError,
+    outgoing::CopyCalls,
     process::{
         Group, Kept, LastWords, Listen, Program, Release, Serve, Socket, StartError, Started, Tail, inspect,
         output,
@@ -178,12 +179,15 @@ impl Run {
                 program.env("PORT", "{port}").filled("{port}", &address.port().to_string())
             }
         };
-        let started = self.incarnation.home.guard.start(program.command(None));
+        let outgoing = CopyCalls::new(&self.incarnation.home.outgoing, self.incarnation.slot, number);
+        let mut command = program.command(None);
+        let way_out = self.incarnation.open_way_out(&program, &outgoing, &mut command);
+        let started = self.incarnation.home.guard.start(command);
         let (child, group) =
             started.map_err(|error| self.failure().start_failed(StartError::new(&program, error)))?;
-        let worker = Worker::new(number, group.id().as_raw(), address, origin);
+        let worker = Worker::new(number, group.id().as_raw(), address, origin, outgoing);
         let copy = Process { run: self, serve, worker: worker.clone(), changed };
-        Ok((worker, copy.run(child, group, orders).inspect(|_| drop(reservation)).boxed()))
+        Ok((worker, copy.run(child, group, orders).inspect(|_| drop((reservation, way_out))).boxed()))
     }
 }
 
@@ -264,6 +268,13 @@ impl Process {
                     }
                     _ => self.run.spec.pulse_timeout,
                 };
+                // A check needs a free handler, and a program may say that it is not serving while a dependency is away.
+                let may_wait = state.offer.is_some() && matches!(fault, Fault::Silent | Fault::NotReady(_));
+                if may_wait
+                    && limit.is_some_and(|limit| lasted >= limit / 2 && self.worker.outgoing.excuse(limit))
+                {
+                    lasted = Duration::ZERO;
+                }
                 if let Some(limit) = limit.filter(|limit| lasted >= *limit) {
                     return format!("was stopped after {limit:?}, because it {fault}");
                 }

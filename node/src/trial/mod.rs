@@ -51,6 +51,8 @@ pub(crate) enum Mode {
 
 /// The two releases, and what is known about their methods.
 pub(crate) struct Sides {
+    /// The ID of the deploy.
+    pub(crate) deploy: String,
     pub(crate) old: Arc<Route>,
     pub(crate) copies: usize,
     pub(crate) attempts: Arc<AttemptRegistry>,
@@ -148,14 +150,28 @@ impl Tap {
         })
     }
 
+    /// Tells the caller's node which release has answered, so that it can count how the caller fares with each.
+    fn marked(
+        &self,
+        reply: BoxFuture<'static, Response<Body>>,
+        side: &str,
+    ) -> BoxFuture<'static, Response<Body>> {
+        let mark = format!("{side} {}", self.sides.deploy).parse().ok();
+        Box::pin(async move {
+            let mut reply = reply.await;
+            reply.headers_mut().extend(mark.map(|mark| (headers::CANARY, mark)));
+            reply
+        })
+    }
+
     fn canary(self: Arc<Self>, live: &Live, request: Request<Body>) -> BoxFuture<'static, Response<Body>> {
         let (path, tally): (_, fn(&mut State) -> &mut Tally) = (request.uri().path(), |it| &mut it.canary);
         let share = 1.0 / CANARY_SHARE.max(self.sides.copies + 1) as f64;
         if !self.state().canary.of(self.name(path)).is_candidates_turn(share, self.is_unary(path)) {
-            return self.counted(&live.service, request, (tally, Side::Old));
+            return self.marked(self.counted(&live.service, request, (tally, Side::Old)), "old");
         }
         if !self.is_unary(path) {
-            return self.counted(&self.sides.new, request, (tally, Side::New));
+            return self.marked(self.counted(&self.sides.new, request, (tally, Side::New)), "new");
         }
         let may_repeat = self.sides.methods.get(path).is_some_and(|method| method.idempotent);
         let (old, (head, body)) = (live.service.clone(), request.into_parts());
@@ -165,8 +181,10 @@ impl Tap {
                 Err(body) => return old.serve(Request::from_parts(head, body)).await,
             };
             let request = || Request::from_parts(head.clone(), body.body());
-            let (head, reply) =
-                self.counted(&self.sides.new, request(), (tally, Side::New)).await.into_parts();
+            let (head, reply) = self
+                .marked(self.counted(&self.sides.new, request(), (tally, Side::New)), "new")
+                .await
+                .into_parts();
             let (status, reply) = match Status::of(&head.headers) {
                 Some(status) => (Some(status), reply),
                 None => match Whole::read(reply).await {

@@ -19,7 +19,7 @@ use wardkeep_proto::{
     headers::REFUSED,
 };
 
-use crate::{serving::status_of, ward::results::Outcome};
+use crate::{results::Outcome, serving::status_of};
 
 /// The status of a reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,15 +1,22 @@
-//! Measures the memory and the processor time of a candidate, and those of the old copies.
+//! Measures the memory, the processor time and the outgoing calls of a candidate, and those of the old copies.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use tokio::{
     task::spawn_blocking,
     time::{Instant, MissedTickBehavior, interval},
 };
-use wardkeep_proto::duration;
+use wardkeep_proto::{duration, v1};
 
 use super::{Mode, Tap};
-use crate::{process::ProcessStats, serving::Copies};
+use crate::{
+    process::ProcessStats,
+    serving::{Copies, Totals},
+};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 
@@ -23,22 +30,29 @@ const FEWEST_CALLS: u64 = 20;
 #[derive(Default)]
 struct Meter {
     /// What each process group had at the last measurement.
-    last: BTreeMap<i32, (Duration, u64)>,
+    last: BTreeMap<i32, (Duration, Totals)>,
     cpu: Duration,
     calls: u64,
+    /// The calls that it has made itself, by service.
+    outgoing: BTreeMap<String, u64>,
 }
 
 impl Meter {
-    /// `copies` are process groups with their calls so far. Returns the memory of the largest.
-    fn measure(&mut self, copies: Vec<(i32, u64)>, stats: &ProcessStats, is_warm: bool) -> u64 {
+    /// Returns the memory of the largest copy.
+    fn measure(&mut self, copies: Vec<Totals>, stats: &ProcessStats, is_warm: bool) -> u64 {
         let (before, mut largest) = (std::mem::take(&mut self.last), 0);
-        for (group, calls) in copies {
-            let usage = stats.usage(group);
-            if let Some((cpu_before, calls_before)) = before.get(&group).filter(|_| is_warm) {
+        for totals in copies {
+            let usage = stats.usage(totals.group);
+            if is_warm && let Some((cpu_before, earlier)) = before.get(&totals.group) {
                 self.cpu += usage.cpu.saturating_sub(*cpu_before);
-                self.calls += calls.saturating_sub(*calls_before);
+                self.calls += totals.calls.saturating_sub(earlier.calls);
+                for (service, calls) in &totals.outgoing {
+                    let new =
+                        calls.saturating_sub(earlier.outgoing.get(service).copied().unwrap_or_default());
+                    *self.outgoing.entry(service.clone()).or_default() += new;
+                }
             }
-            self.last.insert(group, (usage.cpu, calls));
+            self.last.insert(totals.group, (usage.cpu, totals));
             largest = largest.max(usage.resident);
         }
         largest
@@ -47,6 +61,23 @@ impl Meter {
     fn per_call(&self) -> Option<Duration> {
         (self.calls >= FEWEST_CALLS).then(|| self.cpu.div_f64(self.calls as f64))
     }
+}
+
+/// The calls that each release makes for one of its own.
+fn dependencies(old: &Meter, new: &Meter) -> Vec<v1::DependencyUse> {
+    if old.calls.min(new.calls) < FEWEST_CALLS / 4 {
+        return Vec::new();
+    }
+    let services = BTreeSet::from_iter(old.outgoing.keys().chain(new.outgoing.keys()));
+    let per_call = |meter: &Meter, service: &str| {
+        meter.outgoing.get(service).map_or(0.0, |it| *it as f64 / meter.calls as f64)
+    };
+    let describe = |service: &String| v1::DependencyUse {
+        service: service.clone(),
+        old_calls: per_call(old, service),
+        new_calls: per_call(new, service),
+    };
+    services.into_iter().map(describe).collect()
 }
 
 /// Keeps the usage of a tap up to date. From the roll on, the figures of the old release stay as they are.
@@ -60,15 +91,17 @@ pub(crate) async fn measure(tap: Arc<Tap>, old: Arc<Copies>, new: Arc<Copies>) {
         // In the canary it has few calls, and what it uses while it is idle would count for them.
         let counts =
             is_warm && (mode == Mode::Shadow || mode == Mode::Canary && new_meter.calls < FEWEST_CALLS);
-        let old_bytes = (mode != Mode::Rolled).then(|| old_meter.measure(old.calls(), &stats, counts));
+        let old_bytes = (mode != Mode::Rolled).then(|| old_meter.measure(old.totals(), &stats, counts));
         let shadowed = tap.state().sent_to_candidate;
-        let candidate = new.calls().into_iter().map(|(group, calls)| (group, calls + shadowed)).collect();
+        let candidate =
+            new.totals().into_iter().map(|it| Totals { calls: it.calls + shadowed, ..it }).collect();
         let new_bytes = new_meter.measure(candidate, &stats, counts);
         let mut state = tap.state();
         let usage = state.usage.get_or_insert_default();
         usage.old_bytes = usage.old_bytes.max(old_bytes.unwrap_or_default());
         usage.old_cpu = old_meter.per_call().map(duration);
         usage.new_cpu = new_meter.per_call().map(duration);
+        usage.dependencies = dependencies(&old_meter, &new_meter);
         if new_bytes > 0 {
             usage.new_bytes.push(new_bytes);
             usage.new_bytes.drain(..usage.new_bytes.len().saturating_sub(SAMPLES));

@@ -4,7 +4,7 @@ use std::{
     future::poll_fn,
     pin::pin,
     sync::{
-        Arc, OnceLock, Weak,
+        Arc, Mutex, OnceLock, PoisonError, Weak,
         atomic::{AtomicBool, Ordering::SeqCst},
     },
     time::Duration,
@@ -22,6 +22,7 @@ use wardkeep_server::panics;
 use crate::{
     attempts::Attempt,
     error::NodeError,
+    outgoing::CopyCalls,
     overload::{CallPermit, Tenant},
     process::{Program, ProgramOutput, subprocess},
     stall::Code,
@@ -57,6 +58,8 @@ pub(crate) struct CallParts {
     pub(crate) permit: OnceLock<Weak<CallPermit>>,
     /// Who pays for its work, if the node distinguishes tenants.
     pub(crate) tenant: OnceLock<Arc<Tenant>>,
+    /// For a program: the outgoing calls of the last copy that has worked on it.
+    pub(crate) copy: Mutex<Option<Arc<CopyCalls>>>,
 }
 
 impl CallParts {
@@ -66,8 +69,8 @@ impl CallParts {
         run: Option<CancellationToken>,
         attempt: Option<Arc<Attempt>>,
     ) -> Arc<Self> {
-        let (ended, token, permit, tenant) = Default::default();
-        Arc::new(Self { request, caller, run, ended, token, attempt, permit, tenant })
+        let (ended, token, permit, tenant, copy) = Default::default();
+        Arc::new(Self { request, caller, run, ended, token, attempt, permit, tenant, copy })
     }
 
     /// Cancelled when the call must end early: its incarnation is aborted, it is withdrawn, or nobody waits
@@ -124,6 +127,13 @@ impl WardContext {
 
     pub(crate) fn of_call(incarnation: Arc<Incarnation>, call: Arc<CallParts>) -> Self {
         Self { incarnation, call: Some(call) }
+    }
+
+    /// Notes which copy of a program works on the call.
+    pub(crate) fn set_copy(&self, copy: Arc<CopyCalls>) {
+        if let Some(call) = &self.call {
+            *call.copy.lock().unwrap_or_else(PoisonError::into_inner) = Some(copy);
+        }
     }
 
     pub(crate) fn attempt(&self) -> Option<Arc<Attempt>> {

@@ -66,6 +66,8 @@ pub(crate) struct More {
     pub(crate) calls: Option<v1::CallLoad>,
     /// How they have ended, as it was last reported.
     pub(crate) results: Option<v1::Results>,
+    /// The same for the calls that it makes.
+    pub(crate) dependencies: Option<v1::Dependencies>,
     /// Set if its quarantine is lifted by a try.
     pub(crate) retry: Option<NextTry>,
     /// The latest output of the ward's program. Process wards have one.
@@ -241,6 +243,7 @@ impl HostedWard {
             view.work_done = more.work_ended;
             view.calls = more.calls.clone();
             view.results = more.results.clone();
+            view.dependencies = more.dependencies.clone();
             view.retry =
                 self.next_try().map(|next| wire::retry_message(next.retry(Duration::ZERO), Duration::ZERO));
         }

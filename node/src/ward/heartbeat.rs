@@ -158,6 +158,13 @@ impl WorkGuard {
         self.ring.leave(self.slice.swap(slice, Relaxed));
     }
 
+    /// Like [`renew`](Self::renew), for another thread than that of the unit: one that is paused meanwhile stays so.
+    pub(crate) fn renew_unless_paused(&self) {
+        let slice = self.ring.enter();
+        let replace = |before| (before != PAUSED).then_some(slice);
+        self.ring.leave(self.slice.fetch_update(Relaxed, Relaxed, replace).unwrap_or(slice));
+    }
+
     /// Whether the unit counts in this slice of this heartbeat.
     pub(crate) fn is_in(&self, heart: &Heartbeat, slice: usize) -> bool {
         self.slice.load(Relaxed) == slice
@@ -243,14 +250,22 @@ impl Sweep {
         self.work.iter_mut().for_each(|times| times.begun = times.ended);
     }
 
-    /// The slice with the oldest units, if they are older than `age`.
-    pub(crate) fn overdue_slice(&self, heart: &Heartbeat, age: Duration) -> Option<usize> {
-        let (ring, times) = (heart.work.get()?, self.work.as_ref()?);
+    /// The slices whose units are older than `age`, the oldest first.
+    pub(crate) fn overdue_slices(&self, heart: &Heartbeat, age: Duration) -> Vec<usize> {
+        let Some((ring, times)) = heart.work.get().zip(self.work.as_ref()) else { return Vec::new() };
         let closed =
             (0..SLICES).filter(|i| *i != ring.current.load(Relaxed) && ring.slices[*i].load(Relaxed) > 0);
-        closed
-            .min_by_key(|i| times.closed_at[*i])
-            .filter(|i| times.swept_at.saturating_sub(times.closed_at[*i]) > age)
+        let mut overdue =
+            Vec::from_iter(closed.filter(|i| times.swept_at.saturating_sub(times.closed_at[*i]) > age));
+        overdue.sort_by_key(|i| times.closed_at[*i]);
+        overdue
+    }
+
+    /// Resets the age of all units in these slices.
+    pub(crate) fn renew(&mut self, slices: &[usize]) {
+        if let Some(times) = &mut self.work {
+            slices.iter().for_each(|slice| times.closed_at[*slice] = times.swept_at);
+        }
     }
 
     /// Whether the ward has pulsed since the last call, or is waiting.

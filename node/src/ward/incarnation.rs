@@ -12,8 +12,9 @@ use std::{
 };
 
 use futures_util::{FutureExt as _, future::BoxFuture};
-use http::{HeaderMap, HeaderValue};
+use http::{HeaderMap, HeaderValue, Request};
 use tokio::{
+    process::Command,
     runtime::Handle,
     sync::{
         Notify, SetOnce,
@@ -23,14 +24,26 @@ use tokio::{
     time::{Instant, timeout},
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
-use wardkeep_proto::{Error, context::ServedBy, cut, headers::SERVED_BY, v1};
-use wardkeep_server::{error_buffer::ErrorBuffer, well_formed::Place};
+use tonic::body::Body;
+use wardkeep_proto::{
+    Error,
+    context::ServedBy,
+    cut,
+    headers::SERVED_BY,
+    outgoing::{Observer, Reply},
+    v1,
+};
+use wardkeep_server::{error_buffer::ErrorBuffer, peer::Peer, well_formed::Place};
 
 use crate::{
     error::NodeError,
     fatal_requests::{FatalRequests, call_file::Run},
+    outgoing::{
+        CopyCalls, Registry,
+        way_out::{self, Owner, Port, WayOut},
+    },
     overload::{ConfiguredLimits, turns::Turns},
-    process::{Guard, inspect::INSPECTION_TIME},
+    process::{Guard, Program, inspect::INSPECTION_TIME},
     serving::Offer,
     stall::{Code, Tracked, Tracker},
     utilisation::Utilisation,
@@ -65,6 +78,9 @@ pub(crate) struct Home {
     pub(crate) limits: Arc<ConfiguredLimits>,
     /// A supervisor is in charge that has to agree before a copy is replaced because of its results.
     pub(crate) asks_to_replace: AtomicBool,
+    pub(crate) outgoing: Arc<Registry>,
+    /// Set if the program that runs the node has provided a proxy.
+    pub(crate) way_out: OnceLock<WayOut>,
 }
 
 impl Home {
@@ -88,6 +104,8 @@ impl Home {
             fatal_requests: Arc::default(),
             limits,
             asks_to_replace: AtomicBool::new(false),
+            outgoing: Arc::default(),
+            way_out: OnceLock::new(),
         };
         (Arc::new(home), reported)
     }
@@ -144,6 +162,7 @@ struct LazyParts {
     abort: CancellationToken,
     work: TaskTracker,
     place: Place,
+    calls: Arc<CopyCalls>,
     served_by: HeaderValue,
     panicked: SetOnce<Panicked>,
     /// The requests that it was working on when its grace was over.
@@ -194,11 +213,13 @@ impl Incarnation {
             let Home { node, error_buffer, .. } = &*self.home;
             let served_by = ServedBy::new(node.clone(), self.ward.clone(), self.number);
             let name = format!("{node}/{}/{}", self.ward, self.number);
+            let calls = CopyCalls::new(&self.home.outgoing, self.slot, self.number);
             Box::new(LazyParts {
                 stop: CancellationToken::new(),
                 abort: CancellationToken::new(),
                 work: TaskTracker::new(),
-                place: Place::new(served_by, error_buffer.clone()),
+                place: Place::of_ward(served_by, error_buffer.clone(), calls.clone()),
+                calls,
                 // Names have no characters that a header could not have.
                 served_by: HeaderValue::try_from(name).unwrap_or(HeaderValue::from_static("")),
                 panicked: SetOnce::new(),
@@ -328,6 +349,31 @@ impl Incarnation {
         &self.parts().place
     }
 
+    /// The calls that its code or its program makes. Each copy of a program that serves has its own.
+    pub(crate) fn calls(&self) -> &Arc<CopyCalls> {
+        &self.parts().calls
+    }
+
+    /// Gives a command the address for its own calls, if its program is to have one.
+    pub(crate) fn open_way_out(
+        &self,
+        program: &Program,
+        calls: &Arc<CopyCalls>,
+        command: &mut Command,
+    ) -> Option<Port> {
+        let user = program.user_of_way_out()?;
+        let is_other_user = !Peer::User(user).is_own();
+        let owner = Owner { ward: self.ward.clone(), user, is_other_user, calls: calls.clone() };
+        let opened = self.home.way_out.get()?.open(owner, &self.home.runtime);
+        let port = opened
+            .inspect_err(
+                |error| tracing::warn!(ward = %self.ward, "it starts without {}: {error}", way_out::VARIABLE),
+            )
+            .ok()?;
+        command.env(way_out::VARIABLE, port.address.to_string());
+        Some(port)
+    }
+
     /// Adds the header that tells callers what answered.
     pub(crate) fn sign(&self, headers: &mut HeaderMap) {
         headers.insert(SERVED_BY, self.parts().served_by.clone());
@@ -382,6 +428,18 @@ impl Incarnation {
     pub(crate) fn take_start_extension(&self) -> Option<Duration> {
         let millis = self.parts.get()?.start_extension.swap(0, Relaxed);
         (millis > 0).then(|| Duration::from_millis(millis))
+    }
+}
+
+/// For task wards, so that one that makes no calls needs no memory for them.
+impl Observer for Incarnation {
+    fn observe(
+        self: Arc<Self>,
+        request: Request<Body>,
+        is_stream: bool,
+        send: &dyn Fn(Request<Body>) -> Reply,
+    ) -> Reply {
+        self.calls().clone().observe(request, is_stream, send)
     }
 }
 

@@ -7,7 +7,7 @@
 //!   others learn about it.
 //! * [`incarnation`], [`context`]: one run of a ward, and what the ward's code sees of it.
 //! * [`heartbeat`], [`health`], [`notify_state`]: how the node knows that a ward is alive.
-//! * [`results`]: how its calls have ended. [`rules`]: its settings about that, and its start order.
+//! * [`rules`]: its settings about its results, and its start order. [`waiting`]: when it only waits for a dependency.
 //! * [`reply_cache`]: deduplication for service wards.
 //!
 //! A stop takes three steps, and each has a time limit. The ward's context is cancelled. After its grace, its
@@ -30,13 +30,13 @@ pub(crate) mod progress;
 mod releases;
 pub(crate) mod reply_cache;
 pub(crate) mod report;
-pub(crate) mod results;
 pub(crate) mod rules;
 pub(crate) mod service;
 pub(crate) mod start;
 pub(crate) mod stop;
 pub(crate) mod table;
 pub(crate) mod task;
+mod waiting;
 
 pub use self::{context::*, description::*, rules::OrderError, service::*};
 pub(crate) use self::{

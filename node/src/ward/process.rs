@@ -70,7 +70,9 @@ pub(crate) async fn run(
         }
         Err(_) => None,
     };
-    let (mut child, group) = match incarnation.home.guard.start(program.command(socket.as_ref())) {
+    let mut command = program.command(socket.as_ref());
+    let _way_out = incarnation.open_way_out(&program, incarnation.calls(), &mut command);
+    let (mut child, group) = match incarnation.home.guard.start(command) {
         Ok(started) => started,
         Err(source) => return failure.start_failed(StartError::new(&program, source)),
     };

@@ -95,6 +95,28 @@ impl WardTable {
         wards
     }
 
+    /// Records how the latest calls have ended that wards have made. Returns what is new, or everything.
+    pub(crate) fn measure_dependencies(&mut self, now: Duration, everything: bool) -> Vec<v1::WardUsage> {
+        let (today, mut rows, mut wards) = (Utc::now(), 0, Vec::new());
+        for (slot, calls) in self.home.outgoing.all() {
+            let Some(hosted) = self.at_mut(slot).filter(|hosted| !hosted.leaving) else { continue };
+            let dependencies = calls.close(now, today);
+            let is_new = hosted.more().dependencies.as_ref() != Some(&dependencies);
+            if (is_new || everything) && rows < MAX_ROWS {
+                rows += dependencies.methods.len() + dependencies.trials.len();
+                let dependencies = Some(dependencies);
+                hosted.more().dependencies.clone_from(&dependencies);
+                wards.push(v1::WardUsage {
+                    slot,
+                    incarnation: hosted.number,
+                    dependencies,
+                    ..Default::default()
+                });
+            }
+        }
+        wards
+    }
+
     /// Logs the errors with which wards ended, and keeps them for the supervisor. This is a step of its own,
     /// so that it does not delay restarts.
     pub(crate) fn write_down(&mut self) {

@@ -30,9 +30,10 @@ use crate::{
     error::NodeError,
     overload::{AdaptiveLimit, CallQueue, Limit, Priority, Refusal},
     process::Serve,
+    results::Results,
     ward::{
         ABORT_TIMEOUT, CacheLimits, Ended, Incarnation, Panicked, ReplyCache, StopSignal, WardContext,
-        results::Results, rules::Rules, stop_order,
+        rules::Rules, stop_order,
     },
 };
 

@@ -54,7 +54,11 @@ impl WardTable {
             Some(Control::Pool) => {
                 let limit = hosted.ward.spec.stall_timeout;
                 let stuck = limit.and_then(|limit| {
-                    hosted.sweep.overdue_slice(&current.heart, limit.saturating_sub(SWEEP_LAG))
+                    hosted
+                        .sweep
+                        .overdue_slices(&current.heart, limit.saturating_sub(SWEEP_LAG))
+                        .first()
+                        .copied()
                 });
                 let goes_on = replaced && hosted.ward.serve().is_some() && !hosted.held;
                 let order = if goes_on { Order::HandOver { grace, stuck } } else { Order::Stop(grace) };

@@ -162,6 +162,7 @@ impl WardTable {
     pub(crate) fn forget(&mut self, slot: u32) -> Option<Ward> {
         let index = self.index(slot)?;
         self.by_name.retain(|other| *other != slot);
+        self.home.outgoing.forget(slot);
         Some(self.wards.remove(index).ward)
     }
 

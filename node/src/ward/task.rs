@@ -14,7 +14,7 @@ use std::{
 
 use futures_util::FutureExt as _;
 use tokio::{task::JoinHandle, time::timeout};
-use wardkeep_proto::{Error, v1};
+use wardkeep_proto::{Error, outgoing, v1};
 use wardkeep_server::panics::Contained;
 
 use crate::stall::{Code, Tracked};
@@ -44,6 +44,7 @@ where
         let end = TaskEnd(Some(incarnation.clone()));
         // Combinators, because an `async` block would keep space for values that it has already moved out.
         let body = futures_util::future::lazy(move |_| (self.0)(context)).flatten();
+        let body = outgoing::scope(incarnation.clone(), body);
         let (run, runtime) =
             (Contained::new(body).map(move |outcome| end.report(outcome)), &incarnation.home.runtime);
         let Some(tracked) = incarnation.track(|| Code::Task) else { return runtime.spawn(run) };

@@ -160,6 +160,7 @@ fn size(any: &prost_types::Any) -> usize {
 fn limit_lists(e: &mut v1::Error) {
     e.output.clear();
     e.activities.clear();
+    e.failed_call = None;
     let mut cut = vec![
         keep_first(&mut e.causes, MAX_LIST_LEN, "causes"),
         keep_first(&mut e.related_ids, MAX_LIST_LEN, "related_ids"),

@@ -320,6 +320,14 @@ impl Error {
         self
     }
 
+    /// Adds the call to a dependency that has led to this error.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn after_call(mut self, call: Option<v1::FailedCall>) -> Self {
+        self.0.record.failed_call = call.map(Box::new);
+        self
+    }
+
     /// Adds what a ward was doing when it stalled. The first stack among them becomes the stack of this error.
     #[must_use]
     pub fn doing(mut self, activities: Vec<v1::Activity>) -> Self {

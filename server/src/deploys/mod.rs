@@ -47,11 +47,17 @@ pub fn is_watching(deploy: &Deploy) -> bool {
 /// The entry of `expected_changes` that accepts memory that grows.
 pub const MEMORY: &str = "@memory";
 
+/// The entry that accepts that the service's callers fail more often.
+pub const CALLERS: &str = "@callers";
+
+/// The entries that are about no method.
+pub const OF_RELEASE: [&str; 2] = [MEMORY, CALLERS];
+
 /// Whether the operator has said that this field of a method changes.
 pub fn is_expected(expected: &[String], method: &str, field: &str) -> bool {
     let fits = |entry: &String| match entry.split_once(':') {
         Some((of, name)) => of == method && is_within(field, name),
-        None => entry == method && field != "@latency",
+        None => entry == method && field != "@latency" && field != CALLERS,
     };
     !field.is_empty() && expected.iter().any(fits)
 }

@@ -21,6 +21,9 @@ pub const MOST_AFTER: usize = 64;
 /// Most methods of a ward that have results of their own.
 pub const MOST_METHODS: usize = 32;
 
+/// Most methods of other services whose calls are counted for a ward or a proxy.
+pub const MOST_DEPENDENCIES: usize = 64;
+
 /// Maximum length of the name of a node, ward or group, in bytes.
 const MAX_NAME_BYTES: usize = 128;
 

@@ -7,7 +7,10 @@ use wardkeep_server::deploys::{
     releases::{MAX_NODES, MAX_RELEASES},
     schema::MAX_CHANGES,
 };
-use wardkeep_server::{latency::BUCKETS, wire::MOST_METHODS};
+use wardkeep_server::{
+    latency::BUCKETS,
+    wire::{MOST_DEPENDENCIES, MOST_METHODS},
+};
 
 use crate::fleet::validate;
 
@@ -93,6 +96,7 @@ pub(crate) fn error(error: &mut v1::Error) {
     let places = [&mut error.machine, &mut error.node, &mut error.ward];
     let traces = [&mut error.exact_hash, &mut error.trace_id, &mut error.request_id];
     labels.into_iter().chain(places).chain(traces).for_each(id);
+    error.failed_call.iter_mut().flat_map(|call| [&mut call.method, &mut call.error_id]).for_each(id);
     let mut activities = std::mem::take(&mut error.activities);
     if error.encoded_len() > ERROR {
         error.hops.iter_mut().for_each(|hop| hop.functions = Vec::new());
@@ -123,6 +127,10 @@ pub(crate) fn errors(received: &mut v1::ErrorRecords) {
     received.records.shrink_to_fit();
     received.dropped = received.dropped.saturating_add(over as u64);
     received.records.iter_mut().for_each(error);
+    if let Some(proxy) = &mut received.proxy {
+        [&mut proxy.machine, &mut proxy.address].into_iter().for_each(id);
+        proxy.dependencies.iter_mut().for_each(dependencies);
+    }
     received.tallies.truncate(ERRORS);
     received.tallies.iter_mut().for_each(|tally| id(&mut tally.group_hash));
 }
@@ -187,7 +195,11 @@ pub(crate) fn trial(trial: &mut v1::Trial) {
         .into_iter()
         .for_each(sentence);
     trial.old_release.iter_mut().chain(&mut trial.new_release).for_each(marks);
-    trial.usage.iter_mut().for_each(|usage| usage.new_bytes.truncate(TRIAL_TIMES));
+    if let Some(usage) = &mut trial.usage {
+        usage.new_bytes.truncate(TRIAL_TIMES);
+        usage.dependencies.truncate(MOST_DEPENDENCIES);
+        usage.dependencies.iter_mut().for_each(|used| id(&mut used.service));
+    }
     trial.schema_changes.truncate(MAX_CHANGES);
     trial.schema_changes.iter_mut().flat_map(|it| [&mut it.name, &mut it.what]).for_each(sentence);
     for methods in [&mut trial.shadow, &mut trial.canary, &mut trial.rolled] {
@@ -236,26 +248,47 @@ pub(crate) fn ward(ward: &mut v1::Ward) {
     ward.copies.iter_mut().for_each(copies);
     id(&mut ward.last_error_id);
     ward.results.iter_mut().for_each(results);
+    ward.dependencies.iter_mut().for_each(dependencies);
 }
 
 fn results(received: &mut v1::Results) {
     received.methods.truncate(MOST_METHODS + 1);
     received.copies.truncate(COPIES);
-    for part in received.all.iter_mut().chain(&mut received.methods).chain(&mut received.copies) {
-        id(&mut part.name);
-        part.buckets.truncate(BUCKETS);
-        part.failure = part.failure.take().map(|v1::Error { mut id, mut what, occurred_at, .. }| {
-            self::id(&mut id);
-            sentence(&mut what);
-            v1::Error { id, what, occurred_at, ..Default::default() }
+    received.all.iter_mut().chain(&mut received.methods).chain(&mut received.copies).for_each(call_results);
+}
+
+fn call_results(part: &mut v1::CallResults) {
+    id(&mut part.name);
+    part.buckets.truncate(BUCKETS);
+    part.failure = part.failure.take().map(|v1::Error { mut id, mut what, occurred_at, code, .. }| {
+        self::id(&mut id);
+        sentence(&mut what);
+        v1::Error { id, what, occurred_at, code, ..Default::default() }
+    });
+}
+
+fn dependencies(received: &mut v1::Dependencies) {
+    received.methods.truncate(MOST_DEPENDENCIES);
+    received.methods.iter_mut().filter_map(|it| it.results.as_mut()).for_each(call_results);
+    received.trials.truncate(MOST_DEPENDENCIES);
+    for trial in &mut received.trials {
+        id(&mut trial.deploy);
+        trial.ward = String::new();
+        let counts = |side: Option<v1::TrialCalls>| {
+            side.map(|it| v1::TrialCalls { calls: it.calls, failures: it.failures, ..Default::default() })
+        };
+        trial.calls = trial.calls.take().map(|v1::MethodTrial { mut name, old, new, .. }| {
+            id(&mut name);
+            v1::MethodTrial { name, old: counts(old), new: counts(new), ..Default::default() }
         });
     }
 }
 
 /// Limits what a node says about the calls of its wards.
 pub(crate) fn usages(received: &mut v1::Usages) {
-    // A ward can have three entries: its program, its load and its results.
-    received.wards.truncate(3 * validate::MAX_WARDS);
+    // A ward can have four entries: its program, its load, its results and its dependencies.
+    received.wards.truncate(4 * validate::MAX_WARDS);
+    received.wards.iter_mut().filter_map(|ward| ward.dependencies.as_mut()).for_each(dependencies);
     received.wards.iter_mut().filter_map(|ward| ward.results.as_mut()).for_each(results);
     for calls in received.wards.iter_mut().filter_map(|ward| ward.calls.as_mut()) {
         sentence(&mut calls.refused_why);

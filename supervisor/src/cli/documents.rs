@@ -148,6 +148,7 @@ pub(crate) fn call_results(results: &v1::CallResults) -> Json {
         "failing_since": rfc3339(results.failing_since),
         "failure": results.failure.as_ref().map(|error| json!({ "id": error.id, "what": error.what })),
         "avoided": results.avoided,
+        "usual_p50_ms": results.usual_p50.map(|time| fraction_ms(Some(time))),
     })
 }
 
@@ -335,6 +336,11 @@ pub(crate) fn error(error: &v1::Error) -> Json {
         "activities": activities(error),
         "hops": error.hops.iter().map(hop).collect::<Json>(),
         "related_ids": error.related_ids,
+        "failed_call": error.failed_call.as_ref().map(|call| json!({
+            "method": call.method,
+            "error_id": some(&call.error_id),
+            "likely": call.likely,
+        })),
         "truncated": error.truncated,
     })
 }

@@ -18,6 +18,7 @@ pub(crate) mod each;
 pub(crate) mod error;
 pub(crate) mod events;
 pub(crate) mod explain;
+pub(crate) mod graph;
 pub(crate) mod group;
 pub(crate) mod health;
 pub(crate) mod job;
@@ -126,6 +127,7 @@ async fn dispatch(cli: Cli) -> Result<Exit, Failure> {
             Err(Failure::usage("`serve`, `proxy`, `top` and `web` have entry points of their own"))
         }
         Command::Status { all } => status::run(&session, *all).await,
+        Command::Graph => graph::run(&session).await,
         Command::Node(command) => node::run(&session, command).await,
         Command::Ward(command) => ward::run(&session, command).await,
         Command::Group(command) => group::run(&session, command).await,

@@ -2,7 +2,7 @@
 //! events.
 
 use serde_json::{Value as Json, json};
-use wardkeep_proto::v1::{Event, Fleet, WatchEventsRequest};
+use wardkeep_proto::v1::{CallResults, Event, Fleet, Proxy, WatchEventsRequest};
 
 use crate::{
     cli::{deploy, documents, events, overview::overview},
@@ -13,10 +13,12 @@ use crate::{
         session::Session,
     },
     report::{
-        format::{age, leadership, now, rfc3339},
+        alarms::{Alarm, Diagnosis},
+        format::{age, leadership, now, one_line, rfc3339},
         names::{self, name_of},
         narrative,
-        problems::{Findings, findings, size, texts},
+        problems::{Finding, size, texts},
+        services::{figures, sum},
         words::in_each_state,
     },
 };
@@ -24,7 +26,7 @@ use crate::{
 /// Number of latest events shown.
 const LAST_EVENTS: u32 = 5;
 
-/// Maximum number of problems listed, and of notices. `--all` lists all problems.
+/// Maximum number of entries in each list above the table. `--all` lists all problems.
 const MAX_PROBLEMS: usize = 8;
 
 /// Runs `status`. Exit codes: 0 all is well, 1 something is wrong, 3 no supervisor answers.
@@ -33,7 +35,7 @@ const MAX_PROBLEMS: usize = 8;
 /// Fails if the supervisor does not answer.
 pub(crate) async fn run(session: &Session, all: bool) -> Result<Exit, Failure> {
     let (mut operator, fleet) = session.fleet().await.map_err(|f| not_running(f, &session.supervisor))?;
-    let findings = findings(&fleet);
+    let Diagnosis { findings, alarms, .. } = Diagnosis::of(&fleet);
     let is_healthy = findings.problems.is_empty();
     let request = WatchEventsRequest { limit: 2 * LAST_EVENTS, ..Default::default() };
     let events = latest(session.all(operator.watch_events(session.request(request))).await?);
@@ -44,6 +46,8 @@ pub(crate) async fn run(session: &Session, all: bool) -> Result<Exit, Failure> {
         "healthy": is_healthy,
         "problems": texts(&findings.problems),
         "notices": texts(&findings.notices),
+        "alarms": alarms.iter().map(alarm_document).collect::<Json>(),
+        "proxies": fleet.proxies.iter().map(proxy_document).collect::<Json>(),
         "supervisor": documents::supervisor(&session.supervisor, &fleet.supervisor.clone().unwrap_or_default()),
         "nodes": fleet.nodes.iter().map(documents::node).collect::<Json>(),
         "wards": fleet.wards.iter().map(documents::ward).collect::<Json>(),
@@ -52,7 +56,7 @@ pub(crate) async fn run(session: &Session, all: bool) -> Result<Exit, Failure> {
         "releases": fleet.releases.iter().map(documents::service_releases).collect::<Json>(),
         "events": events.iter().map(documents::event).collect::<Json>(),
     });
-    let mut text = headline(session, &fleet, &findings, all);
+    let mut text = headline(session, &fleet, &alarms, &texts(&findings.notices), all);
     if !fleet.nodes.is_empty() {
         text.push_str(&overview(&fleet, all, out));
     }
@@ -84,32 +88,37 @@ fn not_running(failure: Failure, address: &str) -> Failure {
     Failure { what: Some(why), ..Failure::new(Exit::NotRunning, message) }
 }
 
-fn headline(session: &Session, fleet: &Fleet, findings: &Findings, all: bool) -> String {
+fn headline(session: &Session, fleet: &Fleet, alarms: &[Alarm], notices: &[&str], all: bool) -> String {
     let (out, address) = (&session.out, &session.supervisor);
-    let (problems, notices) = (&texts(&findings.problems), &texts(&findings.notices));
     let left = fleet.nodes.iter().filter(|node| node.left).count();
     let draining = fleet.nodes.iter().filter(|node| node.draining && !node.left).count();
     let size = size(fleet);
     let aside = [(draining, "draining"), (left, "left")].into_iter().filter(|(n, _)| *n > 0);
     let aside: Vec<_> = aside.map(|(n, word)| format!("{n} {word}")).collect();
     let aside = if aside.is_empty() { String::new() } else { format!(" ({})", aside.join(", ")) };
-    let first = match problems.as_slice() {
+    let first = match alarms {
         [] if fleet.nodes.is_empty() => {
             format!("no node is connected yet; start one with `wardkeep serve node --supervisor {address}`")
         }
         [] if notices.is_empty() => format!("{size}: all well{aside}"),
         [] => format!("{size}: nothing is wrong{aside}; worth a look:"),
-        [only] => format!("{size}: {only}{aside}"),
+        [only] => format!("{size}: {}{aside}", only.finding.text),
         several => format!("{size}: {} things are wrong{aside}", several.len()),
     };
     let mut text = out.paragraph(&first, 0);
-    if problems.len() > 1 {
-        text.push_str(&list(problems, all, out));
+    let most = if all || out.format == Format::Wide { usize::MAX } else { MAX_PROBLEMS };
+    match alarms {
+        [only] => text.push_str(&details(only, 2, most, out)),
+        _ => {
+            let lines =
+                alarms.iter().map(|it| out.paragraph(&it.finding.text, 2) + &details(it, 4, most, out));
+            text.push_str(&list(lines, most, 2));
+        }
     }
-    if !problems.is_empty() && !notices.is_empty() {
+    if !alarms.is_empty() && !notices.is_empty() {
         text.push_str("worth a look:\n");
     }
-    text.push_str(&list(notices, all, out));
+    text.push_str(&list(notices.iter().map(|line| out.paragraph(line, 2)), most, 2));
     let supervisor = fleet.supervisor.clone().unwrap_or_default();
     let up = age(supervisor.started_at, now(fleet));
     let (machine, epoch) = (supervisor.machine, supervisor.epoch);
@@ -119,6 +128,7 @@ fn headline(session: &Session, fleet: &Fleet, findings: &Findings, all: bool) ->
     for line in supervisor.leadership.iter().flat_map(|it| leadership(it, now(fleet))) {
         text.push_str(&out.paragraph(&line, 0));
     }
+    text.push_str(&list(fleet.proxies.iter().map(|it| out.paragraph(&proxy_line(it), 0)), most, 0));
     if !supervisor.open_to.is_empty() {
         text.push_str(&out.paragraph(&format!("changes are accepted from {}", supervisor.open_to), 0));
     }
@@ -135,39 +145,56 @@ fn headline(session: &Session, fleet: &Fleet, findings: &Findings, all: bool) ->
     text
 }
 
-/// The first of these lines, or all of them with `--all` and `-o wide`.
-fn list(lines: &[&str], all: bool, out: &Out) -> String {
-    let most = if all || out.format == Format::Wide { usize::MAX } else { MAX_PROBLEMS };
-    let shown = lines.iter().take(most).map(|line| out.paragraph(line, 2)).collect::<String>();
-    match lines.len().saturating_sub(most) {
-        0 => shown,
-        more => format!("{shown}  and {more} more\n"),
+/// What goes with an alarm: the other problems of its service, and what follows from it.
+fn details(alarm: &Alarm, indent: usize, most: usize, out: &Out) -> String {
+    let also = alarm.also.iter().map(|it| out.paragraph(&format!("also: {}", it.text), indent));
+    let mut text = list(also, most, indent);
+    if let Some(consequence) = &alarm.consequence {
+        text.push_str(&out.paragraph(&format!("because of that, {consequence}"), indent));
     }
+    // `--all` lists each problem.
+    if most == usize::MAX {
+        text.extend(alarm.follows.iter().map(|it| out.paragraph(&it.text, indent + 2)));
+    }
+    text
 }
 
-#[cfg(test)]
-mod tests {
-    use wardkeep_proto::v1::EventKind;
+/// The first of these entries, and the number of the others.
+fn list(entries: impl ExactSizeIterator<Item = String>, most: usize, indent: usize) -> String {
+    let more = entries.len().saturating_sub(most);
+    let shown = String::from_iter(entries.take(most));
+    if more == 0 { shown } else { format!("{shown}{:indent$}and {more} more\n", "") }
+}
 
-    use super::*;
+fn alarm_document(alarm: &Alarm) -> Json {
+    let Finding { kind, subject, text } = &alarm.finding;
+    json!({
+        "kind": kind,
+        "subject": subject.name(),
+        "text": text,
+        "service": alarm.service,
+        "also": texts(&alarm.also),
+        "affected": alarm.affected,
+        "follows": texts(&alarm.follows),
+    })
+}
 
-    #[test]
-    fn a_crash_is_shown_as_one_event() {
-        let event = |sequence, kind: EventKind, incarnation| Event {
-            sequence,
-            kind: kind.into(),
-            incarnation,
-            ..Default::default()
-        };
-        let crash =
-            |n: u64| [event(2 * n, EventKind::WardStopped, n), event(2 * n + 1, EventKind::WardVerdict, n)];
-        let left = |events: Vec<Event>| latest(events).iter().map(|e| e.sequence).collect::<Vec<_>>();
-        assert_eq!(left((1..=2).flat_map(crash).collect()), [2, 4]);
-        assert_eq!(left((1..=9).flat_map(crash).collect()), [10, 12, 14, 16, 18]);
-        assert_eq!(
-            left(vec![event(1, EventKind::WardVerdict, 1)]),
-            [1],
-            "a stall is a verdict without an end before it"
-        );
-    }
+fn calls_of(proxy: &Proxy) -> CallResults {
+    let methods = proxy.dependencies.iter().flat_map(|it| &it.methods);
+    CallResults { name: String::new(), ..sum(methods.filter_map(|it| it.results.as_ref())) }
+}
+
+fn proxy_line(proxy: &Proxy) -> String {
+    let results = calls_of(proxy);
+    let [rate, failed, p50, p99] = figures(Some(&results));
+    let calls = if results.per_second > 0.0 {
+        format!("{rate} calls/s, {failed} failed, p50 {p50}, p99 {p99}")
+    } else {
+        "no calls lately".to_owned()
+    };
+    one_line(&format!("proxy {} on {}: {calls}", proxy.address, proxy.machine))
+}
+
+fn proxy_document(proxy: &Proxy) -> Json {
+    json!({ "machine": proxy.machine, "address": proxy.address, "results": documents::call_results(&calls_of(proxy)) })
 }

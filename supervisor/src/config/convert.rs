@@ -510,6 +510,7 @@ impl WardEntry {
     fn settings(&self, mut program: Program) -> Result<Program, String> {
         let wrong = |error: wardkeep_proto::Error| error.what().to_owned();
         program = with(program, self.max_memory, Program::max_memory);
+        program = with(program, self.proxy, Program::uses_proxy);
         if let Some(signal) = &self.stop_signal {
             program = program.stop_signal(signal).map_err(wrong)?;
         }

@@ -48,7 +48,7 @@ const ON_CHANGE: [(&str, ConfigEffect, &[&str]); 25] = [
     ("service", Live, &["concurrency", "queue", "priority", "allow", "allow_method"]),
     ("ward", Restarts, &["command", "env", "dir", "notify", "probe", "stop_signal", "stop_to"]),
     ("ward", Restarts, &["success_exit_status", "serve", "copies", "recycle", "stall_timeout"]),
-    ("ward", Restarts, &["user"]),
+    ("ward", Restarts, &["user", "proxy"]),
     ("ward", Refused, &["dedupe", "allow", "allow_method"]),
     ("ward", Live, &["output", "group", "restart", "manual_start", "significant"]),
     ("ward", Live, &["after", "quarantine_retry", "max_failure_rate", "replace_failing", "replace_frozen"]),

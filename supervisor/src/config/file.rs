@@ -359,6 +359,8 @@ pub struct WardEntry {
     pub(crate) max_failure_rate: Option<f64>,
     pub(crate) replace_failing: Option<bool>,
     pub(crate) replace_frozen: Option<bool>,
+    /// Whether it gets `WARDKEEP_PROXY`.
+    pub(crate) proxy: Option<bool>,
 }
 
 /// The key `serve` of a ward. See [`wardkeep_node::Serve`].

@@ -10,9 +10,10 @@ use crate::{
     console::{action::Action, source::Source},
     operator::{exit::Failure, resolve},
     report::{
+        alarms::{Alarm, Diagnosis},
         format::{bytes, millis, one_line, rough, short_duration, some},
         names::path,
-        problems::{About, Finding, Findings, findings, size},
+        problems::{About, Finding, Findings, size},
         services::{Service, services},
         words::{Tone, ward_state},
     },
@@ -20,6 +21,13 @@ use crate::{
 
 /// Most findings that are explained.
 const MAX_EXPLAINED: usize = 8;
+
+/// Most further problems of a service that are listed with its first.
+const MAX_ALSO: usize = 3;
+
+const END_OF_TRAIL: &str =
+    "The trail ends here. Check what it uses without wardkeep, such as a database, and what has changed.";
+const ADD_NODES: &str = "Add nodes with this service, or limit its callers.";
 
 pub(super) struct Summary {
     pub(super) fleet: Arc<v1::Fleet>,
@@ -39,6 +47,8 @@ pub(super) struct Explained {
     pub(super) tone: Tone,
     pub(super) since: Option<Timestamp>,
     pub(super) error: Option<Arc<v1::Error>>,
+    /// What goes with it in its alarm, with a label for each.
+    related: Vec<(&'static str, String)>,
     /// The next step, unless the finding names it.
     pub(super) next: Option<String>,
     pub(super) action: Option<Action>,
@@ -48,8 +58,8 @@ impl Summary {
     /// With a `name`, it has only the findings about that node, ward or service.
     pub(super) async fn of(source: &Source, name: Option<&str>) -> Result<Self, Failure> {
         let (fleet, trends) = (source.fleet().await?, source.trends().await?);
-        let Findings { problems, notices } = findings(&fleet);
-        let (tone, state) = match (problems.len(), notices.len()) {
+        let Diagnosis { findings: Findings { problems, notices }, alarms, .. } = Diagnosis::of(&fleet);
+        let (tone, state) = match (alarms.len(), notices.len()) {
             (0, _) if fleet.nodes.is_empty() => (Tone::Plain, "no node is connected yet".to_owned()),
             (0, 0) => (Tone::Good, "all well".to_owned()),
             (0, _) => (Tone::Warn, "nothing is wrong".to_owned()),
@@ -78,10 +88,14 @@ impl Summary {
                 }
                 subject => is_hosted(it) && (is_in(name, subject.name()) || is_in(subject.name(), name)),
             });
+        } else {
+            all.retain(|(_, tone)| *tone != Tone::Bad);
+            all.splice(0..0, alarms.iter().map(|alarm| (alarm.finding.clone(), Tone::Bad)));
         }
         let more = all.split_off(all.len().min(MAX_EXPLAINED)).into_iter().map(|(it, _)| it).collect();
-        let explained =
+        let mut explained =
             join_all(all.into_iter().map(|(it, tone)| Explained::new(source, &fleet, it, tone))).await;
+        explained.iter_mut().for_each(|it| it.relate_to(&alarms));
         Ok(Self {
             sentence: format!("{}: {state}{look}", size(&fleet)),
             fleet,
@@ -109,6 +123,7 @@ impl Summary {
         let (all, state) = (service.wards.len(), |ward| self.state(&path(ward), ward_state(ward)).1);
         let unwell = service.wards.iter().copied().filter(|ward| state(ward) == Tone::Bad).count();
         match self.flagged.get(&service_path(service.name)) {
+            Some((tone, "slower" | "hangs")) => ("slow".to_owned(), *tone),
             Some((Tone::Bad, _)) => ("failing".to_owned(), Tone::Bad),
             _ if unwell > 0 => (format!("{} of {all} well", all - unwell), Tone::Bad),
             Some((tone, _)) => ("partly slow".to_owned(), *tone),
@@ -186,7 +201,8 @@ pub(super) fn reason(failure: &Failure) -> String {
 
 impl Explained {
     async fn new(source: &Source, fleet: &v1::Fleet, finding: Finding, tone: Tone) -> Self {
-        let mut it = Self { finding, tone, since: None, error: None, next: None, action: None };
+        let mut it =
+            Self { finding, tone, since: None, error: None, related: Vec::new(), next: None, action: None };
         match it.finding.subject.clone() {
             About::Ward(name) => {
                 let Ok(ward) = resolve::ward(fleet, &name) else { return it };
@@ -214,12 +230,27 @@ impl Explained {
                 if let Some(failure) = failing.iter().find_map(|(_, results)| results.failure.as_ref()) {
                     it.error = source.error(&failure.id).await.ok();
                 }
-                it.next = Some("Check what it depends on, and what has changed since then.".to_owned());
+                it.next = Some(END_OF_TRAIL.to_owned());
             }
+            About::Service(_) if it.finding.kind == "refuses" => it.next = Some(ADD_NODES.to_owned()),
+            About::Service(_) if tone == Tone::Bad => it.next = Some(END_OF_TRAIL.to_owned()),
             About::Group(_) => it.action = Some(Action::StartGroup),
             _ => {}
         }
         it
+    }
+
+    fn relate_to(&mut self, alarms: &[Alarm]) {
+        if let Some(alarm) = alarms.iter().find(|alarm| alarm.finding == self.finding) {
+            self.related.extend(alarm.consequence.clone().map(|text| ("Because of that", text)));
+            self.related.extend(alarm.also.iter().take(MAX_ALSO).map(|it| ("Also", it.text.clone())));
+            if alarm.also.len() > MAX_ALSO {
+                self.related.push(("Also", format!("{} more", alarm.also.len() - MAX_ALSO)));
+            }
+        } else if let Some(alarm) = alarms.iter().find(|alarm| alarm.follows.contains(&self.finding)) {
+            self.related.push(("Cause", alarm.finding.text.clone()));
+            self.next = Some(format!("Look at {} first.", alarm.finding.subject.name()));
+        }
     }
 
     fn advise(&mut self, name: &str, ward: &v1::Ward) {
@@ -249,7 +280,7 @@ impl Explained {
             ("stalled", _) => {
                 ("It was restarted. Fix what it was waiting for, or give it a longer timeout.".into(), None)
             }
-            ("overload", _) => ("Add nodes with this service, or limit its callers.".into(), None),
+            ("overload", _) => (ADD_NODES.into(), None),
             _ => ("Read its story and its output.".into(), None),
         };
         (self.next, self.action) = (Some(next), action);
@@ -257,9 +288,16 @@ impl Explained {
 
     /// What is known about the cause, with a label for each.
     pub(super) fn evidence(&self) -> Vec<(&'static str, String)> {
-        let Some(error) = &self.error else { return Vec::new() };
+        let Some(error) = &self.error else { return self.related.clone() };
         let doing = Some(("Why", one_line(&error.what)))
             .filter(|(_, what)| !error.activities.is_empty() && !self.finding.text.contains(what));
-        error.output.last().map(|line| ("Last output", one_line(line))).into_iter().chain(doing).collect()
+        error
+            .output
+            .last()
+            .map(|line| ("Last output", one_line(line)))
+            .into_iter()
+            .chain(doing)
+            .chain(self.related.clone())
+            .collect()
     }
 }

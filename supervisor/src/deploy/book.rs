@@ -12,7 +12,7 @@ use wardkeep_proto::{
 };
 use wardkeep_server::deploys::{Subject, is_undo, is_watching, releases::judge};
 
-use super::{FRESH_FOR, is_admitting, place, releases, since, undo, watch};
+use super::{FRESH_FOR, callers, is_admitting, place, releases, since, undo, watch};
 use crate::report::{
     names::{name_of, short_name},
     releases::{is_reachable, of_ward},
@@ -236,6 +236,7 @@ impl Book {
     fn advance_one(&mut self, index: usize, fleet: &Fleet, now: DateTime<Utc>) {
         let deploy = &mut self.deploys[index];
         let before = place(deploy);
+        callers::add_up(deploy, fleet);
         if is_watching(deploy) {
             watch::advance(deploy, fleet, now);
         } else {

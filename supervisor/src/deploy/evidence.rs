@@ -10,7 +10,7 @@ use std::time::Duration;
 use wardkeep_proto::v1::{Deploy, DeployStage, DeployTarget, MethodTrial, Trial, TrialCalls, TrialUsage};
 use wardkeep_server::{
     deploys::{
-        MEMORY,
+        CALLERS, MEMORY, OF_RELEASE,
         counts::{by_chance, compared, latencies, sides, sum},
         is_expected, is_expected_in_schema,
     },
@@ -37,6 +37,9 @@ const LEAST_SHARE: f64 = 0.005;
 
 /// The same for errors that are the caller's fault. They vary with what is asked.
 const LEAST_REFUSALS: f64 = 0.2;
+
+/// The same for the failures of a caller. Which reply has come before one is known only roughly.
+const LEAST_OF_CALLERS: f64 = 0.05;
 
 /// Half of the calls are slow if they take twice the old median and this much more.
 const MEDIAN_MARGIN: Duration = Duration::from_millis(3);
@@ -121,7 +124,11 @@ impl Sign {
 
     /// The entry for `expected_changes`.
     fn change(&self) -> String {
-        if self.field == MEMORY { MEMORY.to_owned() } else { format!("{}:{}", self.method, self.field) }
+        if OF_RELEASE.contains(&&*self.field) {
+            self.field.clone()
+        } else {
+            format!("{}:{}", self.method, self.field)
+        }
     }
 
     /// "is slower (Resize on n1): ...".
@@ -228,6 +235,17 @@ fn memory(usage: &TrialUsage) -> Option<Sign> {
     Some(Sign { figures, ..Sign::new(if now > limit { SURE } else { DOUBTFUL }, GROWS, MEMORY) })
 }
 
+/// The release answers without an error, but a ward that calls it cannot use the answer.
+fn in_caller(ward: &str, method: &MethodTrial) -> Sign {
+    let [old, new] = sides(method);
+    let odds = weigh((new.failures, new.calls), (old.failures, old.calls), LEAST_OF_CALLERS);
+    let figures = format!(
+        "{ward} has failed {} of {} calls after its replies, and {} of {} after those of the old release",
+        new.failures, new.calls, old.failures, old.calls
+    );
+    Sign { figures, ..Sign::new(odds, "makes its callers fail", CALLERS) }
+}
+
 fn trials(deploy: &Deploy) -> impl Iterator<Item = (&DeployTarget, &Trial)> {
     deploy.targets.iter().filter_map(|target| Some((target, target.trial.as_ref()?)))
 }
@@ -270,6 +288,9 @@ fn signs(deploy: &Deploy) -> Vec<Sign> {
             add(&target.node, &method.name, vec![in_roll(method, deploy)]);
         }
         add(&target.node, "", trial.usage.iter().filter_map(memory).collect());
+    }
+    for (ward, method) in deploy.callers.iter().filter_map(|it| Some((&it.ward, it.calls.as_ref()?))) {
+        add("", &method.name, vec![in_caller(ward, method)]);
     }
     found
 }

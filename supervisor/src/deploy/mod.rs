@@ -6,12 +6,13 @@
 //! needs none of the old files.
 //!
 //! [`plan`] has the order of the stages, [`progress`] says when one is over, and [`evidence`] whether the counts show a
-//! worse release. [`watch`] keeps a deploy open after its roll.
+//! worse release, also for its [`callers`]. [`watch`] keeps a deploy open after its roll.
 //!
 //! [`book`] has all deploys of a fleet and the [`releases`] of its services, and says what to record and to order.
 //! [`undo`] decides what an undo is about.
 
 pub(crate) mod book;
+mod callers;
 mod evidence;
 #[cfg(test)]
 mod fleet_simulation;

@@ -79,7 +79,7 @@ pub(crate) enum FleetMessage {
     ListErrors { answer: oneshot::Sender<v1::ErrorList> },
     /// Answered when all errors known to the fleet have been handed to the history.
     FlushErrors { answer: oneshot::Sender<()> },
-    /// Errors of a supervisor that stands by.
+    /// What a client, a proxy or a supervisor that stands by reports.
     Errors(v1::ErrorRecords),
     /// Get a page of a ward's output.
     ReadOutput { wanted: OutputRequest, answer: oneshot::Sender<OutputAnswer> },

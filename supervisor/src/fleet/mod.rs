@@ -12,7 +12,7 @@
 //! * [`fatal_requests`]: which requests have killed processes.
 //! * [`namesakes`]: which wards fail calls that they answer on other nodes.
 //! * [`outbox`]: holds decisions until they are on disk.
-//! * [`node_record`], [`view`], [`snapshots`], [`tally`]: what operators, clients and monitoring systems see.
+//! * [`node_record`], [`view`], [`snapshots`], [`tally`], [`proxies`]: what operators, clients and monitoring systems see.
 
 pub(crate) mod clock;
 pub(crate) mod decision;
@@ -29,6 +29,7 @@ pub(crate) mod names;
 pub(crate) mod namesakes;
 pub(crate) mod node_record;
 pub(crate) mod outbox;
+pub(crate) mod proxies;
 pub(crate) mod reconcile;
 pub(crate) mod requests;
 pub(crate) mod restarts;
@@ -133,6 +134,7 @@ impl Fleet {
             next_look_at_deploys: None,
             names: Names::default(),
             namesakes: Namesakes::default(),
+            proxies: Default::default(),
             stalls: Stalls::recall(&state.recent),
             fatal_requests,
             snapshots,
@@ -196,6 +198,7 @@ impl Fleet {
                 self.orders_checked_at = Instant::now();
                 self.carry_out(reconcile::expire_orders(&self.outbox.intents));
                 self.review_blocked_requests();
+                self.snapshots.counters_changed |= self.proxies.forget_silent(Instant::now());
             }
             self.judge_requests();
             let suspicions = self.steward.suspicions();
@@ -320,7 +323,12 @@ impl Fleet {
                 self.outbox.commit();
                 let _ = answer.send(());
             }
-            FleetMessage::Errors(records) => self.keep_errors(records, &Clock::default()),
+            FleetMessage::Errors(mut records) => {
+                if let Some(proxy) = records.proxy.take() {
+                    self.snapshots.counters_changed |= self.proxies.heard(proxy, Instant::now());
+                }
+                self.keep_errors(records, &Clock::default());
+            }
             FleetMessage::ReadOutput { wanted, answer } => {
                 self.read_output(&wanted, answer);
             }
@@ -380,6 +388,8 @@ impl Fleet {
         };
         let mut fleet = view::fleet(supervisor, self, self.now());
         self.deploys.describe(&mut fleet);
+        self.proxies.forget_silent(begun);
+        fleet.proxies = self.proxies.list();
         self.snapshots.publish(fleet, begun);
     }
 

@@ -1,6 +1,7 @@
 //! Finds a ward that fails calls which the wards of the same name on other nodes answer. [`Siblings`] has the rule.
 //!
-//! Nodes are unlike on purpose, so slowness and missed deadlines convict nobody here.
+//! Nodes are unlike on purpose, so slowness and missed deadlines convict nobody here. Neither do the failures of a
+//! dependency.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -39,7 +40,8 @@ impl Namesakes {
         siblings
             .tolerate(known.spec.as_ref().and_then(|spec| spec.max_failure_rate).unwrap_or(MAX_FAILURE_RATE));
         let counts = |it: &v1::CallResults| {
-            [it.calls_total, it.failures_total].map(|total| total.saturating_sub(it.missed_deadlines_total))
+            let excused = it.missed_deadlines_total.saturating_add(it.excused_total);
+            [it.calls_total, it.failures_total].map(|total| total.saturating_sub(excused))
         };
         for method in &results.methods {
             let before = known.results.iter().flat_map(|it| &it.methods).find(|it| it.name == method.name);

@@ -306,6 +306,7 @@ impl NodeRecord {
                 if let Some(before) = self.wards.get(&slot) {
                     (known.activity, known.steward_slot) = (before.activity, before.steward_slot);
                     known.ward.results.clone_from(&before.ward.results);
+                    known.ward.dependencies.clone_from(&before.ward.dependencies);
                 }
             }
             (None, None) if slot >= self.next_slot => {
@@ -428,6 +429,12 @@ impl NodeRecord {
                         .for_each(|it| it.occurred_at = self.clock.to_local(it.occurred_at));
                 }
                 known.ward.results = Some(results);
+            }
+            if let Some(mut dependencies) = measured.dependencies {
+                for part in dependencies.methods.iter_mut().filter_map(|it| it.results.as_mut()) {
+                    part.failing_since = self.clock.to_local(part.failing_since);
+                }
+                known.ward.dependencies = Some(dependencies);
             }
             let Some(mut usage) = measured.usage else { continue };
             let before = known.ward.usage.take();

@@ -17,8 +17,8 @@ use crate::{
     deploy::book::Book,
     fleet::{
         errors::ErrorStore, fatal_requests::FatalRequests, launchers::Launchers, messages::SessionId,
-        names::Names, namesakes::Namesakes, node_record::Nodes, outbox::Outbox, restarts::PendingRestarts,
-        rollout::Rollouts, snapshots::Snapshots, stalls::Stalls, tally::Tally,
+        names::Names, namesakes::Namesakes, node_record::Nodes, outbox::Outbox, proxies::Proxies,
+        restarts::PendingRestarts, rollout::Rollouts, snapshots::Snapshots, stalls::Stalls, tally::Tally,
     },
     histogram::Histogram,
     jobs::JobStats,
@@ -66,6 +66,7 @@ pub(crate) struct Fleet {
     pub(crate) next_look_at_deploys: Option<Instant>,
     pub(crate) names: Names,
     pub(crate) namesakes: Namesakes,
+    pub(crate) proxies: Proxies,
     pub(crate) stalls: Stalls,
     pub(crate) fatal_requests: FatalRequests,
     pub(crate) snapshots: Snapshots,

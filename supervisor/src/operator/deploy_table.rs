@@ -9,15 +9,18 @@ use wardkeep_server::{
 use crate::{
     operator::table::{Cell, Table},
     report::{
-        format::bytes,
-        proof::{differences, p99},
+        format::{bytes, rough},
+        proof::{dependencies, differences, p99},
         services::{latency, short_method},
     },
 };
 
-/// The calls, and what the processes use. A table without rows is left out.
+/// The calls, what the processes use, and what the neighbours get. A table without rows is left out.
 pub(crate) fn tables(deploy: &Deploy) -> Vec<Table> {
-    [calls(deploy), usage(deploy)].into_iter().filter(|table| !table.rows.is_empty()).collect()
+    [calls(deploy), usage(deploy), outgoing(deploy), callers(deploy)]
+        .into_iter()
+        .filter(|table| !table.rows.is_empty())
+        .collect()
 }
 
 fn both(new: String, old: String) -> Cell {
@@ -38,6 +41,23 @@ fn usage(deploy: &Deploy) -> Table {
             both(bytes(memory), bytes(usage.old_bytes)),
             both(new_cpu, old_cpu),
         ]);
+    }
+    table
+}
+
+fn outgoing(deploy: &Deploy) -> Table {
+    let mut table = Table::new(["DEPENDENCY", "CALLS FOR EACH (OLD)"]);
+    for used in dependencies(deploy) {
+        table.row([(&used.service).into(), both(rough(used.new_calls), rough(used.old_calls))]);
+    }
+    table
+}
+
+fn callers(deploy: &Deploy) -> Table {
+    let mut table = Table::new(["CALLER", "METHOD", "FAILED AFTER A REPLY (OLD)"]);
+    for (ward, method) in deploy.callers.iter().filter_map(|it| Some((&it.ward, it.calls.as_ref()?))) {
+        let [old, new] = sides(method).map(|side| format!("{} of {}", side.failures, side.calls));
+        table.row([ward.into(), short_method(&method.name).into(), both(new, old)]);
     }
     table
 }

@@ -73,6 +73,11 @@ pub(crate) fn facts(error: &Error) -> Table {
     for cause in &error.causes {
         row("because", &cause.what);
     }
+    if let Some(call) = &error.failed_call {
+        let how = if call.error_id.is_empty() { "did not answer in time" } else { "failed" };
+        let likely = if call.likely { " at the same time, which is likely the cause" } else { "" };
+        row("its call", &format!("{} {how}{likely}", call.method.trim_start_matches('/')));
+    }
     for (n, line) in error.output.iter().enumerate() {
         row(if n == 0 { "output" } else { "" }, line);
     }

@@ -4,6 +4,7 @@
 pub(crate) mod address;
 pub(crate) mod deploy_table;
 pub(crate) mod error_text;
+pub(crate) mod error_trail;
 pub(crate) mod exit;
 pub(crate) mod explanation;
 pub(crate) mod node_table;

@@ -2,7 +2,7 @@
 //!
 //! [`route`] decides what happens to a call. [`members`] reads the servers that the user names. [`learn`] asks them and the
 //! nodes which methods may be repeated. [`health`] and [`reflection`] answer for all of them.
-//! [`threads`] serve the calls, [`web`] translates for browsers, and [`metrics`] counts.
+//! [`threads`] serve the calls, [`web`] translates for browsers, and [`metrics`] counts. [`way_out`] is the same proxy in a node.
 
 mod health;
 mod learn;
@@ -11,16 +11,30 @@ mod metrics;
 mod reflection;
 mod route;
 mod threads;
+mod way_out;
 mod web;
 
-use std::{convert::Infallible, future::ready, sync::Arc, time::Duration};
+use std::{
+    convert::Infallible,
+    future::{pending, ready},
+    net::SocketAddr,
+    sync::Arc,
+    time::Duration,
+};
 
 use futures_util::FutureExt as _;
-use tokio::{net::TcpListener, sync::watch, task::JoinSet};
+use tokio::{
+    net::TcpListener,
+    sync::watch,
+    task::JoinSet,
+    time::{Instant, sleep},
+};
 use tokio_util::sync::CancellationToken;
-use wardkeep_client::ReplicatedBuilder;
-use wardkeep_node::NodeError;
-use wardkeep_proto::{Error, context::NEVER, identity::Role, supervisors::Supervisors, tls::Tls};
+use wardkeep_client::{Replicated, ReplicatedBuilder};
+use wardkeep_node::{NodeError, outgoing::CopyCalls};
+use wardkeep_proto::{
+    Error, context::NEVER, identity::Role, machine_name, supervisors::Supervisors, tls::Tls, v1,
+};
 use wardkeep_server::{
     error::ServerError,
     error_buffer::ErrorBuffer,
@@ -30,9 +44,15 @@ use wardkeep_server::{
 };
 use wardkeep_tls::Credentials;
 
+pub(crate) use self::way_out::WayOut;
 use self::{
-    health::ProxyHealth, learn::Learner, members::Given, metrics::Metrics, reflection::PlainServers,
-    route::Router, threads::Threads,
+    health::ProxyHealth,
+    learn::Learner,
+    members::Given,
+    metrics::Metrics,
+    reflection::PlainServers,
+    route::{Router, Standalone},
+    threads::Threads,
 };
 use crate::{
     api,
@@ -42,6 +62,9 @@ use crate::{
 
 /// How long calls may take to finish at a shutdown, by default.
 const GRACE: Duration = Duration::from_secs(30);
+
+/// The windows of results have slices of this length.
+const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
 const WEB: &str = "gRPC-Web";
 
@@ -66,6 +89,53 @@ pub(crate) fn check(file: &ProxyFile, has_certificate: bool) -> Result<(Replicat
     Ok((channel.max_request_bytes(most).max_reply_bytes(most), Given::read(file, has_certificate)?))
 }
 
+/// What passes calls on, and what has to run for that.
+struct Parts {
+    router: Arc<Router>,
+    learner: Learner,
+}
+
+impl Parts {
+    /// Health checks fail once `stop` is cancelled.
+    fn new(
+        file: &ProxyFile,
+        (channel, given): (ReplicatedBuilder, Given),
+        tls: Option<Credentials>,
+        standalone: Standalone,
+        stop: CancellationToken,
+    ) -> Result<Self, Error> {
+        let channel = given.connect(channel, tls.clone()).members(given.members.clone());
+        let channel = channel.connections_for_each_runtime().keep_statuses().build()?;
+        let health = Health::default();
+        health.set_problem(Some(learn::NO_NODE));
+        let known = watch::Sender::new(learn::Known::before(&given.members));
+        let (services, connector) = (file.services.clone(), given.connector(tls));
+        let proxy_health = ProxyHealth {
+            learned: health.clone(),
+            known: known.subscribe(),
+            channel: channel.clone(),
+            services: services.as_slice().into(),
+            stop,
+        };
+        let plain_servers = PlainServers {
+            channel: channel.clone(),
+            connector: connector.clone(),
+            services: services.clone(),
+        };
+        let router = Router::new(
+            channel.clone(),
+            proxy_health,
+            plain_servers,
+            known.subscribe(),
+            services.clone(),
+            standalone,
+        );
+        let learner = Learner { channel, connector, services, methods: file.methods(), known, health };
+        learner.prepare();
+        Ok(Self { router, learner })
+    }
+}
+
 /// Serves until `shutdown` completes, and then lets the calls in progress finish.
 pub(crate) async fn run(
     file: ProxyFile,
@@ -87,45 +157,25 @@ pub(crate) async fn run(
     // Callers use the rights of our certificate, so they have to be our own user, or show one of their own.
     let guard = tls.clone().filter(|_| !file.insecure).map(|tls| Arc::new(tls) as Arc<dyn Tls>);
     let is_shared = guard.as_ref().is_some_and(|tls| tls.identity().role() == Role::Proxy);
-    let (address, ended) = (file.listen.as_deref().unwrap_or(PROXY_ADDRESS), CancellationToken::new());
-    let _end_threads = ended.clone().drop_guard();
-    let listener = Threads::start(listen("gRPC", address, file.insecure || is_shared).await?, &ended)
-        .map_err(|source| ServerError::CannotListen { address: address.to_owned(), source })?;
+    let address = file.listen.as_deref().unwrap_or(PROXY_ADDRESS);
+    let cannot_listen = |source| ServerError::CannotListen { address: address.to_owned(), source };
+    let listener = listen("gRPC", address, file.insecure || is_shared).await?;
+    let bound = listener.local_addr().map_err(cannot_listen)?;
+    let threads = Threads::start().map_err(cannot_listen)?;
 
     let metrics = Metrics::default();
     let only = if let [service] = &file.services[..] { service } else { "" };
-    let mut channel = given.connect(channel, tls.clone()).members(given.members.clone()).keep_members();
+    let mut channel = channel.keep_members().observer(metrics.clone());
     if file.health_checks != Some(false) {
         channel = channel.check_health();
     }
     if let Some(directory) = directory {
         channel = channel.directory(directory, only);
     }
-    let channel = channel.connections_for_each_runtime().keep_statuses().observer(metrics.clone()).build()?;
-    let health = Health::default();
-    health.set_problem(Some(learn::NO_NODE));
-    let known = watch::Sender::new(learn::Known::before(&given.members));
-    let (services, connector, stop) = (file.services.clone(), given.connector(tls), CancellationToken::new());
-    let proxy_health = ProxyHealth {
-        learned: health.clone(),
-        known: known.subscribe(),
-        channel: channel.clone(),
-        services: services.as_slice().into(),
-        stop: stop.clone(),
-    };
-    let plain_servers =
-        PlainServers { channel: channel.clone(), connector: connector.clone(), services: services.clone() };
-    let router = Router::new(
-        channel.clone(),
-        proxy_health,
-        plain_servers,
-        known.subscribe(),
-        services.clone(),
-        is_shared,
-    );
-    let learner =
-        Learner { channel: channel.clone(), connector, services, methods: file.methods(), known, health };
-    learner.prepare();
+    let (stop, calls) = (CancellationToken::new(), directory.map(|_| Arc::<CopyCalls>::default()));
+    let standalone = Standalone { is_shared, calls: calls.clone() };
+    let Parts { router, learner } = Parts::new(&file, (channel, given), tls, standalone, stop.clone())?;
+    let channel = learner.channel.clone();
 
     let limits = Limits { shutdown_grace: file.grace.unwrap_or(GRACE), ..Limits::default() };
     let mut servers = JoinSet::new();
@@ -152,12 +202,14 @@ pub(crate) async fn run(
         servers.spawn(http1::serve(listener, service, access(None), limits, NEVER, stop.clone()));
     }
     let service = tower::service_fn(move |request| router.call(request).map(Ok::<_, Infallible>));
-    servers.spawn(http2::serve(listener, service, limits, stop.clone(), guard).map(drop));
+    servers
+        .spawn(http2::serve(threads.serve(listener, None), service, limits, stop.clone(), guard).map(drop));
     tracing::info!(directory, identity = identity.map(|it| it.to_string()), "proxy up");
 
     tokio::select! {
         () = shutdown => {}
         () = learner.run() => {}
+        () = report(&channel, calls.as_deref(), bound) => {}
         () = systemd::report("", || ready(())) => {}
     }
     tracing::info!("finishing the calls in progress");
@@ -167,6 +219,21 @@ pub(crate) async fn run(
     while servers.join_next().await.is_some() {}
     channel.close().await;
     Ok(())
+}
+
+/// Tells the supervisor once a second what the callers get, until it is dropped.
+async fn report(channel: &Replicated, calls: Option<&CopyCalls>, address: SocketAddr) {
+    let Some(calls) = calls else { return pending().await };
+    let started = Instant::now();
+    loop {
+        let dependencies = Some(calls.report(started.elapsed()));
+        channel.report(v1::Proxy {
+            machine: machine_name().to_owned(),
+            address: address.to_string(),
+            dependencies,
+        });
+        sleep(REPORT_INTERVAL).await;
+    }
 }
 
 async fn listen(what: &str, address: &str, may_be_public: bool) -> Result<TcpListener, Error> {

@@ -2,16 +2,24 @@
 
 use std::{future::ready, sync::Arc, time::Duration};
 
-use futures_util::{FutureExt as _, future::BoxFuture};
-use http::{HeaderMap, Request, Response};
+use futures_util::{FutureExt as _, TryFutureExt as _, future::BoxFuture};
+use http::{HeaderMap, HeaderValue, Request, Response};
 use tokio::sync::watch;
-use tonic::body::Body;
+use tonic::{Status, body::Body};
 use tonic_health::pb::health_server::SERVICE_NAME as HEALTH;
 use wardkeep_client::{Replicated, Winner};
-use wardkeep_proto::{Kind, context::ServedBy, error::Code, headers, identity::Role, tls::Caller, v1};
+use wardkeep_node::outgoing::{
+    CopyCalls,
+    way_out::{Owner, VARIABLE},
+};
+use wardkeep_proto::{
+    Error, Kind, context::ServedBy, error::Code, headers, identity::Role, outgoing::Observer as _,
+    tls::Caller, v1,
+};
 use wardkeep_server::{
     access::{Allowed, Denied},
     boxed_service::{BoxedService, Serve},
+    peer::{Peer, user_name},
     well_formed::{self, Place, refuse, service_of, unbegun},
 };
 
@@ -31,6 +39,10 @@ enum Refusal {
     NotServed(String),
     #[error("no node offers {0:.200} at the moment")]
     Gone(String),
+    #[error("only {user} and root may use the {VARIABLE} of ward {ward}")]
+    NotOwner { ward: Arc<str>, user: String },
+    #[error("{VARIABLE} leads only to wards; to call {0:.200}, connect to the supervisor")]
+    ControlPlane(String),
 }
 
 impl Kind for Refusal {
@@ -39,11 +51,19 @@ impl Kind for Refusal {
     }
 
     fn reason(&self) -> &'static str {
-        if let Self::Gone(_) = self { "NO_NODE" } else { "NO_SUCH_SERVICE" }
+        match self {
+            Self::Gone(_) => "NO_NODE",
+            Self::NotServed(_) | Self::ControlPlane(_) => "NO_SUCH_SERVICE",
+            Self::NotOwner { .. } => "NOT_ALLOWED",
+        }
     }
 
     fn code(&self) -> Code {
-        if let Self::Gone(_) = self { Code::Unavailable } else { Code::Unimplemented }
+        match self {
+            Self::Gone(_) => Code::Unavailable,
+            Self::NotServed(_) | Self::ControlPlane(_) => Code::Unimplemented,
+            Self::NotOwner { .. } => Code::PermissionDenied,
+        }
     }
 
     fn user_message(&self) -> String {
@@ -65,8 +85,16 @@ pub(super) struct Router {
     known: watch::Receiver<Known>,
     /// Empty: all.
     services: Vec<String>,
+    standalone: Standalone,
+}
+
+/// What only a proxy with a process of its own has.
+#[derive(Default)]
+pub(super) struct Standalone {
     /// Whether nodes let it call on behalf of others.
-    is_shared: bool,
+    pub(super) is_shared: bool,
+    /// Counts its calls for the supervisor, if it has one.
+    pub(super) calls: Option<Arc<CopyCalls>>,
 }
 
 impl Router {
@@ -76,14 +104,47 @@ impl Router {
         plain_servers: PlainServers,
         known: watch::Receiver<Known>,
         services: Vec<String>,
-        is_shared: bool,
+        standalone: Standalone,
     ) -> Arc<Self> {
         let place = Place::of_proxy(ServedBy::new(NAME, "", 0), channel.recorder().cloned());
         let [health, health_list] = health.into_services();
-        Arc::new(Self { place, channel, health, health_list, plain_servers, known, services, is_shared })
+        Arc::new(Self { place, channel, health, health_list, plain_servers, known, services, standalone })
     }
 
-    pub(super) fn call(self: &Arc<Self>, mut request: Request<Body>) -> BoxFuture<'static, Response<Body>> {
+    pub(super) fn call(self: &Arc<Self>, request: Request<Body>) -> BoxFuture<'static, Response<Body>> {
+        self.route(request, self.standalone.calls.as_ref())
+    }
+
+    /// For a call that has arrived at the way out of a program.
+    pub(super) fn call_for(
+        self: &Arc<Self>,
+        owner: &Owner,
+        mut request: Request<Body>,
+    ) -> BoxFuture<'static, Response<Body>> {
+        let is_owner =
+            matches!(request.extensions().get(), Some(Peer::User(user)) if *user == 0 || *user == owner.user);
+        if !is_owner {
+            let refusal =
+                Error::from(Refusal::NotOwner { ward: owner.ward.clone(), user: user_name(owner.user) })
+                    .at(NAME, "", 0);
+            self.place.error_buffer.write_limited(&owner.ward, &refusal);
+            return ready(unbegun(refusal.to_untrusted_status(NAME).into_http())).boxed();
+        }
+        if service_of(&request).starts_with("wardkeep.v1.") {
+            let refusal = Refusal::ControlPlane(service_of(&request).to_owned());
+            return ready(self.place.refuse(refusal, "", &request)).boxed();
+        }
+        if owner.is_other_user {
+            request.headers_mut().insert(headers::OTHER_USER, HeaderValue::from_static("1"));
+        }
+        self.route(request, Some(&owner.calls))
+    }
+
+    fn route(
+        self: &Arc<Self>,
+        mut request: Request<Body>,
+        calls: Option<&Arc<CopyCalls>>,
+    ) -> BoxFuture<'static, Response<Body>> {
         let own = match service_of(&request) {
             HEALTH if request.uri().path().ends_with("/List") => Some(self.health_list.clone()),
             HEALTH => Some(self.health.clone()),
@@ -96,10 +157,20 @@ impl Router {
             let backends = self.plain_servers.for_caller(request.headers());
             request.extensions_mut().insert(backends);
         }
-        match own {
-            Some(service) => well_formed::serve(self.place.clone(), &*service, request),
-            None => well_formed::serve(self.place.clone(), &Forward(self.clone()), request),
+        if let Some(service) = own {
+            return well_formed::serve(self.place.clone(), &*service, request);
         }
+        let forward = |request| well_formed::serve(self.place.clone(), &Forward(self.clone()), request);
+        let Some(calls) = calls else { return forward(request) };
+        let (router, is_stream) = (self.clone(), self.channel.is_stream(request.uri().path()));
+        let reply = calls.clone().observe(request, is_stream, &|request| forward(request).map(Ok).boxed());
+        // The node has ended the call.
+        let ended = move |status: Status| {
+            let mut reply = status.into_http();
+            router.place.check(reply.headers_mut());
+            reply
+        };
+        reply.unwrap_or_else(ended).boxed()
     }
 
     /// Checks a caller who needs a certificate, and names it to the nodes.
@@ -115,7 +186,7 @@ impl Router {
         }
         Allowed::Roles(&[Role::Client]).check(caller, request)?;
         let Some(identity) = caller.identity() else { return Ok(()) };
-        let Some(name) = identity.uri().parse().ok().filter(|_| self.is_shared) else {
+        let Some(name) = identity.uri().parse().ok().filter(|_| self.standalone.is_shared) else {
             return Err(Denied::known(
                 identity,
                 request.uri().path(),

@@ -7,20 +7,30 @@ use tokio::{
     net::{TcpListener, TcpStream},
     runtime::{Builder, Handle},
 };
-use tokio_util::sync::CancellationToken;
-use tonic::transport::server::TcpConnectInfo;
+use tokio_util::sync::{CancellationToken, DropGuard};
+use tonic::transport::server::{Connected as _, TcpConnectInfo};
 use wardkeep_server::http2::Listener;
 
-/// A listener that gives each connection to the thread with the fewest connections and calls.
+/// The threads end with their tasks when this is dropped.
 pub(super) struct Threads {
+    runtimes: Vec<Handle>,
+    _stop: DropGuard,
+}
+
+/// A listener that gives each connection to the thread with the fewest connections and calls.
+pub(super) struct SpreadListener {
     listener: TcpListener,
+    /// It has been accepted already.
+    first: Option<TcpStream>,
     runtimes: Vec<Handle>,
     chosen: Handle,
 }
 
 impl Threads {
-    /// Starts as many threads as the current runtime has workers. They end with their tasks when `stop` is cancelled.
-    pub(super) fn start(listener: TcpListener, stop: &CancellationToken) -> io::Result<Self> {
+    /// Starts as many threads as the current runtime has workers.
+    pub(super) fn start() -> io::Result<Self> {
+        let stop = CancellationToken::new();
+        let _stop = stop.clone().drop_guard();
         let start = |_| {
             let (runtime, stop) = (Builder::new_current_thread().enable_all().build()?, stop.clone());
             let handle = runtime.handle().clone();
@@ -29,17 +39,28 @@ impl Threads {
                 .spawn(move || runtime.block_on(stop.cancelled()))?;
             Ok(handle)
         };
-        let chosen = Handle::current();
-        let runtimes = (0..chosen.metrics().num_workers()).map(start).collect::<io::Result<_>>()?;
-        Ok(Self { listener, runtimes, chosen })
+        let runtimes =
+            (0..Handle::current().metrics().num_workers()).map(start).collect::<io::Result<_>>()?;
+        Ok(Self { runtimes, _stop })
+    }
+
+    pub(super) fn serve(&self, listener: TcpListener, first: Option<TcpStream>) -> SpreadListener {
+        SpreadListener { listener, first, runtimes: self.runtimes.clone(), chosen: Handle::current() }
     }
 }
 
-impl Listener for Threads {
+impl Listener for SpreadListener {
     type Io = TcpStream;
 
     async fn accept(&mut self) -> io::Result<(TcpStream, Option<TcpConnectInfo>)> {
-        let (stream, info) = Listener::accept(&mut self.listener).await?;
+        let (stream, info) = match self.first.take() {
+            Some(stream) => {
+                stream.set_nodelay(true)?;
+                let info = stream.connect_info();
+                (stream, Some(info))
+            }
+            None => Listener::accept(&mut self.listener).await?,
+        };
         if let Some(runtime) = self.runtimes.iter().min_by_key(|it| it.metrics().num_alive_tasks()) {
             self.chosen = runtime.clone();
         }

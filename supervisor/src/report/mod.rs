@@ -2,9 +2,12 @@
 //!
 //! It does no I/O, and imports nothing else of this crate.
 
+pub(crate) mod alarms;
+pub(crate) mod causes;
 pub(crate) mod deploys;
 pub(crate) mod figures;
 pub(crate) mod format;
+pub(crate) mod graph;
 pub(crate) mod names;
 pub(crate) mod narrative;
 pub(crate) mod problems;
@@ -12,4 +15,5 @@ pub(crate) mod proof;
 pub(crate) mod releases;
 pub(crate) mod schedules;
 pub(crate) mod services;
+pub(crate) mod tree;
 pub(crate) mod words;

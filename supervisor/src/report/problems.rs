@@ -1,4 +1,4 @@
-//! Finds what is wrong in a fleet, and says so in one phrase each.
+//! Finds what is wrong in a fleet, and says so in one phrase each. [`alarms`](super::alarms) finds their causes.
 
 use std::collections::BTreeMap;
 
@@ -84,7 +84,7 @@ impl About {
         }
     }
 
-    fn is(&self, kind: &'static str, text: impl AsRef<str>) -> Finding {
+    pub(super) fn is(&self, kind: &'static str, text: impl AsRef<str>) -> Finding {
         Finding { kind, subject: self.clone(), text: one_line(text.as_ref()) }
     }
 }

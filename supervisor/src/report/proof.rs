@@ -1,8 +1,10 @@
 //! What the calls of a deploy show, and what they do not.
 
+use std::collections::BTreeMap;
+
 use wardkeep_proto::{
     fields::SHAPE,
-    v1::{Deploy, MethodTrial, SchemaChange, TrialCalls},
+    v1::{DependencyUse, Deploy, MethodTrial, SchemaChange, TrialCalls},
 };
 use wardkeep_server::{
     deploys::{
@@ -19,6 +21,9 @@ use crate::report::{
 
 /// Most methods or fields that a sentence names.
 const MAX_NAMED: usize = 6;
+
+/// A sentence names a dependency that gets this many times its calls. Less may be chance in the mix of methods.
+const MORE_LOAD: f64 = 2.0;
 
 /// The p99 of some calls. Empty if none was timed.
 pub(crate) fn p99(calls: &TrialCalls) -> String {
@@ -98,6 +103,20 @@ fn about_method(deploy: &Deploy, path: &str) -> String {
     format!("  {}: {replies}; {failures}", short_method(path))
 }
 
+/// The calls that each release makes to other services for one of its own. It is the mean of the nodes.
+pub(crate) fn dependencies(deploy: &Deploy) -> Vec<DependencyUse> {
+    let usages = deploy.targets.iter().filter_map(|target| target.usage.as_ref());
+    let nodes = Vec::from_iter(usages.filter(|usage| !usage.dependencies.is_empty()));
+    let mut by_service = BTreeMap::<&str, DependencyUse>::new();
+    for used in nodes.iter().flat_map(|usage| &usage.dependencies) {
+        let mean = by_service.entry(&used.service).or_default();
+        mean.service.clone_from(&used.service);
+        mean.old_calls += used.old_calls / nodes.len() as f64;
+        mean.new_calls += used.new_calls / nodes.len() as f64;
+    }
+    by_service.into_values().collect()
+}
+
 /// What the calls of a deploy prove, and what they do not.
 pub(crate) fn proof(deploy: &Deploy) -> Vec<String> {
     let (tried, others) = tried(deploy);
@@ -110,6 +129,14 @@ pub(crate) fn proof(deploy: &Deploy) -> Vec<String> {
             "The old release answered first, so a cache that both releases share can hide a difference."
                 .to_owned(),
         );
+    }
+    for DependencyUse { service, old_calls, new_calls } in dependencies(deploy) {
+        if new_calls >= MORE_LOAD * old_calls.max(1.0 / MORE_LOAD) {
+            let (new, old) = (rough(new_calls), rough(old_calls));
+            lines.push(format!(
+                "{service} gets more load: {new} calls for each, and {old} from the old release."
+            ));
+        }
     }
     let others = list(others.into_iter().map(short_method), MAX_NAMED);
     lines.extend(some(&others).map(|names| format!("Not tried: {names}")));

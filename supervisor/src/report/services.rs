@@ -50,7 +50,7 @@ pub(crate) fn services<'a>(wards: impl IntoIterator<Item = &'a Ward>) -> Vec<Ser
 }
 
 /// Whether a ward takes calls. Otherwise its results are of the past.
-fn is_up(ward: &Ward) -> bool {
+pub(super) fn is_up(ward: &Ward) -> bool {
     let has_copies = ward.copies.as_ref().is_some_and(|copies| copies.ready > 0);
     ward.state() == WardState::Running || has_copies && ward.state() != WardState::Unknown
 }
@@ -105,7 +105,7 @@ pub(crate) fn figures(results: Option<&CallResults>) -> [String; 4] {
 }
 
 /// It is 0 and 100 only if that is exact.
-fn percent(part: u64, all: u64) -> String {
+pub(crate) fn percent(part: u64, all: u64) -> String {
     match part as f64 * 100.0 / all.max(1) as f64 {
         share if part == 0 || part >= all => format!("{:.0}", share.min(100.0)),
         share if share < 1.0 => format!("{:.1}", share.max(0.1)),

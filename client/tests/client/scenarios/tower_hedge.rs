@@ -46,7 +46,7 @@ async fn hedge_request_that_may_not_be_repeated_is_not_hedged() {
 async fn hedge_request_that_cannot_be_cloned_is_not_hedged() {
     let stage = Stage::new().policy(hedged(10, 2)).replica("a", |_| Answers(50)).replica("b", |_| Answers(0));
     let mut client = StewardshipClient::new(stage.channel());
-    let reply = within(client.attend(tokio_stream::iter([NodeMessage::default()]))).await.unwrap();
+    let reply = within(Box::pin(client.attend(tokio_stream::iter([NodeMessage::default()])))).await.unwrap();
     assert_eq!(reply.winner().unwrap().sent_once, Some(SentOnce::ClientStreaming));
     assert_eq!((stage.starts(), stage.now()), (vec![(0, "a")], 50));
 }

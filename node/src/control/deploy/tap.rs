@@ -87,6 +87,7 @@ impl ControlLoop {
         added.and_then(|()| types.add_error_details()).map_err(|error| error.to_string())?;
         Ok(Sides {
             methods: Methods::clone(&route.record.methods.load()),
+            deploy: part.order.deploy.clone(),
             old: route,
             copies: hosted.ward.serve().map_or(1, |serve| serve.copies),
             attempts,

@@ -67,7 +67,7 @@ impl ControlLoop {
             stage @ (Stage::Shadow | Stage::Canary) => {
                 let mode = if stage == Stage::Shadow { Mode::Shadow } else { Mode::Canary };
                 if let Some(pool) = self.hosted(&name)?.pool().filter(|_| mode == Mode::Canary) {
-                    pool.order(Order::EndControl);
+                    pool.order(Order::BeginCanary);
                 }
                 part.set_mode(if part.report.interrupted { Mode::Pass } else { mode });
                 part.report.reached = true;

@@ -58,6 +58,9 @@ impl Pool {
         match self.launch(&run) {
             Ok(member) => {
                 let control = self.start_control(&member);
+                for member in control.iter().map(|(member, _)| member).chain([&member]) {
+                    member.worker.outgoing.set_shadowed(true);
+                }
                 self.trial =
                     Some(Trial { run, progress, candidate: Some((member, Arc::default())), control });
             }
@@ -77,7 +80,14 @@ impl Pool {
         Some((self.launch(&self.run.clone()).ok()?, Arc::default()))
     }
 
-    pub(super) fn end_control(&mut self) {
+    pub(super) fn begin_canary(&mut self) {
+        if let Some((member, _)) = self.trial.as_ref().and_then(|trial| trial.candidate.as_ref()) {
+            member.worker.outgoing.set_shadowed(false);
+        }
+        self.end_control();
+    }
+
+    fn end_control(&mut self) {
         let Some((member, copies)) = self.trial.as_mut().and_then(|trial| trial.control.take()) else {
             return;
         };
@@ -96,6 +106,7 @@ impl Pool {
         let fits = |trial: &mut Trial| Arc::ptr_eq(&trial.run.release, &run.release);
         let candidate = self.trial.take_if(fits).and_then(|trial| trial.candidate);
         self.end_trial(Progress::Down);
+        candidate.iter().for_each(|(member, _)| member.worker.outgoing.set_shadowed(false));
         self.members.extend(candidate.map(|(member, _)| Member { ready: None, ..member }));
         (self.run, self.failed_start, self.incident) = (run.clone(), None, None);
         (self.next_start, self.pause) = (Instant::now(), FIRST_PAUSE);

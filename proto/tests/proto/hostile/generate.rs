@@ -188,6 +188,7 @@ fn record(u: &mut Unstructured<'_>, code: i32) -> Result<v1::Error> {
         output: vec![text(u, "printed")?; count(u)?],
         said_by: text(u, "")?,
         activities: Vec::new(),
+        failed_call: None,
     })
 }
 

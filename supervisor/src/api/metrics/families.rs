@@ -86,6 +86,7 @@ pub(crate) fn families(measured: &Measured, process: Option<&Process>) -> Vec<Fa
     all.extend(nodes(&measured.fleet));
     all.extend(wards(&measured.fleet));
     all.extend(results(&measured.fleet));
+    all.extend(super::graph::families(&measured.fleet));
     all.extend(groups(&measured.fleet));
     all.extend(errors(measured));
     all.extend(history(measured));

@@ -6,6 +6,7 @@
 //! scrape, so scrapes fail when it hangs.
 
 pub(crate) mod families;
+mod graph;
 pub(crate) mod http;
 pub(crate) mod process;
 pub(crate) mod text;

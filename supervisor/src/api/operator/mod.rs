@@ -325,6 +325,9 @@ impl Operator for Api {
                 record.node = caller.to_string();
                 record.ward.clear();
             }
+            if let Some(proxy) = &mut records.proxy {
+                proxy.machine = caller.to_string();
+            }
         }
         self.fleet
             .send(FleetMessage::Errors(records))

@@ -96,6 +96,13 @@ pub enum Command {
         #[arg(short = 'a', long)]
         all: bool,
     },
+    /// Show which service calls which, and the cause of any trouble
+    #[command(
+        after_help = "Each line has the calls a second, the share that fails, and the median time, as the \
+        caller above it gets them.\n\n\
+        Examples:\n  wardkeep graph\n  wardkeep graph -o json | jq .edges"
+    )]
+    Graph,
     /// Watch the fleet live in the terminal
     #[command(after_help = "The last line of the screen shows the keys.\n\nExamples:\n  wardkeep top")]
     Top,

@@ -27,7 +27,7 @@ const VERBS: [(&str, &str); 12] = [
 ];
 
 /// Verbs that need no noun, and names that other tools use for our commands.
-const SHORT: [(&str, &[&str]); 12] = [
+const SHORT: [(&str, &[&str]); 14] = [
     ("logs", &["ward", "logs"]),
     ("log", &["ward", "logs"]),
     ("tail", &["ward", "logs"]),
@@ -36,6 +36,9 @@ const SHORT: [(&str, &[&str]); 12] = [
     ("ps", &["ward", "ls"]),
     // `web` begins with the same letter.
     ("w", &["ward"]),
+    // So does `graph`.
+    ("g", &["group"]),
+    ("gr", &["group"]),
     ("drain", &["node", "drain"]),
     ("undrain", &["node", "undrain"]),
     ("forget", &["node", "forget"]),

@@ -7,7 +7,7 @@ use wardkeep_server::deploys::counts::{latencies, sides};
 use crate::report::{
     deploys,
     format::{fraction_ms, rfc3339, some},
-    proof::{bounds, tried},
+    proof::{bounds, dependencies, tried},
     words::word,
 };
 
@@ -48,6 +48,14 @@ pub(crate) fn document(deploy: &Deploy) -> Json {
         .schema_changes
         .iter()
         .map(|it| json!({ "name": it.name, "what": it.what, "breaks": it.breaks }));
+    let dependencies = dependencies(deploy)
+        .into_iter()
+        .map(|it| json!({ "service": it.service, "old_calls_for_each": it.old_calls, "new_calls_for_each": it.new_calls }));
+    let callers = deploy.callers.iter().filter_map(|it| {
+        let calls = it.calls.as_ref()?;
+        let [old, new] = sides(calls).map(|side| json!({ "calls": side.calls, "failures": side.failures }));
+        Some(json!({ "ward": it.ward, "method": calls.name, "old": old, "new": new }))
+    });
     json!({
         "id": deploy.id,
         "ward": some(&request.ward),
@@ -74,5 +82,7 @@ pub(crate) fn document(deploy: &Deploy) -> Json {
         "watch_until": rfc3339(deploy.watch_until),
         "schema_changes": deploy.schemas_compared.then(|| schema_changes.collect::<Json>()),
         "warnings": deploys::warnings(deploy),
+        "dependencies": dependencies.collect::<Json>(),
+        "callers": callers.collect::<Json>(),
     })
 }

@@ -7,7 +7,7 @@ use wardkeep_proto::{
     fields::{ORDER, SHAPE},
     v1::{DeployRequest, Fleet},
 };
-use wardkeep_server::deploys::{MEMORY, is_within};
+use wardkeep_server::deploys::{OF_RELEASE, is_within};
 
 use crate::{
     cli::method::{find, in_directory, split},
@@ -23,8 +23,8 @@ const OTHER_PARTS: [&str; 6] = ["@status", "@latency", "@metadata", "@details", 
 
 /// The form that the supervisor takes: the name of a method begins with a slash.
 pub(super) fn parse(change: &str) -> Result<String, Failure> {
-    if change == MEMORY || change.ends_with(&format!(":{MEMORY}")) {
-        return Ok(MEMORY.to_owned());
+    if let Some(whole) = OF_RELEASE.iter().find(|it| change.rsplit(':').next() == Some(it)) {
+        return Ok((*whole).to_owned());
     }
     if !change.contains(['/', ':', '@']) {
         return Ok(change.to_owned());
@@ -34,7 +34,7 @@ pub(super) fn parse(change: &str) -> Result<String, Failure> {
 
 /// Checks the fields of a request. Those of a service that does not describe itself are taken as they are.
 pub(super) async fn check(session: &Session, fleet: &Fleet, request: &DeployRequest) -> Result<(), Failure> {
-    for change in request.expected_changes.iter().filter(|it| *it != MEMORY) {
+    for change in request.expected_changes.iter().filter(|it| !OF_RELEASE.contains(&it.as_str())) {
         let checked = match change.split_once(':') {
             Some((method, field)) => check_field_of_reply(session, method, field).await,
             None if change.starts_with('/') => Ok(()),

@@ -14,7 +14,7 @@ use crate::{
         documents,
     },
     operator::{
-        error_text,
+        error_text, error_trail,
         exit::{Exit, Failure},
         options::Format,
         out::Out,
@@ -38,8 +38,20 @@ pub(crate) async fn run(session: &Session, command: &ErrorCommand) -> Result<Exi
         ErrorCommand::Show { id } => {
             let mut error = find(session, id).await?;
             symbolize::name_own(&mut error);
-            let document = json!({ "schema": "wardkeep.error-record/v1", "error": documents::error(&error) });
-            out.result(&document, [&error.id], &error_text::text(&error, out))
+            let steps = error_trail::follow(&error, |id| async move { find(session, &id).await.ok() }).await;
+            let caused_by = steps
+                .iter()
+                .map(|it| json!({ "error": documents::error(&it.error), "likely": it.is_likely }));
+            let document = json!({
+                "schema": "wardkeep.error-record/v1",
+                "error": documents::error(&error),
+                "caused_by": Vec::from_iter(caused_by),
+            });
+            out.result(
+                &document,
+                [&error.id],
+                &(error_text::text(&error, out) + &error_trail::text(&steps, out)),
+            )
         }
         ErrorCommand::Symbolize { id, exe } => symbolize::run(&find(session, id).await?, exe, out),
     }

@@ -5,6 +5,7 @@
 
 mod chart;
 mod deploys;
+mod graph;
 mod login;
 mod overview;
 mod page;

@@ -85,7 +85,7 @@ impl Page {
                 body data-live[self.is_live] {
                     a.skip href="#main" { "Skip to the content" }
                     header {
-                        nav { b { "wardkeep" } a href="./" { "Fleet" } a href="errors" { "Errors" } a href="calls" { "Calls" } a href="jobs" { "Jobs" } }
+                        nav { b { "wardkeep" } a href="./" { "Fleet" } a href="graph" { "Graph" } a href="errors" { "Errors" } a href="calls" { "Calls" } a href="jobs" { "Jobs" } }
                         span #at { "As of " (self.at) }
                         form role="search" action="find" {
                             input #search type="search" name="name" aria-label="Search" placeholder="Error ID, call ID or name" required;

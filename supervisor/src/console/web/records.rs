@@ -16,7 +16,7 @@ use crate::{
         source::{MOST, Source},
     },
     operator::{
-        error_text,
+        error_text, error_trail,
         exit::{Exit, Failure},
     },
     report::{
@@ -89,6 +89,18 @@ pub(super) fn error_groups<'a>(
 
 pub(super) async fn error(source: &Source, id: &str) -> Result<Page, Failure> {
     let error = source.error(id).await?;
+    let steps =
+        error_trail::follow(
+            &error,
+            |id| async move { source.error(&id).await.ok().map(Arc::unwrap_or_clone) },
+        )
+        .await;
+    let step = |(index, it): (usize, &error_trail::Step)| {
+        [
+            html! { a href=(link("error", &it.error.id)) { (it.place()) } },
+            text(it.what(index + 1 == steps.len())),
+        ]
+    };
     let (hops, ward) = (error_text::stack(&error.hops).rows, format!("{}/{}", error.node, error.ward));
     let origin = error.hops.last().cloned().unwrap_or_default();
     let origin = v1::Activity { what: String::new(), frames: origin.frames, lines: origin.functions };
@@ -98,6 +110,10 @@ pub(super) async fn error(source: &Source, id: &str) -> Result<Page, Failure> {
         [html! {
             h1 { "Error " (text(&error.kind)) @if !error.ward.is_empty() { " in " a href=(link("show", &ward)) { (text(&ward)) } } }
             (facts(&error_text::facts(&error)))
+            @if !steps.is_empty() {
+                h2 { "Caused by " small { "next tier first" } }
+                (table(["Where", "What"], steps.iter().enumerate().map(step)))
+            }
             (doing(&error))
             @if error.activities.is_empty() {
                 h2 { "Stack " small { "caller first" } }

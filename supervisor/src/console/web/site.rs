@@ -123,7 +123,7 @@ impl Site {
 
     async fn page(&self, path: &str, name: &str) -> (Shared<Page>, Instant) {
         let source = &self.source;
-        let name = if matches!(path, "" | "errors" | "jobs") { "" } else { name };
+        let name = if matches!(path, "" | "errors" | "graph" | "jobs") { "" } else { name };
         let render = async {
             let page = match path {
                 "" => overview::page(source).await,
@@ -131,6 +131,7 @@ impl Site {
                     Some(name) => super::service::page(source, name).await,
                     None => subject::page(source, name).await,
                 },
+                "graph" => super::graph::page(source).await,
                 "errors" => records::errors(source).await,
                 "error" => records::error(source, name).await,
                 "jobs" => records::jobs(source).await,

@@ -1,22 +1,30 @@
 //! How the calls of a ward have ended: in all, and by method. No clock is read here.
 //!
 //! A call adds to the open slice of its method. Once a second the control loop closes the slices, and decides from the
-//! latest ones whether the ward is failing.
+//! latest ones whether the ward is failing. [`baseline`] says whether it has become slow.
+
+pub(crate) mod baseline;
 
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 
 use chrono::{DateTime, TimeDelta, Utc};
-use wardkeep_proto::{Error, error::Code, prefix, v1};
+use wardkeep_proto::{Error, duration, error::Code, prefix, v1};
 use wardkeep_server::{
     latency::Latencies,
     peer::Peer,
     wire::{self, MOST_METHODS},
 };
 
+use self::baseline::Baseline;
+
 /// Results are those of this time. If it has fewer than [`ENOUGH_CALLS`], they reach back up to [`LONGEST`].
 const RECENT: Duration = Duration::from_secs(10);
 const ENOUGH_CALLS: u64 = 20;
 const LONGEST: Duration = Duration::from_secs(15 * 60);
+
+/// Whether calls have become slow is judged by those of this time, and by earlier recent ones until there are [`FEW_CALLS`].
+const LATEST: Duration = Duration::from_secs(3);
+const FEW_CALLS: u64 = 3;
 
 /// A share of failures means nothing with fewer than this.
 const MIN_FAILURES: u64 = 5;
@@ -30,7 +38,7 @@ const CHANCE: f64 = 0.002;
 /// A missed deadline is the ward's fault if it has worked on the call this many times as long as it usually needs
 /// (p99), and at least [`MIN_FAIR_TIME`]. If it has not answered such a call yet, [`FIRST_FAIR_TIME`] applies.
 const FAIR_FACTOR: u32 = 4;
-const MIN_FAIR_TIME: Duration = Duration::from_millis(150);
+pub(crate) const MIN_FAIR_TIME: Duration = Duration::from_millis(150);
 const FIRST_FAIR_TIME: Duration = Duration::from_millis(900);
 
 /// How gRPC libraries say that they cannot decode a request. They call it `INTERNAL`.
@@ -45,7 +53,7 @@ const UNDECODABLE: [&str; 7] = [
 ];
 
 /// Longest name of a method, and longest text of a failure, in bytes.
-const MAX_NAME: usize = 128;
+pub(crate) const MAX_NAME: usize = 128;
 const MAX_TEXT: usize = 300;
 
 /// How a call has ended.
@@ -108,6 +116,9 @@ pub(crate) struct Window {
     closed: VecDeque<(Duration, Slice)>,
     /// Calls, failures and missed deadlines so far.
     totals: [u64; 3],
+    /// The failures so far that have followed a failure of a dependency.
+    excused: u64,
+    pub(crate) baseline: Baseline,
     failed_in_a_row: u32,
     failure: Option<v1::Error>,
     failing_since: Option<DateTime<Utc>>,
@@ -119,9 +130,8 @@ impl Window {
     /// Counts a call. Returns its outcome, in which a missed deadline is either a failure or a cancellation.
     #[inline]
     pub(crate) fn add(&mut self, outcome: Outcome, took: Duration) -> Outcome {
-        let fair = || self.usual.map_or(FIRST_FAIR_TIME, |usual| MIN_FAIR_TIME.max(usual * FAIR_FACTOR));
         let (outcome, is_late) = match outcome {
-            Outcome::Late(worked) if worked >= fair() => (Outcome::Failed, true),
+            Outcome::Late(worked) if worked >= self.fair_time() => (Outcome::Failed, true),
             Outcome::Late(_) => (Outcome::Cancelled, false),
             other => (other, false),
         };
@@ -137,12 +147,17 @@ impl Window {
         outcome
     }
 
+    /// A call that takes longer is late. See [`FAIR_FACTOR`].
+    pub(crate) fn fair_time(&self) -> Duration {
+        self.usual.map_or(FIRST_FAIR_TIME, |usual| MIN_FAIR_TIME.max(usual * FAIR_FACTOR))
+    }
+
     fn count(&mut self, has_failed: bool) {
         self.failed_in_a_row = if has_failed { self.failed_in_a_row.saturating_add(1) } else { 0 };
     }
 
     /// Keeps the first failure of a kind: of its repeats, only a few can be looked up.
-    fn keep(&mut self, error: &Error) {
+    pub(crate) fn keep(&mut self, error: &Error) {
         let error = error.as_proto();
         if self.failure.as_ref().is_none_or(|kept| kept.group_hash != error.group_hash) {
             self.failure = Some(v1::Error {
@@ -150,6 +165,7 @@ impl Window {
                 occurred_at: error.occurred_at,
                 what: prefix(&error.what, MAX_TEXT).to_owned(),
                 group_hash: error.group_hash.clone(),
+                code: error.code,
                 ..Default::default()
             });
         }
@@ -160,9 +176,12 @@ impl Window {
         let slice = std::mem::take(&mut self.open);
         let new = [slice.calls, slice.failures, slice.late];
         self.totals.iter_mut().zip(new).for_each(|(total, new)| *total += new);
+        let is_well = slice.late == 0 && slice.failures * 2 < slice.calls;
+        let median = is_well.then(|| slice.latencies.median()).flatten();
         if slice.calls + slice.cancelled > 0 {
             self.closed.push_back((now, slice));
         }
+        self.baseline.update(now, median, self.latest_median(now));
         self.forget(now, ENOUGH_CALLS, LONGEST);
         let was_failing = self.failing_since.is_some();
         self.failing_since = self.fails_since(now, max_rate).map(|since| {
@@ -199,6 +218,10 @@ impl Window {
             calls_total: self.totals[0],
             failures_total: self.totals[1],
             missed_deadlines_total: self.totals[2],
+            excused_total: self.excused,
+            usual_p50: self.baseline.usual().map(duration),
+            slow_p50: self.baseline.slow().map(|slow| duration(slow.median)),
+            slow_for: self.baseline.slow().map(|slow| duration(now.saturating_sub(slow.since))),
             ..latencies
         }
     }
@@ -226,11 +249,23 @@ impl Window {
     fn latencies(&self, now: Duration) -> Latencies {
         let mut sum = Slice::default();
         for (at, slice) in self.closed.iter().rev() {
-            if now.saturating_sub(*at) < RECENT || sum.calls < 3 {
+            if now.saturating_sub(*at) < RECENT || sum.calls < FEW_CALLS {
                 sum.merge(slice);
             }
         }
         sum.latencies
+    }
+
+    /// `None` if there have been too few calls lately. One slow call says nothing.
+    fn latest_median(&self, now: Duration) -> Option<Duration> {
+        let mut sum = Slice::default();
+        for (at, slice) in self.closed.iter().rev() {
+            let age = now.saturating_sub(*at);
+            if age < LATEST || age < RECENT && sum.calls < FEW_CALLS {
+                sum.merge(slice);
+            }
+        }
+        if sum.calls < FEW_CALLS { None } else { sum.latencies.median() }
     }
 
     /// If it fails more than it may: when the first of those failures was.
@@ -248,7 +283,7 @@ impl Window {
     }
 
     /// Whether its next description may differ from the last.
-    fn is_active(&self) -> bool {
+    pub(crate) fn is_active(&self) -> bool {
         !self.closed.is_empty() || self.open.calls + self.open.cancelled > 0
     }
 }
@@ -290,6 +325,10 @@ impl Results {
             .position(|(name, _)| name == method)
             .unwrap_or_else(|| self.place_for(method));
         let window = &mut self.methods[at].1;
+        if outcome == Outcome::Failed && error.is_some_and(|error| error.as_proto().failed_call.is_some()) {
+            window.excused += 1;
+            self.all.excused += 1;
+        }
         let outcome = window.add(outcome, took);
         if outcome != Outcome::Cancelled {
             self.all.count(outcome == Outcome::Failed);

@@ -1,0 +1,246 @@
+use std::time::Duration;
+
+use chrono::{TimeDelta, Utc};
+use wardkeep_proto::{duration, error::Code, timestamp, v1};
+use wardkeep_server::latency::Latencies;
+
+use super::Diagnosis;
+
+/// How the latest 100 calls have ended.
+#[derive(Clone, Copy)]
+pub(crate) enum Calls {
+    Well,
+    /// So many have failed.
+    Fail(u64),
+    Slow,
+    Late,
+    Refused,
+    /// They have always taken 2 s.
+    Long,
+}
+use Calls::{Fail, Late, Long, Refused, Slow, Well};
+
+fn results(name: &str, calls: Calls) -> v1::CallResults {
+    let millis = |millis| Some(duration(Duration::from_millis(millis)));
+    let mut times = Latencies::default();
+    (0..100).for_each(|_| {
+        times.add(Duration::from_millis(if matches!(calls, Slow | Late | Long) { 2_000 } else { 20 }))
+    });
+    let well = v1::CallResults {
+        name: format!("/shop.{name}/Get"),
+        calls: 100,
+        per_second: 10.0,
+        usual_p50: millis(20),
+        ..times.message()
+    };
+    let failing = |failures: u64, code: Option<Code>| v1::CallResults {
+        failures,
+        failures_total: failures,
+        failed_in_a_row: if failures == 100 { 100 } else { 0 },
+        failing_since: Some(timestamp(Utc::now())),
+        failure: code.map(|code| v1::Error {
+            id: "id".into(),
+            what: format!("{name} says no"),
+            code: code as i32,
+            ..Default::default()
+        }),
+        ..well.clone()
+    };
+    match calls {
+        Well => well,
+        Fail(failures) => failing(failures, Some(Code::Unknown)),
+        Late => v1::CallResults { usual_p50: None, ..failing(100, None) },
+        Refused => failing(100, Some(Code::ResourceExhausted)),
+        Slow => v1::CallResults { slow_p50: millis(2_000), slow_for: millis(5_000), ..well },
+        Long => v1::CallResults { usual_p50: millis(2_000), ..well },
+    }
+}
+
+fn dependencies(calls: &[(&str, Calls)]) -> Option<v1::Dependencies> {
+    let method = |(name, calls): &(&str, Calls)| v1::Dependency {
+        results: Some(results(name, *calls)),
+        ..Default::default()
+    };
+    Some(v1::Dependencies { methods: calls.iter().map(method).collect(), ..Default::default() })
+}
+
+/// A ward with its own results, and those of the calls that it makes.
+pub(crate) fn service(name: &str, own: Calls, calls: &[(&str, Calls)]) -> v1::Ward {
+    let own = results(name, own);
+    let mut ward = program(name);
+    ward.spec.as_mut().unwrap().services = vec![format!("shop.{name}")];
+    ward.results = Some(v1::Results { all: Some(own.clone()), methods: vec![own], ..Default::default() });
+    ward.dependencies = dependencies(calls);
+    ward
+}
+
+fn program(name: &str) -> v1::Ward {
+    let spec = Some(v1::WardSpec { name: name.into(), ..Default::default() });
+    v1::Ward { node: "n".into(), spec, state: v1::WardState::Running.into(), ..Default::default() }
+}
+
+fn with_state(mut ward: v1::Ward, state: v1::WardState) -> v1::Ward {
+    ward.set_state(state);
+    ward
+}
+
+pub(crate) fn fleet(wards: impl IntoIterator<Item = v1::Ward>) -> v1::Fleet {
+    v1::Fleet { at: Some(timestamp(Utc::now())), wards: wards.into_iter().collect(), ..Default::default() }
+}
+
+fn through_proxy(mut fleet: v1::Fleet, calls: &[(&str, Calls)]) -> v1::Fleet {
+    fleet.proxies.push(v1::Proxy { dependencies: dependencies(calls), ..Default::default() });
+    fleet
+}
+
+/// For each alarm: its cause, and the services that it affects.
+fn alarms(fleet: &v1::Fleet) -> Vec<String> {
+    let diagnosis = Diagnosis::of(fleet);
+    for problem in &diagnosis.findings.problems {
+        let lists = |it: &super::Alarm| {
+            it.finding == *problem || it.also.contains(problem) || it.follows.contains(problem)
+        };
+        assert!(diagnosis.alarms.iter().any(lists), "{problem:?} is in no alarm");
+    }
+    let line = |it: super::Alarm| {
+        format!("{} {}: {}", it.finding.subject.name(), it.finding.kind, it.affected.join(" "))
+    };
+    diagnosis.alarms.into_iter().map(line).collect()
+}
+
+fn shop(front: Calls, cart: Calls, stock: Calls) -> v1::Fleet {
+    fleet([
+        service("cart", cart, &[("stock", stock)]),
+        service("front", front, &[("cart", cart)]),
+        service("stock", stock, &[]),
+    ])
+}
+
+#[test]
+fn the_last_tier_that_fails_is_the_one_alarm() {
+    let fleet = shop(Fail(100), Fail(100), Fail(100));
+    assert_eq!(alarms(&fleet), ["stock failing: cart front"]);
+    let diagnosis = Diagnosis::of(&fleet);
+    assert_eq!(diagnosis.alarms[0].consequence.as_deref(), Some("cart and front fail, too"));
+    assert_eq!(diagnosis.findings.problems.len(), 3);
+    assert_eq!([0, 2].map(|it| diagnosis.role(it).unwrap()), ["waits for stock", "the cause: stock says no"]);
+}
+
+#[test]
+fn a_service_whose_dependencies_answer_well_is_the_cause_itself() {
+    assert_eq!(alarms(&shop(Fail(100), Fail(100), Well)), ["cart failing: front"]);
+    assert_eq!(alarms(&shop(Late, Slow, Well)), ["cart slower: front"]);
+    assert_eq!(alarms(&shop(Fail(100), Fail(100), Long)), ["cart failing: front"]);
+}
+
+#[test]
+fn two_causes_are_two_alarms() {
+    assert_eq!(alarms(&shop(Fail(100), Fail(100), Fail(15))), ["cart failing: front", "stock failing: "]);
+    let both = [("cart", Fail(100)), ("stock", Fail(100))];
+    let fleet = fleet([
+        service("front", Fail(100), &both),
+        service("cart", Fail(100), &[]),
+        service("stock", Fail(100), &[]),
+    ]);
+    assert_eq!(alarms(&fleet), ["cart failing: front", "stock failing: front"]);
+}
+
+#[test]
+fn a_dependency_that_its_caller_has_done_without_is_not_blamed_later() {
+    let mut fleet = shop(Well, Fail(100), Fail(100));
+    let edge = fleet.wards[0].dependencies.as_mut().unwrap().methods[0].results.as_mut().unwrap();
+    edge.failing_since = Some(timestamp(Utc::now() - TimeDelta::hours(1)));
+    assert_eq!(alarms(&fleet), ["cart failing: ", "stock failing: "]);
+}
+
+#[test]
+fn a_slow_service_is_named_when_callers_suffer_and_is_a_notice_otherwise() {
+    assert_eq!(alarms(&shop(Late, Slow, Slow)), ["stock slower: cart front"]);
+    assert_eq!(alarms(&shop(Slow, Slow, Slow)), ["stock slower: cart front"]);
+    assert_eq!(
+        alarms(&shop(Late, Long, Long)),
+        ["stock slower: cart front"],
+        "it has been slow from its start"
+    );
+    assert_eq!(alarms(&through_proxy(shop(Slow, Well, Well), &[("front", Slow)])), ["front slower: "]);
+    let in_background = shop(Well, Well, Slow);
+    assert!(alarms(&in_background).is_empty());
+    assert!(
+        Diagnosis::of(&in_background).findings.notices[0]
+            .text
+            .starts_with("stock has become slow: Get takes 2.0s")
+    );
+}
+
+#[test]
+fn a_service_that_refuses_or_hangs_is_named_although_it_counts_no_failure() {
+    let refuses = fleet([service("cart", Fail(100), &[("stock", Refused)]), service("stock", Well, &[])]);
+    assert_eq!(alarms(&refuses), ["stock refuses: cart"]);
+    let mut hangs = shop(Well, Well, Well);
+    for call in hangs.wards.iter_mut().flat_map(|ward| &mut ward.dependencies.as_mut().unwrap().methods) {
+        (call.hangs, call.waiting, call.longest_wait) = (true, 40, Some(duration(Duration::from_secs(4))));
+    }
+    assert_eq!(alarms(&hangs), ["stock hangs: cart"]);
+}
+
+#[test]
+fn a_database_that_is_a_ward_can_be_the_cause() {
+    let stopped = v1::Ward { held: true, ..with_state(program("db"), v1::WardState::Stopped) };
+    for (db, alarm) in [
+        (with_state(program("db"), v1::WardState::Backoff), "n/db ward_down: stock cart front"),
+        (stopped, "db needed: stock cart front"),
+        (program("db"), "stock failing: cart front"),
+        (with_state(program("db"), v1::WardState::Stopped), "stock failing: cart front"),
+    ] {
+        let mut fleet = shop(Fail(100), Fail(100), Fail(100));
+        fleet.wards[2].spec.as_mut().unwrap().after = vec!["db".into()];
+        fleet.wards.push(db);
+        assert_eq!(alarms(&fleet), [alarm]);
+    }
+}
+
+#[test]
+fn a_group_that_gave_up_is_one_alarm_about_the_member_that_failed() {
+    let member = |name, failed| {
+        let mut ward = v1::Ward { failed, ..with_state(program(name), v1::WardState::Quarantined) };
+        ward.spec.as_mut().unwrap().group = "app".into();
+        ward
+    };
+    let mut fleet = fleet([member("cache", false), member("web", true), member("worker", false)]);
+    let spec = Some(v1::GroupSpec { name: "app".into(), ..Default::default() });
+    let members = ["n/cache", "n/web", "n/worker"].map(String::from).into();
+    fleet.groups.push(v1::Group { spec, members, gave_up: true, ..Default::default() });
+    assert_eq!(alarms(&fleet), ["n/web ward_gave_up: cache worker"]);
+}
+
+#[test]
+fn a_node_that_is_lost_is_the_cause_for_the_callers_of_its_services() {
+    let mut fleet = shop(Fail(100), Fail(100), Fail(100));
+    fleet.wards[2] =
+        v1::Ward { node: "lost".into(), ..with_state(service("stock", Well, &[]), v1::WardState::Unknown) };
+    fleet.nodes.push(v1::Node {
+        info: Some(v1::NodeInfo { name: "lost".into(), ..Default::default() }),
+        ..Default::default()
+    });
+    assert_eq!(alarms(&fleet), ["lost node_down: cart front"]);
+}
+
+#[test]
+fn a_cycle_has_one_cause_which_is_the_service_with_failures_of_its_own() {
+    let mut fleet = fleet([
+        service("a", Fail(100), &[("b", Fail(100))]),
+        service("b", Fail(100), &[("a", Fail(100)), ("b", Fail(100))]),
+    ]);
+    fleet.wards[0].results.as_mut().unwrap().all.as_mut().unwrap().excused_total = 100;
+    assert_eq!(alarms(&fleet), ["b failing: a"]);
+}
+
+#[test]
+fn callers_of_a_proxy_that_fail_are_a_problem_unless_the_service_may_fail_so_often() {
+    let unreachable = through_proxy(shop(Well, Well, Well), &[("front", Fail(100))]);
+    assert_eq!(alarms(&unreachable), ["front fails_callers: "]);
+    let mut tolerant = unreachable.clone();
+    tolerant.wards[1].spec.as_mut().unwrap().max_failure_rate = Some(1.0);
+    assert!(alarms(&tolerant).is_empty());
+    assert!(alarms(&through_proxy(shop(Well, Well, Well), &[("front", Fail(30))])).is_empty(), "it is over");
+}
