@@ -16,6 +16,7 @@ use wardkeep_faults::{
     process,
     proxy::{Faults, Proxy, Way},
     suite::{self, ClusterKind, Fault, Row},
+    trees,
     world::{self, Capabilities},
 };
 use wardkeep_node::telemetry;
@@ -61,6 +62,11 @@ enum Command {
     Proxy(Box<ProxyArgs>),
     /// Inject random faults into one cluster for a long time and check that nothing grows
     Soak(SoakArgs),
+    /// Break one service in random trees of services, and check that `status` names it
+    Trees(trees::Args),
+    /// Run one service of such a tree
+    #[command(hide = true)]
+    Tier(trees::tier::Args),
     /// Run one node of the suite's cluster
     #[command(hide = true)]
     Node(NodeArgs),
@@ -155,6 +161,8 @@ fn main() -> ExitCode {
         match cli.command {
             None => run_suite(cli.suite, capabilities, rows).await,
             Some(Command::Soak(args)) => soak(args).await,
+            Some(Command::Trees(args)) => run_trees(args).await,
+            Some(Command::Tier(args)) => trees::tier::serve(args).await.map(|()| ExitCode::SUCCESS),
             Some(Command::Proxy(args)) => proxy(*args).await,
             Some(Command::Node(args)) => run_node(args).await,
             Some(Command::Copy { path, port }) => node::copy(path, port).await.map(|()| ExitCode::SUCCESS),
@@ -307,6 +315,13 @@ async fn soak(args: SoakArgs) -> Outcome<ExitCode> {
     Ok(if flat { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
+async fn run_trees(args: trees::Args) -> Outcome<ExitCode> {
+    tokio::select! {
+        has_passed = trees::run(&args, say) => Ok(if has_passed? { ExitCode::SUCCESS } else { ExitCode::FAILURE }),
+        () = shutdown_signal() => Ok(ExitCode::from(130)),
+    }
+}
+
 async fn proxy(args: ProxyArgs) -> Outcome<ExitCode> {
     let way = |is: &str| Way {
         latency: args.latency,
@@ -349,6 +364,7 @@ async fn wardkeep(args: Vec<String>) -> Outcome<ExitCode> {
     let ended = match cli.command {
         Command::Serve(Serve::Supervisor(args)) => wardkeep::serve::supervisor(args, &cli.log).await,
         Command::Serve(Serve::Node(args)) => wardkeep::serve::node(args, &cli.log).await,
+        Command::Proxy(args) => wardkeep::serve::proxy(args, cli.global, &cli.log).await,
         _ => return Ok(wardkeep::cli::run(cli).await.into()),
     };
     match ended {
