@@ -37,6 +37,9 @@ _wardkeep() {
             wardkeep,explain)
                 cmd="wardkeep__subcmd__explain"
                 ;;
+            wardkeep,graph)
+                cmd="wardkeep__subcmd__graph"
+                ;;
             wardkeep,group)
                 cmd="wardkeep__subcmd__group"
                 ;;
@@ -171,6 +174,9 @@ _wardkeep() {
                 ;;
             wardkeep__subcmd__help,explain)
                 cmd="wardkeep__subcmd__help__subcmd__explain"
+                ;;
+            wardkeep__subcmd__help,graph)
+                cmd="wardkeep__subcmd__help__subcmd__graph"
                 ;;
             wardkeep__subcmd__help,group)
                 cmd="wardkeep__subcmd__help__subcmd__group"
@@ -605,7 +611,7 @@ _wardkeep() {
 
     case "${cmd}" in
         wardkeep)
-            opts="-o -v -h -V --supervisor --output --tls-dir --timeout --log-format --verbose --help --version status top web node ward group config deploy error explain events call job tls store join health completions show start stop restart serve proxy help"
+            opts="-o -v -h -V --supervisor --output --tls-dir --timeout --log-format --verbose --help --version status graph top web node ward group config deploy error explain events call job tls store join health completions show start stop restart serve proxy help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 1 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -1332,6 +1338,44 @@ _wardkeep() {
             COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
             return 0
             ;;
+        wardkeep__subcmd__graph)
+            opts="-o -v -h --supervisor --output --tls-dir --timeout --log-format --verbose --help"
+            if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
+                COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
+                return 0
+            fi
+            case "${prev}" in
+                --supervisor)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --output)
+                    COMPREPLY=($(compgen -W "table wide json jsonl name" -- "${cur}"))
+                    return 0
+                    ;;
+                -o)
+                    COMPREPLY=($(compgen -W "table wide json jsonl name" -- "${cur}"))
+                    return 0
+                    ;;
+                --tls-dir)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --timeout)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --log-format)
+                    COMPREPLY=($(compgen -W "text json" -- "${cur}"))
+                    return 0
+                    ;;
+                *)
+                    COMPREPLY=()
+                    ;;
+            esac
+            COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
+            return 0
+            ;;
         wardkeep__subcmd__group)
             opts="-o -v -h --supervisor --output --tls-dir --timeout --log-format --verbose --help ls show start help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
@@ -1625,7 +1669,7 @@ _wardkeep() {
             return 0
             ;;
         wardkeep__subcmd__help)
-            opts="status top web node ward group config deploy error explain events call job tls store join health completions show start stop restart serve proxy help"
+            opts="status graph top web node ward group config deploy error explain events call job tls store join health completions show start stop restart serve proxy help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -1779,6 +1823,20 @@ _wardkeep() {
             return 0
             ;;
         wardkeep__subcmd__help__subcmd__explain)
+            opts=""
+            if [[ ${cur} == -* || ${COMP_CWORD} -eq 3 ]] ; then
+                COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
+                return 0
+            fi
+            case "${prev}" in
+                *)
+                    COMPREPLY=()
+                    ;;
+            esac
+            COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
+            return 0
+            ;;
+        wardkeep__subcmd__help__subcmd__graph)
             opts=""
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 3 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )

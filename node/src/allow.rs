@@ -36,6 +36,20 @@ impl AllowList {
         self.0.keys().filter(|method| !method.is_empty())
     }
 
+    /// What to write into a file so that this call is allowed.
+    pub(crate) fn missing_line(&self, caller: &Identity, method: &str) -> String {
+        let own = self.methods().find(|name| name.eq_ignore_ascii_case(method));
+        let others = match self.0.get(own.map_or("", String::as_str)) {
+            None => "\"operator/*\", ",
+            Some(patterns) if patterns.is_empty() => "",
+            Some(_) => "..., ",
+        };
+        match own {
+            Some(method) => format!("allow_method = {{ {method} = [{others}\"{caller}\"] }}"),
+            None => format!("allow = [{others}\"{caller}\"]"),
+        }
+    }
+
     pub(crate) fn allows(&self, caller: &Identity, method: &str) -> bool {
         if let Some(patterns) = self.0.get(method).filter(|_| !method.is_empty()) {
             return includes(patterns, caller);

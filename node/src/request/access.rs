@@ -79,19 +79,13 @@ pub(crate) fn check(
         _ if is_about_node(path) => Allowed::of(path).check(caller, request),
         (_, Caller::Unknown(why)) => Err(Denied::unknown(request.extensions(), path, why)),
         (Some(RouteTarget::Ward(route)), Caller::Known { identity, .. }) => {
-            if configured
-                .allow
-                .load()
-                .get(&*route.ward)
-                .unwrap_or(&route.allow)
-                .allows(identity, method_of(path))
-            {
+            let of_supervisor = configured.allow.load();
+            let rules = of_supervisor.get(&*route.ward).unwrap_or(&route.allow);
+            if rules.allows(identity, method_of(path)) {
                 return Ok(());
             }
-            let why = format!(
-                "it is not in `allow` of ward {}; to let it call, add: allow = [\"{identity}\"]",
-                route.ward
-            );
+            let line = rules.missing_line(identity, method_of(path));
+            let why = format!("it is not in `allow` of ward {}; to let it call, write: {line}", route.ward);
             Err(Denied::known(identity, path, &why))
         }
         // The caller hears that there is no such service.

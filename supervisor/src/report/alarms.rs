@@ -14,7 +14,9 @@ use wardkeep_proto::{
 use wardkeep_server::wire::to_duration;
 
 use crate::report::{
-    causes::{Cause, Harm, Trail, Trouble, has_become_slow, is_missing, keeps_crashing, symptom},
+    causes::{
+        Cause, Harm, Trail, Trouble, has_become_slow, has_stalled, is_missing, keeps_crashing, symptom,
+    },
     format::{count, id_prefix, list, now, one_line, short_duration, some},
     graph::{Edge, Graph, Slowness, Vertex, VertexKind, without_node},
     names::{name_of, short_name},
@@ -184,9 +186,10 @@ fn as_callers_see_it(graph: &Graph<'_>, trail: &Trail, cause: &Cause) -> Finding
         let restarts = count(ward.recent_restarts, "restart");
         let error =
             some(&ward.last_error_id).map(|id| format!(" [error {}]", id_prefix(id))).unwrap_or_default();
+        let ending = if has_stalled(ward) { "stalling" } else { "crashing" };
         return it.is(
             "crash_loop",
-            format!("{name} keeps crashing: {restarts} within 30s on {}{error}", ward.node),
+            format!("{name} keeps {ending}: {restarts} within 30s on {}{error}", ward.node),
         );
     }
     if let Some(ward) = vertex.wards.first().filter(|_| is_missing(vertex)) {

@@ -27,6 +27,9 @@ const NOTICEABLE: Duration = Duration::from_millis(200);
 /// A dependency that is no slower than it was explains late calls only if it takes this share of their time.
 const MOST_OF_THE_TIME: f64 = 0.8;
 
+/// A service that stalls does so by itself if its calls take this many times as long as those of a slow dependency.
+const FAR_LONGER: u32 = 10;
+
 /// A dependency explains failures if it has at least this share of their number. Several may fail at once.
 const SHARE_OF_FAILURES: f64 = 1.0 / 3.0;
 
@@ -50,6 +53,8 @@ pub(crate) struct Trouble {
     /// It refuses calls, or does not answer its checks.
     pub(crate) is_busy: bool,
     pub(crate) is_down: bool,
+    /// It was restarted for a stall, so its node did not see it wait for anything.
+    has_stalled: bool,
 }
 
 /// How a service harms its callers.
@@ -105,6 +110,10 @@ pub(crate) fn keeps_crashing(ward: &Ward) -> bool {
     ward.recent_restarts >= CRASH_LOOP
 }
 
+pub(crate) fn has_stalled(ward: &Ward) -> bool {
+    ward.recent_restarts > 0 && ward.stalled_at.is_some()
+}
+
 /// A ward that has done its work, such as a migration, is not missing.
 pub(crate) fn is_missing(vertex: &Vertex<'_>) -> bool {
     let has_finished = |ward: &Ward| ward.state() == WardState::Stopped && !ward.held && !ward.failed;
@@ -119,6 +128,7 @@ impl Trouble {
             takes: vertex.slowness().map(|it| it.takes),
             is_busy: kinds.iter().any(|kind| matches!(*kind, "overload" | "copies")),
             is_down: kinds.iter().any(|kind| kind.starts_with("ward_")) || is_missing(vertex),
+            has_stalled: vertex.wards.iter().copied().any(has_stalled),
             ..Self::default()
         };
         if kinds.contains(&"failing") {
@@ -206,7 +216,10 @@ fn explains(edge: &Edge<'_>, dependency: &Vertex<'_>, has_problem: bool, trouble
     });
     // The calls of a service that is down have ended with it.
     let explains_crashes = trouble.is_down && results.failures > 0 && is_away;
-    let is_slow = edge.slowness().is_some()
+    let is_too_little = |its: &Slowness<'_>| {
+        trouble.has_stalled && trouble.takes.is_some_and(|own| own / FAR_LONGER > its.takes)
+    };
+    let is_slow = edge.slowness().is_some_and(|its| !is_too_little(&its))
         || edge.hanging().is_some()
         || is_failing && is_recent && are_late(&results);
     let explains_waiting = is_slow && (trouble.takes.is_some() || trouble.is_busy || trouble.is_down);

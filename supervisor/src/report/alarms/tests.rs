@@ -134,6 +134,17 @@ fn a_service_whose_dependencies_answer_well_is_the_cause_itself() {
 }
 
 #[test]
+fn a_service_that_stalls_does_not_blame_a_dependency_that_is_a_little_slow() {
+    let mut fleet = shop(Well, Late, Slow);
+    let edge = fleet.wards[0].dependencies.as_mut().unwrap().methods[0].results.as_mut().unwrap();
+    let (slow_p50, slow_for) = (Some(duration(Duration::from_millis(150))), edge.slow_for);
+    *edge = v1::CallResults { slow_p50, slow_for, ..results("stock", Well) };
+    assert_eq!(alarms(&fleet), ["stock slower: cart"]);
+    (fleet.wards[0].stalled_at, fleet.wards[0].recent_restarts) = (fleet.at, 1);
+    assert_eq!(alarms(&fleet), ["cart failing: "]);
+}
+
+#[test]
 fn two_causes_are_two_alarms() {
     assert_eq!(alarms(&shop(Fail(100), Fail(100), Fail(15))), ["cart failing: front", "stock failing: "]);
     let both = [("cart", Fail(100)), ("stock", Fail(100))];

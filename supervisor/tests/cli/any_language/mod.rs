@@ -1,6 +1,7 @@
 //! Programs that serve, and the proxy. The programs are written with grpcio, and know nothing of wardkeep.
 
 mod bad_programs;
+mod call_trees;
 mod copies;
 mod deploys;
 mod errors;
@@ -12,6 +13,7 @@ mod results;
 mod rollout;
 mod schedules;
 mod transparent;
+mod way_out;
 
 use std::{process::Stdio, time::Duration};
 

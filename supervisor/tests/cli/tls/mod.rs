@@ -7,3 +7,4 @@ mod roles;
 mod strangers;
 mod support;
 mod trial;
+mod way_out;
