@@ -178,6 +178,13 @@ impl ReplicatedBuilder {
         self
     }
 
+    /// Like [`idempotent`](Self::idempotent), for all methods that match one of these patterns.
+    #[doc(hidden)]
+    pub fn idempotent_patterns(mut self, patterns: impl IntoIterator<Item = String>) -> Self {
+        self.methods.patterns.extend(patterns);
+        self
+    }
+
     /// Gives the method at this path a policy of its own. The policy only applies if the method may be
     /// repeated: your descriptors say so, or you do with [`idempotent`](Self::idempotent).
     pub fn policy_for(mut self, path: &str, policy: ReplicationPolicy) -> Self {
@@ -421,7 +428,8 @@ impl ReplicatedBuilder {
             settings,
             budget: AttemptBudget::new(limits, self.throttle).into(),
             stats,
-            methods: KnownMethods { called: Default::default(), declared: self.methods }.into(),
+            methods: KnownMethods { called: Default::default(), declared: self.methods, declarations: 0 }
+                .into(),
             tasks,
         };
         Replicated { shared: Arc::new(shared), roster, errors: None, _stop }

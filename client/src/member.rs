@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, net::SocketAddr};
 
-use wardkeep_proto::v1;
+use wardkeep_proto::{patterns::ANY_SERVICE, v1};
 
 /// A server that calls can go to. Usually it is a wardkeep node.
 #[must_use]
@@ -56,6 +56,10 @@ pub struct Offer {
     pub suspected: bool,
     /// Methods of the service that only other members have, as during a rollout. Calls to them go to those members.
     pub missing_methods: Vec<String>,
+    /// How many processes of the ward take calls. With more than one, the member may get several attempts of a call.
+    pub copies: u32,
+    /// Patterns of the methods that the ward declares safe or idempotent, such as `*/Get*`.
+    pub repeatable: Vec<String>,
 }
 
 impl Member {
@@ -101,6 +105,8 @@ impl Member {
             ready: true,
             suspected: false,
             missing_methods,
+            copies: 0,
+            repeatable: Vec::new(),
         });
         self
     }
@@ -146,6 +152,12 @@ impl Member {
         (!path.is_empty()).then(|| format!("{prefix}{path}"))
     }
 
+    /// How many processes take its calls to a service.
+    pub(crate) fn copies_for(&self, service: &str) -> u32 {
+        let of = |name: &str| self.offers.iter().find(|offer| offer.service == name);
+        of(service).or_else(|| of(ANY_SERVICE)).filter(|offer| offer.ready).map_or(0, |offer| offer.copies)
+    }
+
     /// Whether only other members have this method.
     pub(crate) fn lacks(&self, service: &str, method: &str) -> bool {
         self.offers.iter().any(|o| o.missing_methods.iter().any(|it| it == method) && o.service == service)
@@ -161,6 +173,8 @@ impl Member {
             ready: o.ready,
             suspected: o.suspected,
             missing_methods: o.missing_methods,
+            copies: o.copies,
+            repeatable: o.repeatable,
         });
         let offers: Vec<Offer> = offers.collect();
         let mut up = offers.iter().filter(|offer| offer.ready).peekable();

@@ -81,7 +81,13 @@ impl Replicated {
     /// The paths of the methods of a service (`package.Service`) that may be sent more than once, because descriptors,
     /// [`idempotent`](crate::ReplicatedBuilder::idempotent) or the service config say so. They are sorted.
     pub fn idempotent_methods(&self, service: &str) -> Vec<String> {
-        self.shared.methods.read().unwrap_or_else(PoisonError::into_inner).declared.repeatable(service)
+        let declared = &self.shared.methods.read().unwrap_or_else(PoisonError::into_inner).declared;
+        let of_wards = declared
+            .shapes
+            .of(service)
+            .filter(|(path, shape)| !shape.client_streaming && self.shared.members.is_declared(path));
+        let all = of_wards.map(|(path, _)| path.to_owned()).chain(declared.repeatable(service));
+        Vec::from_iter(std::collections::BTreeSet::from_iter(all))
     }
 
     /// Whether one of the user's members is ready for a service, which is checked from now on. It waits a moment for first

@@ -3,15 +3,19 @@
 use std::{future::poll_fn, net::SocketAddr, sync::Arc, task::Poll, time::Duration};
 
 use futures_util::{FutureExt as _, future::BoxFuture};
+use http::Request;
 use tokio::{
     net::TcpListener,
     signal::unix::{SignalKind, signal},
     sync::{mpsc, oneshot, watch},
 };
+use tonic::body::Body;
 use wardkeep_proto::{Error, v1};
 use wardkeep_server::{
+    boxed_service::BoxedService,
     http2::{self, Limits},
     panics,
+    peer::Peer,
 };
 
 use crate::{
@@ -149,6 +153,19 @@ impl Node {
     #[doc(hidden)]
     pub fn give_way_out(&self, proxy: Arc<dyn way_out::Proxy>) {
         let _ = self.setup.host.home.way_out.set(WayOut::new(proxy));
+    }
+
+    /// How the node describes itself, and a service that takes calls from within this process. They have the rights of
+    /// the node's user.
+    #[doc(hidden)]
+    pub fn in_process(&self) -> (v1::NodeInfo, BoxedService) {
+        let own = Peer::User(nix::unistd::geteuid().as_raw());
+        let service =
+            tower::ServiceExt::map_request(self.router.clone(), move |mut request: Request<Body>| {
+                request.extensions_mut().insert(own);
+                request
+            });
+        (self.setup.info.clone(), Arc::new(service))
     }
 
     /// Runs the node until `shutdown` completes. Then the node drains: it refuses new calls, lets calls in

@@ -129,6 +129,12 @@ impl Types {
         comparison.found
     }
 
+    /// Compares replies whose type is not known by the numbers of their fields, and not as a whole.
+    #[doc(hidden)]
+    pub fn compare_unknown_by_numbers(&mut self) {
+        self.messages.entry(String::new()).or_default();
+    }
+
     /// Adds the types of Google's standard error details, such as `ErrorInfo`.
     ///
     /// # Errors

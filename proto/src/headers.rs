@@ -37,6 +37,11 @@ pub const CANARY: HeaderName = HeaderName::from_static("wardkeep-canary");
 /// A node makes this call for a program of another user. So the call does not get the rights of the node's user.
 pub const OTHER_USER: HeaderName = HeaderName::from_static("wardkeep-other-user");
 
+/// The call has come through the entrance of `wardkeep up`, at which wards without `allow` are open to everyone.
+/// [`ON_BEHALF_OF`] names its caller.
+#[doc(hidden)]
+pub const ENTRANCE: HeaderName = HeaderName::from_static("wardkeep-entrance");
+
 /// The attempt's number, from 1.
 pub const ATTEMPT: HeaderName = HeaderName::from_static("wardkeep-attempt");
 

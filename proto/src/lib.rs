@@ -39,6 +39,8 @@ pub mod http2;
 pub mod identity;
 #[doc(hidden)]
 pub mod outgoing;
+#[doc(hidden)]
+pub mod patterns;
 pub mod reflection;
 #[doc(hidden)]
 pub mod retry_budget;

@@ -24,17 +24,27 @@ const INTERNAL: [HeaderName; 2] = [headers::LOAD, headers::FATE];
 
 /// Redacts a reply to an untrusted caller.
 pub fn hide_details(response: Response<Body>, node: Arc<str>) -> Response<Body> {
-    redact(response, node, false)
+    redact(response, Some(node), false)
 }
 
 /// Like [`hide_details`], but the metadata that a handler on this node has added to its error stays.
 pub fn hide_details_but_metadata(response: Response<Body>, node: Arc<str>) -> Response<Body> {
-    redact(response, node, true)
+    redact(response, Some(node), true)
 }
 
-fn redact(response: Response<Body>, node: Arc<str>, keeps_metadata: bool) -> Response<Body> {
+/// Like [`hide_details_but_metadata`], for a proxy: what a handler on any node has said on purpose stays.
+pub fn hide_details_of_nodes(response: Response<Body>) -> Response<Body> {
+    redact(response, None, true)
+}
+
+/// The status for a caller of `node`, or else of the node at which the error has occurred.
+fn untrusted(error: &Error, node: Option<&str>) -> Status {
+    error.to_untrusted_status(node.unwrap_or(&error.as_proto().node))
+}
+
+fn redact(response: Response<Body>, node: Option<Arc<str>>, keeps_metadata: bool) -> Response<Body> {
     let (mut head, body) = response.into_parts();
-    hide_failure(&mut head.headers, &node, keeps_metadata);
+    hide_failure(&mut head.headers, node.as_deref(), keeps_metadata);
     // Successful replies must not name the node or the ward either.
     head.headers.remove(headers::SERVED_BY);
     let node_of_error = node.clone();
@@ -43,16 +53,16 @@ fn redact(response: Response<Body>, node: Arc<str>, keeps_metadata: bool) -> Res
             frame
                 .trailers_mut()
                 .into_iter()
-                .for_each(|trailers| hide_failure(trailers, &node, keeps_metadata));
+                .for_each(|trailers| hide_failure(trailers, node.as_deref(), keeps_metadata));
             frame
         })
-        .map_err(move |status: Status| Error::from_status(&status).to_untrusted_status(&node_of_error));
+        .map_err(move |status: Status| untrusted(&Error::from_status(&status), node_of_error.as_deref()));
     Response::from_parts(head, Body::new(body))
 }
 
 /// Removes internal headers. If the headers (or trailers) report a failure, replaces the error by its
 /// redacted form.
-fn hide_failure(headers: &mut HeaderMap, node: &str, keeps_metadata: bool) {
+fn hide_failure(headers: &mut HeaderMap, node: Option<&str>, keeps_metadata: bool) {
     INTERNAL.iter().for_each(|key| _ = headers.remove(key));
     let Some((mut error, _)) = read_headers(headers) else { return };
     // A proxy passes on details that cannot be read. It has recorded that error already.
@@ -60,8 +70,9 @@ fn hide_failure(headers: &mut HeaderMap, node: &str, keeps_metadata: bool) {
     {
         error = error.with_borrowed_id(id);
     }
-    let keeps_metadata =
-        keeps_metadata && error.as_proto().node == node && error.as_proto().said_by.is_empty();
+    let keeps_metadata = keeps_metadata
+        && node.is_none_or(|node| error.as_proto().node == node)
+        && error.as_proto().said_by.is_empty();
     let is_metadata = |key: &str| !key.starts_with("grpc-") && !key.starts_with("wardkeep-");
     let stays = |key: &HeaderName| ALLOWED.contains(key) || (keeps_metadata && is_metadata(key.as_str()));
     let removed: Vec<_> = headers.keys().filter(|key| !stays(key)).cloned().collect();
@@ -69,5 +80,5 @@ fn hide_failure(headers: &mut HeaderMap, node: &str, keeps_metadata: bool) {
         headers.remove(key);
     }
     // Our own header values are always valid.
-    let _ = error.to_untrusted_status(node).add_header(headers);
+    let _ = untrusted(&error, node).add_header(headers);
 }

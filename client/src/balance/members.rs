@@ -4,13 +4,17 @@ use std::{
     collections::{BTreeMap, HashMap},
     sync::{
         Arc,
-        atomic::{AtomicU64, Ordering::Relaxed},
+        atomic::{
+            AtomicU64,
+            Ordering::{Relaxed, Release},
+        },
     },
     time::Duration,
 };
 
 use arc_swap::ArcSwap;
 use tokio::{sync::watch, time::Instant};
+use wardkeep_proto::patterns::{self, ANY_SERVICE};
 
 use crate::{
     Member, MemberStats,
@@ -21,6 +25,9 @@ use crate::{
     connection::AnyChannel,
     policy::ReplicationPolicy,
 };
+
+/// A call gets a member more than once, for its copies, until it has this many to ask.
+const ENOUGH_TARGETS: usize = 4;
 
 struct Peer {
     member: Member,
@@ -38,6 +45,8 @@ pub(crate) struct Members {
     view: ArcSwap<Vec<Peer>>,
     pub(crate) published: watch::Sender<Arc<[Member]>>,
     turn: AtomicU64,
+    /// Grows whenever [`Self::is_declared`] may have changed.
+    pub(crate) declarations: AtomicU64,
 }
 
 /// The members that a call may ask.
@@ -48,6 +57,8 @@ pub(crate) struct CallTargets {
     pub(crate) equals: usize,
     /// How busy they are, from 0 to 1.
     pub(crate) utilisation: f64,
+    /// Members among `links` that have further copies of the service, once for each of those.
+    spare: Vec<Arc<Subchannel>>,
 }
 
 impl CallTargets {
@@ -57,6 +68,10 @@ impl CallTargets {
     /// only one family of each name votes: the one with more healthy members, or else IPv4.
     pub(crate) fn under(mut self, policy: ReplicationPolicy) -> Self {
         if !matches!(policy, ReplicationPolicy::Quorum { equal: 2.., .. }) {
+            if policy != ReplicationPolicy::Single {
+                self.equals += self.spare.len();
+                self.links.append(&mut self.spare);
+            }
             return self;
         }
         let now = Instant::now();
@@ -101,7 +116,8 @@ impl Members {
             .filter_map(|(it, channel)| Some(((it.name, it.uri), channel?)))
             .collect();
         let published = watch::Sender::new(Arc::from([]));
-        Self { wiring, diversity, channels, view: ArcSwap::default(), published, turn: AtomicU64::new(0) }
+        let (view, turn, declarations) = Default::default();
+        Self { wiring, diversity, channels, view, published, turn, declarations }
     }
 
     /// Notifies the receiver when a member becomes suspected.
@@ -118,6 +134,13 @@ impl Members {
 
     pub(crate) fn is_empty(&self) -> bool {
         self.view.load().is_empty()
+    }
+
+    /// Whether the wards that offer a method declare that it may be repeated.
+    pub(crate) fn is_declared(&self, path: &str) -> bool {
+        let view = self.view.load();
+        let offers = view.iter().flat_map(|peer| &peer.member.offers);
+        patterns::is_declared(offers.map(|it| (&*it.service, it.ready, &it.repeatable[..])), path)
     }
 
     /// Replaces the members. This must not run twice at the same time. Only the roster calls it.
@@ -155,7 +178,10 @@ impl Members {
             peer.link.set_reported(Condition::Unhealthy);
         }
         let published = peers.iter().map(|peer| peer.member.clone()).collect();
+        let mut offers = old.iter().chain(&peers).flat_map(|peer| &peer.member.offers);
+        let declares = offers.any(|offer| !offer.repeatable.is_empty());
         self.view.store(Arc::new(peers));
+        self.declarations.fetch_add(declares.into(), Release);
         self.published.send_replace(published);
     }
 
@@ -171,15 +197,18 @@ impl Members {
     /// date, or has lost contact with all of them. A member that really takes no calls refuses at once.
     pub(crate) fn order(&self, method: &str, asking: Asking, key: Option<u64>) -> Option<CallTargets> {
         let view = self.view.load();
+        let path = method.trim_start_matches('/');
         if let [only] = &view[..]
             && (only.member.is_listed || only.member.offers.is_empty())
         {
             let busy = only.link.health().utilisation(asking.at).unwrap_or_default();
-            return Some(CallTargets { links: vec![only.link.clone()], equals: 1, utilisation: busy });
+            let spare = self.spare([only].into_iter(), path, asking);
+            return Some(CallTargets { links: vec![only.link.clone()], equals: 1, utilisation: busy, spare });
         }
-        let path = method.trim_start_matches('/');
         let (service, name) = path.split_once('/').unwrap_or((path, ""));
-        let someone_offers = view.iter().any(|p| p.member.answers(service).is_some());
+        let is_offered = |service: &&str| view.iter().any(|p| p.member.answers(service).is_some());
+        let offered = [service, ANY_SERVICE].into_iter().find(is_offered);
+        let (someone_offers, service) = (offered.is_some(), offered.unwrap_or(service));
         let someone_takes_any = view.iter().any(|p| p.member.takes_any_service());
         let offers = |p: &&Peer| match (someone_offers, someone_takes_any) {
             (true, _) => p.member.answers(service).is_some(),
@@ -220,8 +249,28 @@ impl Members {
             .collect();
         let Choice { order, equals } =
             if key.is_some() { affinity::choose(&mut candidates, &looks) } else { choose(&candidates, turn) };
-        let links = order.into_iter().map(|i| peers[i].link.clone()).collect();
-        Some(CallTargets { links, equals, utilisation: utilisation(&looks) })
+        let chosen = order.iter().map(|i| peers[*i]);
+        // Members of another version come after all equal ones, and must not lose their attempts to spare copies.
+        let spare = if equals == order.len() { self.spare(chosen.clone(), path, asking) } else { Vec::new() };
+        let links = chosen.map(|peer| peer.link.clone()).collect();
+        Some(CallTargets { links, equals, utilisation: utilisation(&looks), spare })
+    }
+
+    /// See [`CallTargets::spare`]. The members take turns.
+    fn spare<'a>(
+        &self,
+        chosen: impl ExactSizeIterator<Item = &'a Peer> + Clone,
+        path: &str,
+        asking: Asking,
+    ) -> Vec<Arc<Subchannel>> {
+        let room = ENOUGH_TARGETS.saturating_sub(chosen.len());
+        if !asking.repeatable || room == 0 || !self.diversity.hard.is_empty() {
+            return Vec::new();
+        }
+        let service = path.split('/').next().unwrap_or_default();
+        let most = chosen.clone().map(|peer| peer.member.copies_for(service)).max().unwrap_or_default();
+        let with_more_than = |used| chosen.clone().filter(move |peer| peer.member.copies_for(service) > used);
+        (1..most).flat_map(with_more_than).take(room).map(|peer| peer.link.clone()).collect()
     }
 
     /// What is known about each member.
@@ -332,6 +381,8 @@ mod tests {
             ready,
             suspected: false,
             missing_methods: Vec::new(),
+            copies: 0,
+            repeatable: Vec::new(),
         };
         let mut offers = member("offers");
         offers.offers.push(offer(true));
@@ -351,6 +402,8 @@ mod tests {
             ready,
             suspected: false,
             missing_methods: Vec::new(),
+            copies: 0,
+            repeatable: Vec::new(),
         };
         let mut unseen = member("unseen").with_ready(false);
         unseen.offers.push(offer(false));
@@ -363,11 +416,40 @@ mod tests {
     }
 
     #[test]
+    fn a_member_is_asked_once_for_each_copy_after_all_others_but_has_one_vote() {
+        let with = |name, copies| {
+            let mut member = member(name).offering("a.B");
+            (member.offers[0].copies, member.is_listed) = (copies, true);
+            member
+        };
+        let asked = |members: &Members, repeatable, policy| {
+            let asking = Asking { method: 0, repeatable, at: Duration::ZERO };
+            let targets = members.order("/a.B/C", asking, None).unwrap().under(policy);
+            assert_eq!(targets.equals, targets.links.len());
+            String::from_iter(targets.links.iter().map(|link| link.peer.name.as_str()))
+        };
+        let (one, all) = (members([with("a", 3)]), ReplicationPolicy::All(2));
+        assert_eq!([asked(&one, true, all), asked(&one, false, all)], ["aaa", "a"]);
+        assert_eq!(asked(&one, true, ReplicationPolicy::Quorum { equal: 2, of: 3 }), "a");
+        let two = asked(&members([with("a", 9), with("b", 1)]), true, all);
+        assert!(two == "abaa" || two == "baaa", "{two}");
+    }
+
+    #[test]
     fn a_method_that_only_some_members_have_goes_to_those() {
         let with = |name, ready, missing: &[&str]| {
             let missing_methods = missing.iter().map(|it| (*it).to_owned()).collect();
             let (service, ward) = ("a.B".into(), "w".into());
-            let offer = Offer { service, ward, incarnation: 1, ready, suspected: false, missing_methods };
+            let offer = Offer {
+                service,
+                ward,
+                incarnation: 1,
+                ready,
+                suspected: false,
+                missing_methods,
+                copies: 0,
+                repeatable: Vec::new(),
+            };
             Member { offers: vec![offer], ..member(name) }
         };
         for is_ready in [true, false] {
@@ -397,8 +479,13 @@ mod tests {
             Member::new("plain", "http://plain:1"),
         ]);
         let asked = |policy| {
-            let targets =
-                CallTargets { links: order(&members, "/a.B/C"), equals: 4, utilisation: 0.0 }.under(policy);
+            let targets = CallTargets {
+                links: order(&members, "/a.B/C"),
+                equals: 4,
+                utilisation: 0.0,
+                spare: Vec::new(),
+            }
+            .under(policy);
             assert_eq!(targets.equals, targets.links.len());
             let mut names = Vec::from_iter(targets.links.iter().map(|link| link.peer.name.clone()));
             names.sort();
@@ -453,6 +540,8 @@ mod tests {
                 ready: true,
                 suspected: false,
                 missing_methods: Vec::new(),
+                copies: 0,
+                repeatable: Vec::new(),
             });
             member
         };

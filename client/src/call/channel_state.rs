@@ -2,7 +2,7 @@
 
 use std::{
     collections::HashMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock},
+    sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, atomic::Ordering::Acquire},
     time::Duration,
 };
 
@@ -78,6 +78,8 @@ pub(crate) struct KnownMethods {
     pub(crate) called: HashMap<Arc<str>, Arc<Method>>,
     /// What their plans are made from.
     pub(crate) declared: Methods,
+    /// The value of [`Members::declarations`] when the plans were made.
+    pub(crate) declarations: u64,
 }
 
 /// What calls need. Running calls keep it alive after the last handle of the channel is dropped.
@@ -98,16 +100,26 @@ impl Shared {
     }
 
     pub(crate) fn method(&self, path: &str) -> Arc<Method> {
-        if let Some(known) = self.methods.read().unwrap_or_else(PoisonError::into_inner).called.get(path) {
-            return known.clone();
+        let latest = self.members.declarations.load(Acquire);
+        {
+            let known = self.methods.read().unwrap_or_else(PoisonError::into_inner);
+            if let Some(method) = known.called.get(path).filter(|_| known.declarations == latest) {
+                return method.clone();
+            }
         }
-        let KnownMethods { called: methods, declared } =
+        let KnownMethods { called: methods, declared, declarations } =
             &mut *self.methods.write().unwrap_or_else(PoisonError::into_inner);
         let method = |path: &str, timings| {
             let streams_replies = declared.shapes.get(path).is_some_and(|shape| shape.server_streaming);
-            let key = affinity::hash(path.as_bytes());
-            Arc::new(Method { path: path.into(), key, plan: declared.plan(path), streams_replies, timings })
+            let (key, plan) = (
+                affinity::hash(path.as_bytes()),
+                declared.plan_for_wards(path, self.members.is_declared(path)),
+            );
+            Arc::new(Method { path: path.into(), key, plan, streams_replies, timings })
         };
+        if std::mem::replace(declarations, latest) != latest {
+            methods.iter_mut().for_each(|(path, known)| *known = method(path, known.timings.clone()));
+        }
         let fresh = || Arc::new(Mutex::new(Window::new(Instant::now())));
         if methods.len() < MAX_METHODS {
             return methods.entry(path.into()).or_insert_with(|| method(path, fresh())).clone();

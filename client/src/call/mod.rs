@@ -44,7 +44,7 @@ use crate::{
 #[expect(clippy::manual_async_fn, reason = "the future of an `async fn` has space for each argument twice")]
 pub(crate) fn call(
     shared: Arc<Shared>,
-    method: Arc<Method>,
+    mut method: Arc<Method>,
     parts: Parts,
     body: Body,
     context: Arc<RequestContext>,
@@ -53,12 +53,25 @@ pub(crate) fn call(
 ) -> impl Future<Output = Result<Response<Body>, Status>> + Send {
     async move {
         shared.stats.calls.fetch_add(1, Relaxed);
-        // 1. What is known about the method: whether it may be repeated, its policy and its latencies.
+        let deadline = context.limit(started).map(|_| context.deadline);
+        let allowed = context.remaining(started);
+        let overdue =
+            || CallError::Deadline { method: context.method.to_string(), allowed, attempts: Vec::new() };
+        let fail = |error: CallError| {
+            shared.stats.failed_calls.fetch_add(1, Relaxed);
+            context::sync_scope(context.clone(), || Status::from(error.into_error()))
+        };
+
+        // 1. What is known about the method: whether it may be repeated, its policy and its latencies. The first view
+        //    of the directory may say that it may be.
+        if !method.plan.repeatable() && shared.members.is_empty() {
+            let first_view = Box::pin(shared.candidates(&method, &parts.headers));
+            by(deadline, pin!(first_view)).await.unwrap_or_else(|| Err(overdue())).map_err(fail)?;
+            method = shared.method(&method.path);
+        }
         let Method { path, plan, timings, .. } = &*method;
         let plan = &if context.served().is_some() { plan.while_serving() } else { *plan };
         let settings = &shared.settings;
-        let deadline = context.limit(started).map(|_| context.deadline);
-        let allowed = context.remaining(started);
 
         // 2. A request that may be sent several times is buffered. Then the members are put in order.
         let prepared = {
@@ -70,11 +83,6 @@ pub(crate) fn call(
                 Ok((payload, shared.candidates(&method, &parts.headers).await?.under(plan.policy)))
             });
             by(deadline, prepare).await
-        };
-        let overdue = || CallError::Deadline { method: path.to_string(), allowed, attempts: Vec::new() };
-        let fail = |error: CallError| {
-            shared.stats.failed_calls.fetch_add(1, Relaxed);
-            context::sync_scope(context.clone(), || Status::from(error.into_error()))
         };
         let (payload, targets) = match prepared.unwrap_or_else(|| Err(overdue())) {
             Ok(prepared) => prepared,

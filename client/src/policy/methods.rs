@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use wardkeep_proto::{descriptors, fields::Types};
+use wardkeep_proto::{descriptors, fields::Types, patterns};
 
 use crate::{
     Codes, ConfigError, SentOnce,
@@ -83,6 +83,8 @@ pub(crate) struct Methods {
     pub(crate) policies: HashMap<String, ReplicationPolicy>,
     /// Methods that were declared idempotent.
     pub(crate) idempotent: HashSet<String>,
+    /// The same as patterns.
+    pub(crate) patterns: Vec<String>,
     /// From the service config. An entry that names a method in full declares it idempotent. An entry for a
     /// service, or for everything, applies to those of its methods that may be repeated.
     pub(crate) config: HashMap<Scope, MethodConfig>,
@@ -178,6 +180,11 @@ impl Methods {
     /// service config, only the most specific entry counts: the one for the method, its service, or
     /// everything.
     pub(crate) fn plan(&self, path: &str) -> Plan {
+        self.plan_for_wards(path, false)
+    }
+
+    /// Like [`plan`](Self::plan). `is_declared`: the wards that offer the method say that it may be repeated.
+    pub(crate) fn plan_for_wards(&self, path: &str, is_declared: bool) -> Plan {
         let service = path.trim_start_matches('/').split('/').next().unwrap_or_default();
         let of = |scope| self.config.get(&scope);
         let exact = of(Scope::Method(path.to_owned()));
@@ -195,6 +202,7 @@ impl Methods {
             Some(_) => Reading::Whole,
             None => Reading::Unknown,
         };
+        let named = named || is_declared || patterns::any_matches(&self.patterns, path);
         let idempotent = named || shape.map_or(self.assume_idempotent, |shape| shape.idempotent);
         if !idempotent {
             return once(SentOnce::NotIdempotent);

@@ -217,7 +217,8 @@ impl ControlLoop {
                 self.link = None;
                 self.output_requests.clear();
                 let now = self.now();
-                if std::mem::take(&mut self.welcomed) || self.last_disconnect != why {
+                let is_news = std::mem::take(&mut self.welcomed) || self.last_disconnect != why;
+                if is_news && !self.setup.shutdown.is_cancelled() {
                     tracing::warn!(node = %self.name(), "no session with the supervisor: {why}");
                 }
                 self.last_disconnect = why;

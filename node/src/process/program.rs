@@ -18,7 +18,7 @@ use crate::{
     error::NodeError,
     outgoing::way_out,
     process::{
-        Listen, OutputLimits, Probe, Serve, StartError,
+        Describe, Listen, OutputLimits, Probe, Serve, StartError,
         env_file::{EnvFile, Variables},
         output_files::MIN_DISK_BYTES,
         parent_death, sd_notify, start_error,
@@ -55,6 +55,7 @@ pub struct Program {
     pub(crate) captures: usize,
     pub(crate) probe: Option<Probe>,
     pub(crate) serve: Option<Serve>,
+    pub(crate) describe: Option<std::sync::Arc<dyn Describe>>,
     /// `None`: only if it runs as the node's user.
     uses_proxy: Option<bool>,
 }
@@ -120,6 +121,7 @@ impl Program {
             captures: 16 * 1024 * 1024,
             probe: None,
             serve: None,
+            describe: None,
             uses_proxy: None,
         }
     }
@@ -423,6 +425,14 @@ impl Program {
     #[must_use]
     pub fn uses_proxy(mut self, uses_proxy: bool) -> Self {
         self.uses_proxy = Some(uses_proxy);
+        self
+    }
+
+    /// Takes the descriptors of a program that serves from here, and not from its reflection.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn described_by(mut self, source: impl Describe) -> Self {
+        self.describe = Some(std::sync::Arc::new(source));
         self
     }
 

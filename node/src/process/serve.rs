@@ -1,6 +1,14 @@
 //! The settings of a program that serves gRPC.
 
-use std::{collections::BTreeMap, net::SocketAddr, path::PathBuf, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+    net::SocketAddr,
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use wardkeep_proto::patterns::ANY_SERVICE;
 
 /// Most processes of one ward.
 const MAX_COPIES: usize = 256;
@@ -17,7 +25,8 @@ const MAX_COPIES: usize = 256;
 pub struct Serve {
     /// Where the program listens. It finds the address in `WARDKEEP_ADDRESS`.
     pub listen: Listen,
-    /// Full names of the services to offer. Default: all that its reflection or `descriptors` list.
+    /// Full names of the services to offer. Default: all that its reflection or `descriptors` list. With `["*"]` that
+    /// holds, too, and a program that has neither gets the calls to all services that no other ward offers.
     pub services: Vec<String>,
     /// A file with an encoded `FileDescriptorSet`, used in place of reflection. It is read when a copy starts.
     pub descriptors: Option<PathBuf>,
@@ -36,6 +45,16 @@ pub struct Serve {
     pub allow: Option<Vec<String>>,
     /// Who may call single methods. See [`ServiceWard::allow_method`](crate::ServiceWard::allow_method).
     pub allow_method: BTreeMap<String, Vec<String>>,
+}
+
+/// Makes the descriptors of a program from its files. It is asked when a copy starts, and may block.
+#[doc(hidden)]
+pub trait Describe: fmt::Debug + Send + Sync + 'static {
+    /// Returns an encoded `FileDescriptorSet`, and which of its services are the program's. `dir` is that of the program.
+    ///
+    /// # Errors
+    /// Says in one line what is wrong.
+    fn describe(&self, dir: &Path) -> Result<(Vec<u8>, BTreeSet<String>), String>;
 }
 
 /// Where a program listens.
@@ -81,6 +100,15 @@ impl Default for Serve {
 }
 
 impl Serve {
+    /// The services that it names. Empty: all.
+    pub(crate) fn named_services(&self) -> &[String] {
+        if self.takes_any_service() { &[] } else { &self.services }
+    }
+
+    pub(crate) fn takes_any_service(&self) -> bool {
+        self.services == [ANY_SERVICE]
+    }
+
     pub(crate) fn check(&self) -> Result<(), String> {
         let Recycle { memory, calls, age } = self.recycle;
         if !(1..=MAX_COPIES).contains(&self.copies) {
@@ -92,7 +120,7 @@ impl Serve {
         if memory == Some(0) || calls == Some(0) || age == Some(Duration::ZERO) {
             return Err("recycle has a limit of 0; leave it out for no limit".into());
         }
-        match self.services.iter().find(|name| !is_service_name(name)) {
+        match self.named_services().iter().find(|name| !is_service_name(name)) {
             Some(name) => {
                 Err(format!("serve has {name:?}, which is not the name of a service; write package.Service"))
             }

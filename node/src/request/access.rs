@@ -5,7 +5,7 @@ use std::sync::Arc;
 use http::Request;
 use tonic::body::Body;
 use wardkeep_proto::{
-    headers::{ON_BEHALF_OF, OTHER_USER, find_header},
+    headers::{ENTRANCE, ON_BEHALF_OF, OTHER_USER, find_header},
     identity::{Identity, Role},
     tls::Caller,
 };
@@ -17,13 +17,17 @@ use wardkeep_server::{
 use crate::{
     overload::ConfiguredLimits,
     request::{routes::RouteTarget, shadowed::Shadowed},
-    ward::service::method_of,
+    ward::{Route, service::method_of},
 };
 
 /// The identity with which a request is served.
 pub(crate) fn identity(request: &Request<Body>) -> Option<&Arc<Identity>> {
     request.extensions().get::<Caller>()?.identity()
 }
+
+/// An extension of a request that has come through the entrance of `wardkeep up`.
+#[derive(Clone, Copy)]
+struct Public;
 
 /// If the supervisor, a proxy or a shadowed call is on behalf of somebody else, makes that one the caller.
 pub(crate) fn delegate(request: &mut Request<Body>) {
@@ -37,6 +41,18 @@ pub(crate) fn delegate(request: &mut Request<Body>) {
     let Some(header) = find_header(request.headers(), &ON_BEHALF_OF) else { return };
     let named = header.to_str().ok().and_then(|id| id.parse::<Identity>().ok());
     request.headers_mut().remove(ON_BEHALF_OF);
+    // Others could use it to call wards that are only for operators. Without TLS, those are open anyway.
+    let is_supervisor = |caller: &Caller| caller.identity().is_some_and(|it| it.role() == Role::Supervisor);
+    if request.headers_mut().remove(ENTRANCE).is_some()
+        && request.extensions().get().is_none_or(is_supervisor)
+    {
+        request.extensions_mut().insert(Public);
+        if named.is_none() {
+            let why = "the ward has `allow`, and the caller has shown no certificate at the entrance";
+            request.extensions_mut().insert(Caller::Unknown(why.into()));
+            return;
+        }
+    }
     let key = match request.extensions().get::<Caller>() {
         Some(Caller::Known { identity, key }) if identity.role() == Role::Supervisor => key.clone(),
         Some(Caller::Known { key, .. }) if request.extensions().get::<Shadowed>().is_some() => key.clone(),
@@ -73,10 +89,12 @@ pub(crate) fn check(
     let Some(caller) = request.extensions().get::<Caller>() else {
         return check_without_certificate(request, target, configured);
     };
-    let path = request.uri().path();
+    let (path, is_public) = (request.uri().path(), || request.extensions().get::<Public>().is_some());
     match (target, caller) {
         (Some(RouteTarget::BuiltIn(_)), _) => Allowed::of(path).check(caller, request),
         _ if is_about_node(path) => Allowed::of(path).check(caller, request),
+        (None, _) if is_public() => Ok(()),
+        (Some(RouteTarget::Ward(route)), _) if is_public() && !has_rules(route, configured) => Ok(()),
         (_, Caller::Unknown(why)) => Err(Denied::unknown(request.extensions(), path, why)),
         (Some(RouteTarget::Ward(route)), Caller::Known { identity, .. }) => {
             let of_supervisor = configured.allow.load();
@@ -93,6 +111,10 @@ pub(crate) fn check(
     }
 }
 
+fn has_rules(route: &Route, configured: &ConfiguredLimits) -> bool {
+    route.allow.has_rules() || configured.allow.load().contains_key(&*route.ward)
+}
+
 /// Whether this is health or reflection. Wards can answer these in place of the node.
 fn is_about_node(path: &str) -> bool {
     path.starts_with("/grpc.health.") || path.starts_with("/grpc.reflection.")
@@ -105,11 +127,10 @@ fn check_without_certificate(
     configured: &ConfiguredLimits,
 ) -> Result<(), Denied> {
     let Some(RouteTarget::Ward(route)) = target else { return Ok(()) };
-    let has_rules = route.allow.has_rules() || configured.allow.load().contains_key(&*route.ward);
     // Calls from within this process have no peer.
     let is_stranger = || request.extensions().get::<Peer>().is_some_and(|peer| !peer.is_own());
     let path = request.uri().path();
-    if has_rules && is_stranger() && !is_about_node(path) {
+    if has_rules(route, configured) && is_stranger() && !is_about_node(path) {
         let why = "the ward has `allow`, and its node has no certificate, so only root and the node's user may call it";
         return Err(Denied::unknown(request.extensions(), path, why));
     }

@@ -266,7 +266,7 @@ impl Call {
     /// the error says that the outcome is unknown, so that clients do not retry.
     pub(crate) fn error_after_start(&self) -> Error {
         let method = &self.context().method;
-        let may_repeat = self.live.record.method(method).is_some_and(|method| method.idempotent);
+        let may_repeat = self.live.record.may_repeat(method);
         self.within(|| match self.end_reason() {
             why @ (NodeError::Stopped(_) | NodeError::DeadlineExceeded { .. }) if !may_repeat => {
                 NodeError::OutcomeUnknown { method: method.to_string(), source: Box::new(why) }.into()

@@ -93,7 +93,8 @@ impl Service<Request<Body>> for Router {
         // The reply to a job goes to the supervisor, so this comes before `delegate`.
         let audience = self.0.audience.of(request.extensions().get());
         let (routes, place) = (self.0.routes.load(), &self.0.place);
-        let target = routes.get(service_of(&request)).or_else(|| routes.get(NOT_KNOWN_YET));
+        let service = service_of(&request);
+        let target = routes.get(service).or_else(|| fallback(&routes, service));
         if self.0.draining.load(Relaxed)
             && let Some(order) = &*self.0.shadowed.load()
         {

@@ -10,7 +10,7 @@ use std::{
 
 use arc_swap::ArcSwap;
 use tonic::server::NamedService as _;
-use wardkeep_proto::{Error, descriptors::Methods, v1::replica_server::ReplicaServer};
+use wardkeep_proto::{Error, descriptors::Methods, patterns::ANY_SERVICE, v1::replica_server::ReplicaServer};
 use wardkeep_server::{boxed_service::BoxedService, error::ServerError, services::Services};
 
 use crate::{
@@ -25,6 +25,12 @@ pub(crate) type Targets = BTreeMap<String, RouteTarget>;
 /// Stands for the services of a program that has not been ready yet. Its callers must hear that it does not run, and not
 /// that their service does not exist.
 pub(crate) const NOT_KNOWN_YET: &str = " ";
+
+/// Where the calls to a service go that no ward offers by name.
+pub(crate) fn fallback<'a>(targets: &'a Targets, service: &str) -> Option<&'a RouteTarget> {
+    let any = targets.get(ANY_SERVICE).filter(|_| !service.starts_with("wardkeep.v1."));
+    any.or_else(|| targets.get(NOT_KNOWN_YET))
+}
 
 fn built_in_targets(services: Services) -> Targets {
     services.into_map().into_iter().map(|(name, service)| (name, RouteTarget::BuiltIn(service))).collect()
@@ -74,8 +80,11 @@ impl RouteTable {
         &self,
         wards: impl Iterator<Item = (&'a Ward, Option<&'a Arc<Route>>)> + Clone,
     ) -> Result<(), Error> {
-        let next = self.next(wards, |service, ward| self.log_replaced(service, ward))?;
+        let next = self.next(wards.clone(), |service, ward| self.log_replaced(service, ward))?;
         self.current.store(Arc::new(next));
+        wards.for_each(|(ward, route)| {
+            route.into_iter().for_each(|it| it.warn_of_idle_patterns(ward.services()))
+        });
         Ok(())
     }
 

@@ -19,7 +19,9 @@ pub(crate) struct Shadowed;
 pub(crate) fn mark(request: &mut Request<Body>, target: Option<&RouteTarget>, order: &v1::TrialOrder) {
     let Some(RouteTarget::Ward(route)) = target else { return };
     let path = request.uri().path();
-    let is_safe = route.record.method(path).is_some_and(|it| it.no_side_effects && !it.streams());
+    let method = route.record.method(path);
+    let is_safe = (method.is_some_and(|it| it.no_side_effects) || route.record.is_declared_safe(path))
+        && !method.is_some_and(|it| it.streams());
     // Without TLS, nobody can be told from a node.
     let is_source = request.extensions().get::<Caller>().is_none_or(|caller| {
         caller

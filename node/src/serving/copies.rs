@@ -1,7 +1,7 @@
 //! The processes of a ward as its calls see them: which take calls, and how busy each is.
 
 use std::{
-    collections::{BTreeMap, HashMap},
+    collections::{BTreeMap, HashMap, VecDeque},
     sync::{
         Arc, Mutex, MutexGuard, PoisonError, Weak,
         atomic::{AtomicUsize, Ordering::Relaxed},
@@ -14,6 +14,7 @@ use tokio::{
     sync::watch,
     time::{Instant, timeout},
 };
+use uuid::Uuid;
 use wardkeep_proto::v1;
 use wardkeep_steward::Siblings;
 
@@ -39,6 +40,9 @@ const READY_TIMEOUT: Duration = Duration::from_secs(30);
 /// Most lost requests that a copy remembers.
 const MAX_LOST: usize = 256;
 
+/// How many requests a copy remembers after their end. A client repeats a failed one within moments.
+const MAX_ENDED: usize = 64;
+
 /// One process.
 pub(super) struct Worker {
     /// Counts the ward's processes, from 1.
@@ -62,6 +66,8 @@ pub(super) struct State {
     /// The requests that it has lost lately.
     pub(super) lost: Vec<v1::RequestId>,
     pub(super) calls: HashMap<u64, CallInProgress>,
+    /// The latest requests that may be repeated, and whose calls have ended.
+    ended: VecDeque<Uuid>,
     pub(super) total_calls: u64,
     pub(super) usage: Usage,
     pub(super) is_frozen: bool,
@@ -77,16 +83,25 @@ pub(super) struct CallInProgress {
     pub(super) progress: Arc<CallProgress>,
     /// It is known to be a stream, so it may never end.
     pub(super) streams: bool,
+    /// If it may be repeated: the ID of its request, and the number of the attempt.
+    pub(super) request: Option<(Uuid, u32)>,
 }
 
 impl State {
+    /// Whether this is a further attempt of a request that the copy has, or has just had.
+    fn has_had(&self, call: &CallInProgress) -> bool {
+        let Some((id, 2..)) = call.request else { return false };
+        self.calls.values().any(|other| other.request.is_some_and(|(other, _)| other == id))
+            || self.ended.contains(&id)
+    }
+
     pub(super) fn has_just_failed(&self) -> bool {
         self.fault.as_ref().is_some_and(|(_, at)| at.elapsed() < AVOIDED_FOR)
     }
 
-    /// Lower is better: whether it lacks the service, or the method, whether it is unwell, and how busy it is. If the
-    /// call `may_test` a copy that is avoided, such a copy comes first after its pause.
-    fn rank(&self, path: &str, may_test: bool) -> (u8, u8, usize) {
+    /// Lower is better: whether it lacks the service, or the method, whether it is unwell or has had the request,
+    /// and how busy it is. If the call `may_test` a copy that is avoided, such a copy comes first after its pause.
+    fn rank(&self, path: &str, call: &CallInProgress, may_test: bool) -> (u8, u8, usize) {
         let lacks = match &self.offer {
             Some(offer) if offer.methods.get(path).is_some() => 0,
             Some(offer) if offer.services.iter().any(|name| path.split('/').nth(1) == Some(name)) => 1,
@@ -98,7 +113,8 @@ impl State {
                 && self.calls.values().all(|call| call.streams)
         };
         let condition = match self.pause {
-            _ if self.is_withheld => 4,
+            _ if self.is_withheld => 5,
+            _ if self.has_had(call) => 4,
             _ if self.unhealthy.is_some() || self.has_just_failed() => 3,
             Some(pause) if may_test && is_due(pause) => 0,
             Some(_) => 2,
@@ -196,7 +212,11 @@ impl Drop for Lease {
             let has_begun = trial.answered.is_some();
             self.count(|worked| (!has_begun).then(|| Outcome::of_dropped(worked, left)));
         }
-        self.worker.state().calls.remove(&self.key);
+        let mut state = self.worker.state();
+        if let Some((id, _)) = state.calls.remove(&self.key).and_then(|call| call.request) {
+            state.ended.truncate(MAX_ENDED - 1);
+            state.ended.push_front(id);
+        }
     }
 }
 
@@ -305,8 +325,9 @@ impl Copies {
         let (last, first) = ready.split_at(turn.checked_rem(ready.len())?);
         let untried = first.iter().chain(last).filter(|worker| !tried.contains(&worker.number));
         // However few calls there are, most go to the others.
-        let may_test = turn.is_multiple_of(2 * ready.len() + 1);
-        let worker = untried.min_by_key(|worker| worker.state().rank(path, may_test))?;
+        let is_first = call.request.is_none_or(|(_, attempt)| attempt == 1);
+        let may_test = is_first && turn.is_multiple_of(2 * ready.len() + 1);
+        let worker = untried.min_by_key(|worker| worker.state().rank(path, &call, may_test))?;
         let begun = Instant::now();
         let trial = (ready.len() > 1).then(|| Trial {
             copies: self.clone(),

@@ -78,6 +78,8 @@ impl Serve for Forward {
     fn serve(&self, request: Request<Body>) -> BoxFuture<'static, Response<Body>> {
         let (mut head, body) = request.into_parts();
         let (copies, method) = (self.copies.clone(), self.record.method(head.uri.path()));
+        let may_repeat = method.is_some_and(|method| method.idempotent)
+            || self.record.rules.load().may_repeat(head.uri.path());
         let retries = self.retries.clone();
         let mut extensions = std::mem::take(&mut head.extensions);
         let parts = extensions.remove().zip(extensions.remove());
@@ -91,6 +93,7 @@ impl Serve for Forward {
             let call = Arc::new(Call {
                 head,
                 method,
+                may_repeat,
                 context,
                 progress,
                 bad_request: OnceLock::new(),
@@ -127,6 +130,7 @@ struct Call {
     head: Parts,
     /// `None` if no descriptors have it.
     method: Option<Method>,
+    may_repeat: bool,
     context: WardContext,
     progress: Arc<CallProgress>,
     /// Why a streamed request could not be read. That is not the program's fault.
@@ -136,10 +140,6 @@ struct Call {
 }
 
 impl Call {
-    fn may_repeat(&self) -> bool {
-        self.method.is_some_and(|method| method.idempotent)
-    }
-
     /// Whether the call has failed with these headers, and its own headers may be why.
     fn is_callers_fault(&self, head: &HeaderMap) -> bool {
         find_header(head, &GRPC_STATUS).is_some_and(|status| status != "0") && are_odd(&self.head)
@@ -186,7 +186,9 @@ impl Call {
             copies.wait().await;
             self.progress.work.renew();
             let streams = self.method.is_some_and(|method| method.streams());
-            let counted = CallInProgress { progress: self.progress.clone(), streams };
+            let request =
+                self.context.request().filter(|_| self.may_repeat).map(|it| (it.request_id, it.attempt));
+            let counted = CallInProgress { progress: self.progress.clone(), streams, request };
             let left = self.context.remaining();
             let Some(lease) = copies.lease(path, &tried, counted, left) else { break };
             let worker = lease.worker.clone();
@@ -213,7 +215,7 @@ impl Call {
             last = Some(no_answer(worker.number, &fault));
             let has_begun = fault == Fault::Closed || fault.code().is_some();
             is_lost |= has_begun;
-            if matches!(payload, Payload::Stream(None)) || has_begun && !self.may_repeat() {
+            if matches!(payload, Payload::Stream(None)) || has_begun && !self.may_repeat {
                 break;
             }
             if !has_begun {
@@ -235,7 +237,7 @@ impl Call {
             return unbegun(refuse(error.into()));
         }
         let mut reply = refuse(self.interrupted(error));
-        if !self.may_repeat() {
+        if !self.may_repeat {
             // gRFC A6: clients must not try again on their own.
             reply.headers_mut().insert(headers::RETRY_PUSHBACK, (-1).into());
         }
@@ -337,7 +339,7 @@ impl Call {
 
     /// The error of a call that a copy may have worked on.
     fn interrupted(&self, why: NodeError) -> Error {
-        if self.may_repeat() {
+        if self.may_repeat {
             return why.into();
         }
         NodeError::OutcomeUnknown { method: self.head.uri.path().to_owned(), source: Box::new(why) }.into()

@@ -1,6 +1,6 @@
 //! Asks a process whether it is ready, and which services it has.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{collections::BTreeSet, path::PathBuf, sync::Arc};
 
 use futures_util::FutureExt as _;
 use http::{Request, Response};
@@ -9,11 +9,11 @@ use tonic_health::pb::{
     HealthCheckRequest, health_check_response::ServingStatus, health_client::HealthClient,
 };
 use tower::{service_fn, util::BoxCloneSyncService};
-use wardkeep_proto::{checked::Checked, descriptors::Methods, reflection::Reflection};
+use wardkeep_proto::{checked::Checked, descriptors::Methods, patterns::ANY_SERVICE, reflection::Reflection};
 use wardkeep_server::accepting_compressed;
 
 use super::upstream::{Fault, Upstream};
-use crate::process::{Serve, is_service_name};
+use crate::process::{Describe, Program, Serve, is_service_name};
 
 /// Most services of a ward. A supervisor accepts no more.
 const MAX_SERVICES: usize = 128;
@@ -22,7 +22,7 @@ const MAX_SERVICES: usize = 128;
 const NOT_OFFERED: [&str; 4] = ["grpc.health.", "grpc.reflection.", "grpc.channelz.", "wardkeep.v1.Replica"];
 
 const NO_REFLECTION: &str =
-    "has no gRPC reflection; enable it, or set `descriptors` or `services` in `serve`";
+    "has no gRPC reflection; enable it, or set `proto`, `descriptors` or `services` in `serve`";
 
 /// The services of a program.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -48,10 +48,55 @@ impl Offer {
     }
 }
 
+/// What the settings of a process say about its services, with the paths of its release.
+pub(super) struct Settings {
+    serve: Serve,
+    describe: Option<Arc<dyn Describe>>,
+    dir: PathBuf,
+}
+
+impl Settings {
+    pub(super) fn of(program: &Program) -> Self {
+        let (serve, dir) =
+            (program.serve.clone().unwrap_or_default(), program.dir.clone().unwrap_or_default());
+        Self { serve, describe: program.describe.clone(), dir }
+    }
+
+    /// The services in its files. `None` if it has none.
+    async fn read(&self) -> Result<Option<Offer>, Fault> {
+        let (encoded, services) = if let Some(source) = self.describe.clone() {
+            let dir = self.dir.clone();
+            let described = tokio::task::spawn_blocking(move || source.describe(&dir)).await;
+            let described = described.unwrap_or_else(|error| Err(error.to_string()));
+            let (encoded, services) =
+                described.map_err(|why| Fault::Undescribed(format!("cannot be described: {why}")))?;
+            (encoded, Some(services))
+        } else if let Some(file) = &self.serve.descriptors {
+            (
+                tokio::fs::read(self.dir.join(file))
+                    .await
+                    .map_err(|error| self.unusable(&error.to_string()))?,
+                None,
+            )
+        } else {
+            return Ok(None);
+        };
+        let hint = "make the file with `protoc --include_imports --descriptor_set_out`, or name the .proto file in `proto`";
+        let methods = Methods::read([&*encoded]).map_err(|_| self.unusable(hint))?;
+        let services = chosen(services.unwrap_or_else(|| methods.services()), &self.serve)?;
+        Ok(Some(Offer { services, descriptors: vec![encoded.into()], methods }))
+    }
+
+    fn unusable(&self, why: &str) -> Fault {
+        let file = self.dir.join(self.serve.descriptors.clone().unwrap_or_default());
+        Fault::Undescribed(format!("cannot be described by {}: {why}", file.display()))
+    }
+}
+
 /// Checks the health of a process, and returns its services. `known` is the result of the last time.
 pub(super) async fn ask(
     upstream: &Upstream,
-    serve: &Serve,
+    settings: &Settings,
     known: Option<Arc<Offer>>,
 ) -> Result<Arc<Offer>, Fault> {
     let connection = upstream.connection().await?;
@@ -76,30 +121,27 @@ pub(super) async fn ask(
         Err(status) if is_absent(&status) => {}
         Err(status) => return Err(failed("health check", &status)),
     }
-    if let Some(file) = &serve.descriptors {
-        if let Some(known) = known {
-            return Ok(known);
-        }
-        let unusable = |why| Fault::Undescribed(format!("cannot be described by {}: {why}", file.display()));
-        let encoded = tokio::fs::read(file).await.map_err(|error| unusable(error.to_string()))?;
-        let hint = "make the file with `protoc --include_imports --descriptor_set_out`";
-        let methods = Methods::read([&*encoded]).map_err(|_| unusable(hint.to_owned()))?;
-        let services = chosen(methods.services(), serve)?;
-        return Ok(Arc::new(Offer { services, descriptors: vec![encoded.into()], methods }));
+    let serve = &settings.serve;
+    if let Some(known) = known.clone().filter(|_| settings.describe.is_some() || serve.descriptors.is_some())
+    {
+        return Ok(known);
+    }
+    if let Some(offer) = settings.read().await? {
+        return Ok(Arc::new(offer));
     }
     let mut reflection = Reflection::new(grpc);
     let listed = match reflection.services().await {
         Ok(listed) => listed,
         Err(status) if !is_absent(&status) => return Err(failed("reflection", &status)),
         Err(_) if serve.services.is_empty() => return Err(Fault::Undescribed(NO_REFLECTION.to_owned())),
-        Err(_) => serve.services.clone(),
+        Err(_) => serve.named_services().to_vec(),
     };
     let services = chosen(listed.into_iter().collect(), serve)?;
     if let Some(known) = known.filter(|known| known.services == services) {
         return Ok(known);
     }
     let mut offer = Offer { services, ..Offer::default() };
-    for service in &offer.services {
+    for service in offer.services.iter().filter(|name| *name != ANY_SERVICE) {
         // Its file may have come with another service.
         if offer.methods.of(service).next().is_some() {
             continue;
@@ -143,11 +185,13 @@ fn failed(what: &str, status: &Status) -> Fault {
 fn chosen(mut all: BTreeSet<String>, serve: &Serve) -> Result<Vec<String>, Fault> {
     all.retain(|name| is_service_name(name) && !NOT_OFFERED.iter().any(|prefix| name.starts_with(prefix)));
     let mut all = Vec::from_iter(all);
-    if let Some(missing) = serve.services.iter().find(|name| !all.contains(name)) {
+    let named = serve.named_services();
+    if let Some(missing) = named.iter().find(|name| !all.contains(name)) {
         return Err(Fault::Undescribed(format!("has no service {missing}, only [{:.200}]", all.join(", "))));
     }
-    all.retain(|name| serve.services.is_empty() || serve.services.contains(name));
+    all.retain(|name| named.is_empty() || named.contains(name));
     match all.len() {
+        0 if serve.takes_any_service() && serve.dedupe.is_none() => Ok(vec![ANY_SERVICE.to_owned()]),
         0 => Err(Fault::Undescribed(
             "lists no service of its own; add its services to its reflection".to_owned(),
         )),

@@ -165,8 +165,7 @@ impl Run {
         let is_substitute = self.release.get().is_some() && !release.is_intact();
         let marks = if is_substitute { Release::of(&program).marks() } else { release.marks() };
         let origin = Started { generation: self.release.clone(), release, marks, at: Instant::now() };
-        let mut serve = program.serve.clone().unwrap_or_default();
-        serve.descriptors = serve.descriptors.map(|file| program.dir.clone().unwrap_or_default().join(file));
+        let settings = offer::Settings::of(&program);
         let (address, reservation) = self.reserve(&program).map_err(|error| {
             self.not_serving(format!("has nowhere to listen: {error}"), LastWords::default())
         })?;
@@ -186,15 +185,14 @@ impl Run {
         let (child, group) =
             started.map_err(|error| self.failure().start_failed(StartError::new(&program, error)))?;
         let worker = Worker::new(number, group.id().as_raw(), address, origin, outgoing);
-        let copy = Process { run: self, serve, worker: worker.clone(), changed };
+        let copy = Process { run: self, settings, worker: worker.clone(), changed };
         Ok((worker, copy.run(child, group, orders).inspect(|_| drop((reservation, way_out))).boxed()))
     }
 }
 
 struct Process {
     run: Arc<Run>,
-    /// With the paths of its release.
-    serve: Serve,
+    settings: offer::Settings,
     worker: Arc<Worker>,
     changed: Arc<Notify>,
 }
@@ -303,7 +301,7 @@ impl Process {
             // calls may be stuck.
             let upstream = Upstream::new(self.worker.upstream.address.clone());
             let known = self.worker.state().offer.clone();
-            let mut asked = offer::ask(&upstream, &self.serve, known.clone()).boxed();
+            let mut asked = offer::ask(&upstream, &self.settings, known.clone()).boxed();
             let mut answer = timeout(CHECK_INTERVAL, &mut asked).await;
             if answer.is_err() {
                 unhealthy(Fault::Silent);

@@ -78,7 +78,11 @@ pub(crate) struct Tap {
     sides: Sides,
     state: Mutex<State>,
     samples: mpsc::Sender<Sample>,
+    /// The paths of the methods that are counted by name, although no descriptors have them.
+    undescribed: Mutex<std::collections::BTreeSet<String>>,
 }
+
+const MAX_UNDESCRIBED: usize = 32;
 
 #[derive(Default)]
 struct State {
@@ -99,7 +103,7 @@ impl Tap {
     /// The handle owns the task that makes shadowed calls.
     pub(crate) fn start(sides: Sides, runtime: &Handle) -> (Arc<Self>, AbortOnDropHandle<()>) {
         let (samples, queue) = mpsc::channel(shadow::QUEUE);
-        let tap = Arc::new(Self { sides, state: Mutex::default(), samples });
+        let tap = Arc::new(Self { sides, undescribed: Mutex::default(), state: Mutex::default(), samples });
         (tap.clone(), AbortOnDropHandle::new(runtime.spawn(shadow::run(tap, queue))))
     }
 
@@ -127,7 +131,17 @@ impl Tap {
     /// The name under which a method is counted. Callers can send any path.
     fn name<'a>(&self, path: &'a str) -> &'a str {
         let is_known = self.sides.methods.get(path).is_some() || self.sides.named.iter().any(|it| it == path);
-        if is_known { path } else { "" }
+        if is_known || self.has_room_for(path) { path } else { "" }
+    }
+
+    /// Whether a method that no descriptors have gets a name. The first few do, unless their service is described.
+    fn has_room_for(&self, path: &str) -> bool {
+        let mut named = self.undescribed.lock().unwrap_or_else(PoisonError::into_inner);
+        named.contains(path)
+            || named.len() < MAX_UNDESCRIBED
+                && wardkeep_server::wire::check_text("", path).is_ok()
+                && !self.sides.schema.describes(path.split('/').nth(1).unwrap_or_default())
+                && named.insert(path.to_owned())
     }
 
     fn is_unary(&self, path: &str) -> bool {
@@ -173,7 +187,8 @@ impl Tap {
         if !self.is_unary(path) {
             return self.marked(self.counted(&self.sides.new, request, (tally, Side::New)), "new");
         }
-        let may_repeat = self.sides.methods.get(path).is_some_and(|method| method.idempotent);
+        let may_repeat = self.sides.methods.get(path).is_some_and(|method| method.idempotent)
+            || self.sides.old.record.rules.load().may_repeat(path);
         let (old, (head, body)) = (live.service.clone(), request.into_parts());
         Box::pin(async move {
             let body = match Whole::read(body).await {

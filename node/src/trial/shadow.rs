@@ -78,7 +78,9 @@ impl Tap {
     pub(super) fn sample(&self, live: &Live, request: Request<Body>) -> BoxFuture<'static, Response<Body>> {
         let (path, sides) = (request.uri().path(), &self.sides);
         let method = sides.methods.get(path);
-        let is_safe = method.is_some_and(|it| it.no_side_effects) || sides.named.iter().any(|it| it == path);
+        let is_safe = method.is_some_and(|it| it.no_side_effects)
+            || sides.old.record.is_declared_safe(path)
+            || sides.named.iter().any(|it| it == path);
         if !is_safe || method.is_some_and(|it| it.streams()) {
             self.state().other_calls += 1;
             return live.service.serve(request);

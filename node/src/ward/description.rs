@@ -214,13 +214,16 @@ impl Ward {
 
     /// The same for a supervisor.
     pub(crate) fn spec_message(&self) -> v1::WardSpec {
-        let Rules { after, quarantine_retry, max_failure_rate, replace_failing, .. } = &*self.rules;
+        let Rules { after, quarantine_retry, max_failure_rate, replace_failing, safe, idempotent, .. } =
+            &*self.rules;
         v1::WardSpec {
             after: after.clone(),
             ready_when_done: self.is_ready_when_done(),
             stays_quarantined: !quarantine_retry,
             max_failure_rate: self.answers_calls().then_some(*max_failure_rate),
             kept_when_failing: !replace_failing,
+            safe: safe.clone(),
+            idempotent: idempotent.clone(),
             ..wire::ward_spec_message(&self.named_spec(), self.kind(), self.services())
         }
     }
@@ -369,6 +372,18 @@ macro_rules! result_settings {
             /// answer. The same goes for a copy of a program among the other copies. Default: `true`.
             pub fn replace_failing(self, replace: bool) -> Self {
                 self.set_rules(|rules| rules.replace_failing = replace)
+            }
+
+            /// Declares that the methods that match these patterns have no side effects: `*/Get*`, `shop.Cart/List`.
+            /// Proxies and clients with a directory hedge and repeat them, and a deploy shadows them.
+            pub fn safe(self, patterns: impl IntoIterator<Item: Into<String>>) -> Self {
+                self.set_rules(|rules| rules.safe.extend(patterns.into_iter().map(Into::into)))
+            }
+
+            /// Like [`safe`](Self::safe), for methods that change something, but may be carried out more than once. A
+            /// deploy does not shadow them.
+            pub fn idempotent(self, patterns: impl IntoIterator<Item: Into<String>>) -> Self {
+                self.set_rules(|rules| rules.idempotent.extend(patterns.into_iter().map(Into::into)))
             }
         }
     )+};

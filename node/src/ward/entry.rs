@@ -235,6 +235,7 @@ impl HostedWard {
         if let Some(more) = &self.more {
             if let Some((spec, route)) = view.spec.as_mut().zip(more.route.as_ref()) {
                 spec.methods = route.listed_methods(&spec.services);
+                spec.sent_once = route.record.sent_once(&spec.methods);
             }
             view.last_error_id = more.last_error_id.clone();
             view.status = more.status.clone();

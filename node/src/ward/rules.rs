@@ -1,10 +1,11 @@
-//! The settings of a ward about order, quarantine and results, and the start order that follows from them.
+//! The settings of a ward about order, quarantine, results and repeats, and the start order that follows from them.
 
 use std::{
     collections::HashMap,
     sync::{Arc, LazyLock},
 };
 
+use wardkeep_proto::patterns::{self, any_matches};
 use wardkeep_server::wire::{self, MAX_FAILURE_RATE, MOST_AFTER};
 use wardkeep_steward::{GroupSpec, MAX_DEPTH, Strategy};
 
@@ -18,6 +19,9 @@ pub(crate) struct Rules {
     pub(crate) max_failure_rate: f64,
     pub(crate) replace_failing: bool,
     pub(crate) replace_frozen: bool,
+    /// Patterns of methods.
+    pub(crate) safe: Vec<String>,
+    pub(crate) idempotent: Vec<String>,
 }
 
 impl Rules {
@@ -30,12 +34,21 @@ impl Rules {
                 max_failure_rate: MAX_FAILURE_RATE,
                 replace_failing: true,
                 replace_frozen: true,
+                safe: Vec::new(),
+                idempotent: Vec::new(),
             })
         });
         DEFAULT.clone()
     }
 
+    /// Whether a pattern says that a method may be repeated.
+    pub(crate) fn may_repeat(&self, path: &str) -> bool {
+        any_matches(&self.safe, path) || any_matches(&self.idempotent, path)
+    }
+
     pub(crate) fn check(&self) -> Result<(), String> {
+        patterns::check(&self.safe).map_err(|why| format!("safe: {why}"))?;
+        patterns::check(&self.idempotent).map_err(|why| format!("idempotent: {why}"))?;
         if !(0.0..=1.0).contains(&self.max_failure_rate) {
             return Err(
                 "max_failure_rate is a share of the calls: write a number from 0 to 1, such as 0.1".into()

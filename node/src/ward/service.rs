@@ -21,7 +21,7 @@ use tokio::time::timeout;
 use tonic::body::Body;
 use wardkeep_proto::{
     descriptors::{Method, Methods},
-    v1,
+    patterns, v1,
 };
 use wardkeep_server::{boxed_service::BoxedService, panics::Contained, wire};
 
@@ -166,6 +166,8 @@ pub(crate) struct ServiceRecord {
     pub(crate) results: Mutex<Results>,
     /// Those of the ward. A change applies without a restart.
     pub(crate) rules: ArcSwap<Rules>,
+    /// The patterns of the rules that the log has warned of.
+    idle_patterns: Mutex<Vec<String>>,
     /// Whether there is an interceptor. Each call looks, so this needs no lock.
     is_intercepted: AtomicBool,
     interceptor: Mutex<Option<Arc<dyn Intercept>>>,
@@ -191,6 +193,22 @@ impl ServiceRecord {
     pub(crate) fn method(&self, path: &str) -> Option<Method> {
         self.methods.load().get(path).copied()
     }
+
+    /// Whether the descriptors or a pattern of the ward say that a call may be carried out more than once.
+    pub(crate) fn may_repeat(&self, path: &str) -> bool {
+        self.method(path).is_some_and(|method| method.idempotent) || self.rules.load().may_repeat(path)
+    }
+
+    /// Whether a pattern of the ward says that a method has no side effects.
+    pub(crate) fn is_declared_safe(&self, path: &str) -> bool {
+        patterns::any_matches(&self.rules.load().safe, path)
+    }
+
+    /// Those of these methods that a pattern would let clients repeat.
+    pub(crate) fn sent_once(&self, paths: &[String]) -> Vec<String> {
+        let is_upload = |path: &str| self.method(path).is_some_and(|method| method.client_streaming);
+        paths.iter().filter(|path| !self.may_repeat(path) && !is_upload(path)).cloned().collect()
+    }
 }
 
 impl Route {
@@ -210,6 +228,7 @@ impl Route {
             fenced: AtomicU64::new(0),
             results: Mutex::default(),
             rules: ArcSwap::new(Rules::shared()),
+            idle_patterns: Mutex::default(),
             is_intercepted: AtomicBool::new(false),
             interceptor: Mutex::default(),
         };
@@ -237,6 +256,29 @@ impl Route {
         let fits = paths.len() <= wire::MOST_LISTED_METHODS
             && paths.iter().all(|it| wire::check_text("", it).is_ok());
         paths.into_iter().filter(|_| fits).map(str::to_owned).collect()
+    }
+
+    /// Logs the patterns of the ward that match none of its methods, each once.
+    pub(crate) fn warn_of_idle_patterns(&self, services: &[String]) {
+        let (methods, rules) = (self.record.methods.load(), self.record.rules.load());
+        let is_described = |service: &String| methods.of(service).next().is_some();
+        if rules.safe.is_empty() && rules.idempotent.is_empty()
+            || services.is_empty()
+            || !services.iter().all(is_described)
+        {
+            return;
+        }
+        let paths =
+            Vec::from_iter(services.iter().flat_map(|service| methods.of(service)).map(|(path, _)| path));
+        let mut warned = self.record.idle_patterns.lock().unwrap_or_else(PoisonError::into_inner);
+        let all = rules.safe.iter().chain(&rules.idempotent);
+        let idle =
+            Vec::from_iter(all.filter(|it| !paths.iter().any(|path| patterns::matches(it, path))).cloned());
+        for pattern in idle.iter().filter(|it| !warned.contains(it)) {
+            let example = paths.first().map_or("", |path| path.trim_start_matches('/'));
+            tracing::warn!(ward = %self.ward, "the pattern {pattern:?} matches none of its methods, such as {example:?}");
+        }
+        *warned = idle;
     }
 
     /// The first of these names that is certainly not a method of the ward.

@@ -80,6 +80,36 @@ impl<'writer> FormatFields<'writer> for CleanFields {
     }
 }
 
+/// Formats an event as `WARD: MESSAGE [error ID]`.
+pub(crate) struct Brief;
+
+impl<S, N> FormatEvent<S, N> for Brief
+where
+    S: Subscriber + for<'a> LookupSpan<'a>,
+    N: for<'a> FormatFields<'a> + 'static,
+{
+    fn format_event(
+        &self,
+        _: &FmtContext<'_, S, N>,
+        mut writer: Writer<'_>,
+        event: &Event<'_>,
+    ) -> fmt::Result {
+        let [mut ward, mut message, mut more] = [const { String::new() }; 3];
+        event.record(&mut |field: &tracing::field::Field, value: &dyn fmt::Debug| {
+            let value = format!("{value:?}");
+            match (field.name(), value.trim_matches('"')) {
+                (_, "") => {}
+                ("message", _) => message = value,
+                ("ward", name) => ward = format!("{name}: "),
+                ("error.id", id) => more += &format!(" [error {id}]"),
+                ("error", text) => more += &format!(" ({text})"),
+                _ => {}
+            }
+        });
+        writeln!(writer, "{}", clean(&format!("{ward}{message}{more}")))
+    }
+}
+
 /// Keeps a line on one line, whoever wrote the texts in it. Escape characters are left alone: they are the
 /// colours of the format itself. [`CleanFields`] has removed all others, and JSON escapes them.
 fn one_line(line: &str) -> Cow<'_, str> {

@@ -63,13 +63,31 @@ impl Drop for FlushOnDrop {
 /// # Errors
 /// Never fails. If the export cannot start, a line in the log says why.
 pub fn init(service: &str, format: LogFormat, verbose: u8) -> Result<Telemetry, String> {
-    let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| {
-        EnvFilter::new(match verbose {
-            0 => "info,h2=warn,hyper=warn,tonic=warn,tower=warn",
-            1 => "debug,h2=info,hyper=info,tonic=info,tower=info",
-            _ => "trace",
-        })
-    });
+    let filter = match verbose {
+        0 => "info,h2=warn,hyper=warn,tonic=warn,tower=warn",
+        1 => "debug,h2=info,hyper=info,tonic=info,tower=info",
+        _ => "trace",
+    };
+    start(service, filter, |colour, filter| log_layer(format, colour, || log_queue::Writer, filter))
+}
+
+/// Like [`init`], for a person who watches: each line has only its message, its ward and the ID of its error.
+///
+/// # Errors
+/// As [`init`].
+#[doc(hidden)]
+pub fn init_brief(service: &str, filter: &str) -> Result<Telemetry, String> {
+    let layer = tracing_subscriber::fmt::layer().event_format(line::Brief).with_writer(|| log_queue::Writer);
+    start(service, filter, |_, filter| layer.with_filter(filter).boxed())
+}
+
+/// `filter` applies unless `RUST_LOG` is set. `log` gets it, and whether to use colours.
+fn start(
+    service: &str,
+    filter: &str,
+    log: impl FnOnce(bool, EnvFilter) -> BoxedLayer,
+) -> Result<Telemetry, String> {
+    let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new(filter));
     let mut layers = Vec::new();
     #[cfg(feature = "otlp")]
     let (export, warnings) = otlp::Export::start(service);
@@ -79,7 +97,7 @@ pub fn init(service: &str, format: LogFormat, verbose: u8) -> Result<Telemetry, 
         && std::env::var_os("NO_COLOR").is_none_or(|v| v.is_empty())
         && std::env::var_os("TERM").is_none_or(|t| t != "dumb");
     log_queue::start();
-    layers.push(log_layer(format, colour, || log_queue::Writer, filter));
+    layers.push(log(colour, filter));
     let _ = tracing_subscriber::registry().with(layers).try_init();
     #[cfg(not(feature = "otlp"))]
     let warnings = ["", "TRACES_", "LOGS_"].into_iter().filter_map(|signal| {

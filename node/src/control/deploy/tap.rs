@@ -83,6 +83,7 @@ impl ControlLoop {
         let route = hosted.more().route.clone().ok_or("its ward answers no calls")?;
         let described = Vec::from_iter(hosted.ward.described().into_iter().chain(of_node));
         let mut types = Types::default();
+        types.compare_unknown_by_numbers();
         let added = described.iter().try_for_each(|encoded| types.add(encoded));
         added.and_then(|()| types.add_error_details()).map_err(|error| error.to_string())?;
         Ok(Sides {
