@@ -49,6 +49,9 @@ _wardkeep() {
             wardkeep,help)
                 cmd="wardkeep__subcmd__help"
                 ;;
+            wardkeep,init)
+                cmd="wardkeep__subcmd__init"
+                ;;
             wardkeep,job)
                 cmd="wardkeep__subcmd__job"
                 ;;
@@ -88,6 +91,9 @@ _wardkeep() {
             wardkeep,top)
                 cmd="wardkeep__subcmd__top"
                 ;;
+            wardkeep,up)
+                cmd="wardkeep__subcmd__up"
+                ;;
             wardkeep,ward)
                 cmd="wardkeep__subcmd__ward"
                 ;;
@@ -100,11 +106,17 @@ _wardkeep() {
             wardkeep__subcmd__config,help)
                 cmd="wardkeep__subcmd__config__subcmd__help"
                 ;;
+            wardkeep__subcmd__config,schema)
+                cmd="wardkeep__subcmd__config__subcmd__schema"
+                ;;
             wardkeep__subcmd__config__subcmd__help,apply)
                 cmd="wardkeep__subcmd__config__subcmd__help__subcmd__apply"
                 ;;
             wardkeep__subcmd__config__subcmd__help,help)
                 cmd="wardkeep__subcmd__config__subcmd__help__subcmd__help"
+                ;;
+            wardkeep__subcmd__config__subcmd__help,schema)
+                cmd="wardkeep__subcmd__config__subcmd__help__subcmd__schema"
                 ;;
             wardkeep__subcmd__error,help)
                 cmd="wardkeep__subcmd__error__subcmd__help"
@@ -187,6 +199,9 @@ _wardkeep() {
             wardkeep__subcmd__help,help)
                 cmd="wardkeep__subcmd__help__subcmd__help"
                 ;;
+            wardkeep__subcmd__help,init)
+                cmd="wardkeep__subcmd__help__subcmd__init"
+                ;;
             wardkeep__subcmd__help,job)
                 cmd="wardkeep__subcmd__help__subcmd__job"
                 ;;
@@ -226,6 +241,9 @@ _wardkeep() {
             wardkeep__subcmd__help,top)
                 cmd="wardkeep__subcmd__help__subcmd__top"
                 ;;
+            wardkeep__subcmd__help,up)
+                cmd="wardkeep__subcmd__help__subcmd__up"
+                ;;
             wardkeep__subcmd__help,ward)
                 cmd="wardkeep__subcmd__help__subcmd__ward"
                 ;;
@@ -234,6 +252,9 @@ _wardkeep() {
                 ;;
             wardkeep__subcmd__help__subcmd__config,apply)
                 cmd="wardkeep__subcmd__help__subcmd__config__subcmd__apply"
+                ;;
+            wardkeep__subcmd__help__subcmd__config,schema)
+                cmd="wardkeep__subcmd__help__subcmd__config__subcmd__schema"
                 ;;
             wardkeep__subcmd__help__subcmd__error,ls)
                 cmd="wardkeep__subcmd__help__subcmd__error__subcmd__ls"
@@ -611,7 +632,7 @@ _wardkeep() {
 
     case "${cmd}" in
         wardkeep)
-            opts="-o -v -h -V --supervisor --output --tls-dir --timeout --log-format --verbose --help --version status graph top web node ward group config deploy error explain events call job tls store join health completions show start stop restart serve proxy help"
+            opts="-o -v -h -V --supervisor --output --tls-dir --timeout --log-format --verbose --help --version up init serve proxy status graph top web node ward group config deploy error explain events call job tls store join health completions show start stop restart help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 1 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -769,7 +790,7 @@ _wardkeep() {
             return 0
             ;;
         wardkeep__subcmd__config)
-            opts="-o -v -h --supervisor --output --tls-dir --timeout --log-format --verbose --help apply help"
+            opts="-o -v -h --supervisor --output --tls-dir --timeout --log-format --verbose --help apply schema help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -849,7 +870,7 @@ _wardkeep() {
             return 0
             ;;
         wardkeep__subcmd__config__subcmd__help)
-            opts="apply help"
+            opts="apply schema help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 3 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -883,6 +904,58 @@ _wardkeep() {
                 return 0
             fi
             case "${prev}" in
+                *)
+                    COMPREPLY=()
+                    ;;
+            esac
+            COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
+            return 0
+            ;;
+        wardkeep__subcmd__config__subcmd__help__subcmd__schema)
+            opts=""
+            if [[ ${cur} == -* || ${COMP_CWORD} -eq 4 ]] ; then
+                COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
+                return 0
+            fi
+            case "${prev}" in
+                *)
+                    COMPREPLY=()
+                    ;;
+            esac
+            COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
+            return 0
+            ;;
+        wardkeep__subcmd__config__subcmd__schema)
+            opts="-o -v -h --supervisor --output --tls-dir --timeout --log-format --verbose --help up node supervisor proxy"
+            if [[ ${cur} == -* || ${COMP_CWORD} -eq 3 ]] ; then
+                COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
+                return 0
+            fi
+            case "${prev}" in
+                --supervisor)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --output)
+                    COMPREPLY=($(compgen -W "table wide json jsonl name" -- "${cur}"))
+                    return 0
+                    ;;
+                -o)
+                    COMPREPLY=($(compgen -W "table wide json jsonl name" -- "${cur}"))
+                    return 0
+                    ;;
+                --tls-dir)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --timeout)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --log-format)
+                    COMPREPLY=($(compgen -W "text json" -- "${cur}"))
+                    return 0
+                    ;;
                 *)
                     COMPREPLY=()
                     ;;
@@ -1669,7 +1742,7 @@ _wardkeep() {
             return 0
             ;;
         wardkeep__subcmd__help)
-            opts="status graph top web node ward group config deploy error explain events call job tls store join health completions show start stop restart serve proxy help"
+            opts="up init serve proxy status graph top web node ward group config deploy error explain events call job tls store join health completions show start stop restart help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -1711,7 +1784,7 @@ _wardkeep() {
             return 0
             ;;
         wardkeep__subcmd__help__subcmd__config)
-            opts="apply"
+            opts="apply schema"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 3 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -1725,6 +1798,20 @@ _wardkeep() {
             return 0
             ;;
         wardkeep__subcmd__help__subcmd__config__subcmd__apply)
+            opts=""
+            if [[ ${cur} == -* || ${COMP_CWORD} -eq 4 ]] ; then
+                COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
+                return 0
+            fi
+            case "${prev}" in
+                *)
+                    COMPREPLY=()
+                    ;;
+            esac
+            COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
+            return 0
+            ;;
+        wardkeep__subcmd__help__subcmd__config__subcmd__schema)
             opts=""
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 4 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
@@ -1921,6 +2008,20 @@ _wardkeep() {
             return 0
             ;;
         wardkeep__subcmd__help__subcmd__help)
+            opts=""
+            if [[ ${cur} == -* || ${COMP_CWORD} -eq 3 ]] ; then
+                COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
+                return 0
+            fi
+            case "${prev}" in
+                *)
+                    COMPREPLY=()
+                    ;;
+            esac
+            COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
+            return 0
+            ;;
+        wardkeep__subcmd__help__subcmd__init)
             opts=""
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 3 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
@@ -2508,6 +2609,20 @@ _wardkeep() {
             COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
             return 0
             ;;
+        wardkeep__subcmd__help__subcmd__up)
+            opts=""
+            if [[ ${cur} == -* || ${COMP_CWORD} -eq 3 ]] ; then
+                COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
+                return 0
+            fi
+            case "${prev}" in
+                *)
+                    COMPREPLY=()
+                    ;;
+            esac
+            COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
+            return 0
+            ;;
         wardkeep__subcmd__help__subcmd__ward)
             opts="ls show start stop logs restart unblock"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 3 ]] ; then
@@ -2627,6 +2742,44 @@ _wardkeep() {
                 return 0
             fi
             case "${prev}" in
+                *)
+                    COMPREPLY=()
+                    ;;
+            esac
+            COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
+            return 0
+            ;;
+        wardkeep__subcmd__init)
+            opts="-o -v -h --supervisor --output --tls-dir --timeout --log-format --verbose --help"
+            if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
+                COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
+                return 0
+            fi
+            case "${prev}" in
+                --supervisor)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --output)
+                    COMPREPLY=($(compgen -W "table wide json jsonl name" -- "${cur}"))
+                    return 0
+                    ;;
+                -o)
+                    COMPREPLY=($(compgen -W "table wide json jsonl name" -- "${cur}"))
+                    return 0
+                    ;;
+                --tls-dir)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --timeout)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --log-format)
+                    COMPREPLY=($(compgen -W "text json" -- "${cur}"))
+                    return 0
+                    ;;
                 *)
                     COMPREPLY=()
                     ;;
@@ -3861,7 +4014,7 @@ _wardkeep() {
             return 0
             ;;
         wardkeep__subcmd__proxy)
-            opts="-n -v -o -h --config --listen --directory --member --member-tls --member-ca --member-cert --member-key --member-server-name --affinity --service --policy --attempts --service-config --http-listen --web-listen --allow-origin --allow-credentials --token-file --insecure --check --log-format --verbose --supervisor --output --tls-dir --timeout --help"
+            opts="-I -n -v -o -h --config --listen --directory --member --member-tls --member-ca --member-cert --member-key --member-server-name --affinity --service --safe --idempotent --proto --proto-path --policy --attempts --service-config --http-listen --web-listen --allow-origin --allow-credentials --token-file --insecure --check --log-format --verbose --supervisor --output --tls-dir --timeout --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -3904,6 +4057,26 @@ _wardkeep() {
                     return 0
                     ;;
                 --service)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --safe)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --idempotent)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --proto)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --proto-path)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                -I)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
@@ -5179,6 +5352,84 @@ _wardkeep() {
                     ;;
                 --log-format)
                     COMPREPLY=($(compgen -W "text json" -- "${cur}"))
+                    return 0
+                    ;;
+                *)
+                    COMPREPLY=()
+                    ;;
+            esac
+            COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
+            return 0
+            ;;
+        wardkeep__subcmd__up)
+            opts="-I -v -o -h --listen --copies --name --safe --idempotent --proto --proto-path --http-listen --config --check --log-format --verbose --supervisor --output --tls-dir --timeout --help"
+            if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
+                COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
+                return 0
+            fi
+            case "${prev}" in
+                --listen)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --copies)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --name)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --safe)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --idempotent)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --proto)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --proto-path)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                -I)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --http-listen)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --config)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --log-format)
+                    COMPREPLY=($(compgen -W "text json" -- "${cur}"))
+                    return 0
+                    ;;
+                --supervisor)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --output)
+                    COMPREPLY=($(compgen -W "table wide json jsonl name" -- "${cur}"))
+                    return 0
+                    ;;
+                -o)
+                    COMPREPLY=($(compgen -W "table wide json jsonl name" -- "${cur}"))
+                    return 0
+                    ;;
+                --tls-dir)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --timeout)
+                    COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
                 *)

@@ -24,7 +24,7 @@ function __fish_wardkeep_using_subcommand
     contains -- $cmd[1] $argv
 end
 
-complete -c wardkeep -n "__fish_wardkeep_needs_command" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_needs_command" -l supervisor -d 'Address of the supervisor, or several with commas [default: that of `wardkeep up` in this folder, the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_needs_command" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -37,6 +37,10 @@ json\t'One JSON object per line'"
 complete -c wardkeep -n "__fish_wardkeep_needs_command" -s v -l verbose -d 'Log more; -vv logs everything'
 complete -c wardkeep -n "__fish_wardkeep_needs_command" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c wardkeep -n "__fish_wardkeep_needs_command" -s V -l version -d 'Print version'
+complete -c wardkeep -n "__fish_wardkeep_needs_command" -f -a "up" -d 'Run a service on this machine: supervised, hedged, and with a web UI'
+complete -c wardkeep -n "__fish_wardkeep_needs_command" -f -a "init" -d 'Write a wardkeep.toml for `wardkeep up`'
+complete -c wardkeep -n "__fish_wardkeep_needs_command" -f -a "serve" -d 'Run a supervisor or a node'
+complete -c wardkeep -n "__fish_wardkeep_needs_command" -f -a "proxy" -d 'Give callers in any language replicated requests, on a local port'
 complete -c wardkeep -n "__fish_wardkeep_needs_command" -f -a "status" -d 'Show the whole fleet on one screen, problems first'
 complete -c wardkeep -n "__fish_wardkeep_needs_command" -f -a "graph" -d 'Show which service calls which, and the cause of any trouble'
 complete -c wardkeep -n "__fish_wardkeep_needs_command" -f -a "top" -d 'Watch the fleet live in the terminal'
@@ -44,7 +48,7 @@ complete -c wardkeep -n "__fish_wardkeep_needs_command" -f -a "web" -d 'Watch an
 complete -c wardkeep -n "__fish_wardkeep_needs_command" -f -a "node" -d 'List, show, restart, drain and forget nodes'
 complete -c wardkeep -n "__fish_wardkeep_needs_command" -f -a "ward" -d 'List, show, start, stop and restart wards, and read their logs'
 complete -c wardkeep -n "__fish_wardkeep_needs_command" -f -a "group" -d 'List, show and start groups of wards'
-complete -c wardkeep -n "__fish_wardkeep_needs_command" -f -a "config" -d 'Apply changed configuration files'
+complete -c wardkeep -n "__fish_wardkeep_needs_command" -f -a "config" -d 'Apply changed configuration files, and print their schemas'
 complete -c wardkeep -n "__fish_wardkeep_needs_command" -f -a "deploy" -d 'Try a new release beside the old one, and roll it out if it is no worse'
 complete -c wardkeep -n "__fish_wardkeep_needs_command" -f -a "error" -d 'List errors, and look one up by its ID'
 complete -c wardkeep -n "__fish_wardkeep_needs_command" -f -a "explain" -d 'Explain why a ward or node is in its state'
@@ -60,10 +64,142 @@ complete -c wardkeep -n "__fish_wardkeep_needs_command" -f -a "show" -d 'Show a 
 complete -c wardkeep -n "__fish_wardkeep_needs_command" -f -a "start" -d 'Start wards that are stopped or quarantined'
 complete -c wardkeep -n "__fish_wardkeep_needs_command" -f -a "stop" -d 'Stop wards; they stay stopped'
 complete -c wardkeep -n "__fish_wardkeep_needs_command" -f -a "restart" -d 'Restart nodes or wards'
-complete -c wardkeep -n "__fish_wardkeep_needs_command" -f -a "serve" -d 'Run a supervisor or a node'
-complete -c wardkeep -n "__fish_wardkeep_needs_command" -f -a "proxy" -d 'Give callers in any language replicated requests, on a local port'
 complete -c wardkeep -n "__fish_wardkeep_needs_command" -f -a "help" -d 'Print this message or the help of the given subcommand(s)'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand status" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand up" -l listen -d 'Address for callers. It may be public [default: 127.0.0.1:7600, or a free port]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand up" -l copies -d 'How many processes of the command share the calls [default: 1]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand up" -l name -d 'Name of the command\'s ward [default: app]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand up" -l safe -d 'Methods without side effects, such as \'*/Get*,*/List*\'. They are hedged and repeated' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand up" -l idempotent -d 'Methods that change something, but may run more than once' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand up" -l proto -d 'A .proto file with services, for servers without reflection. Can be repeated' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand up" -s I -l proto-path -d 'A folder with files that those import. Can be repeated' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand up" -l http-listen -d 'Address for the web UI and metrics, or "off" [default: 127.0.0.1:7480, or a free port]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand up" -l config -d 'Configuration file [default: wardkeep.toml]' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand up" -l log-format -d 'Format of log lines' -r -f -a "text\t'Plain text'
+json\t'One JSON object per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand up" -l supervisor -d 'Address of the supervisor, or several with commas [default: that of `wardkeep up` in this folder, the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand up" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
+wide\t'A table with all columns'
+json\t'One JSON document'
+jsonl\t'One JSON document per line'
+name\t'Only names, one per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand up" -l tls-dir -d 'Directory with your certificate [default: ~/.config/wardkeep/tls; for root /etc/wardkeep/tls]' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand up" -l timeout -d 'How long to wait for an answer, or for a change to take effect (500ms, 30s, 2m)' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand up" -l check -d 'Check the configuration, then exit'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand up" -s v -l verbose -d 'Log more; -vv logs everything'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand up" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand init" -l supervisor -d 'Address of the supervisor, or several with commas [default: that of `wardkeep up` in this folder, the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand init" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
+wide\t'A table with all columns'
+json\t'One JSON document'
+jsonl\t'One JSON document per line'
+name\t'Only names, one per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand init" -l tls-dir -d 'Directory with your certificate [default: ~/.config/wardkeep/tls; for root /etc/wardkeep/tls]' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand init" -l timeout -d 'How long to wait for an answer, or for a change to take effect (500ms, 30s, 2m)' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand init" -l log-format -d 'Format of log lines' -r -f -a "text\t'Plain text'
+json\t'One JSON object per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand init" -s v -l verbose -d 'Log more; -vv logs everything'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand init" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and not __fish_seen_subcommand_from supervisor node help" -l log-format -d 'Format of log lines' -r -f -a "text\t'Plain text'
+json\t'One JSON object per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and not __fish_seen_subcommand_from supervisor node help" -l supervisor -d 'Address of the supervisor, or several with commas [default: that of `wardkeep up` in this folder, the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and not __fish_seen_subcommand_from supervisor node help" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
+wide\t'A table with all columns'
+json\t'One JSON document'
+jsonl\t'One JSON document per line'
+name\t'Only names, one per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and not __fish_seen_subcommand_from supervisor node help" -l tls-dir -d 'Directory with your certificate [default: ~/.config/wardkeep/tls; for root /etc/wardkeep/tls]' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and not __fish_seen_subcommand_from supervisor node help" -l timeout -d 'How long to wait for an answer, or for a change to take effect (500ms, 30s, 2m)' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and not __fish_seen_subcommand_from supervisor node help" -s v -l verbose -d 'Log more; -vv logs everything'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and not __fish_seen_subcommand_from supervisor node help" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and not __fish_seen_subcommand_from supervisor node help" -f -a "supervisor" -d 'Run a supervisor: it watches nodes, restarts their wards, and answers this command'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and not __fish_seen_subcommand_from supervisor node help" -f -a "node" -d 'Run a node that hosts the programs in a configuration file'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and not __fish_seen_subcommand_from supervisor node help" -f -a "help" -d 'Print this message or the help of the given subcommand(s)'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from supervisor" -l config -d 'Configuration file (TOML)' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from supervisor" -l listen -d 'Address to listen on [default: 127.0.0.1:7400; with a certificate, all addresses]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from supervisor" -l http-listen -d 'Address for metrics over HTTP, or "off" [default: 127.0.0.1:7480, if it is free]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from supervisor" -l data-dir -d 'Directory for the history [default: none; the history is lost when the supervisor ends]' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from supervisor" -l store -d 'PostgreSQL database that several supervisors share: postgres://USER@HOST/DATABASE' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from supervisor" -l store-password-file -d 'File with the password for the database [default: the variable PGPASSWORD]' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from supervisor" -l store-secret-file -d 'File with the secret that encrypts the certificate authority in the database' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from supervisor" -l advertise -d 'Where other supervisors reach this one [default: where it listens, or the name of this machine]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from supervisor" -l log-format -d 'Format of log lines' -r -f -a "text\t'Plain text'
+json\t'One JSON object per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from supervisor" -l supervisor -d 'Address of the supervisor, or several with commas [default: that of `wardkeep up` in this folder, the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from supervisor" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
+wide\t'A table with all columns'
+json\t'One JSON document'
+jsonl\t'One JSON document per line'
+name\t'Only names, one per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from supervisor" -l tls-dir -d 'Directory with your certificate [default: ~/.config/wardkeep/tls; for root /etc/wardkeep/tls]' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from supervisor" -l timeout -d 'How long to wait for an answer, or for a change to take effect (500ms, 30s, 2m)' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from supervisor" -l public-metrics -d 'Let everyone who reaches the HTTP port read the metrics, also without TLS'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from supervisor" -l insecure -d 'Allow an address that other machines can reach. Nothing is encrypted, and anyone who connects can make changes'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from supervisor" -l check -d 'Check the configuration, then exit'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from supervisor" -s v -l verbose -d 'Log more; -vv logs everything'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from supervisor" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from node" -l config -d 'Configuration file (TOML)' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from node" -l listen -d 'Address to listen on [default: 127.0.0.1:7500; with a certificate, all addresses]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from node" -l token-file -d 'Join with the token in this file, unless the node has a valid certificate' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from node" -l name -d 'Name of the node [default: the name in its certificate, or that of the machine]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from node" -l log-format -d 'Format of log lines' -r -f -a "text\t'Plain text'
+json\t'One JSON object per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from node" -l supervisor -d 'Address of the supervisor, or several with commas [default: that of `wardkeep up` in this folder, the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from node" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
+wide\t'A table with all columns'
+json\t'One JSON document'
+jsonl\t'One JSON document per line'
+name\t'Only names, one per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from node" -l tls-dir -d 'Directory with your certificate [default: ~/.config/wardkeep/tls; for root /etc/wardkeep/tls]' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from node" -l timeout -d 'How long to wait for an answer, or for a change to take effect (500ms, 30s, 2m)' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from node" -l insecure -d 'Allow an address that other machines can reach. Nothing is encrypted'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from node" -l check -d 'Check the configuration, then exit'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from node" -s v -l verbose -d 'Log more; -vv logs everything'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from node" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from help" -f -a "supervisor" -d 'Run a supervisor: it watches nodes, restarts their wards, and answers this command'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from help" -f -a "node" -d 'Run a node that hosts the programs in a configuration file'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from help" -f -a "help" -d 'Print this message or the help of the given subcommand(s)'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l config -d 'Configuration file (TOML), with policies for single methods' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l listen -d 'Address to listen on [default: 127.0.0.1:7600]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l directory -d 'Address of the supervisor that knows the nodes [default: as --supervisor; with --member none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l member -d 'A gRPC server: HOST:PORT, `unix:PATH`, or `dns:///HOST:PORT` for all addresses of a name. With `SERVICE=` in front, it is for that service only. Can be repeated' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l member-ca -d 'Use TLS for members, and trust the authority in this file (PEM)' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l member-cert -d 'Certificate to show to members (PEM)' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l member-key -d 'Key of that certificate (PEM)' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l member-server-name -d 'Name in the certificates of members [default: the host of each]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l affinity -d 'Send calls with the same value of this header to the same member' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l service -d 'Pass on calls to this service only. Can be repeated [default: all]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l safe -d 'Methods without side effects, such as \'*/Get*,*/List*\'. They are hedged and repeated' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l idempotent -d 'Methods that change something, but may run more than once' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l proto -d 'A .proto file with services, for servers without reflection. Can be repeated' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -s I -l proto-path -d 'A folder with files that those import. Can be repeated' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l policy -d 'How to send calls that may be repeated [default: hedged]' -r -f -a "single\t'One node. Another one is tried only if the first cannot be reached'
+all\t'Several nodes at once. The first good reply wins'
+hedged\t'One node first. The next one is tried if it is late or fails'
+tied\t'Like hedged, but once one node begins to work, the others drop the request'
+quorum\t'Several nodes at once. Enough of them must give the same reply'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -s n -l attempts -d 'Most attempts of one call [default: 2; for hedged 4 while many are slow; for quorum 3]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l service-config -d 'File with a gRPC service config (JSON, gRFC A6)' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l http-listen -d 'Address for metrics over HTTP [default: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l web-listen -d 'Address for browsers, which speak gRPC-Web [default: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l allow-origin -d 'Let pages of this origin make calls, such as `https://app.example.com`. Can be repeated' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l token-file -d 'Join with the token in this file, unless there is a valid certificate' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l log-format -d 'Format of log lines' -r -f -a "text\t'Plain text'
+json\t'One JSON object per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l supervisor -d 'Address of the supervisor, or several with commas [default: that of `wardkeep up` in this folder, the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
+wide\t'A table with all columns'
+json\t'One JSON document'
+jsonl\t'One JSON document per line'
+name\t'Only names, one per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l tls-dir -d 'Directory with your certificate [default: ~/.config/wardkeep/tls; for root /etc/wardkeep/tls]' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l timeout -d 'How long to wait for an answer, or for a change to take effect (500ms, 30s, 2m)' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l member-tls -d 'Use TLS for members, and trust the system\'s authorities'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l allow-credentials -d 'Let those pages send cookies and other credentials'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l insecure -d 'Let everyone who reaches the proxy make calls with its rights, without TLS'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l check -d 'Check the configuration, then exit'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -s v -l verbose -d 'Log more; -vv logs everything'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand status" -l supervisor -d 'Address of the supervisor, or several with commas [default: that of `wardkeep up` in this folder, the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand status" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -76,7 +212,7 @@ json\t'One JSON object per line'"
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand status" -s a -l all -d 'List every node and ward, even in a large fleet'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand status" -s v -l verbose -d 'Log more; -vv logs everything'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand status" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand graph" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand graph" -l supervisor -d 'Address of the supervisor, or several with commas [default: that of `wardkeep up` in this folder, the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand graph" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -88,7 +224,7 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand graph" -l log-format -
 json\t'One JSON object per line'"
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand graph" -s v -l verbose -d 'Log more; -vv logs everything'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand graph" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand top" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand top" -l supervisor -d 'Address of the supervisor, or several with commas [default: that of `wardkeep up` in this folder, the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand top" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -101,7 +237,7 @@ json\t'One JSON object per line'"
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand top" -s v -l verbose -d 'Log more; -vv logs everything'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand top" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand web" -l port -d 'Port on 127.0.0.1 [default: any free one]' -r
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand web" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand web" -l supervisor -d 'Address of the supervisor, or several with commas [default: that of `wardkeep up` in this folder, the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand web" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -114,7 +250,7 @@ json\t'One JSON object per line'"
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand web" -l open -d 'Open the link in your browser'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand web" -s v -l verbose -d 'Log more; -vv logs everything'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand web" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and not __fish_seen_subcommand_from ls show restart drain undrain forget help" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and not __fish_seen_subcommand_from ls show restart drain undrain forget help" -l supervisor -d 'Address of the supervisor, or several with commas [default: that of `wardkeep up` in this folder, the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and not __fish_seen_subcommand_from ls show restart drain undrain forget help" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -142,7 +278,7 @@ restarts\t'Most restarts first'
 memory\t'Most memory first (process wards only)'
 cpu\t'Highest CPU use first (process wards only)'
 work\t'Most work in progress first'"
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from ls" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from ls" -l supervisor -d 'Address of the supervisor, or several with commas [default: that of `wardkeep up` in this folder, the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from ls" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -155,7 +291,7 @@ json\t'One JSON object per line'"
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from ls" -s r -l reverse -d 'Reverse the order'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from ls" -s v -l verbose -d 'Log more; -vv logs everything'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from ls" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from show" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from show" -l supervisor -d 'Address of the supervisor, or several with commas [default: that of `wardkeep up` in this folder, the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from show" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -171,7 +307,7 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from restart" -l pause -d 'Pause between batches' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from restart" -l reason -d 'Reason to record in the history' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from restart" -l drain-timeout -d 'How long work in progress may take to finish [default: the longest grace of a ward, plus 10s]' -r
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from restart" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from restart" -l supervisor -d 'Address of the supervisor, or several with commas [default: that of `wardkeep up` in this folder, the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from restart" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -189,7 +325,7 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from restart" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from drain" -l reason -d 'Reason to record in the history' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from drain" -l drain-timeout -d 'How long work in progress may take to finish [default: the longest grace of a ward, plus 10s]' -r
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from drain" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from drain" -l supervisor -d 'Address of the supervisor, or several with commas [default: that of `wardkeep up` in this folder, the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from drain" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -204,7 +340,7 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from drain" -s v -l verbose -d 'Log more; -vv logs everything'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from drain" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from undrain" -l reason -d 'Reason to record in the history' -r
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from undrain" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from undrain" -l supervisor -d 'Address of the supervisor, or several with commas [default: that of `wardkeep up` in this folder, the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from undrain" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -219,7 +355,7 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from undrain" -s v -l verbose -d 'Log more; -vv logs everything'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from undrain" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from forget" -l reason -d 'Reason to record in the history' -r
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from forget" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from forget" -l supervisor -d 'Address of the supervisor, or several with commas [default: that of `wardkeep up` in this folder, the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from forget" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -241,7 +377,7 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from help" -f -a "undrain" -d 'Take a node back into service'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from help" -f -a "forget" -d 'Remove nodes that will not come back from the list'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand node; and __fish_seen_subcommand_from help" -f -a "help" -d 'Print this message or the help of the given subcommand(s)'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and not __fish_seen_subcommand_from ls show start stop logs restart unblock help" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and not __fish_seen_subcommand_from ls show start stop logs restart unblock help" -l supervisor -d 'Address of the supervisor, or several with commas [default: that of `wardkeep up` in this folder, the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and not __fish_seen_subcommand_from ls show start stop logs restart unblock help" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -270,7 +406,7 @@ restarts\t'Most restarts first'
 memory\t'Most memory first (process wards only)'
 cpu\t'Highest CPU use first (process wards only)'
 work\t'Most work in progress first'"
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from ls" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from ls" -l supervisor -d 'Address of the supervisor, or several with commas [default: that of `wardkeep up` in this folder, the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from ls" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -283,7 +419,7 @@ json\t'One JSON object per line'"
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from ls" -s r -l reverse -d 'Reverse the order'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from ls" -s v -l verbose -d 'Log more; -vv logs everything'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from ls" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from show" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from show" -l supervisor -d 'Address of the supervisor, or several with commas [default: that of `wardkeep up` in this folder, the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from show" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -298,7 +434,7 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from start" -l node -d 'Only this node, or nodes whose names begin with NODE; can be repeated' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from start" -s l -l label -d 'Only nodes with this label, zone or machine; can be repeated' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from start" -l reason -d 'Reason to record in the history' -r
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from start" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from start" -l supervisor -d 'Address of the supervisor, or several with commas [default: that of `wardkeep up` in this folder, the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from start" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -316,7 +452,7 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from stop" -l node -d 'Only this node, or nodes whose names begin with NODE; can be repeated' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from stop" -s l -l label -d 'Only nodes with this label, zone or machine; can be repeated' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from stop" -l reason -d 'Reason to record in the history' -r
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from stop" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from stop" -l supervisor -d 'Address of the supervisor, or several with commas [default: that of `wardkeep up` in this folder, the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from stop" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -335,7 +471,7 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from logs" -s l -l label -d 'Only nodes with this label, zone or machine; can be repeated' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from logs" -l since -d 'Begin at this time, also with lines that the node has on disk: 1d, 10m or 2026-01-31T12:00:00Z' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from logs" -s n -l limit -d 'Begin with the newest N lines of each node' -r
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from logs" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from logs" -l supervisor -d 'Address of the supervisor, or several with commas [default: that of `wardkeep up` in this folder, the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from logs" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -351,7 +487,7 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from restart" -l node -d 'Only this node, or nodes whose names begin with NODE; can be repeated' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from restart" -s l -l label -d 'Only nodes with this label, zone or machine; can be repeated' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from restart" -l reason -d 'Reason to record in the history' -r
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from restart" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from restart" -l supervisor -d 'Address of the supervisor, or several with commas [default: that of `wardkeep up` in this folder, the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from restart" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -371,7 +507,7 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from unblock" -l node -d 'Only this node, or nodes whose names begin with NODE; can be repeated' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from unblock" -s l -l label -d 'Only nodes with this label, zone or machine; can be repeated' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from unblock" -l reason -d 'Reason to record in the history' -r
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from unblock" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from unblock" -l supervisor -d 'Address of the supervisor, or several with commas [default: that of `wardkeep up` in this folder, the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from unblock" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -394,7 +530,7 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from help" -f -a "restart" -d 'Restart wards'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from help" -f -a "unblock" -d 'Accept requests again that all nodes refuse because processes died of them'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand ward; and __fish_seen_subcommand_from help" -f -a "help" -d 'Print this message or the help of the given subcommand(s)'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand group; and not __fish_seen_subcommand_from ls show start help" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand group; and not __fish_seen_subcommand_from ls show start help" -l supervisor -d 'Address of the supervisor, or several with commas [default: that of `wardkeep up` in this folder, the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand group; and not __fish_seen_subcommand_from ls show start help" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -416,7 +552,7 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand group; and __fish_seen
 gave-up\t''"
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand group; and __fish_seen_subcommand_from ls" -l sort -d 'Sort by this column: names from A to Z, or most restarts first' -r -f -a "name\t'Names from A to Z'
 restarts\t'Most restarts within the period first'"
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand group; and __fish_seen_subcommand_from ls" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand group; and __fish_seen_subcommand_from ls" -l supervisor -d 'Address of the supervisor, or several with commas [default: that of `wardkeep up` in this folder, the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand group; and __fish_seen_subcommand_from ls" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -428,7 +564,7 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand group; and __fish_seen
 json\t'One JSON object per line'"
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand group; and __fish_seen_subcommand_from ls" -s v -l verbose -d 'Log more; -vv logs everything'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand group; and __fish_seen_subcommand_from ls" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand group; and __fish_seen_subcommand_from show" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand group; and __fish_seen_subcommand_from show" -l supervisor -d 'Address of the supervisor, or several with commas [default: that of `wardkeep up` in this folder, the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand group; and __fish_seen_subcommand_from show" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -441,7 +577,7 @@ json\t'One JSON object per line'"
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand group; and __fish_seen_subcommand_from show" -s v -l verbose -d 'Log more; -vv logs everything'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand group; and __fish_seen_subcommand_from show" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand group; and __fish_seen_subcommand_from start" -l reason -d 'Reason to record in the history' -r
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand group; and __fish_seen_subcommand_from start" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand group; and __fish_seen_subcommand_from start" -l supervisor -d 'Address of the supervisor, or several with commas [default: that of `wardkeep up` in this folder, the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand group; and __fish_seen_subcommand_from start" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -459,22 +595,23 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand group; and __fish_seen
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand group; and __fish_seen_subcommand_from help" -f -a "show" -d 'Show one group'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand group; and __fish_seen_subcommand_from help" -f -a "start" -d 'Start all wards of a group, one by one, after the group gave up or was stopped'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand group; and __fish_seen_subcommand_from help" -f -a "help" -d 'Print this message or the help of the given subcommand(s)'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand config; and not __fish_seen_subcommand_from apply help" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand config; and not __fish_seen_subcommand_from apply help" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand config; and not __fish_seen_subcommand_from apply schema help" -l supervisor -d 'Address of the supervisor, or several with commas [default: that of `wardkeep up` in this folder, the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand config; and not __fish_seen_subcommand_from apply schema help" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
 jsonl\t'One JSON document per line'
 name\t'Only names, one per line'"
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand config; and not __fish_seen_subcommand_from apply help" -l tls-dir -d 'Directory with your certificate [default: ~/.config/wardkeep/tls; for root /etc/wardkeep/tls]' -r -F
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand config; and not __fish_seen_subcommand_from apply help" -l timeout -d 'How long to wait for an answer, or for a change to take effect (500ms, 30s, 2m)' -r
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand config; and not __fish_seen_subcommand_from apply help" -l log-format -d 'Format of log lines' -r -f -a "text\t'Plain text'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand config; and not __fish_seen_subcommand_from apply schema help" -l tls-dir -d 'Directory with your certificate [default: ~/.config/wardkeep/tls; for root /etc/wardkeep/tls]' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand config; and not __fish_seen_subcommand_from apply schema help" -l timeout -d 'How long to wait for an answer, or for a change to take effect (500ms, 30s, 2m)' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand config; and not __fish_seen_subcommand_from apply schema help" -l log-format -d 'Format of log lines' -r -f -a "text\t'Plain text'
 json\t'One JSON object per line'"
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand config; and not __fish_seen_subcommand_from apply help" -s v -l verbose -d 'Log more; -vv logs everything'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand config; and not __fish_seen_subcommand_from apply help" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand config; and not __fish_seen_subcommand_from apply help" -f -a "apply" -d 'Read configuration files again, show what has changed, and apply it'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand config; and not __fish_seen_subcommand_from apply help" -f -a "help" -d 'Print this message or the help of the given subcommand(s)'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand config; and not __fish_seen_subcommand_from apply schema help" -s v -l verbose -d 'Log more; -vv logs everything'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand config; and not __fish_seen_subcommand_from apply schema help" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand config; and not __fish_seen_subcommand_from apply schema help" -f -a "apply" -d 'Read configuration files again, show what has changed, and apply it'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand config; and not __fish_seen_subcommand_from apply schema help" -f -a "schema" -d 'Print the JSON Schema of a kind of file, for editors'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand config; and not __fish_seen_subcommand_from apply schema help" -f -a "help" -d 'Print this message or the help of the given subcommand(s)'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand config; and __fish_seen_subcommand_from apply" -l reason -d 'Reason to record in the history' -r
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand config; and __fish_seen_subcommand_from apply" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand config; and __fish_seen_subcommand_from apply" -l supervisor -d 'Address of the supervisor, or several with commas [default: that of `wardkeep up` in this folder, the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand config; and __fish_seen_subcommand_from apply" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -491,7 +628,20 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand config; and __fish_see
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand config; and __fish_seen_subcommand_from apply" -s y -l yes -d 'Skip the confirmation prompt'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand config; and __fish_seen_subcommand_from apply" -s v -l verbose -d 'Log more; -vv logs everything'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand config; and __fish_seen_subcommand_from apply" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand config; and __fish_seen_subcommand_from schema" -l supervisor -d 'Address of the supervisor, or several with commas [default: that of `wardkeep up` in this folder, the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand config; and __fish_seen_subcommand_from schema" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
+wide\t'A table with all columns'
+json\t'One JSON document'
+jsonl\t'One JSON document per line'
+name\t'Only names, one per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand config; and __fish_seen_subcommand_from schema" -l tls-dir -d 'Directory with your certificate [default: ~/.config/wardkeep/tls; for root /etc/wardkeep/tls]' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand config; and __fish_seen_subcommand_from schema" -l timeout -d 'How long to wait for an answer, or for a change to take effect (500ms, 30s, 2m)' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand config; and __fish_seen_subcommand_from schema" -l log-format -d 'Format of log lines' -r -f -a "text\t'Plain text'
+json\t'One JSON object per line'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand config; and __fish_seen_subcommand_from schema" -s v -l verbose -d 'Log more; -vv logs everything'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand config; and __fish_seen_subcommand_from schema" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand config; and __fish_seen_subcommand_from help" -f -a "apply" -d 'Read configuration files again, show what has changed, and apply it'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand config; and __fish_seen_subcommand_from help" -f -a "schema" -d 'Print the JSON Schema of a kind of file, for editors'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand config; and __fish_seen_subcommand_from help" -f -a "help" -d 'Print this message or the help of the given subcommand(s)'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand deploy" -l node -d 'Only this node, or nodes whose names begin with NODE; can be repeated' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand deploy" -s l -l label -d 'Only nodes with this label, zone or machine; can be repeated' -r
@@ -504,7 +654,7 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand deploy" -l warm-up -d 
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand deploy" -l watch -d 'Keep the deploy open for so long after its roll, and go back if the service begins to fail' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand deploy" -l release -d 'A name for the new release. Nodes that join later know it by WARDKEEP_RELEASE=NAME' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand deploy" -l reason -d 'Reason to record in the history' -r
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand deploy" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand deploy" -l supervisor -d 'Address of the supervisor, or several with commas [default: that of `wardkeep up` in this folder, the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand deploy" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -521,7 +671,7 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand deploy" -l detach -d '
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand deploy" -s y -l yes -d 'Skip the confirmation prompt'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand deploy" -s v -l verbose -d 'Log more; -vv logs everything'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand deploy" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand error; and not __fish_seen_subcommand_from ls show symbolize help" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand error; and not __fish_seen_subcommand_from ls show symbolize help" -l supervisor -d 'Address of the supervisor, or several with commas [default: that of `wardkeep up` in this folder, the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand error; and not __fish_seen_subcommand_from ls show symbolize help" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -541,7 +691,7 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand error; and __fish_seen
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand error; and __fish_seen_subcommand_from ls" -s l -l label -d 'Only nodes with this label, zone or machine; can be repeated' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand error; and __fish_seen_subcommand_from ls" -l sort -d 'Sort by this column: latest first, or most frequent first' -r -f -a "last\t'Latest first'
 count\t'Most frequent first'"
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand error; and __fish_seen_subcommand_from ls" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand error; and __fish_seen_subcommand_from ls" -l supervisor -d 'Address of the supervisor, or several with commas [default: that of `wardkeep up` in this folder, the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand error; and __fish_seen_subcommand_from ls" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -553,7 +703,7 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand error; and __fish_seen
 json\t'One JSON object per line'"
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand error; and __fish_seen_subcommand_from ls" -s v -l verbose -d 'Log more; -vv logs everything'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand error; and __fish_seen_subcommand_from ls" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand error; and __fish_seen_subcommand_from show" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand error; and __fish_seen_subcommand_from show" -l supervisor -d 'Address of the supervisor, or several with commas [default: that of `wardkeep up` in this folder, the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand error; and __fish_seen_subcommand_from show" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -566,7 +716,7 @@ json\t'One JSON object per line'"
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand error; and __fish_seen_subcommand_from show" -s v -l verbose -d 'Log more; -vv logs everything'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand error; and __fish_seen_subcommand_from show" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand error; and __fish_seen_subcommand_from symbolize" -l exe -d 'The unstripped binary of the same build, or its `objcopy --only-keep-debug` file' -r -F
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand error; and __fish_seen_subcommand_from symbolize" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand error; and __fish_seen_subcommand_from symbolize" -l supervisor -d 'Address of the supervisor, or several with commas [default: that of `wardkeep up` in this folder, the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand error; and __fish_seen_subcommand_from symbolize" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -584,7 +734,7 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand error; and __fish_seen
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand error; and __fish_seen_subcommand_from help" -f -a "help" -d 'Print this message or the help of the given subcommand(s)'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand explain" -s n -l limit -d 'Only the newest N events [default: 100]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand explain" -l since -d 'Only events since then: how long ago (10m, 2h), or a time (2026-01-31T12:00:00Z)' -r
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand explain" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand explain" -l supervisor -d 'Address of the supervisor, or several with commas [default: that of `wardkeep up` in this folder, the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand explain" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -602,7 +752,7 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand events" -l node -d 'On
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand events" -s l -l label -d 'Only nodes with this label, zone or machine; can be repeated' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand events" -l ward -d 'Only events of this ward: NODE/WARD, or WARD if only one node has it' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand events" -l kind -d 'Only events of this kind, for example ward_restart (KIND in -o wide); can be repeated' -r
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand events" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand events" -l supervisor -d 'Address of the supervisor, or several with commas [default: that of `wardkeep up` in this folder, the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand events" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -628,7 +778,7 @@ quorum\t'Several nodes at once. Enough of them must give the same reply'"
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand call" -l delay -d 'With hedged and tied: how long to wait before trying the next node [default: 50ms; tied: 2ms]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand call" -l equal -d 'With quorum: number of equal replies needed [default: more than half]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand call" -l address -d 'Call this server directly, without a supervisor' -r
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand call" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand call" -l supervisor -d 'Address of the supervisor, or several with commas [default: that of `wardkeep up` in this folder, the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand call" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -642,7 +792,7 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand call" -l unordered -d 
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand call" -l idempotent -d 'Allow sending the request more than once, although the method is not declared idempotent'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand call" -s v -l verbose -d 'Log more; -vv logs everything'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand call" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and not __fish_seen_subcommand_from add ls show retry cancel purge queues schedules pause resume limit help" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and not __fish_seen_subcommand_from add ls show retry cancel purge queues schedules pause resume limit help" -l supervisor -d 'Address of the supervisor, or several with commas [default: that of `wardkeep up` in this folder, the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and not __fish_seen_subcommand_from add ls show retry cancel purge queues schedules pause resume limit help" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -678,7 +828,7 @@ batch\t'After all others'"
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from add" -l tries -d 'How often it may fail before it is dead [default: as its queue says]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from add" -l try-timeout -d 'How long each try may take [default: as its queue says]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from add" -l keep -d 'How long it is kept after its end [default: as its queue says]' -r
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from add" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from add" -l supervisor -d 'Address of the supervisor, or several with commas [default: that of `wardkeep up` in this folder, the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from add" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -701,7 +851,7 @@ cancelled\t'It was cancelled'
 held\t'It is from a backup, may have run since, and must not be repeated'"
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from ls" -l queue -d 'Only jobs of this queue' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from ls" -s n -l limit -d 'Most jobs to list' -r
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from ls" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from ls" -l supervisor -d 'Address of the supervisor, or several with commas [default: that of `wardkeep up` in this folder, the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from ls" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -714,7 +864,7 @@ json\t'One JSON object per line'"
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from ls" -l all -d 'List all of them'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from ls" -s v -l verbose -d 'Log more; -vv logs everything'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from ls" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from show" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from show" -l supervisor -d 'Address of the supervisor, or several with commas [default: that of `wardkeep up` in this folder, the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from show" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -734,7 +884,7 @@ dead\t'It has failed, and is not tried again'
 cancelled\t'It was cancelled'
 held\t'It is from a backup, may have run since, and must not be repeated'"
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from retry" -l queue -d 'Only jobs of this queue' -r
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from retry" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from retry" -l supervisor -d 'Address of the supervisor, or several with commas [default: that of `wardkeep up` in this folder, the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from retry" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -756,7 +906,7 @@ dead\t'It has failed, and is not tried again'
 cancelled\t'It was cancelled'
 held\t'It is from a backup, may have run since, and must not be repeated'"
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from cancel" -l queue -d 'Only jobs of this queue' -r
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from cancel" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from cancel" -l supervisor -d 'Address of the supervisor, or several with commas [default: that of `wardkeep up` in this folder, the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from cancel" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -778,7 +928,7 @@ dead\t'It has failed, and is not tried again'
 cancelled\t'It was cancelled'
 held\t'It is from a backup, may have run since, and must not be repeated'"
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from purge" -l queue -d 'Only jobs of this queue' -r
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from purge" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from purge" -l supervisor -d 'Address of the supervisor, or several with commas [default: that of `wardkeep up` in this folder, the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from purge" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -792,7 +942,7 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_s
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from purge" -s y -l yes -d 'Skip the confirmation prompt'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from purge" -s v -l verbose -d 'Log more; -vv logs everything'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from purge" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from queues" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from queues" -l supervisor -d 'Address of the supervisor, or several with commas [default: that of `wardkeep up` in this folder, the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from queues" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -804,7 +954,7 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_s
 json\t'One JSON object per line'"
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from queues" -s v -l verbose -d 'Log more; -vv logs everything'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from queues" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from schedules" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from schedules" -l supervisor -d 'Address of the supervisor, or several with commas [default: that of `wardkeep up` in this folder, the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from schedules" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -816,7 +966,7 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_s
 json\t'One JSON object per line'"
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from schedules" -s v -l verbose -d 'Log more; -vv logs everything'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from schedules" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from pause" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from pause" -l supervisor -d 'Address of the supervisor, or several with commas [default: that of `wardkeep up` in this folder, the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from pause" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -828,7 +978,7 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_s
 json\t'One JSON object per line'"
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from pause" -s v -l verbose -d 'Log more; -vv logs everything'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from pause" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from resume" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from resume" -l supervisor -d 'Address of the supervisor, or several with commas [default: that of `wardkeep up` in this folder, the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from resume" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -846,7 +996,7 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_s
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from limit" -l tries -d 'How often each of its jobs may fail before it is dead [default: 25]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from limit" -l try-timeout -d 'How long each try may take, or `off` [default: off]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from limit" -l keep -d 'How long its jobs are kept after their end; dead ones at least 30 days [default: 1d]' -r
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from limit" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from limit" -l supervisor -d 'Address of the supervisor, or several with commas [default: that of `wardkeep up` in this folder, the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_subcommand_from limit" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -873,7 +1023,7 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand job; and __fish_seen_s
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and not __fish_seen_subcommand_from init token ls revoke rotate renew status help" -l store -d 'PostgreSQL database that several supervisors share: postgres://USER@HOST/DATABASE' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and not __fish_seen_subcommand_from init token ls revoke rotate renew status help" -l store-password-file -d 'File with the password for the database [default: the variable PGPASSWORD]' -r -F
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and not __fish_seen_subcommand_from init token ls revoke rotate renew status help" -l store-secret-file -d 'File with the secret that encrypts the certificate authority in the database' -r -F
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and not __fish_seen_subcommand_from init token ls revoke rotate renew status help" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and not __fish_seen_subcommand_from init token ls revoke rotate renew status help" -l supervisor -d 'Address of the supervisor, or several with commas [default: that of `wardkeep up` in this folder, the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and not __fish_seen_subcommand_from init token ls revoke rotate renew status help" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -900,7 +1050,7 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_s
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from init" -l store -d 'PostgreSQL database that several supervisors share: postgres://USER@HOST/DATABASE' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from init" -l store-password-file -d 'File with the password for the database [default: the variable PGPASSWORD]' -r -F
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from init" -l store-secret-file -d 'File with the secret that encrypts the certificate authority in the database' -r -F
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from init" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from init" -l supervisor -d 'Address of the supervisor, or several with commas [default: that of `wardkeep up` in this folder, the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from init" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -923,7 +1073,7 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_s
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from token" -l store -d 'PostgreSQL database that several supervisors share: postgres://USER@HOST/DATABASE' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from token" -l store-password-file -d 'File with the password for the database [default: the variable PGPASSWORD]' -r -F
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from token" -l store-secret-file -d 'File with the secret that encrypts the certificate authority in the database' -r -F
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from token" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from token" -l supervisor -d 'Address of the supervisor, or several with commas [default: that of `wardkeep up` in this folder, the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from token" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -938,7 +1088,7 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_s
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from ls" -l store -d 'PostgreSQL database that several supervisors share: postgres://USER@HOST/DATABASE' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from ls" -l store-password-file -d 'File with the password for the database [default: the variable PGPASSWORD]' -r -F
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from ls" -l store-secret-file -d 'File with the secret that encrypts the certificate authority in the database' -r -F
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from ls" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from ls" -l supervisor -d 'Address of the supervisor, or several with commas [default: that of `wardkeep up` in this folder, the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from ls" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -953,7 +1103,7 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_s
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from revoke" -l store -d 'PostgreSQL database that several supervisors share: postgres://USER@HOST/DATABASE' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from revoke" -l store-password-file -d 'File with the password for the database [default: the variable PGPASSWORD]' -r -F
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from revoke" -l store-secret-file -d 'File with the secret that encrypts the certificate authority in the database' -r -F
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from revoke" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from revoke" -l supervisor -d 'Address of the supervisor, or several with commas [default: that of `wardkeep up` in this folder, the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from revoke" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -968,7 +1118,7 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_s
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from rotate" -l store -d 'PostgreSQL database that several supervisors share: postgres://USER@HOST/DATABASE' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from rotate" -l store-password-file -d 'File with the password for the database [default: the variable PGPASSWORD]' -r -F
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from rotate" -l store-secret-file -d 'File with the secret that encrypts the certificate authority in the database' -r -F
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from rotate" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from rotate" -l supervisor -d 'Address of the supervisor, or several with commas [default: that of `wardkeep up` in this folder, the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from rotate" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -985,7 +1135,7 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_s
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from renew" -l store -d 'PostgreSQL database that several supervisors share: postgres://USER@HOST/DATABASE' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from renew" -l store-password-file -d 'File with the password for the database [default: the variable PGPASSWORD]' -r -F
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from renew" -l store-secret-file -d 'File with the secret that encrypts the certificate authority in the database' -r -F
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from renew" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from renew" -l supervisor -d 'Address of the supervisor, or several with commas [default: that of `wardkeep up` in this folder, the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from renew" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -1000,7 +1150,7 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_s
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from status" -l store -d 'PostgreSQL database that several supervisors share: postgres://USER@HOST/DATABASE' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from status" -l store-password-file -d 'File with the password for the database [default: the variable PGPASSWORD]' -r -F
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from status" -l store-secret-file -d 'File with the secret that encrypts the certificate authority in the database' -r -F
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from status" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from status" -l supervisor -d 'Address of the supervisor, or several with commas [default: that of `wardkeep up` in this folder, the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from status" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -1020,7 +1170,7 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_s
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from help" -f -a "renew" -d 'Renew the certificate of this machine if it is due. Nodes and Rust clients do this by themselves'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from help" -f -a "status" -d 'Show the certificate of this machine'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand tls; and __fish_seen_subcommand_from help" -f -a "help" -d 'Print this message or the help of the given subcommand(s)'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand store; and not __fish_seen_subcommand_from export import help" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand store; and not __fish_seen_subcommand_from export import help" -l supervisor -d 'Address of the supervisor, or several with commas [default: that of `wardkeep up` in this folder, the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand store; and not __fish_seen_subcommand_from export import help" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -1039,7 +1189,7 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand store; and __fish_seen
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand store; and __fish_seen_subcommand_from export" -l store -d 'PostgreSQL database that several supervisors share: postgres://USER@HOST/DATABASE' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand store; and __fish_seen_subcommand_from export" -l store-password-file -d 'File with the password for the database [default: the variable PGPASSWORD]' -r -F
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand store; and __fish_seen_subcommand_from export" -l store-secret-file -d 'File with the secret that encrypts the certificate authority in the database' -r -F
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand store; and __fish_seen_subcommand_from export" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand store; and __fish_seen_subcommand_from export" -l supervisor -d 'Address of the supervisor, or several with commas [default: that of `wardkeep up` in this folder, the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand store; and __fish_seen_subcommand_from export" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -1055,7 +1205,7 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand store; and __fish_seen
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand store; and __fish_seen_subcommand_from import" -l store -d 'PostgreSQL database that several supervisors share: postgres://USER@HOST/DATABASE' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand store; and __fish_seen_subcommand_from import" -l store-password-file -d 'File with the password for the database [default: the variable PGPASSWORD]' -r -F
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand store; and __fish_seen_subcommand_from import" -l store-secret-file -d 'File with the secret that encrypts the certificate authority in the database' -r -F
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand store; and __fish_seen_subcommand_from import" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand store; and __fish_seen_subcommand_from import" -l supervisor -d 'Address of the supervisor, or several with commas [default: that of `wardkeep up` in this folder, the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand store; and __fish_seen_subcommand_from import" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -1075,7 +1225,7 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand join" -l token-file -d
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand join" -l name -d 'Name in the certificate. A node must have the same name [default: the name of the machine]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand join" -l host -d 'Host name at which clients reach this node; can be repeated [default: its IP address]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand join" -l address -d 'Where this machine reaches the supervisor, if not at the address in the token' -r
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand join" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand join" -l supervisor -d 'Address of the supervisor, or several with commas [default: that of `wardkeep up` in this folder, the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand join" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -1089,7 +1239,7 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand join" -s v -l verbose 
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand join" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand health" -l address -d 'Address of the server [default: the supervisor]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand health" -l service -d 'Name of the service to check [default: the server as a whole]' -r
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand health" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand health" -l supervisor -d 'Address of the supervisor, or several with commas [default: that of `wardkeep up` in this folder, the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand health" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -1101,7 +1251,7 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand health" -l log-format 
 json\t'One JSON object per line'"
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand health" -s v -l verbose -d 'Log more; -vv logs everything'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand health" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand completions" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand completions" -l supervisor -d 'Address of the supervisor, or several with commas [default: that of `wardkeep up` in this folder, the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand completions" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -1113,7 +1263,7 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand completions" -l log-fo
 json\t'One JSON object per line'"
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand completions" -s v -l verbose -d 'Log more; -vv logs everything'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand completions" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand show" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand show" -l supervisor -d 'Address of the supervisor, or several with commas [default: that of `wardkeep up` in this folder, the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand show" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -1126,7 +1276,7 @@ json\t'One JSON object per line'"
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand show" -s v -l verbose -d 'Log more; -vv logs everything'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand show" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand start" -l reason -d 'Reason to record in the history' -r
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand start" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand start" -l supervisor -d 'Address of the supervisor, or several with commas [default: that of `wardkeep up` in this folder, the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand start" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -1141,7 +1291,7 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand start" -s y -l yes -d 
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand start" -s v -l verbose -d 'Log more; -vv logs everything'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand start" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand stop" -l reason -d 'Reason to record in the history' -r
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand stop" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand stop" -l supervisor -d 'Address of the supervisor, or several with commas [default: that of `wardkeep up` in this folder, the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand stop" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -1156,7 +1306,7 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand stop" -s y -l yes -d '
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand stop" -s v -l verbose -d 'Log more; -vv logs everything'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand stop" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand restart" -l reason -d 'Reason to record in the history' -r
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand restart" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand restart" -l supervisor -d 'Address of the supervisor, or several with commas [default: that of `wardkeep up` in this folder, the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand restart" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
 wide\t'A table with all columns'
 json\t'One JSON document'
@@ -1170,128 +1320,36 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand restart" -l detach -d 
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand restart" -s y -l yes -d 'Skip the confirmation prompt'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand restart" -s v -l verbose -d 'Log more; -vv logs everything'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand restart" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and not __fish_seen_subcommand_from supervisor node help" -l log-format -d 'Format of log lines' -r -f -a "text\t'Plain text'
-json\t'One JSON object per line'"
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and not __fish_seen_subcommand_from supervisor node help" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and not __fish_seen_subcommand_from supervisor node help" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
-wide\t'A table with all columns'
-json\t'One JSON document'
-jsonl\t'One JSON document per line'
-name\t'Only names, one per line'"
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and not __fish_seen_subcommand_from supervisor node help" -l tls-dir -d 'Directory with your certificate [default: ~/.config/wardkeep/tls; for root /etc/wardkeep/tls]' -r -F
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and not __fish_seen_subcommand_from supervisor node help" -l timeout -d 'How long to wait for an answer, or for a change to take effect (500ms, 30s, 2m)' -r
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and not __fish_seen_subcommand_from supervisor node help" -s v -l verbose -d 'Log more; -vv logs everything'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and not __fish_seen_subcommand_from supervisor node help" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and not __fish_seen_subcommand_from supervisor node help" -f -a "supervisor" -d 'Run a supervisor: it watches nodes, restarts their wards, and answers this command'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and not __fish_seen_subcommand_from supervisor node help" -f -a "node" -d 'Run a node that hosts the programs in a configuration file'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and not __fish_seen_subcommand_from supervisor node help" -f -a "help" -d 'Print this message or the help of the given subcommand(s)'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from supervisor" -l config -d 'Configuration file (TOML)' -r -F
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from supervisor" -l listen -d 'Address to listen on [default: 127.0.0.1:7400; with a certificate, all addresses]' -r
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from supervisor" -l http-listen -d 'Address for metrics over HTTP, or "off" [default: 127.0.0.1:7480, if it is free]' -r
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from supervisor" -l data-dir -d 'Directory for the history [default: none; the history is lost when the supervisor ends]' -r -F
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from supervisor" -l store -d 'PostgreSQL database that several supervisors share: postgres://USER@HOST/DATABASE' -r
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from supervisor" -l store-password-file -d 'File with the password for the database [default: the variable PGPASSWORD]' -r -F
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from supervisor" -l store-secret-file -d 'File with the secret that encrypts the certificate authority in the database' -r -F
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from supervisor" -l advertise -d 'Where other supervisors reach this one [default: where it listens, or the name of this machine]' -r
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from supervisor" -l log-format -d 'Format of log lines' -r -f -a "text\t'Plain text'
-json\t'One JSON object per line'"
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from supervisor" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from supervisor" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
-wide\t'A table with all columns'
-json\t'One JSON document'
-jsonl\t'One JSON document per line'
-name\t'Only names, one per line'"
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from supervisor" -l tls-dir -d 'Directory with your certificate [default: ~/.config/wardkeep/tls; for root /etc/wardkeep/tls]' -r -F
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from supervisor" -l timeout -d 'How long to wait for an answer, or for a change to take effect (500ms, 30s, 2m)' -r
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from supervisor" -l public-metrics -d 'Let everyone who reaches the HTTP port read the metrics, also without TLS'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from supervisor" -l insecure -d 'Allow an address that other machines can reach. Nothing is encrypted, and anyone who connects can make changes'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from supervisor" -l check -d 'Check the configuration, then exit'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from supervisor" -s v -l verbose -d 'Log more; -vv logs everything'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from supervisor" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from node" -l config -d 'Configuration file (TOML)' -r -F
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from node" -l listen -d 'Address to listen on [default: 127.0.0.1:7500; with a certificate, all addresses]' -r
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from node" -l token-file -d 'Join with the token in this file, unless the node has a valid certificate' -r -F
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from node" -l name -d 'Name of the node [default: the name in its certificate, or that of the machine]' -r
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from node" -l log-format -d 'Format of log lines' -r -f -a "text\t'Plain text'
-json\t'One JSON object per line'"
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from node" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from node" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
-wide\t'A table with all columns'
-json\t'One JSON document'
-jsonl\t'One JSON document per line'
-name\t'Only names, one per line'"
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from node" -l tls-dir -d 'Directory with your certificate [default: ~/.config/wardkeep/tls; for root /etc/wardkeep/tls]' -r -F
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from node" -l timeout -d 'How long to wait for an answer, or for a change to take effect (500ms, 30s, 2m)' -r
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from node" -l insecure -d 'Allow an address that other machines can reach. Nothing is encrypted'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from node" -l check -d 'Check the configuration, then exit'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from node" -s v -l verbose -d 'Log more; -vv logs everything'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from node" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from help" -f -a "supervisor" -d 'Run a supervisor: it watches nodes, restarts their wards, and answers this command'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from help" -f -a "node" -d 'Run a node that hosts the programs in a configuration file'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen_subcommand_from help" -f -a "help" -d 'Print this message or the help of the given subcommand(s)'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l config -d 'Configuration file (TOML), with policies for single methods' -r -F
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l listen -d 'Address to listen on [default: 127.0.0.1:7600]' -r
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l directory -d 'Address of the supervisor that knows the nodes [default: as --supervisor; with --member none]' -r
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l member -d 'A gRPC server: HOST:PORT, `unix:PATH`, or `dns:///HOST:PORT` for all addresses of a name. With `SERVICE=` in front, it is for that service only. Can be repeated' -r
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l member-ca -d 'Use TLS for members, and trust the authority in this file (PEM)' -r -F
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l member-cert -d 'Certificate to show to members (PEM)' -r -F
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l member-key -d 'Key of that certificate (PEM)' -r -F
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l member-server-name -d 'Name in the certificates of members [default: the host of each]' -r
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l affinity -d 'Send calls with the same value of this header to the same member' -r
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l service -d 'Pass on calls to this service only. Can be repeated [default: all]' -r
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l policy -d 'How to send calls that may be repeated [default: hedged]' -r -f -a "single\t'One node. Another one is tried only if the first cannot be reached'
-all\t'Several nodes at once. The first good reply wins'
-hedged\t'One node first. The next one is tried if it is late or fails'
-tied\t'Like hedged, but once one node begins to work, the others drop the request'
-quorum\t'Several nodes at once. Enough of them must give the same reply'"
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -s n -l attempts -d 'Most attempts of one call [default: 2; for hedged 4 while many are slow; for quorum 3]' -r
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l service-config -d 'File with a gRPC service config (JSON, gRFC A6)' -r -F
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l http-listen -d 'Address for metrics over HTTP [default: none]' -r
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l web-listen -d 'Address for browsers, which speak gRPC-Web [default: none]' -r
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l allow-origin -d 'Let pages of this origin make calls, such as `https://app.example.com`. Can be repeated' -r
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l token-file -d 'Join with the token in this file, unless there is a valid certificate' -r -F
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l log-format -d 'Format of log lines' -r -f -a "text\t'Plain text'
-json\t'One JSON object per line'"
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l supervisor -d 'Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -s o -l output -d 'Output format' -r -f -a "table\t'A table. Columns that do not fit the terminal are left out'
-wide\t'A table with all columns'
-json\t'One JSON document'
-jsonl\t'One JSON document per line'
-name\t'Only names, one per line'"
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l tls-dir -d 'Directory with your certificate [default: ~/.config/wardkeep/tls; for root /etc/wardkeep/tls]' -r -F
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l timeout -d 'How long to wait for an answer, or for a change to take effect (500ms, 30s, 2m)' -r
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l member-tls -d 'Use TLS for members, and trust the system\'s authorities'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l allow-credentials -d 'Let those pages send cookies and other credentials'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l insecure -d 'Let everyone who reaches the proxy make calls with its rights, without TLS'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l check -d 'Check the configuration, then exit'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -s v -l verbose -d 'Log more; -vv logs everything'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from status graph top web node ward group config deploy error explain events call job tls store join health completions show start stop restart serve proxy help" -f -a "status" -d 'Show the whole fleet on one screen, problems first'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from status graph top web node ward group config deploy error explain events call job tls store join health completions show start stop restart serve proxy help" -f -a "graph" -d 'Show which service calls which, and the cause of any trouble'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from status graph top web node ward group config deploy error explain events call job tls store join health completions show start stop restart serve proxy help" -f -a "top" -d 'Watch the fleet live in the terminal'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from status graph top web node ward group config deploy error explain events call job tls store join health completions show start stop restart serve proxy help" -f -a "web" -d 'Watch and operate the fleet in a browser'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from status graph top web node ward group config deploy error explain events call job tls store join health completions show start stop restart serve proxy help" -f -a "node" -d 'List, show, restart, drain and forget nodes'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from status graph top web node ward group config deploy error explain events call job tls store join health completions show start stop restart serve proxy help" -f -a "ward" -d 'List, show, start, stop and restart wards, and read their logs'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from status graph top web node ward group config deploy error explain events call job tls store join health completions show start stop restart serve proxy help" -f -a "group" -d 'List, show and start groups of wards'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from status graph top web node ward group config deploy error explain events call job tls store join health completions show start stop restart serve proxy help" -f -a "config" -d 'Apply changed configuration files'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from status graph top web node ward group config deploy error explain events call job tls store join health completions show start stop restart serve proxy help" -f -a "deploy" -d 'Try a new release beside the old one, and roll it out if it is no worse'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from status graph top web node ward group config deploy error explain events call job tls store join health completions show start stop restart serve proxy help" -f -a "error" -d 'List errors, and look one up by its ID'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from status graph top web node ward group config deploy error explain events call job tls store join health completions show start stop restart serve proxy help" -f -a "explain" -d 'Explain why a ward or node is in its state'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from status graph top web node ward group config deploy error explain events call job tls store join health completions show start stop restart serve proxy help" -f -a "events" -d 'List events, oldest first'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from status graph top web node ward group config deploy error explain events call job tls store join health completions show start stop restart serve proxy help" -f -a "call" -d 'Call a gRPC method with JSON, through server reflection'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from status graph top web node ward group config deploy error explain events call job tls store join health completions show start stop restart serve proxy help" -f -a "job" -d 'Add, list, show, retry and cancel jobs: calls that are stored until a node has carried them out'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from status graph top web node ward group config deploy error explain events call job tls store join health completions show start stop restart serve proxy help" -f -a "tls" -d 'Manage the certificates with which machines trust each other'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from status graph top web node ward group config deploy error explain events call job tls store join health completions show start stop restart serve proxy help" -f -a "store" -d 'Back up history and jobs, restore them, or move them to PostgreSQL'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from status graph top web node ward group config deploy error explain events call job tls store join health completions show start stop restart serve proxy help" -f -a "join" -d 'Get a certificate for this machine, with a token from `wardkeep tls token`'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from status graph top web node ward group config deploy error explain events call job tls store join health completions show start stop restart serve proxy help" -f -a "health" -d 'Check the gRPC health of a server'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from status graph top web node ward group config deploy error explain events call job tls store join health completions show start stop restart serve proxy help" -f -a "completions" -d 'Print a completion script for your shell'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from status graph top web node ward group config deploy error explain events call job tls store join health completions show start stop restart serve proxy help" -f -a "show" -d 'Show a node, ward, group or error'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from status graph top web node ward group config deploy error explain events call job tls store join health completions show start stop restart serve proxy help" -f -a "start" -d 'Start wards that are stopped or quarantined'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from status graph top web node ward group config deploy error explain events call job tls store join health completions show start stop restart serve proxy help" -f -a "stop" -d 'Stop wards; they stay stopped'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from status graph top web node ward group config deploy error explain events call job tls store join health completions show start stop restart serve proxy help" -f -a "restart" -d 'Restart nodes or wards'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from status graph top web node ward group config deploy error explain events call job tls store join health completions show start stop restart serve proxy help" -f -a "serve" -d 'Run a supervisor or a node'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from status graph top web node ward group config deploy error explain events call job tls store join health completions show start stop restart serve proxy help" -f -a "proxy" -d 'Give callers in any language replicated requests, on a local port'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from status graph top web node ward group config deploy error explain events call job tls store join health completions show start stop restart serve proxy help" -f -a "help" -d 'Print this message or the help of the given subcommand(s)'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from up init serve proxy status graph top web node ward group config deploy error explain events call job tls store join health completions show start stop restart help" -f -a "up" -d 'Run a service on this machine: supervised, hedged, and with a web UI'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from up init serve proxy status graph top web node ward group config deploy error explain events call job tls store join health completions show start stop restart help" -f -a "init" -d 'Write a wardkeep.toml for `wardkeep up`'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from up init serve proxy status graph top web node ward group config deploy error explain events call job tls store join health completions show start stop restart help" -f -a "serve" -d 'Run a supervisor or a node'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from up init serve proxy status graph top web node ward group config deploy error explain events call job tls store join health completions show start stop restart help" -f -a "proxy" -d 'Give callers in any language replicated requests, on a local port'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from up init serve proxy status graph top web node ward group config deploy error explain events call job tls store join health completions show start stop restart help" -f -a "status" -d 'Show the whole fleet on one screen, problems first'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from up init serve proxy status graph top web node ward group config deploy error explain events call job tls store join health completions show start stop restart help" -f -a "graph" -d 'Show which service calls which, and the cause of any trouble'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from up init serve proxy status graph top web node ward group config deploy error explain events call job tls store join health completions show start stop restart help" -f -a "top" -d 'Watch the fleet live in the terminal'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from up init serve proxy status graph top web node ward group config deploy error explain events call job tls store join health completions show start stop restart help" -f -a "web" -d 'Watch and operate the fleet in a browser'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from up init serve proxy status graph top web node ward group config deploy error explain events call job tls store join health completions show start stop restart help" -f -a "node" -d 'List, show, restart, drain and forget nodes'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from up init serve proxy status graph top web node ward group config deploy error explain events call job tls store join health completions show start stop restart help" -f -a "ward" -d 'List, show, start, stop and restart wards, and read their logs'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from up init serve proxy status graph top web node ward group config deploy error explain events call job tls store join health completions show start stop restart help" -f -a "group" -d 'List, show and start groups of wards'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from up init serve proxy status graph top web node ward group config deploy error explain events call job tls store join health completions show start stop restart help" -f -a "config" -d 'Apply changed configuration files, and print their schemas'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from up init serve proxy status graph top web node ward group config deploy error explain events call job tls store join health completions show start stop restart help" -f -a "deploy" -d 'Try a new release beside the old one, and roll it out if it is no worse'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from up init serve proxy status graph top web node ward group config deploy error explain events call job tls store join health completions show start stop restart help" -f -a "error" -d 'List errors, and look one up by its ID'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from up init serve proxy status graph top web node ward group config deploy error explain events call job tls store join health completions show start stop restart help" -f -a "explain" -d 'Explain why a ward or node is in its state'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from up init serve proxy status graph top web node ward group config deploy error explain events call job tls store join health completions show start stop restart help" -f -a "events" -d 'List events, oldest first'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from up init serve proxy status graph top web node ward group config deploy error explain events call job tls store join health completions show start stop restart help" -f -a "call" -d 'Call a gRPC method with JSON, through server reflection'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from up init serve proxy status graph top web node ward group config deploy error explain events call job tls store join health completions show start stop restart help" -f -a "job" -d 'Add, list, show, retry and cancel jobs: calls that are stored until a node has carried them out'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from up init serve proxy status graph top web node ward group config deploy error explain events call job tls store join health completions show start stop restart help" -f -a "tls" -d 'Manage the certificates with which machines trust each other'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from up init serve proxy status graph top web node ward group config deploy error explain events call job tls store join health completions show start stop restart help" -f -a "store" -d 'Back up history and jobs, restore them, or move them to PostgreSQL'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from up init serve proxy status graph top web node ward group config deploy error explain events call job tls store join health completions show start stop restart help" -f -a "join" -d 'Get a certificate for this machine, with a token from `wardkeep tls token`'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from up init serve proxy status graph top web node ward group config deploy error explain events call job tls store join health completions show start stop restart help" -f -a "health" -d 'Check the gRPC health of a server'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from up init serve proxy status graph top web node ward group config deploy error explain events call job tls store join health completions show start stop restart help" -f -a "completions" -d 'Print a completion script for your shell'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from up init serve proxy status graph top web node ward group config deploy error explain events call job tls store join health completions show start stop restart help" -f -a "show" -d 'Show a node, ward, group or error'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from up init serve proxy status graph top web node ward group config deploy error explain events call job tls store join health completions show start stop restart help" -f -a "start" -d 'Start wards that are stopped or quarantined'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from up init serve proxy status graph top web node ward group config deploy error explain events call job tls store join health completions show start stop restart help" -f -a "stop" -d 'Stop wards; they stay stopped'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from up init serve proxy status graph top web node ward group config deploy error explain events call job tls store join health completions show start stop restart help" -f -a "restart" -d 'Restart nodes or wards'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and not __fish_seen_subcommand_from up init serve proxy status graph top web node ward group config deploy error explain events call job tls store join health completions show start stop restart help" -f -a "help" -d 'Print this message or the help of the given subcommand(s)'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and __fish_seen_subcommand_from serve" -f -a "supervisor" -d 'Run a supervisor: it watches nodes, restarts their wards, and answers this command'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and __fish_seen_subcommand_from serve" -f -a "node" -d 'Run a node that hosts the programs in a configuration file'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and __fish_seen_subcommand_from node" -f -a "ls" -d 'List nodes'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and __fish_seen_subcommand_from node" -f -a "show" -d 'Show one node and its wards'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and __fish_seen_subcommand_from node" -f -a "restart" -d 'Restart nodes: drain each one, then start its process again with the same PID'
@@ -1309,6 +1367,7 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and __fish_seen_
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and __fish_seen_subcommand_from group" -f -a "show" -d 'Show one group'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and __fish_seen_subcommand_from group" -f -a "start" -d 'Start all wards of a group, one by one, after the group gave up or was stopped'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and __fish_seen_subcommand_from config" -f -a "apply" -d 'Read configuration files again, show what has changed, and apply it'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and __fish_seen_subcommand_from config" -f -a "schema" -d 'Print the JSON Schema of a kind of file, for editors'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and __fish_seen_subcommand_from error" -f -a "ls" -d 'List errors, grouped by cause: how often, where, and the ID of the latest'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and __fish_seen_subcommand_from error" -f -a "show" -d 'Show one error: what the user saw, what happened, and the stack across machines'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and __fish_seen_subcommand_from error" -f -a "symbolize" -d 'Name the functions in the stack of an error from a stripped binary'
@@ -1332,5 +1391,3 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and __fish_seen_
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and __fish_seen_subcommand_from tls" -f -a "status" -d 'Show the certificate of this machine'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and __fish_seen_subcommand_from store" -f -a "export" -d 'Write history, jobs and certificate authority to standard output'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and __fish_seen_subcommand_from store" -f -a "import" -d 'Fill an empty store from standard input: with all of an export, or nothing'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and __fish_seen_subcommand_from serve" -f -a "supervisor" -d 'Run a supervisor: it watches nodes, restarts their wards, and answers this command'
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand help; and __fish_seen_subcommand_from serve" -f -a "node" -d 'Run a node that hosts the programs in a configuration file'

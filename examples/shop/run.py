@@ -1,9 +1,9 @@
 #!/usr/bin/env python3
 """Starts a shop of three tiers on two nodes, with ten calls a second, and breaks one tier after the other.
 
-    pip install grpcio grpcio-reflection grpcio-tools
-    python3 examples/shop/run.py              # a tour
-    python3 examples/shop/run.py --stay       # break it yourself
+pip install grpcio grpcio-reflection grpcio-tools
+python3 examples/shop/run.py              # a tour
+python3 examples/shop/run.py --stay       # break it yourself
 """
 
 import argparse
@@ -95,7 +95,9 @@ class Shop(contextlib.ExitStack):
         print(f"$ wardkeep status\n{self.problems()}\n$ wardkeep graph\n{self.wardkeep('graph')}", flush=True)
         if fault == "fails":
             error = self.last_error
-            cause = until(lambda: re.search("CAUSED BY.*stock.*", self.wardkeep("error", "show", error), re.DOTALL), error)
+            cause = until(
+                lambda: re.search("CAUSED BY.*stock.*", self.wardkeep("error", "show", error), re.DOTALL), error
+            )
             print(f"$ wardkeep error show {error}    # the ID that a user got\n...\n{cause[0]}", flush=True)
         (self.dir / tier).unlink()
         print(f"mending {tier} ...", flush=True)

@@ -34,6 +34,7 @@ mod launcher;
 mod notify;
 mod operator;
 mod orphans;
+mod project;
 mod protobuf;
 mod proxy;
 mod report;

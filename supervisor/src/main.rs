@@ -15,7 +15,7 @@ fn main() -> ExitCode {
         Ok(cli) => cli,
         Err(exit) => return exit.into(),
     };
-    let serves = matches!(cli.command, Command::Serve(_) | Command::Proxy(_));
+    let serves = matches!(cli.command, Command::Up(_) | Command::Serve(_) | Command::Proxy(_));
     let mut builder = if serves {
         tokio::runtime::Builder::new_multi_thread()
     } else {
@@ -36,6 +36,7 @@ fn main() -> ExitCode {
     let exit = match cli.command {
         Command::Serve(Serve::Supervisor(args)) => run(serve::supervisor(args, &cli.log)),
         Command::Serve(Serve::Node(args)) => run(serve::node(args, &cli.log)),
+        Command::Up(args) => run(serve::up(args, cli.global, &cli.log)),
         Command::Proxy(args) => run(serve::proxy(args, cli.global, &cli.log)),
         Command::Top => runtime.block_on(console::top(cli.global)),
         Command::Web { port, open } => runtime.block_on(console::web(cli.global, port, open)),

@@ -1,5 +1,7 @@
-//! Runs `wardkeep serve supervisor`, `wardkeep serve node` and `wardkeep proxy`. Flags override the environment, the
+//! Runs `wardkeep serve supervisor`, `wardkeep serve node` and `wardkeep proxy`, and [`up()`] runs all three. Flags override the environment, the
 //! environment overrides the configuration file, and the file overrides the defaults.
+
+mod up;
 
 use std::{
     io::{self, IsTerminal as _},
@@ -22,7 +24,7 @@ use wardkeep_tls::{
 
 use crate::{
     cli::args::{self, LogArgs, ProxyArgs, ServeNode, ServeSupervisor},
-    config::{self, convert::with, proxy::ProxyFile},
+    config::{self, NodeFile, SupervisorFile, convert::with, proxy::ProxyFile},
     operator::{
         address::addresses,
         exit::{Exit, Failure},
@@ -33,6 +35,7 @@ use crate::{
     waiting,
 };
 
+pub use self::up::up;
 #[doc(hidden)]
 pub use crate::deprecated::serve::*;
 
@@ -143,72 +146,82 @@ pub fn supervisor(args: ServeSupervisor, log_args: &LogArgs) -> LocalBoxFuture<'
         let telemetry = log("wardkeep-supervisor", log_args)?;
         let (mut shutdown, _reaping) = (pin!(shutdown_signal()), orphans::reap());
         raise_file_limit();
-        let mut builder = Supervisor::builder().seed(u64::from(std::process::id()));
+        let mut builder = Supervisor::builder();
         builder.notifies_systemd = true;
-        let listen = args.listen.or(file.listen);
-        if let Some(path) = args.config {
+        if let Some(path) = args.config.clone() {
             // The file is found again if the working directory changes.
             let read = std::path::absolute(&path).unwrap_or(path);
             let name = read.display().to_string();
             builder =
                 builder.configured(name, configuration, move || Ok(config::supervisor(&read, &given)?.1));
         }
-        builder = with(builder, args.data_dir.or(file.data_dir), SupervisorBuilder::data_dir);
-        let (mut authority, mut default) =
-            (AuthorityFile::of(&args.tls_dir), config::file::SUPERVISOR_ADDRESS.to_owned());
-        if let Some(url) = args.store.store.or(file.store) {
-            let password_file = args.store.store_password_file.or(file.store_password_file);
-            let mut store = SharedStore::at(&url, password_file.as_deref())?;
-            let meanwhile = || {
-                let own = Credentials::open(&args.tls_dir)
-                    .ok()
-                    .filter(|it| it.identity().role() == Role::Supervisor);
-                let own =
-                    own.filter(|_| !args.insecure && !file.insecure).map(|it| Arc::new(it) as Arc<dyn Tls>);
-                let default = if own.is_some() { all_addresses(&default) } else { default.clone() };
-                (listen.clone().unwrap_or(default), own)
-            };
-            tokio::select! {
-                biased;
-                () = &mut shutdown => return Ok(()),
-                ready = run_with_reload(waiting::for_store(&store, meanwhile), async || {}) => ready?,
-            }
-            store = with(store, file.lease, SharedStore::lease);
-            store = with(store, args.advertise.or(file.advertise), SharedStore::advertise);
-            let secret_file = args.store.store_secret_file.or(file.store_secret_file);
-            let local =
-                std::mem::replace(&mut authority, store.authority(&args.tls_dir, secret_file.as_deref())?);
-            if local.exists() && !authority.exists() {
-                return Err(ServeError::Usage(format!(
-                    "the authority is in {}, where other supervisors cannot use it; move it with `wardkeep store export` \
-                     and `import`, with --store-secret-file",
-                    local.path().display()
-                )));
-            }
-            builder = builder.store(store);
-        }
-        if args.insecure || file.insecure {
-            builder = builder.insecure();
-        } else if authority.exists() || credentials(&args.tls_dir, Role::Supervisor)?.is_some() {
-            default = all_addresses(
-                authority.read().as_ref().map_or(config::file::SUPERVISOR_ADDRESS, |it| it.address()),
-            );
-            builder = builder.tls_of(authority)?;
-        }
-        if args.public_metrics || file.public_metrics {
-            builder = builder.public_metrics();
-        }
-        builder = match args.http_listen.or(file.http_listen) {
-            None => builder.http_if_free(config::file::HTTP_ADDRESS),
-            Some(off) if off == "off" => builder,
-            Some(address) => builder.http(address),
-        };
-        let supervisor = builder.bind(&listen.unwrap_or(default)).await?;
+        let bound = bind_supervisor(builder, args, file, config::file::SUPERVISOR_ADDRESS, &mut shutdown);
+        let Some(supervisor) = bound.await? else { return Ok(()) };
         let reload = supervisor.reload();
         let result = run_with_reload(supervisor.run_until(shutdown), async || reload.notify_one()).await;
         drop(telemetry);
         Ok(result?)
     })
+}
+
+/// Opens the store and the listeners of a supervisor. Without TLS, it listens on `default` unless it is told otherwise.
+/// Returns `None` if `shutdown` completes while it waits for its store.
+async fn bind_supervisor(
+    builder: SupervisorBuilder,
+    args: ServeSupervisor,
+    file: SupervisorFile,
+    default: &str,
+    shutdown: impl Future<Output = ()>,
+) -> Result<Option<Supervisor>, ServeError> {
+    let (mut builder, listen) = (builder.seed(u64::from(std::process::id())), args.listen.or(file.listen));
+    builder = with(builder, args.data_dir.or(file.data_dir), SupervisorBuilder::data_dir);
+    let (mut authority, mut default) = (AuthorityFile::of(&args.tls_dir), default.to_owned());
+    if let Some(url) = args.store.store.or(file.store) {
+        let password_file = args.store.store_password_file.or(file.store_password_file);
+        let mut store = SharedStore::at(&url, password_file.as_deref())?;
+        let meanwhile = || {
+            let own =
+                Credentials::open(&args.tls_dir).ok().filter(|it| it.identity().role() == Role::Supervisor);
+            let own = own.filter(|_| !args.insecure && !file.insecure).map(|it| Arc::new(it) as Arc<dyn Tls>);
+            let default = if own.is_some() { all_addresses(&default) } else { default.clone() };
+            (listen.clone().unwrap_or(default), own)
+        };
+        tokio::select! {
+            biased;
+            () = shutdown => return Ok(None),
+            ready = run_with_reload(waiting::for_store(&store, meanwhile), async || {}) => ready?,
+        }
+        store = with(store, file.lease, SharedStore::lease);
+        store = with(store, args.advertise.or(file.advertise), SharedStore::advertise);
+        let secret_file = args.store.store_secret_file.or(file.store_secret_file);
+        let local =
+            std::mem::replace(&mut authority, store.authority(&args.tls_dir, secret_file.as_deref())?);
+        if local.exists() && !authority.exists() {
+            return Err(ServeError::Usage(format!(
+                "the authority is in {}, where other supervisors cannot use it; move it with `wardkeep store export` \
+                     and `import`, with --store-secret-file",
+                local.path().display()
+            )));
+        }
+        builder = builder.store(store);
+    }
+    if args.insecure || file.insecure {
+        builder = builder.insecure();
+    } else if authority.exists() || credentials(&args.tls_dir, Role::Supervisor)?.is_some() {
+        default = all_addresses(
+            authority.read().as_ref().map_or(config::file::SUPERVISOR_ADDRESS, |it| it.address()),
+        );
+        builder = builder.tls_of(authority)?;
+    }
+    if args.public_metrics || file.public_metrics {
+        builder = builder.public_metrics();
+    }
+    builder = match args.http_listen.or(file.http_listen) {
+        None => builder.http_if_free(config::file::HTTP_ADDRESS),
+        Some(off) if off == "off" => builder,
+        Some(address) => builder.http(address),
+    };
+    Ok(Some(builder.bind(&listen.unwrap_or(default)).await?))
 }
 
 /// The certificate in a directory, if there is one for this role. With another one, such as that of an operator, a daemon
@@ -262,7 +275,7 @@ pub fn node(args: ServeNode, log_args: &LogArgs) -> LocalBoxFuture<'_, Result<()
         };
         let telemetry = log("wardkeep-node", log_args)?;
         let shutdown = shutdown_signal();
-        let name = args.name.or(file.name).map(|name| name.replace("{hostname}", machine_name()));
+        let name = args.name.or(file.name.clone()).map(|name| name.replace("{hostname}", machine_name()));
         let tls = match &args.token_file {
             _ if args.insecure || file.insecure => None,
             Some(token) if !args.check => {
@@ -278,19 +291,14 @@ pub fn node(args: ServeNode, log_args: &LogArgs) -> LocalBoxFuture<'_, Result<()
             |host| all_addresses(&format!("{host}:7500")),
         );
         let name = name.or(certified).unwrap_or_else(|| machine_name().to_owned());
-        let mut builder = Node::builder(&name).restartable().check_flag("--check").notifies_systemd();
-        let supervisors =
-            args.supervisor.or(file.supervisor).or(joined).map(|text| addresses(&text, tls.is_some()));
+        let supervisors = args
+            .supervisor
+            .or(file.supervisor.clone())
+            .or(joined)
+            .map(|text| addresses(&text, tls.is_some()));
         let supervisors = supervisors.transpose().map_err(|wrong| ServeError::Usage(wrong.message))?;
-        builder = with(builder, supervisors.clone(), NodeBuilder::supervisor);
-        builder = with(builder, tls.clone(), NodeBuilder::tls);
-        builder = with(builder, file.advertise, NodeBuilder::advertise);
-        builder = with(builder, file.machine, NodeBuilder::machine);
-        builder = with(builder, file.zone, NodeBuilder::zone);
-        builder = with(builder, file.output_dir, NodeBuilder::output_dir);
-        for (key, value) in file.labels {
-            builder = builder.label(key, value);
-        }
+        let mut builder =
+            node_builder(&name, &file, supervisors.clone(), tls.clone()).restartable().check_flag("--check");
         if let Some(path) = args.config {
             // The file is found again if the working directory changes.
             let read = std::path::absolute(&path).unwrap_or(path);
@@ -311,6 +319,23 @@ pub fn node(args: ServeNode, log_args: &LogArgs) -> LocalBoxFuture<'_, Result<()
         drop(telemetry);
         Ok(result?)
     })
+}
+
+/// A node with the keys of its file that no flag overrides.
+fn node_builder(
+    name: &str,
+    file: &NodeFile,
+    supervisors: Option<String>,
+    tls: Option<Credentials>,
+) -> NodeBuilder {
+    let mut builder = Node::builder(name).notifies_systemd();
+    builder = with(builder, supervisors, NodeBuilder::supervisor);
+    builder = with(builder, tls, NodeBuilder::tls);
+    builder = with(builder, file.advertise.clone(), NodeBuilder::advertise);
+    builder = with(builder, file.machine.clone(), NodeBuilder::machine);
+    builder = with(builder, file.zone.clone(), NodeBuilder::zone);
+    builder = with(builder, file.output_dir.clone(), NodeBuilder::output_dir);
+    file.labels.iter().fold(builder, |builder, (key, value)| builder.label(key, value))
 }
 
 /// Runs a proxy until SIGTERM or Ctrl-C.
@@ -340,6 +365,10 @@ pub fn proxy(
         file.service_config = args.service_config.or(file.service_config);
         file.services = either(args.services, file.services);
         file.members = either(args.members, file.members);
+        file.safe.extend(args.methods.safe);
+        file.idempotent.extend(args.methods.idempotent);
+        file.proto.extend(args.methods.proto);
+        file.proto_path.extend(args.methods.proto_path);
         file.member_tls |= args.member_tls;
         file.member_ca = args.member_ca.or(file.member_ca);
         file.member_cert = args.member_cert.or(file.member_cert);
@@ -372,7 +401,7 @@ pub fn proxy(
         };
         let directory = file.directory.take().or_else(|| joined_supervisor(&tls_dir));
         let directory = directory.as_deref().or(file.members.is_empty().then_some(DEFAULT_SUPERVISOR));
-        let result = proxy::run(file, channel, directory, tls, shutdown_signal()).await;
+        let result = proxy::run(file, channel, directory, tls, None, shutdown_signal()).await;
         drop(telemetry);
         Ok(result?)
     })

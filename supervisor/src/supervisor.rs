@@ -352,7 +352,7 @@ fn advertised(given: Option<&str>, listens: SocketAddr, has_tls: bool) -> String
 }
 
 /// Where processes of this machine reach a listener.
-fn local_uri(mut address: SocketAddr) -> String {
+pub(crate) fn local_uri(mut address: SocketAddr) -> String {
     match address.ip() {
         IpAddr::V4(ip) if ip.is_unspecified() => address.set_ip(Ipv4Addr::LOCALHOST.into()),
         IpAddr::V6(ip) if ip.is_unspecified() => address.set_ip(Ipv6Addr::LOCALHOST.into()),

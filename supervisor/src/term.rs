@@ -158,6 +158,7 @@ impl Term {
         let job_api = api::jobs::Api {
             jobs: jobs.clone(),
             fleet: to_fleet.clone(),
+            view: lasting.view.subscribe(),
             error_buffer: error_buffer.clone(),
             stop: stop.clone(),
         };

@@ -16,6 +16,7 @@ use wardkeep_proto::{
     Error, date,
     identity::Role,
     new_id,
+    patterns::is_declared_in,
     v1::{self, JobPriority},
 };
 use wardkeep_server::error_buffer::ErrorBuffer;
@@ -42,6 +43,8 @@ pub(crate) struct Api {
     /// `None`: there is no data directory.
     pub(crate) jobs: Option<Jobs>,
     pub(crate) fleet: mpsc::Sender<FleetMessage>,
+    /// The directory. It says which methods wards declare repeatable.
+    pub(crate) view: tokio::sync::watch::Receiver<std::sync::Arc<v1::DirectoryView>>,
     pub(crate) error_buffer: ErrorBuffer,
     /// Ends the waits of callers.
     pub(crate) stop: CancellationToken,
@@ -168,7 +171,9 @@ impl Api {
 
     async fn add(&self, request: v1::AddJobsRequest) -> Result<v1::JobList, Error> {
         let jobs = self.jobs()?;
-        let new = request.jobs.into_iter().map(checked).collect::<Result<Vec<_>, _>>()?;
+        let mut new = request.jobs.into_iter().map(checked).collect::<Result<Vec<_>, _>>()?;
+        let view = self.view.borrow().clone();
+        new.iter_mut().for_each(|job| job.repeatable |= is_declared_in(&view, &job.method));
         let now = Utc::now();
         let room = jobs.room();
         let add = move |store: &mut JobBook| {

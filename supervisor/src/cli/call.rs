@@ -43,7 +43,7 @@ pub(crate) async fn run(session: &Session, args: &CallArgs) -> Result<Exit, Fail
         let name = method.full_name();
         return Err(Failure::usage(format!("{name} takes a stream of requests, which `call` cannot send")));
     }
-    let repeatable = args.idempotent || is_idempotent(&method);
+    let repeatable = args.idempotent || target.is_declared || is_idempotent(&method);
     if policy != ReplicationPolicy::Single && !repeatable {
         return Err(Failure::usage(format!(
             "{} is not declared idempotent, so it is not sent to several nodes; \

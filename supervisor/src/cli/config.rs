@@ -88,7 +88,12 @@ fn held_back(target: &str, ward: &str) -> String {
 /// # Errors
 /// Fails if the supervisor does not answer, a file cannot be applied, or the change was refused.
 pub(crate) async fn run(session: &Session, command: &ConfigCommand) -> Result<Exit, Failure> {
-    let ConfigCommand::Apply { targets, dry_run, trial, force, change } = command;
+    let (targets, dry_run, trial, force, change) = match command {
+        ConfigCommand::Apply { targets, dry_run, trial, force, change } => {
+            (targets, dry_run, trial, force, change)
+        }
+        ConfigCommand::Schema { kind } => return super::init::print_schema(&session.out, *kind),
+    };
     let (operator, fleet) = session.fleet().await?;
     let apply = async |target: &str, dry_run: bool| {
         let request = session.request(ConfigRequest {

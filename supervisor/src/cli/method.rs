@@ -3,7 +3,10 @@
 use prost_reflect::{MethodDescriptor, ServiceDescriptor};
 use tonic::{Response, Status};
 use wardkeep_client::Member;
-use wardkeep_proto::v1::{self, WatchDirectoryRequest, directory_client::DirectoryClient};
+use wardkeep_proto::{
+    patterns::{ANY_SERVICE, is_declared_in},
+    v1::{self, WatchDirectoryRequest, directory_client::DirectoryClient},
+};
 
 use crate::{
     cli::protobuf::reflect::Reflection,
@@ -20,6 +23,8 @@ pub(crate) struct Target {
     pub(crate) service: ServiceDescriptor,
     /// Address of the server that sent the descriptors.
     pub(crate) described_by: String,
+    /// The wards declare that the method that was asked for may be repeated.
+    pub(crate) is_declared: bool,
 }
 
 pub(crate) fn split(name: &str) -> Result<(&str, &str), Failure> {
@@ -46,7 +51,12 @@ pub(crate) fn find(service: &ServiceDescriptor, wanted: &str) -> Result<MethodDe
 pub(crate) async fn at_address(session: &Session, address: &str, wanted: &str) -> Result<Target, Failure> {
     let mut server = Reflection::open(session, address).await?;
     let service = server.service(wanted).await?;
-    Ok(Target { members: vec![Member::new(address, address)], service, described_by: address.to_owned() })
+    Ok(Target {
+        members: vec![Member::new(address, address)],
+        service,
+        described_by: address.to_owned(),
+        is_declared: false,
+    })
 }
 
 pub(crate) async fn in_directory(session: &Session, wanted: &str, method: &str) -> Result<Target, Failure> {
@@ -55,6 +65,15 @@ pub(crate) async fn in_directory(session: &Session, wanted: &str, method: &str) 
     let offering: Vec<&v1::Member> = view.members.iter().filter(|m| m.offers.iter().any(has_it)).collect();
     if offering.is_empty() {
         let offers = view.members.iter().flat_map(|m| &m.offers);
+        if let Some(any) = offers.clone().find(|offer| offer.service == ANY_SERVICE) {
+            return Err(Failure::new(
+                Exit::NotFound,
+                format!(
+                    "the types of {wanted} are not known: ward {} has no reflection; name its .proto file with --proto, or with `proto` in `serve`",
+                    any.ward
+                ),
+            ));
+        }
         return Err(resolve::not_found("service", wanted, offers.map(|o| &o.service)));
     }
     let is_ready = |m: &&&v1::Member| m.ready && m.offers.iter().any(|o| o.service == wanted && o.ready);
@@ -74,7 +93,9 @@ pub(crate) async fn in_directory(session: &Session, wanted: &str, method: &str) 
     for node in &ready {
         match at_address(session, &node.uri, wanted).await {
             Ok(target) => {
-                return Ok(Target { members: ready.iter().cloned().map(Member::from).collect(), ..target });
+                let members = ready.iter().cloned().map(Member::from).collect();
+                let is_declared = is_declared_in(&view, &format!("{wanted}/{method}"));
+                return Ok(Target { members, is_declared, ..target });
             }
             Err(failure) => last = failure,
         }

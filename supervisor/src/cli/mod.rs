@@ -21,6 +21,7 @@ pub(crate) mod explain;
 pub(crate) mod graph;
 pub(crate) mod group;
 pub(crate) mod health;
+pub(crate) mod init;
 pub(crate) mod job;
 pub(crate) mod logs;
 pub(crate) mod method;
@@ -123,10 +124,11 @@ pub fn run(cli: Cli) -> LocalBoxFuture<'static, Exit> {
 async fn dispatch(cli: Cli) -> Result<Exit, Failure> {
     let session = Session::new(&cli.global)?;
     match &cli.command {
-        Command::Serve(_) | Command::Proxy(_) | Command::Top | Command::Web { .. } => {
-            Err(Failure::usage("`serve`, `proxy`, `top` and `web` have entry points of their own"))
+        Command::Up(_) | Command::Serve(_) | Command::Proxy(_) | Command::Top | Command::Web { .. } => {
+            Err(Failure::usage("`up`, `serve`, `proxy`, `top` and `web` have entry points of their own"))
         }
         Command::Status { all } => status::run(&session, *all).await,
+        Command::Init => init::run(&session.out),
         Command::Graph => graph::run(&session).await,
         Command::Node(command) => node::run(&session, command).await,
         Command::Ward(command) => ward::run(&session, command).await,

@@ -21,6 +21,7 @@ use crate::{
     report::{
         format::{count, list, now, one_line, quoted, some},
         names, releases,
+        repeats::{self, Declaring},
         services::Service,
         words::{state_phrase, ward_state, word},
     },
@@ -118,7 +119,17 @@ fn show_service(session: &Session, service: &Service<'_>, now: DateTime<Utc>) ->
     by_release.remove("");
     let running =
         by_release.into_iter().map(|(release, nodes)| format!("release {release}: {}", list(nodes, 5)));
-    let lines = [head].into_iter().chain(running).chain(service.failure(now)).chain(service.slowness());
+    let spec =
+        service.wards.first().and_then(|ward| ward.spec.as_ref()).filter(|spec| !spec.methods.is_empty());
+    let sent_once = spec
+        .and_then(|spec| repeats::sent_once(spec, Declaring::InFile))
+        .map(|it| format!("sent once: {it}"));
+    let lines = [head]
+        .into_iter()
+        .chain(running)
+        .chain(sent_once)
+        .chain(service.failure(now))
+        .chain(service.slowness());
     let text = lines.map(|line| out.paragraph(&one_line(&line), 0)).collect::<String>()
         + &result_tables::render(&result_tables::of_service(service), out);
     out.result(&document, service.wards.iter().map(|ward| names::path(ward)), &text)

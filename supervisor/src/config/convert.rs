@@ -35,6 +35,7 @@ use crate::{
         docker::SOCKET,
         spec::{Launch, LaunchKind},
     },
+    protobuf::sources::ProtoFiles,
 };
 
 pub use crate::config::file::Given;
@@ -497,7 +498,7 @@ impl WardEntry {
         ward = with(ward, self.stall_timeout, ProcessWard::stall_timeout);
         ward = with(ward, self.start_timeout, ProcessWard::start_timeout);
         ward = with(ward, self.grace, ProcessWard::grace);
-        ward = ward.after(&self.after);
+        ward = ward.after(&self.after).safe(&self.safe).idempotent(&self.idempotent);
         ward = with(ward, self.quarantine_retry, ProcessWard::quarantine_retry);
         ward = with(ward, self.max_failure_rate, ProcessWard::max_failure_rate);
         ward = with(ward, self.replace_failing, ProcessWard::replace_failing);
@@ -531,6 +532,15 @@ impl WardEntry {
         if let Some(probe) = &self.probe {
             program = probe.add_to(program)?;
         }
+        if let Some(serve) = self.serve.as_ref().filter(|serve| !serve.proto.is_empty()) {
+            if serve.descriptors.is_some() {
+                return Err("serve has `proto` and `descriptors`; use one of the two".to_owned());
+            }
+            program = program.described_by(ProtoFiles {
+                files: serve.proto.clone(),
+                import_paths: serve.proto_path.clone(),
+            });
+        }
         Ok(with(program, self.serve()?, Program::serves))
     }
 
@@ -545,6 +555,8 @@ impl WardEntry {
                 ("max_failure_rate", self.max_failure_rate.is_some()),
                 ("replace_failing", self.replace_failing.is_some()),
                 ("replace_frozen", self.replace_frozen.is_some()),
+                ("safe", !self.safe.is_empty()),
+                ("idempotent", !self.idempotent.is_empty()),
             ];
             let set = keys.into_iter().find(|(_, is_set)| *is_set);
             return set.map_or(Ok(None), |(key, _)| Err(format!("{key} needs `serve = true`")));

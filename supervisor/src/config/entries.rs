@@ -26,7 +26,7 @@ use crate::{
 };
 
 /// What a change to a key does: the part of a file, the effect, and the keys that have it.
-const ON_CHANGE: [(&str, ConfigEffect, &[&str]); 25] = [
+const ON_CHANGE: [(&str, ConfigEffect, &[&str]); 26] = [
     ("node", Refused, &["name", "listen", "supervisor", "advertise", "insecure"]),
     ("node", Refused, &["machine", "zone", "labels", "output_dir"]),
     (
@@ -52,6 +52,7 @@ const ON_CHANGE: [(&str, ConfigEffect, &[&str]); 25] = [
     ("ward", Refused, &["dedupe", "allow", "allow_method"]),
     ("ward", Live, &["output", "group", "restart", "manual_start", "significant"]),
     ("ward", Live, &["after", "quarantine_retry", "max_failure_rate", "replace_failing", "replace_frozen"]),
+    ("ward", Live, &["safe", "idempotent"]),
     // The program finds its pulse timeout in its environment.
     ("ward with notify", Restarts, &["pulse_timeout"]),
     ("ward without notify", Live, &["pulse_timeout", "start_timeout", "grace", "max_memory"]),

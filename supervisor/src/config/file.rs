@@ -2,17 +2,19 @@
 
 use std::{collections::BTreeMap, fmt, path::PathBuf, sync::Arc, time::Duration};
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize};
 use wardkeep_proto::v1;
 use wardkeep_server::config_diff::Entry;
 use wardkeep_steward::{AutoShutdown, Config, Escalate, GroupSpec, Restart, Strategy};
 
+use super::schema;
 use crate::{
     config::{
         program::{EnvFileEntry, ProbeEntry, env_files},
         queues::QueueEntry,
         schedules::ScheduleEntry,
-        values::{bytes, command, listen, text, texts},
+        values::{bytes, command, list, listen, patterns, text, texts},
     },
     launcher::spec::Launch,
 };
@@ -22,7 +24,7 @@ use crate::{
 pub(crate) const MIN_MEMORY_WINDOW: Duration = Duration::from_secs(12);
 
 /// The file of `wardkeep serve supervisor --config`.
-#[derive(Debug, Default, Deserialize, Serialize)]
+#[derive(Debug, Default, Deserialize, JsonSchema, Serialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct SupervisorFile {
     /// The address to listen on, as `host:port`.
@@ -41,6 +43,7 @@ pub struct SupervisorFile {
     pub store_secret_file: Option<PathBuf>,
     /// How long the lease of the leader lasts.
     #[serde(with = "duration")]
+    #[schemars(schema_with = "schema::duration")]
     pub lease: Option<Duration>,
     /// Where other supervisors reach this one, as `host:port`.
     pub advertise: Option<String>,
@@ -50,24 +53,31 @@ pub struct SupervisorFile {
     pub public_metrics: bool,
     /// Interval at which nodes report.
     #[serde(with = "duration")]
+    #[schemars(schema_with = "schema::duration")]
     pub pulse_interval: Option<Duration>,
     /// Silence after which a node counts as unreachable in any case.
     #[serde(with = "duration")]
+    #[schemars(schema_with = "schema::duration")]
     pub silence_ceiling: Option<Duration>,
     /// Silence after which an unreachable node is launched again.
     #[serde(with = "duration")]
+    #[schemars(schema_with = "schema::duration")]
     pub relaunch_after: Option<Duration>,
     /// How long a launched node may take to connect before it is launched again.
     #[serde(with = "duration")]
+    #[schemars(schema_with = "schema::duration")]
     pub attend_timeout: Option<Duration>,
     /// How long nodes that shut down in order are still shown.
     #[serde(with = "duration")]
+    #[schemars(schema_with = "schema::duration")]
     pub forget_left_after: Option<Duration>,
     /// How long a node waits without a connection to its supervisor before it supervises its own wards.
     #[serde(with = "duration")]
+    #[schemars(schema_with = "schema::duration")]
     pub mandate_grace: Option<Duration>,
     /// How long the memory of a program must grow steadily before `wardkeep status` reports it.
     #[serde(with = "duration")]
+    #[schemars(schema_with = "schema::duration")]
     pub memory_window: Option<Duration>,
     /// A request is refused on all nodes after it was in progress at this many deaths. 0: never.
     pub block_after_deaths: Option<usize>,
@@ -99,21 +109,27 @@ pub struct SupervisorFile {
 }
 
 /// A `[[notify]]` in a supervisor's file.
-#[derive(Clone, Debug, Deserialize, Serialize)]
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct NotifyEntry {
+    /// Tells several entries apart.
     #[serde(skip_serializing)]
     pub(crate) name: String,
     /// Program and arguments.
     #[serde(deserialize_with = "command")]
+    #[schemars(schema_with = "schema::command")]
     pub(crate) command: Vec<String>,
     /// How long a problem must last to count, and how long it must be gone to have ended.
     #[serde(with = "duration")]
+    #[schemars(schema_with = "schema::duration")]
     pub(crate) after: Duration,
     /// Least time between two runs.
     #[serde(with = "duration")]
+    #[schemars(schema_with = "schema::duration")]
     pub(crate) pause: Duration,
+    /// After this time, the program is killed.
     #[serde(with = "duration")]
+    #[schemars(schema_with = "schema::duration")]
     pub(crate) timeout: Duration,
 }
 
@@ -125,51 +141,65 @@ impl Default for NotifyEntry {
 }
 
 /// The table `[history]` in a supervisor's file.
-#[derive(Debug, Deserialize, Serialize)]
+#[derive(Debug, Deserialize, JsonSchema, Serialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct HistoryEntry {
     /// Entries that are older are removed.
     #[serde(with = "duration")]
+    #[schemars(schema_with = "schema::duration")]
     pub(crate) max_age: Duration,
     /// Maximum size in bytes. Beyond it, the oldest entries are removed.
     #[serde(deserialize_with = "bytes")]
+    #[schemars(schema_with = "schema::bytes")]
     pub(crate) max_bytes: u64,
 }
 
 /// A `[[tenant]]` in a supervisor's file.
-#[derive(Debug, Deserialize, Serialize)]
+#[derive(Debug, Deserialize, JsonSchema, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct TenantEntry {
     /// `*`: each tenant without an entry of its own.
     #[serde(skip_serializing)]
     pub(crate) name: String,
+    /// Its weight among the tenants whose calls wait. Default: 1.
     pub(crate) share: Option<f64>,
+    /// Most calls in progress on each node.
     pub(crate) concurrency: Option<u32>,
+    /// What it may use of each node in a period.
     #[serde(default)]
     pub(crate) rates: Vec<RateEntry>,
 }
 
 /// One of the `rates` of a tenant. Exactly one of the first three keys is set.
-#[derive(Debug, Deserialize, Serialize)]
+#[derive(Debug, Deserialize, JsonSchema, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct RateEntry {
+    /// Most calls in the period.
     pub(crate) calls: Option<u32>,
+    /// Most bytes of requests in the period.
     #[serde(default, deserialize_with = "bytes")]
+    #[schemars(schema_with = "schema::bytes")]
     pub(crate) bytes: Option<u64>,
+    /// Most time that handlers work in the period.
     #[serde(default, with = "duration")]
+    #[schemars(schema_with = "schema::duration")]
     pub(crate) work: Option<Duration>,
+    /// The period. Default: 1s.
     #[serde(default, with = "duration")]
+    #[schemars(schema_with = "schema::duration")]
     pub(crate) per: Option<Duration>,
 }
 
 /// A `[[service]]` in a supervisor's file.
-#[derive(Debug, Deserialize, Serialize)]
+#[derive(Debug, Deserialize, JsonSchema, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct ServiceEntry {
     /// The name of a service ward, on any node.
     #[serde(skip_serializing)]
     pub(crate) name: String,
+    /// How many calls it works on at a time: a number, "adaptive" or "off".
     pub(crate) concurrency: Option<ConcurrencyValue>,
+    /// How many more calls may wait. It needs a number as `concurrency`.
     pub(crate) queue: Option<u32>,
     /// By the name of a method.
     #[serde(default)]
@@ -182,14 +212,14 @@ pub struct ServiceEntry {
 }
 
 /// How many calls a service ward works on at a time: a number, `"adaptive"` or `"off"`.
-#[derive(Clone, Copy, Debug, Deserialize, Serialize)]
+#[derive(Clone, Copy, Debug, Deserialize, JsonSchema, Serialize)]
 #[serde(untagged, expecting = "expected a number, \"adaptive\" or \"off\"")]
 pub(crate) enum ConcurrencyValue {
     Calls(u32),
     Word(ConcurrencyWord),
 }
 
-#[derive(Clone, Copy, Debug, Deserialize, Serialize)]
+#[derive(Clone, Copy, Debug, Deserialize, JsonSchema, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum ConcurrencyWord {
     Adaptive,
@@ -203,7 +233,7 @@ impl Default for HistoryEntry {
 }
 
 /// The file of `wardkeep serve node --config`.
-#[derive(Debug, Default, Deserialize, Serialize)]
+#[derive(Debug, Default, Deserialize, JsonSchema, Serialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct NodeFile {
     /// The node's name.
@@ -223,6 +253,7 @@ pub struct NodeFile {
     pub zone: Option<String>,
     /// Free-form labels.
     #[serde(deserialize_with = "texts")]
+    #[schemars(schema_with = "schema::texts")]
     pub labels: BTreeMap<String, String>,
     /// The folder for the output of programs.
     pub output_dir: Option<PathBuf>,
@@ -241,29 +272,42 @@ pub struct NodeFile {
 }
 
 /// A `[[group]]` in either file.
-#[derive(Debug, Deserialize, Serialize)]
+#[derive(Debug, Deserialize, JsonSchema, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct GroupEntry {
+    /// The name that wards have in `group`.
     #[serde(skip_serializing)]
     pub(crate) name: String,
+    /// Who is restarted when a member fails.
     #[serde(default, with = "StrategyWord")]
     pub(crate) strategy: Strategy,
+    /// Most restarts in `period`. After that, the group gives up.
     pub(crate) intensity: Option<u32>,
+    /// The time in which restarts are counted.
     #[serde(default, with = "duration")]
+    #[schemars(schema_with = "schema::duration")]
     pub(crate) period: Option<Duration>,
+    /// The pause before the second restart in a row.
     #[serde(default, with = "duration")]
+    #[schemars(schema_with = "schema::duration")]
     pub(crate) backoff_first: Option<Duration>,
+    /// The longest pause before a restart.
     #[serde(default, with = "duration")]
+    #[schemars(schema_with = "schema::duration")]
     pub(crate) backoff_max: Option<Duration>,
+    /// After this time without a failure, the pauses begin anew.
     #[serde(default, with = "duration")]
+    #[schemars(schema_with = "schema::duration")]
     pub(crate) backoff_reset: Option<Duration>,
     /// The group that this one is a member of.
     pub(crate) parent: Option<String>,
     /// Whether the parent restarts the group when it ends.
     #[serde(default, with = "RestartWord")]
     pub(crate) restart: Restart,
+    /// Its end counts for its parent's `auto_shutdown`.
     #[serde(default)]
     pub(crate) significant: bool,
+    /// Whether the group ends when its significant members have.
     #[serde(default, with = "AutoShutdownWord")]
     pub(crate) auto_shutdown: AutoShutdown,
     /// What to do when the group gives up and has no parent.
@@ -272,15 +316,18 @@ pub struct GroupEntry {
 }
 
 /// A `[[node]]` in a supervisor's file.
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct LaunchEntry {
+    /// The name of the node. With `container`, a `*` stands for any text.
     pub(crate) name: String,
     /// Program and arguments of the node itself, which runs as a child process of the supervisor.
     #[serde(default, deserialize_with = "command")]
+    #[schemars(schema_with = "schema::command")]
     pub(crate) launch: Option<Vec<String>>,
     /// Program and arguments that start the node somewhere else.
     #[serde(default, deserialize_with = "command")]
+    #[schemars(schema_with = "schema::command")]
     pub(crate) command: Option<Vec<String>>,
     /// The container that the node runs in: its name, its ID, or a label that no other container has.
     pub(crate) container: Option<String>,
@@ -288,65 +335,98 @@ pub struct LaunchEntry {
     pub(crate) socket: Option<PathBuf>,
     /// How long the command or the engine may take.
     #[serde(default, with = "duration")]
+    #[schemars(schema_with = "schema::duration")]
     pub(crate) timeout: Option<Duration>,
+    /// Variables for `launch` or `command`.
     #[serde(default, deserialize_with = "texts")]
+    #[schemars(schema_with = "schema::texts")]
     pub(crate) env: BTreeMap<String, String>,
 }
 
 /// A `[[ward]]` in a node's file.
-#[derive(Debug, Deserialize, Serialize)]
+#[derive(Debug, Deserialize, JsonSchema, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct WardEntry {
+    /// Its name on this node. Wards of one name on several nodes are one service.
     #[serde(skip_serializing)]
     pub(crate) name: String,
     /// Program and arguments.
     #[serde(deserialize_with = "command")]
+    #[schemars(schema_with = "schema::command")]
     pub(crate) command: Vec<String>,
+    /// Variables for the program.
     #[serde(default, deserialize_with = "texts")]
+    #[schemars(schema_with = "schema::texts")]
     pub(crate) env: BTreeMap<String, String>,
-    /// Its variables count as keys of `env`.
+    /// Files with further variables.
     #[serde(default, deserialize_with = "env_files", skip_serializing)]
+    #[schemars(schema_with = "schema::env_files")]
     pub(crate) env_file: Vec<EnvFileEntry>,
+    /// Its working directory. Default: the node's.
     pub(crate) dir: Option<PathBuf>,
+    /// The user as which it runs. Default: the node's.
     #[serde(default, deserialize_with = "text")]
+    #[schemars(schema_with = "schema::text")]
     pub(crate) user: Option<String>,
+    /// It is restarted when it takes more memory.
     #[serde(default, deserialize_with = "bytes")]
+    #[schemars(schema_with = "schema::bytes")]
     pub(crate) max_memory: Option<u64>,
     /// The program uses sd_notify: it is ready when it says so.
     #[serde(default)]
     pub(crate) notify: bool,
+    /// How to ask the program whether it is ready and healthy.
     pub(crate) probe: Option<ProbeEntry>,
+    /// The program is a gRPC server, and gets its calls through the node.
     #[serde(default, deserialize_with = "serve")]
+    #[schemars(schema_with = "schema::serve")]
     pub(crate) serve: Option<ServeEntry>,
+    /// How many processes share the calls. Default: 1.
     pub(crate) copies: Option<usize>,
+    /// When a healthy copy is replaced.
     pub(crate) recycle: Option<RecycleEntry>,
+    /// A call that is sent again within this time runs only once.
     #[serde(default, with = "duration")]
+    #[schemars(schema_with = "schema::duration")]
     pub(crate) dedupe: Option<Duration>,
     /// Who may call it.
     pub(crate) allow: Option<Vec<String>>,
     /// Who may call single methods, by their names.
     #[serde(default)]
     pub(crate) allow_method: BTreeMap<String, Vec<String>>,
+    /// The program is restarted if a call takes longer.
     #[serde(default, with = "duration")]
+    #[schemars(schema_with = "schema::duration")]
     pub(crate) stall_timeout: Option<Duration>,
     /// Name of the signal, such as `SIGINT`.
     pub(crate) stop_signal: Option<String>,
+    /// Who gets the stop signal.
     #[serde(default)]
     pub(crate) stop_to: StopTo,
     /// Exit statuses and signals, besides status 0, that count as success.
     #[serde(default)]
     pub(crate) success_exit_status: Vec<GoodExit>,
+    /// How much of its output is kept.
     #[serde(default)]
     pub(crate) output: OutputEntry,
+    /// The group in which it is supervised.
     pub(crate) group: Option<String>,
+    /// After which ends it is restarted.
     #[serde(default, with = "RestartWord")]
     pub(crate) restart: Restart,
+    /// The longest time without a sign of life.
     #[serde(default, with = "duration")]
+    #[schemars(schema_with = "schema::duration")]
     pub(crate) pulse_timeout: Option<Duration>,
+    /// The longest time from its start until it is ready.
     #[serde(default, with = "duration")]
+    #[schemars(schema_with = "schema::duration")]
     pub(crate) start_timeout: Option<Duration>,
+    /// How long it may take to stop before it is killed. Default: 5s.
     #[serde(default, with = "duration")]
+    #[schemars(schema_with = "schema::duration")]
     pub(crate) grace: Option<Duration>,
+    /// It does not start with the node. An operator starts it.
     #[serde(default)]
     pub(crate) manual_start: bool,
     /// Its end counts for its group's `auto_shutdown`.
@@ -355,23 +435,49 @@ pub struct WardEntry {
     /// The wards that it waits for before each start.
     #[serde(default)]
     pub(crate) after: Vec<String>,
+    /// Whether it is tried again after it has given up. Default: true.
     pub(crate) quarantine_retry: Option<bool>,
+    /// The share of its calls that it may fail without an alarm. Default: 0.1.
     pub(crate) max_failure_rate: Option<f64>,
+    /// Whether a copy that fails where its siblings succeed is replaced. Default: true.
     pub(crate) replace_failing: Option<bool>,
+    /// Whether a copy that answers nothing for 10s is replaced. Default: true.
     pub(crate) replace_frozen: Option<bool>,
     /// Whether it gets `WARDKEEP_PROXY`.
     pub(crate) proxy: Option<bool>,
+    /// Patterns of methods without side effects, such as `*/Get*`. They are hedged, repeated, and shadowed in a deploy.
+    #[serde(default, deserialize_with = "patterns")]
+    #[schemars(schema_with = "schema::list")]
+    pub(crate) safe: Vec<String>,
+    /// Patterns of methods that may be carried out more than once. They are hedged and repeated.
+    #[serde(default, deserialize_with = "patterns")]
+    #[schemars(schema_with = "schema::list")]
+    pub(crate) idempotent: Vec<String>,
 }
 
 /// The key `serve` of a ward. See [`wardkeep_node::Serve`].
-#[derive(Debug, Default, Deserialize, Serialize)]
+#[derive(Debug, Default, Deserialize, JsonSchema, Serialize)]
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct ServeEntry {
+    /// The fixed address at which the program listens.
     pub(crate) address: Option<String>,
+    /// It listens on a free port, which is in `PORT`, and not on a Unix socket.
     pub(crate) port: bool,
+    /// The services to offer. Default: all. With `["*"]`, it needs no reflection, and gets all calls that no other ward takes.
     pub(crate) services: Vec<String>,
+    /// A file with an encoded `FileDescriptorSet`, in place of reflection.
     pub(crate) descriptors: Option<PathBuf>,
+    /// The `.proto` files with its services, in place of reflection. They are relative to `dir`.
+    #[serde(deserialize_with = "list")]
+    #[schemars(schema_with = "schema::list")]
+    pub(crate) proto: Vec<PathBuf>,
+    /// Folders in which those files' imports are.
+    #[serde(deserialize_with = "list")]
+    #[schemars(schema_with = "schema::list")]
+    pub(crate) proto_path: Vec<PathBuf>,
+    /// Most calls in progress, for all copies together. Default: it adapts.
     pub(crate) concurrency: Option<usize>,
+    /// How many more calls may wait.
     pub(crate) queue: Option<usize>,
 }
 
@@ -395,18 +501,23 @@ fn serve<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<ServeEntry
 }
 
 /// The key `recycle` of a ward.
-#[derive(Clone, Copy, Debug, Default, Deserialize, Serialize)]
+#[derive(Clone, Copy, Debug, Default, Deserialize, JsonSchema, Serialize)]
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct RecycleEntry {
+    /// When it takes more memory.
     #[serde(deserialize_with = "bytes")]
+    #[schemars(schema_with = "schema::bytes")]
     pub(crate) memory: Option<u64>,
+    /// After so many calls.
     pub(crate) calls: Option<u64>,
+    /// After this time.
     #[serde(with = "duration")]
+    #[schemars(schema_with = "schema::duration")]
     pub(crate) age: Option<Duration>,
 }
 
 /// An item of `success_exit_status`.
-#[derive(Debug, Deserialize, Serialize)]
+#[derive(Debug, Deserialize, JsonSchema, Serialize)]
 #[serde(untagged, expecting = "an exit status such as 143 or the name of a signal such as \"SIGTERM\"")]
 pub(crate) enum GoodExit {
     Status(u8),
@@ -414,13 +525,18 @@ pub(crate) enum GoodExit {
 }
 
 /// The key `output` of a ward.
-#[derive(Clone, Copy, Debug, Deserialize, Serialize)]
+#[derive(Clone, Copy, Debug, Deserialize, JsonSchema, Serialize)]
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct OutputEntry {
+    /// Most lines in memory.
     pub(crate) lines: usize,
+    /// Most bytes in memory.
     #[serde(deserialize_with = "bytes")]
+    #[schemars(schema_with = "schema::bytes")]
     pub(crate) bytes: u64,
+    /// Most bytes on disk, if the node has an `output_dir`.
     #[serde(deserialize_with = "bytes")]
+    #[schemars(schema_with = "schema::bytes")]
     pub(crate) disk: u64,
 }
 
@@ -434,7 +550,7 @@ impl Default for OutputEntry {
 pub(crate) const MAX_OUTPUT: (usize, u64) = (1_000_000, 256 << 20);
 
 /// Who gets the stop signal: the whole process group, or only the program itself.
-#[derive(Clone, Copy, Debug, Default, Deserialize, Serialize)]
+#[derive(Clone, Copy, Debug, Default, Deserialize, JsonSchema, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum StopTo {
     #[default]
@@ -443,7 +559,7 @@ pub(crate) enum StopTo {
 }
 
 /// The words for [`Strategy`]. The steward itself knows nothing of serde.
-#[derive(Deserialize, Serialize)]
+#[derive(Deserialize, JsonSchema, Serialize)]
 #[serde(remote = "Strategy", rename_all = "snake_case")]
 enum StrategyWord {
     OneForOne,
@@ -451,7 +567,7 @@ enum StrategyWord {
     RestForOne,
 }
 
-#[derive(Deserialize, Serialize)]
+#[derive(Deserialize, JsonSchema, Serialize)]
 #[serde(remote = "AutoShutdown", rename_all = "snake_case")]
 enum AutoShutdownWord {
     Never,
@@ -459,14 +575,14 @@ enum AutoShutdownWord {
     AllSignificant,
 }
 
-#[derive(Deserialize, Serialize)]
+#[derive(Deserialize, JsonSchema, Serialize)]
 #[serde(remote = "Escalate", rename_all = "snake_case")]
 enum EscalateWord {
     Node,
     Quarantine,
 }
 
-#[derive(Deserialize, Serialize)]
+#[derive(Deserialize, JsonSchema, Serialize)]
 #[serde(remote = "Restart", rename_all = "snake_case")]
 enum RestartWord {
     Permanent,

@@ -16,7 +16,15 @@ type ValueOf<'a> = &'a dyn Fn(&str) -> Option<String>;
 
 /// Parses a node's file. The error is the line number and what is wrong.
 pub(super) fn node_file(text: &str, value_of: ValueOf<'_>) -> Result<NodeFile, String> {
-    let table = DeTable::parse(text).map_err(|error| explain(text, &error))?;
+    node_table(text, DeTable::parse(text).map_err(|error| explain(text, &error))?, value_of)
+}
+
+/// Like [`node_file`], for a `table` that has been parsed from `text`.
+pub(super) fn node_table(
+    text: &str,
+    table: Spanned<DeTable<'_>>,
+    value_of: ValueOf<'_>,
+) -> Result<NodeFile, String> {
     let typed =
         |table| NodeFile::deserialize(Deserializer::from(table)).map_err(|error| explain(text, &error));
     if !matches!(table.get_ref().get("interpolate").map(Spanned::get_ref), Some(DeValue::Boolean(true))) {

@@ -9,6 +9,8 @@ mod program;
 pub mod proxy;
 pub mod queues;
 pub mod schedules;
+pub(crate) mod schema;
+pub(crate) mod up;
 mod values;
 
 pub use file::{NodeFile, SupervisorFile};
@@ -46,12 +48,17 @@ pub fn read<T: DeserializeOwned>(path: &Path) -> Result<T, String> {
 pub fn node(path: &Path, given: Given<'_>) -> Result<(NodeFile, NodeConfig), String> {
     let parse = |text: &str| interpolate::node_file(text, &|name| std::env::var(name).ok());
     let (file, configuration) = load(path, parse, |file: &NodeFile| file.configuration(given))?;
+    warn_of_env_files(&file)?;
+    Ok((file, configuration))
+}
+
+fn warn_of_env_files(file: &NodeFile) -> Result<(), String> {
     for ward in &file.ward {
         for warning in ward.program()?.env_file_warnings() {
             warn(&format!("ward {}: env_file: {warning}", ward.name));
         }
     }
-    Ok((file, configuration))
+    Ok(())
 }
 
 /// Reads a supervisor's file, and converts it to a configuration.
@@ -74,10 +81,22 @@ fn load<F, C>(
     let shown = path.display();
     let text = input::file(path)?;
     let file = parse(&text).map_err(|wrong| format!("{shown}:{wrong}"))?;
-    let converted = convert(&file).map_err(|wrong| match find(&text, &wrong) {
-        Some(start) => format!("{shown}:{}: {wrong}", line(&text, start)),
-        None => format!("{shown}: {wrong}"),
-    })?;
+    let converted = convert(&file).map_err(|wrong| located(path, &text, None, &wrong))?;
+    warn_of_values(path, &text);
+    Ok((file, converted))
+}
+
+/// An error with its file and line. `section` is the table that it is about, unless that is the whole file.
+fn located(path: &Path, text: &str, section: Option<&str>, wrong: &Invalid) -> String {
+    match find(text, section, wrong) {
+        Some(start) => format!("{}:{}: {wrong}", path.display(), line(text, start)),
+        None => format!("{}: {wrong}", path.display()),
+    }
+}
+
+/// Warns of values that may not mean what the user thinks.
+fn warn_of_values(path: &Path, text: &str) {
+    let shown = path.display();
     let free = [
         "name",
         "command",
@@ -90,17 +109,18 @@ fn load<F, C>(
         "max_memory",
         "disk",
         "request",
+        "safe",
+        "idempotent",
     ];
     for (key, span) in
-        keys(&text).into_iter().filter(|(key, _)| !key.split('.').any(|key| free.contains(&key)))
+        keys(text).into_iter().filter(|(key, _)| !key.split('.').any(|key| free.contains(&key)))
     {
         let value = text[span.clone()].trim_matches(['"', '\'']);
         let hint = if key == "cron" { schedules::unlike_vixie_cron(value) } else { capital_m(value) };
         if let Some(hint) = hint {
-            warn(&format!("{shown}:{}: {key}: {hint}", line(&text, span.start)));
+            warn(&format!("{shown}:{}: {key}: {hint}", line(text, span.start)));
         }
     }
-    Ok((file, converted))
 }
 
 /// A daemon reads its file before it has a log.
@@ -136,14 +156,15 @@ fn keys(text: &str) -> Vec<(String, Range<usize>)> {
 }
 
 /// Finds where the wrong key begins, or else the entry that is wrong.
-fn find(text: &str, wrong: &Invalid) -> Option<usize> {
-    let file = DeTable::parse(text).ok()?.into_inner();
+fn find(text: &str, section: Option<&str>, wrong: &Invalid) -> Option<usize> {
+    let whole = DeTable::parse(text).ok()?.into_inner();
+    let file = section.map_or(Some(&whole), |name| whole.get(name)?.get_ref().as_table())?;
     let entry = wrong.entry.and_then(|(kind, place)| file.get(kind)?.get_ref().get(place));
     let (keys, what) = match entry {
         Some(entry) => {
             (entry.get_ref().as_table()?, wrong.what.split_once(": ").map_or("", |(_, what)| what))
         }
-        None => (&file, wrong.what.as_str()),
+        None => (file, wrong.what.as_str()),
     };
     let key = what.split(|c: char| !c.is_alphanumeric() && c != '_').next().unwrap_or_default();
     let key = keys.get_key_value(key).map(|(key, _)| key.span());

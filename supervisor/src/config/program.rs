@@ -3,17 +3,21 @@
 use std::{path::PathBuf, time::Duration};
 
 use humantime::format_duration;
+use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize, de::Error as _};
 use toml::Value;
 use wardkeep_node::Program;
 
+use super::schema;
 use crate::config::{file::duration, values::command};
 
 /// An item of `env_file`.
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct EnvFileEntry {
+    /// The file.
     path: PathBuf,
+    /// Whether the ward fails without it. Default: true.
     required: Option<bool>,
 }
 
@@ -41,20 +45,30 @@ pub(super) fn env_files<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Ve
 }
 
 /// The key `probe`. Exactly one of the first four keys is set.
-#[derive(Debug, Default, Deserialize, Serialize)]
+#[derive(Debug, Default, Deserialize, JsonSchema, Serialize)]
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct ProbeEntry {
     /// The address of a gRPC server, as `http://host:port`.
     address: Option<String>,
+    /// A URL that has to answer a GET.
     http: Option<String>,
+    /// A `host:port` that has to accept a connection.
     tcp: Option<String>,
+    /// A command that has to succeed.
     #[serde(deserialize_with = "command")]
+    #[schemars(schema_with = "schema::command")]
     command: Option<Vec<String>>,
+    /// With `address`: the service whose health is checked.
     service: String,
+    /// With `http`: whether redirects are followed.
     follow_redirects: bool,
+    /// The time between two checks. Default: 1s.
     #[serde(with = "duration")]
+    #[schemars(schema_with = "schema::duration")]
     interval: Option<Duration>,
+    /// How long a check may take.
     #[serde(with = "duration")]
+    #[schemars(schema_with = "schema::duration")]
     timeout: Option<Duration>,
 }
 

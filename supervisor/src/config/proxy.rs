@@ -3,61 +3,114 @@
 use std::{path::PathBuf, time::Duration};
 
 use clap::ValueEnum;
+use schemars::JsonSchema;
 use serde::Deserialize;
 use wardkeep_client::{HedgeDelay, Replicated, ReplicatedBuilder, ReplicationPolicy};
+use wardkeep_proto::patterns;
 
+use super::schema;
 use crate::config::{convert::with, file::duration};
 
 /// Default address of a proxy.
 pub const PROXY_ADDRESS: &str = "127.0.0.1:7600";
 
 /// The settings of a proxy. docs/proxy.md describes them.
-#[derive(Debug, Default, Deserialize)]
+#[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct ProxyFile {
+    /// The address for callers, as `host:port`.
     #[serde(default, deserialize_with = "super::values::listen")]
     pub(crate) listen: Option<String>,
+    /// The address for metrics.
     #[serde(default, deserialize_with = "super::values::listen")]
     pub(crate) http_listen: Option<String>,
+    /// The address for browsers, which speak gRPC-Web.
     #[serde(default, deserialize_with = "super::values::listen")]
     pub(crate) web_listen: Option<String>,
+    /// The origins of pages that may call, such as `https://app.example.com`.
     pub(crate) allow_origins: Vec<String>,
+    /// Those pages may send cookies and other credentials.
     pub(crate) allow_credentials: bool,
+    /// Everyone who reaches the proxy calls with its rights, without TLS.
     pub(crate) insecure: bool,
+    /// The address of the supervisor that knows the nodes.
     pub(crate) directory: Option<String>,
+    /// gRPC servers: `HOST:PORT`, `unix:PATH` or `dns:///HOST:PORT`.
     pub(crate) members: Vec<String>,
+    /// Use TLS for members, and trust the system's authorities.
     pub(crate) member_tls: bool,
+    /// Use TLS for members, and trust the authority in this file.
     pub(crate) member_ca: Option<PathBuf>,
+    /// The certificate to show to members.
     pub(crate) member_cert: Option<PathBuf>,
+    /// The key of that certificate.
     pub(crate) member_key: Option<PathBuf>,
+    /// The name in the certificates of members.
     pub(crate) member_server_name: Option<String>,
+    /// Whether the health of members is checked. Default: true.
     pub(crate) health_checks: Option<bool>,
+    /// Calls with the same value of this header go to the same member.
     pub(crate) affinity: Option<String>,
+    /// Pass on calls to these services only. Default: all.
     pub(crate) services: Vec<String>,
+    /// How to send calls that may be repeated. Default: hedged.
     pub(crate) policy: Option<PolicyArg>,
+    /// Most attempts of one call.
     pub(crate) attempts: Option<u32>,
+    /// The time until the next attempt. Default: it adapts.
     #[serde(with = "duration")]
+    #[schemars(schema_with = "schema::duration")]
     delay: Option<Duration>,
+    /// For a quorum: how many replies have to be equal.
     equal: Option<u32>,
+    /// The deadline of calls that have none.
     #[serde(with = "duration")]
+    #[schemars(schema_with = "schema::duration")]
     default_deadline: Option<Duration>,
+    /// How long calls may take to finish at a shutdown. Default: 30s.
     #[serde(with = "duration")]
+    #[schemars(schema_with = "schema::duration")]
     pub(crate) grace: Option<Duration>,
+    /// A file with a gRPC service config.
     pub(crate) service_config: Option<PathBuf>,
+    /// Patterns of methods without side effects, such as `*/Get*`. They are hedged and repeated.
+    #[serde(deserialize_with = "super::values::patterns")]
+    #[schemars(schema_with = "schema::list")]
+    pub(crate) safe: Vec<String>,
+    /// Patterns of methods that may be carried out more than once. The proxy treats them like `safe`.
+    #[serde(deserialize_with = "super::values::patterns")]
+    #[schemars(schema_with = "schema::list")]
+    pub(crate) idempotent: Vec<String>,
+    /// The `.proto` files of members that have no reflection.
+    #[serde(deserialize_with = "super::values::list")]
+    #[schemars(schema_with = "schema::list")]
+    pub(crate) proto: Vec<PathBuf>,
+    /// Folders in which those files' imports are.
+    #[serde(deserialize_with = "super::values::list")]
+    #[schemars(schema_with = "schema::list")]
+    pub(crate) proto_path: Vec<PathBuf>,
+    /// Settings of single methods.
     method: Vec<MethodEntry>,
 }
 
 /// A `[[method]]`.
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 struct MethodEntry {
+    /// The method, as `package.Service/Method`.
     name: String,
+    /// It may be carried out more than once.
     #[serde(default)]
     idempotent: bool,
+    /// How to send its calls.
     policy: Option<PolicyArg>,
+    /// Most attempts of one call.
     attempts: Option<u32>,
+    /// The time until the next attempt.
     #[serde(default, with = "duration")]
+    #[schemars(schema_with = "schema::duration")]
     delay: Option<Duration>,
+    /// For a quorum: how many replies have to be equal.
     equal: Option<u32>,
 }
 
@@ -87,11 +140,19 @@ impl ProxyFile {
                     channel.policy_for(&method.path(), own.map_err(|why| format!("method {name}: {why}"))?);
             }
         }
+        patterns::check(&self.safe).map_err(|why| format!("safe: {why}"))?;
+        patterns::check(&self.idempotent).map_err(|why| format!("idempotent: {why}"))?;
+        channel = channel.idempotent_patterns(self.patterns());
         if let Some(path) = &self.service_config {
             channel = channel.service_config(&crate::input::file(path)?);
         }
         let channel = with(channel, self.affinity.as_deref(), ReplicatedBuilder::affinity);
         Ok(with(channel, self.default_deadline, ReplicatedBuilder::default_deadline))
+    }
+
+    /// The patterns of methods that may be repeated.
+    pub(crate) fn patterns(&self) -> Vec<String> {
+        [&self.safe[..], &self.idempotent].concat()
     }
 
     /// The paths of the methods that it names.
@@ -101,7 +162,7 @@ impl ProxyFile {
 }
 
 /// Replication policies of `call` and `proxy`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, ValueEnum)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, JsonSchema, ValueEnum)]
 #[serde(rename_all = "snake_case")]
 pub enum PolicyArg {
     /// One node. Another one is tried only if the first cannot be reached.

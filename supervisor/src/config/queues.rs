@@ -2,10 +2,12 @@
 
 use std::time::Duration;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use wardkeep_proto::v1::{ChangeQueueRequest, JobRate};
 use wardkeep_server::wire::to_duration;
 
+use super::schema;
 use crate::config::file::duration;
 
 /// How many jobs of a queue run at the same time by default.
@@ -25,18 +27,27 @@ const MOST_CONCURRENT: u32 = 1_000;
 const LONGEST_TIME: Duration = Duration::from_secs(366 * 86_400);
 
 /// A `[[queue]]` in a supervisor's file.
-#[derive(Debug, Deserialize, Serialize)]
+#[derive(Debug, Deserialize, JsonSchema, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct QueueEntry {
+    /// The name that jobs give as their queue.
     #[serde(skip_serializing)]
     pub(crate) name: String,
+    /// Most jobs that run at a time. Default: 64.
     concurrency: Option<u32>,
+    /// Most jobs that start in a period, such as "10/s".
     rate: Option<String>,
+    /// The same for each key.
     key_rate: Option<String>,
+    /// How often a job may fail. Default: 25.
     tries: Option<u32>,
+    /// How long one try may take.
     #[serde(default, with = "duration")]
+    #[schemars(schema_with = "schema::duration")]
     try_timeout: Option<Duration>,
+    /// How long a job is kept after its end.
     #[serde(default, with = "duration")]
+    #[schemars(schema_with = "schema::duration")]
     keep: Option<Duration>,
 }
 

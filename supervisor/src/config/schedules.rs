@@ -7,27 +7,38 @@ use croner::{
     parser::{CronParser, FixedTimeRule},
 };
 use jiff::{Timestamp, ZonedDateTime, tz::TimeZone};
+use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::Value as Json;
 use toml::Value;
 use wardkeep_proto::{text::clean, v1};
 use wardkeep_server::wire::check_name;
 
+use super::schema;
 use crate::config::queues;
 
 /// Most schedules. Their states are in each snapshot of the fleet.
 pub(crate) const MOST_SCHEDULES: usize = 200;
 
 /// A `[[schedule]]` in a supervisor's file.
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ScheduleEntry {
+    /// The name of the schedule.
     pub(crate) name: String,
+    /// The method to call, as `package.Service/Method`.
     method: String,
+    /// The request, as a table or as JSON.
+    #[serde(default)]
+    #[schemars(schema_with = "schema::any")]
     request: Option<Value>,
+    /// When to add a job, as a cron line.
     cron: String,
+    /// The zone of that line, such as "Europe/Berlin". Default: UTC.
     time_zone: Option<String>,
+    /// The queue of its jobs.
     queue: Option<String>,
+    /// A job may run more than once.
     #[serde(default)]
     repeatable: bool,
 }

@@ -52,6 +52,22 @@ pub(super) fn texts<'de, D: Deserializer<'de>>(
     BTreeMap::<String, Value>::deserialize(deserializer)?.into_iter().map(text).collect()
 }
 
+/// A list of texts, or a single one.
+pub(super) fn list<'de, D: Deserializer<'de>, T: From<String>>(deserializer: D) -> Result<Vec<T>, D::Error> {
+    let wrong = || D::Error::custom("this must be a list of texts in quotes, or one such text");
+    let items = match Value::deserialize(deserializer)? {
+        Value::Array(items) => items,
+        one => vec![one],
+    };
+    items.into_iter().map(|item| item.as_str().map(|text| text.to_owned().into()).ok_or_else(wrong)).collect()
+}
+
+/// Patterns of methods: a [`list`], whose texts may have several with commas between them, as in a flag.
+pub(super) fn patterns<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<String>, D::Error> {
+    let texts: Vec<String> = list(deserializer)?;
+    Ok(texts.iter().flat_map(|text| text.split(',')).map(|pattern| pattern.trim().to_owned()).collect())
+}
+
 /// A number of bytes, or text with a unit.
 pub(super) fn bytes<'de, D: Deserializer<'de>, T: From<u64>>(deserializer: D) -> Result<T, D::Error> {
     let value = Value::deserialize(deserializer)?;

@@ -130,6 +130,8 @@ fn offers(ward: &v1::Ward, takes_calls: bool, methods: &BTreeSet<&str>) -> impl 
             ready: takes_calls && up,
             suspected: ward.suspected,
             missing_methods: missing_methods(spec, service, methods),
+            copies: ward.copies.as_ref().map_or(0, |copies| copies.ready),
+            repeatable: [&spec.safe[..], &spec.idempotent].concat(),
         })
     })
 }

@@ -90,7 +90,9 @@ pub(crate) fn ward(spec: &v1::WardSpec) -> Result<(), String> {
     spec.after.iter().try_for_each(|other| plain("ward", other))?;
     check_count("services of one ward", spec.services.len(), MOST_ENTRIES)?;
     check_count("methods of one ward", spec.methods.len(), MOST_LISTED_METHODS)?;
-    spec.methods.iter().try_for_each(|method| plain("method", method))?;
+    check_count("methods of one ward", spec.sent_once.len(), MOST_LISTED_METHODS)?;
+    spec.methods.iter().chain(&spec.sent_once).try_for_each(|method| plain("method", method))?;
+    [&spec.safe, &spec.idempotent].into_iter().try_for_each(|it| wardkeep_proto::patterns::check(it))?;
     spec.services.iter().try_for_each(|service| plain("service", service))
 }
 

@@ -14,7 +14,11 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 use tonic::{Code, Status, client::Grpc};
-use wardkeep_proto::{reflection::Reflection, v1};
+use wardkeep_proto::{
+    patterns::{ANY_SERVICE, is_declared_in},
+    reflection::Reflection,
+    v1,
+};
 use wardkeep_tls::Credentials;
 
 use crate::{
@@ -96,8 +100,10 @@ fn planned(file: &[v1::Schedule], known: &[Plan]) -> Vec<Plan> {
 async fn prepare(plan: &mut Plan, view: &v1::DirectoryView, tls: Option<&Credentials>) {
     let service = service_of(&plan.schedule.method);
     let name = plan.schedule.method.rsplit('/').next().unwrap_or_default();
+    let is_offered = view.members.iter().flat_map(|it| &it.offers).any(|offer| offer.service == service);
+    let offered = if is_offered { service } else { ANY_SERVICE };
     let has_it = |offer: &v1::Offer| {
-        offer.ready && offer.service == service && !offer.missing_methods.iter().any(|it| it == name)
+        offer.ready && offer.service == offered && !offer.missing_methods.iter().any(|it| it == name)
     };
     let ready = view.members.iter().filter(|it| it.ready && !it.unresponsive && it.offers.iter().any(has_it));
     let ask = |node| {
@@ -126,6 +132,8 @@ async fn prepare(plan: &mut Plan, view: &v1::DirectoryView, tls: Option<&Credent
             }
             Ok(Err(_)) | Err(_) => return,
         };
+    let is_declared = is_declared_in(view, &plan.schedule.method);
+    let call = call.map(|call| Call { repeatable: call.repeatable || is_declared, ..call });
     (plan.problem, plan.call) = (call.as_ref().err().cloned().unwrap_or_default(), call.ok());
 }
 

@@ -11,7 +11,7 @@ pub const DEFAULT_SUPERVISOR: &str = "http://127.0.0.1:7400";
 #[derive(Args, Clone, Debug)]
 #[command(next_help_heading = "Global options")]
 pub struct Global {
-    /// Address of the supervisor, or several with commas [default: the one you have joined, or http://127.0.0.1:7400; `serve node`: none]
+    /// Address of the supervisor, or several with commas [default: that of `wardkeep up` in this folder, the one you have joined, or http://127.0.0.1:7400; `serve node`: none]
     #[arg(long, global = true, value_name = "URL", env = "WARDKEEP_SUPERVISOR", hide_env_values = true)]
     pub supervisor: Option<String>,
     /// Output format

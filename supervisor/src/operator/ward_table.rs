@@ -14,7 +14,9 @@ use crate::{
             age, blocked_request, bytes, call_load, count, millis, next_try, percent, refusal,
             short_duration, some, tenants,
         },
-        names, releases, services,
+        names, releases,
+        repeats::{self, Declaring},
+        services,
         words::{ward_state, word},
     },
 };
@@ -153,6 +155,14 @@ pub(crate) fn details(ward: &Ward, now: DateTime<Utc>) -> Table {
     }
     table.fact("limits", limits);
     table.fact("services", spec.services.join(" "));
+    table.fact("safe", repeats::patterns(&spec, &spec.safe));
+    table.fact("idempotent", repeats::patterns(&spec, &spec.idempotent));
+    table.fact(
+        "sent once",
+        repeats::sent_once(&spec, Declaring::InFile)
+            .filter(|_| ward.copies.is_some() || !spec.methods.is_empty())
+            .unwrap_or_default(),
+    );
     table.fact("last error", &ward.last_error_id);
     table.fact("note", &ward.status);
     table

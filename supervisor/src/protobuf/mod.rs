@@ -4,6 +4,7 @@ pub(crate) mod dynamic;
 mod editions;
 pub(crate) mod json;
 pub(crate) mod mapping;
+pub(crate) mod sources;
 
 use std::panic::{self, AssertUnwindSafe, catch_unwind};
 

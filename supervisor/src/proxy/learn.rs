@@ -15,7 +15,14 @@ use tonic::{Code, Status, client::Grpc};
 use tonic_health::pb::health_server::SERVICE_NAME as HEALTH;
 use tracing::{instrument::WithSubscriber as _, subscriber::NoSubscriber};
 use wardkeep_client::{Member, Replicated, ReplicatedBuilder};
-use wardkeep_proto::{Error, descriptors::Methods, fields::Types, reflection::Reflection, v1};
+use wardkeep_proto::{
+    Error,
+    descriptors::Methods,
+    fields::Types,
+    patterns::{ANY_SERVICE, matches},
+    reflection::Reflection,
+    v1,
+};
 use wardkeep_server::{
     boxed_service::{BoxedService, Others},
     health::Health,
@@ -89,7 +96,7 @@ pub(super) async fn until_settled(known: &watch::Receiver<Known>, service: &str)
 }
 
 /// Encoded descriptor sets, by the service that they describe.
-type Descriptors = BTreeMap<String, Vec<u8>>;
+pub(super) type Descriptors = BTreeMap<String, Vec<u8>>;
 
 /// What is known of one node.
 struct Node {
@@ -126,6 +133,10 @@ pub(super) struct Learner {
     pub(super) services: Vec<String>,
     /// The paths of methods that the configuration names.
     pub(super) methods: Vec<String>,
+    /// Its patterns of methods.
+    pub(super) patterns: Vec<String>,
+    /// Those of its `.proto` files.
+    pub(super) descriptors: Descriptors,
     pub(super) known: watch::Sender<Known>,
     pub(super) health: Health,
 }
@@ -201,7 +212,7 @@ impl Learner {
     }
 
     fn serves(&self, service: &String) -> bool {
-        self.services.is_empty() || self.services.contains(service)
+        self.services.is_empty() || self.services.contains(service) || service == ANY_SERVICE
     }
 
     /// Tells calls and our health service which services are ready.
@@ -256,7 +267,7 @@ impl Learner {
             let is_untried = |it: &Node| it.member.takes_any_service() && it.member.ready && it.pause == FIRST_PAUSE;
             known.is_unlisted &= nodes.values().any(is_untried) || is_answered;
             if is_answered && asked.takes_any_service() && std::mem::take(&mut known.is_unlisted) && services.is_empty() {
-                tracing::info!("{} lists no services by reflection, or wants a token for it; only methods that the proxy's file declares `idempotent` are repeated", asked.name);
+                tracing::info!("{} lists no services by reflection, or wants a token for it; only methods that `safe` or `idempotent` name are repeated", asked.name);
             }
             for (service, _) in services {
                 let seen = known.services.entry(service.clone()).or_default();
@@ -279,6 +290,13 @@ impl Learner {
         for path in self.methods.iter().filter(|path| methods.get(path).is_none()) {
             if methods.of(path.split('/').nth(1).unwrap_or_default()).next().is_some() {
                 tracing::warn!("the configuration names {path}, but its service has no such method");
+            }
+        }
+        if !nodes.is_empty() && nodes.values().all(|node| !node.descriptors.is_empty()) {
+            let services = methods.services();
+            let paths = Vec::from_iter(services.iter().flat_map(|it| methods.of(it)).map(|(path, _)| path));
+            for pattern in self.patterns.iter().filter(|it| !paths.iter().any(|path| matches(it, path))) {
+                tracing::warn!("the pattern {pattern:?} matches no method of the members");
             }
         }
         self.channel.describe(methods);
@@ -325,8 +343,8 @@ impl Learner {
     async fn ask(&self, member: Member) -> Result<Descriptors, Status> {
         let (mut reflection, mut descriptors) =
             (Reflection::new(Grpc::new(channel(&self.connector, &member)?)), Descriptors::new());
-        let is_plain = is_plain(&member);
-        let services = if member.takes_any_service() {
+        let (is_plain, takes_any_service) = (is_plain(&member), member.takes_any_service());
+        let services: Vec<String> = if takes_any_service {
             let is_own = |name: &str| {
                 name.starts_with("grpc.reflection.")
                     || [HEALTH, v1::replica_server::SERVICE_NAME].contains(&name)
@@ -336,9 +354,15 @@ impl Learner {
         } else {
             Vec::from_iter(member.offers.into_iter().map(|offer| offer.service))
         };
-        for service in services {
+        if services.is_empty() && takes_any_service || services.iter().any(|it| it == ANY_SERVICE) {
+            let given = self.descriptors.iter().filter(|(service, _)| self.serves(service));
+            descriptors.extend(given.map(|(service, set)| (service.clone(), set.clone())));
+        }
+        for service in services.into_iter().filter(|it| it != ANY_SERVICE) {
             let files = answer(reflection.defining(std::slice::from_ref(&service)), is_plain).await?;
-            descriptors.extend(files.map(|files| (service, files.into_descriptor_set())));
+            let set =
+                files.map(|it| it.into_descriptor_set()).or_else(|| self.descriptors.get(&service).cloned());
+            descriptors.extend(set.map(|set| (service, set)));
         }
         Ok(descriptors)
     }
@@ -349,8 +373,8 @@ fn log_service(service: &str, idempotent: &[String]) {
     let names = Vec::from_iter(idempotent.iter().filter_map(|path| path.rsplit('/').next()));
     match names[..] {
         [] => tracing::info!(
-            "{service}: no method is known to be idempotent; set `idempotency_level` in its .proto file, or \
-             `idempotent` in the proxy's file"
+            "{service}: no method is known to be idempotent; say which are with --safe '*/Get*', with `safe` in its \
+             ward, or with `idempotency_level` in its .proto file"
         ),
         _ => tracing::info!(
             "{service}: idempotent methods: {:.500}",

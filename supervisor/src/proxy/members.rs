@@ -3,10 +3,15 @@
 use std::net::{IpAddr, SocketAddr};
 
 use wardkeep_client::{Member, Replicated, ReplicatedBuilder};
+use wardkeep_node::Describe as _;
 use wardkeep_proto::endpoint::{address, is_tls};
 use wardkeep_tls::{Credentials, MemberTls};
 
-use crate::config::{convert::with, proxy::ProxyFile};
+use super::learn::Descriptors;
+use crate::{
+    config::{convert::with, proxy::ProxyFile},
+    protobuf::sources::ProtoFiles,
+};
 
 /// The longest path or abstract name of a Unix socket on Linux.
 const MAX_SOCKET_BYTES: usize = 107;
@@ -20,6 +25,8 @@ const FORMS: &str = "write HOST:PORT, https://HOST:PORT, dns:///HOST:PORT or uni
 pub(crate) struct Given {
     pub(super) members: Vec<Member>,
     tls: Option<MemberTls>,
+    /// From the user's `.proto` files, for members that have no reflection.
+    pub(super) descriptors: Descriptors,
 }
 
 impl Given {
@@ -54,7 +61,13 @@ impl Given {
             with(tls, member_server_name.as_ref(), MemberTls::server_name)
         });
         tls.iter().try_for_each(MemberTls::check).map_err(|error| error.to_string())?;
-        Ok(Self { members, tls })
+        let mut descriptors = Descriptors::new();
+        if !file.proto.is_empty() {
+            let files = ProtoFiles { files: file.proto.clone(), import_paths: file.proto_path.clone() };
+            let (encoded, services) = files.describe(std::path::Path::new(""))?;
+            descriptors.extend(services.into_iter().map(|service| (service, encoded.clone())));
+        }
+        Ok(Self { members, tls, descriptors })
     }
 
     /// Adds to a channel what it needs to connect to members and nodes.

@@ -2,8 +2,10 @@
 //!
 //! [`route`] decides what happens to a call. [`members`] reads the servers that the user names. [`learn`] asks them and the
 //! nodes which methods may be repeated. [`health`] and [`reflection`] answer for all of them.
-//! [`threads`] serve the calls, [`web`] translates for browsers, and [`metrics`] counts. [`way_out`] is the same proxy in a node.
+//! [`threads`] serve the calls, [`web`] translates for browsers, and [`metrics`] counts. [`way_out`] is the same proxy in a node, and
+//! [`entrance`] in `wardkeep up`.
 
+mod entrance;
 mod health;
 mod learn;
 mod members;
@@ -30,12 +32,13 @@ use tokio::{
     time::{Instant, sleep},
 };
 use tokio_util::sync::CancellationToken;
-use wardkeep_client::{Replicated, ReplicatedBuilder};
+use wardkeep_client::{Member, Replicated, ReplicatedBuilder};
 use wardkeep_node::{NodeError, outgoing::CopyCalls};
 use wardkeep_proto::{
     Error, context::NEVER, identity::Role, machine_name, supervisors::Supervisors, tls::Tls, v1,
 };
 use wardkeep_server::{
+    boxed_service::BoxedService,
     error::ServerError,
     error_buffer::ErrorBuffer,
     health::Health,
@@ -44,7 +47,7 @@ use wardkeep_server::{
 };
 use wardkeep_tls::Credentials;
 
-pub(crate) use self::way_out::WayOut;
+pub(crate) use self::{entrance::Entrance, way_out::WayOut};
 use self::{
     health::ProxyHealth,
     learn::Learner,
@@ -56,7 +59,10 @@ use self::{
 };
 use crate::{
     api,
-    config::proxy::{PROXY_ADDRESS, ProxyFile},
+    config::{
+        convert::with,
+        proxy::{PROXY_ADDRESS, ProxyFile},
+    },
     http1::{self, Access},
 };
 
@@ -102,9 +108,11 @@ impl Parts {
         (channel, given): (ReplicatedBuilder, Given),
         tls: Option<Credentials>,
         standalone: Standalone,
+        own_node: Option<(Member, BoxedService)>,
         stop: CancellationToken,
     ) -> Result<Self, Error> {
         let channel = given.connect(channel, tls.clone()).members(given.members.clone());
+        let channel = with(channel, own_node, entrance::hand_over);
         let channel = channel.connections_for_each_runtime().keep_statuses().build()?;
         let health = Health::default();
         health.set_problem(Some(learn::NO_NODE));
@@ -130,7 +138,16 @@ impl Parts {
             services.clone(),
             standalone,
         );
-        let learner = Learner { channel, connector, services, methods: file.methods(), known, health };
+        let learner = Learner {
+            channel,
+            connector,
+            services,
+            methods: file.methods(),
+            patterns: file.patterns(),
+            descriptors: given.descriptors,
+            known,
+            health,
+        };
         learner.prepare();
         Ok(Self { router, learner })
     }
@@ -142,10 +159,12 @@ pub(crate) async fn run(
     (channel, given): (ReplicatedBuilder, Given),
     directory: Option<&str>,
     tls: Option<Credentials>,
+    entrance: Option<Entrance>,
     shutdown: impl Future<Output = ()>,
 ) -> Result<(), Error> {
     let identity = tls.as_ref().map(Tls::identity);
-    let is_open = file.insecure || file.web_listen.is_some();
+    let is_entrance = entrance.is_some();
+    let is_open = !is_entrance && (file.insecure || file.web_listen.is_some());
     if let Some(identity) =
         identity.as_ref().filter(|it| is_open && !matches!(it.role(), Role::Client | Role::Proxy))
     {
@@ -159,9 +178,13 @@ pub(crate) async fn run(
     let is_shared = guard.as_ref().is_some_and(|tls| tls.identity().role() == Role::Proxy);
     let address = file.listen.as_deref().unwrap_or(PROXY_ADDRESS);
     let cannot_listen = |source| ServerError::CannotListen { address: address.to_owned(), source };
-    let listener = listen("gRPC", address, file.insecure || is_shared).await?;
+    let (listener, own_node) = match entrance {
+        Some(Entrance { listener, node }) => (listener, Some(node)),
+        None => (listen("gRPC", address, file.insecure || is_shared).await?, None),
+    };
     let bound = listener.local_addr().map_err(cannot_listen)?;
-    let threads = Threads::start().map_err(cannot_listen)?;
+    // The node's work on a call has to be on the node's threads, which end after these.
+    let threads = (!is_entrance).then(Threads::start).transpose().map_err(cannot_listen)?;
 
     let metrics = Metrics::default();
     let only = if let [service] = &file.services[..] { service } else { "" };
@@ -173,8 +196,9 @@ pub(crate) async fn run(
         channel = channel.directory(directory, only);
     }
     let (stop, calls) = (CancellationToken::new(), directory.map(|_| Arc::<CopyCalls>::default()));
-    let standalone = Standalone { is_shared, calls: calls.clone() };
-    let Parts { router, learner } = Parts::new(&file, (channel, given), tls, standalone, stop.clone())?;
+    let standalone = Standalone { is_shared, is_entrance, calls: calls.clone() };
+    let Parts { router, learner } =
+        Parts::new(&file, (channel, given), tls, standalone, own_node, stop.clone())?;
     let channel = learner.channel.clone();
 
     let limits = Limits { shutdown_grace: file.grace.unwrap_or(GRACE), ..Limits::default() };
@@ -196,21 +220,25 @@ pub(crate) async fn run(
     }
     if let Some(address) = &file.web_listen {
         let (listener, service) = (
-            listen(WEB, address, file.insecure).await?,
+            listen(WEB, address, file.insecure || is_entrance).await?,
             web::service(router.clone(), &file.allow_origins, file.allow_credentials),
         );
         servers.spawn(http1::serve(listener, service, access(None), limits, NEVER, stop.clone()));
     }
     let service = tower::service_fn(move |request| router.call(request).map(Ok::<_, Infallible>));
-    servers
-        .spawn(http2::serve(threads.serve(listener, None), service, limits, stop.clone(), guard).map(drop));
+    match &threads {
+        Some(threads) => servers.spawn(
+            http2::serve(threads.serve(listener, None), service, limits, stop.clone(), guard).map(drop),
+        ),
+        None => servers.spawn(http2::serve(listener, service, limits, stop.clone(), guard).map(drop)),
+    };
     tracing::info!(directory, identity = identity.map(|it| it.to_string()), "proxy up");
 
     tokio::select! {
         () = shutdown => {}
         () = learner.run() => {}
         () = report(&channel, calls.as_deref(), bound) => {}
-        () = systemd::report("", || ready(())) => {}
+        () = systemd::report("", || ready(())), if !is_entrance => {}
     }
     tracing::info!("finishing the calls in progress");
     systemd::stopping();

@@ -20,10 +20,12 @@ use wardkeep_server::{
     access::{Allowed, Denied},
     boxed_service::{BoxedService, Serve},
     peer::{Peer, user_name},
+    redact::hide_details_of_nodes,
     well_formed::{self, Place, refuse, service_of, unbegun},
 };
 
 use super::{
+    entrance,
     health::ProxyHealth,
     learn::{self, Known},
     reflection::PlainServers,
@@ -93,6 +95,8 @@ pub(super) struct Router {
 pub(super) struct Standalone {
     /// Whether nodes let it call on behalf of others.
     pub(super) is_shared: bool,
+    /// It is the [entrance] of `wardkeep up`.
+    pub(super) is_entrance: bool,
     /// Counts its calls for the supervisor, if it has one.
     pub(super) calls: Option<Arc<CopyCalls>>,
 }
@@ -112,7 +116,11 @@ impl Router {
     }
 
     pub(super) fn call(self: &Arc<Self>, request: Request<Body>) -> BoxFuture<'static, Response<Body>> {
-        self.route(request, self.standalone.calls.as_ref())
+        let calls = self.standalone.calls.as_ref();
+        if !self.standalone.is_entrance || !entrance::is_stranger(&request) {
+            return self.route(request, calls);
+        }
+        self.route(request, calls).map(hide_details_of_nodes).boxed()
     }
 
     /// For a call that has arrived at the way out of a program.
@@ -180,6 +188,10 @@ impl Router {
         {
             request.headers_mut().remove(name);
         }
+        if self.standalone.is_entrance && !is_for_us {
+            entrance::identify(request);
+            return Ok(());
+        }
         let Some(caller) = request.extensions().get::<Caller>() else { return Ok(()) };
         if is_for_us {
             return Allowed::of(request.uri().path()).check(caller, request);
@@ -200,7 +212,10 @@ impl Router {
     /// Finds out whether calls to a service can be passed on.
     async fn admit(&self, service: &str) -> Result<(), Refusal> {
         let is_listed = self.services.iter().any(|listed| listed == service);
-        if !is_listed && !self.services.is_empty() || service == v1::replica_server::SERVICE_NAME {
+        if !is_listed && !self.services.is_empty()
+            || service == v1::replica_server::SERVICE_NAME
+            || self.standalone.is_entrance && service.starts_with("wardkeep.v1.")
+        {
             return Err(Refusal::NotServed(service.to_owned()));
         }
         learn::until_settled(&self.known, service).await;

@@ -79,6 +79,7 @@ impl WayOut {
             (channel, given),
             self.tls.clone(),
             Standalone::default(),
+            None,
             CancellationToken::new(),
         )?;
         let (own, has_directory) = (self.own.clone(), self.directory.is_some());

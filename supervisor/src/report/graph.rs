@@ -5,7 +5,10 @@ use std::{
     time::Duration,
 };
 
-use wardkeep_proto::v1::{CallResults, Dependency, Fleet, Group, Strategy, Ward};
+use wardkeep_proto::{
+    patterns::ANY_SERVICE,
+    v1::{CallResults, Dependency, Fleet, Group, Strategy, Ward},
+};
 use wardkeep_server::wire::to_duration;
 
 use crate::report::{
@@ -152,7 +155,7 @@ impl<'a> Graph<'a> {
         let mut edges = BTreeMap::<_, (Vec<_>, bool)>::new();
         for (from, call) in calls {
             let service = service_called(call);
-            let targets = match providers.get(service) {
+            let targets = match providers.get(service).or_else(|| providers.get(ANY_SERVICE)) {
                 Some(names) => Vec::from_iter(names.iter().map(|name| (VertexKind::Ward, *name))),
                 None => vec![(VertexKind::Outside, service)],
             };

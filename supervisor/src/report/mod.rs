@@ -13,6 +13,7 @@ pub(crate) mod narrative;
 pub(crate) mod problems;
 pub(crate) mod proof;
 pub(crate) mod releases;
+pub(crate) mod repeats;
 pub(crate) mod schedules;
 pub(crate) mod services;
 pub(crate) mod tree;

@@ -140,6 +140,9 @@ pub(crate) fn proof(deploy: &Deploy) -> Vec<String> {
     }
     let others = list(others.into_iter().map(short_method), MAX_NAMED);
     lines.extend(some(&others).map(|names| format!("Not tried: {names}")));
+    if deploy.shadow.iter().any(|method| compared(method) > 0 && !deploy.methods.contains(&method.name)) {
+        lines.push("Without descriptors, replies were compared by the numbers of their fields.".to_owned());
+    }
     if !deploy.schemas_compared {
         lines.push("The descriptors were not compared.".to_owned());
     }

@@ -2,7 +2,7 @@
 
 use clap::Subcommand;
 
-use crate::cli::args::change::Change;
+use crate::{cli::args::change::Change, config::schema::FileKind};
 
 /// Subcommands of `config`.
 #[derive(Debug, Subcommand)]
@@ -28,5 +28,14 @@ pub enum ConfigCommand {
         /// Options of every change.
         #[command(flatten)]
         change: Change,
+    },
+    /// Print the JSON Schema of a kind of file, for editors
+    #[command(
+        after_help = "Examples:\n  wardkeep config schema > wardkeep.schema.json\n  wardkeep config schema node"
+    )]
+    Schema {
+        /// The kind of file
+        #[arg(value_enum, default_value = "up")]
+        kind: FileKind,
     },
 }

@@ -33,14 +33,14 @@ pub use crate::cli::args::{
     },
     list::{ErrorListArgs, ErrorSort, GroupListArgs, GroupSort, ListArgs, OfNodes, Sort},
     node::{DrainLimit, NodeCommand},
-    serve::{LogArgs, LogFormat, ProxyArgs, Serve, ServeNode, ServeSupervisor},
+    serve::{LogArgs, LogFormat, MethodArgs, ProxyArgs, Serve, ServeNode, ServeSupervisor, UpArgs},
     store::{StoreArgs, StoreCommand, TransferArgs},
     tls::{JoinArgs, TlsCommand, TokenArgs},
     ward::{LogsArgs, WardCommand, WardRestart, WardTarget},
     words::understood,
 };
 pub use crate::{
-    config::proxy::PolicyArg,
+    config::{proxy::PolicyArg, schema::FileKind},
     operator::options::{DEFAULT_SUPERVISOR, Format, Global},
 };
 
@@ -59,7 +59,7 @@ pub(crate) const NO_REQUEST: &str = "{} ";
 #[command(name = "wardkeep", version, after_help = AFTER_HELP, infer_subcommands = true)]
 // Every command accepts the options for logs, because scripts may pass them. Only the help of `serve` shows
 // them, because only daemons log.
-#[command(mut_subcommand("serve", serve::with_log_args), mut_subcommand("proxy", self::serve::with_log_args))]
+#[command(mut_subcommands = serve::with_log_args_if_daemon)]
 #[command(mut_arg("log_format", |arg| arg.hide(true)), mut_arg("verbose", |arg| arg.hide(true)))]
 pub struct Cli {
     /// Options of every command.
@@ -76,6 +76,17 @@ pub struct Cli {
 /// The commands.
 #[derive(Debug, Subcommand)]
 pub enum Command {
+    /// Run a service on this machine: supervised, hedged, and with a web UI
+    #[command(
+        after_help = "It runs a supervisor, a node and a proxy in one process, until Ctrl-C. History and releases \
+        are kept in .wardkeep. Other commands in this folder reach it.\n\n\
+        Examples:\n  wardkeep up --copies 3 --listen 127.0.0.1:50051 --safe '*/Get*' -- python app.py\n  \
+        wardkeep up"
+    )]
+    Up(UpArgs),
+    /// Write a wardkeep.toml for `wardkeep up`
+    #[command(after_help = "Example:\n  wardkeep init")]
+    Init,
     /// Run a supervisor or a node
     #[command(subcommand)]
     Serve(Serve),
@@ -128,7 +139,7 @@ pub enum Command {
     /// List, show and start groups of wards
     #[command(subcommand)]
     Group(GroupCommand),
-    /// Apply changed configuration files
+    /// Apply changed configuration files, and print their schemas
     #[command(subcommand)]
     Config(ConfigCommand),
     /// Try a new release beside the old one, and roll it out if it is no worse

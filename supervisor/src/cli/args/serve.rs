@@ -20,7 +20,7 @@ pub enum Serve {
 }
 
 /// Arguments of `serve supervisor`.
-#[derive(Args, Clone, Debug)]
+#[derive(Args, Clone, Debug, Default)]
 pub struct ServeSupervisor {
     /// Configuration file (TOML)
     #[arg(long, value_name = "FILE", env = "WARDKEEP_CONFIG", hide_env_values = true)]
@@ -128,6 +128,9 @@ pub struct ProxyArgs {
     /// Pass on calls to this service only. Can be repeated [default: all]
     #[arg(long = "service", value_name = "NAME")]
     pub services: Vec<String>,
+    /// What is known of the methods.
+    #[command(flatten)]
+    pub methods: Box<MethodArgs>,
     /// How to send calls that may be repeated [default: hedged]
     #[arg(long, value_enum)]
     pub policy: Option<PolicyArg>,
@@ -160,6 +163,57 @@ pub struct ProxyArgs {
     pub check: bool,
 }
 
+/// What `up` and `proxy` are told about methods.
+#[derive(Args, Clone, Debug, Default)]
+pub struct MethodArgs {
+    /// Methods without side effects, such as '*/Get*,*/List*'. They are hedged and repeated
+    #[arg(long, value_name = "PATTERNS", value_delimiter = ',', value_parser = pattern)]
+    pub safe: Vec<String>,
+    /// Methods that change something, but may run more than once
+    #[arg(long, value_name = "PATTERNS", value_delimiter = ',', value_parser = pattern)]
+    pub idempotent: Vec<String>,
+    /// A .proto file with services, for servers without reflection. Can be repeated
+    #[arg(long, value_name = "FILE")]
+    pub proto: Vec<PathBuf>,
+    /// A folder with files that those import. Can be repeated
+    #[arg(short = 'I', long, value_name = "DIR")]
+    pub proto_path: Vec<PathBuf>,
+}
+
+fn pattern(text: &str) -> Result<String, String> {
+    let pattern = text.trim().to_owned();
+    wardkeep_proto::patterns::check(std::slice::from_ref(&pattern)).map(|()| pattern)
+}
+
+/// Arguments of `up`.
+#[derive(Args, Clone, Debug)]
+pub struct UpArgs {
+    /// Address for callers. It may be public [default: 127.0.0.1:7600, or a free port]
+    #[arg(long, value_name = "ADDR", env = "WARDKEEP_LISTEN", hide_env_values = true)]
+    pub listen: Option<String>,
+    /// How many processes of the command share the calls [default: 1]
+    #[arg(long, value_name = "N", requires = "command")]
+    pub copies: Option<u16>,
+    /// Name of the command's ward [default: app]
+    #[arg(long, value_name = "NAME", requires = "command")]
+    pub name: Option<String>,
+    /// What is known of the methods.
+    #[command(flatten)]
+    pub methods: MethodArgs,
+    /// Address for the web UI and metrics, or "off" [default: 127.0.0.1:7480, or a free port]
+    #[arg(long, value_name = "ADDR", env = "WARDKEEP_HTTP_LISTEN", hide_env_values = true)]
+    pub http_listen: Option<String>,
+    /// Configuration file [default: wardkeep.toml]
+    #[arg(long, value_name = "FILE")]
+    pub config: Option<PathBuf>,
+    /// Check the configuration, then exit
+    #[arg(long)]
+    pub check: bool,
+    /// A gRPC server that listens where {port}, PORT or WARDKEEP_ADDRESS says [default: the wards of the file]
+    #[arg(trailing_var_arg = true)]
+    pub command: Vec<String>,
+}
+
 /// How the daemons log. Logs go to stderr.
 #[derive(Args, Clone, Debug)]
 #[command(next_help_heading = "Global options", next_display_order = 3)]
@@ -180,8 +234,11 @@ pub struct LogArgs {
     pub verbose: u8,
 }
 
-/// Adds the options for logs to a command, which keeps its own description.
-pub(crate) fn with_log_args(command: clap::Command) -> clap::Command {
+/// Adds the options for logs to a daemon, which keeps its own description.
+pub(crate) fn with_log_args_if_daemon(command: clap::Command) -> clap::Command {
+    if !["up", "serve", "proxy"].contains(&command.get_name()) {
+        return command;
+    }
     let about = command.get_about().cloned().unwrap_or_default();
     LogArgs::augment_args(command).about(about)
 }

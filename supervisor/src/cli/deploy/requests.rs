@@ -135,6 +135,14 @@ impl Supplied {
     }
 }
 
+async fn is_declared_safe(session: &Session, path: &str) -> Result<bool, Failure> {
+    let (_, fleet) = session.fleet().await?;
+    let mut specs = fleet.wards.iter().filter_map(|ward| ward.spec.as_ref());
+    Ok(specs.any(|spec| {
+        spec.methods.iter().any(|it| it == path) && wardkeep_proto::patterns::any_matches(&spec.safe, path)
+    }))
+}
+
 async fn look_up<'a>(
     session: &'a Session,
     name: &str,
@@ -146,7 +154,10 @@ async fn look_up<'a>(
     let level = method.method_descriptor_proto().options.as_ref().map(|it| it.idempotency_level());
     if method.is_client_streaming() || method.is_server_streaming() {
         return Err(Failure::usage(format!("{name} streams, and only unary methods are shadowed")));
-    } else if level != Some(IdempotencyLevel::NoSideEffects) && !named.contains(&path(&method)) {
+    } else if level != Some(IdempotencyLevel::NoSideEffects)
+        && !named.contains(&path(&method))
+        && !is_declared_safe(session, &path(&method)).await?
+    {
         let why = format!(
             "{name} is not declared NO_SIDE_EFFECTS; if it may run any number of times, pass --shadow {name}"
         );

@@ -4,7 +4,9 @@ use std::{collections::HashMap, time::Duration};
 
 use chrono::{DateTime, Utc};
 use wardkeep_proto::{
-    date, timestamp,
+    date,
+    patterns::ANY_SERVICE,
+    timestamp,
     v1::{self, JobState},
 };
 
@@ -41,9 +43,14 @@ fn is_suspect(job: &v1::Job) -> bool {
 }
 
 impl Offers {
+    /// The names and boot IDs of the nodes that are ready for the jobs of a service.
+    fn ready_for(&self, service: &str) -> &[(String, String)] {
+        self.ready.get(service).or_else(|| self.ready.get(ANY_SERVICE)).map_or(&[], Vec::as_slice)
+    }
+
     /// Whether the node that got this job last can be asked for its reply.
     fn can_ask_for(&self, job: &v1::Job) -> bool {
-        let ready = self.ready.get(service_of(&job.method)).into_iter().flatten();
+        let ready = self.ready_for(service_of(&job.method)).iter();
         ready.chain(&self.draining).any(|(node, boot)| (node, boot) == (&job.node, &job.boot_id))
     }
 
@@ -58,7 +65,7 @@ impl JobBook {
     fn lines_to_serve(&mut self, offers: &Offers) -> Result<Vec<Line>, StoreError> {
         let (summary, store) = self.summary_and_store()?;
         let can_run =
-            |line: &&Line| offers.ready.contains_key(&line.service) && summary.room_in(&line.queue) > 0;
+            |line: &&Line| !offers.ready_for(&line.service).is_empty() && summary.room_in(&line.queue) > 0;
         let lines: Vec<_> = summary.lines.keys().filter(can_run).collect();
         // Services in the same queue share its room. The line whose next job is the most important, and then the oldest,
         // comes first.
@@ -94,7 +101,7 @@ impl JobBook {
                 most.saturating_sub(self.stopping.iter().filter(|job| job.queue == line.queue).count());
             let mut used = self.used(&queue.name, "", queue.rate.as_ref(), now)?;
             let room = used.as_ref().map_or(most, |used| most.min(used.left()));
-            let (places, before) = (offers.ready.get(&line.service).into_iter().flatten(), taken.len());
+            let (places, before) = (offers.ready_for(&line.service).iter(), taken.len());
             let runnable = if room > 0 { self.store.runnable(&line, room)? } else { Vec::new() };
             for (since, mut delivery) in runnable {
                 let job = &mut delivery.job;

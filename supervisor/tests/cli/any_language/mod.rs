@@ -13,6 +13,7 @@ mod results;
 mod rollout;
 mod schedules;
 mod transparent;
+mod up;
 mod way_out;
 
 use std::{process::Stdio, time::Duration};

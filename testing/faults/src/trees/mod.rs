@@ -49,7 +49,7 @@ pub struct Args {
     #[arg(long, default_value_t = 1)]
     seed: u64,
     /// Trees at a time
-    #[arg(long, default_value_t = 4)]
+    #[arg(long, default_value_t = 2)]
     jobs: usize,
 }
 

@@ -1,0 +1,161 @@
+//! The file of `wardkeep up`: that of a node, with the files of a supervisor and a proxy as two tables in it.
+
+use std::path::{Path, PathBuf};
+
+use serde::de::DeserializeOwned;
+use toml::{
+    Spanned,
+    de::{DeTable, Deserializer, ValueDeserializer},
+};
+use wardkeep_node::NodeConfig;
+use wardkeep_proto::{patterns::ANY_SERVICE, v1::ConfigEffect};
+use wardkeep_server::config_diff::Entry;
+
+use crate::{
+    config::{
+        NodeFile, SupervisorFile, explain,
+        file::{Given, SupervisorConfig, WardEntry},
+        interpolate, line, located,
+        proxy::ProxyFile,
+        warn_of_env_files, warn_of_values,
+    },
+    input,
+};
+
+/// Its name in the folder of a project.
+pub(crate) const FILE: &str = "wardkeep.toml";
+
+/// Where the settings come from. `config apply` and `deploy` read them again.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Source {
+    pub(crate) file: Option<PathBuf>,
+    /// The keys of a ward that takes the place of those in the file.
+    pub(crate) ward: Option<toml::Table>,
+    /// Patterns for all wards that serve.
+    pub(crate) safe: Vec<String>,
+    pub(crate) idempotent: Vec<String>,
+    /// Keys of `[supervisor]` that flags set.
+    pub(crate) given: Vec<&'static str>,
+}
+
+/// The settings of the three daemons.
+pub(crate) struct Settings {
+    pub(crate) node: (NodeFile, NodeConfig),
+    pub(crate) supervisor: (SupervisorFile, SupervisorConfig),
+    pub(crate) proxy: ProxyFile,
+}
+
+impl Source {
+    /// # Errors
+    /// Fails with one line: the file, the line number if there is one, and what is wrong.
+    pub(crate) fn read(&self) -> Result<Settings, String> {
+        let text = self.file.as_deref().map(input::file).transpose()?.unwrap_or_default();
+        let path = self.file.as_deref().unwrap_or(Path::new(FILE));
+        let at_line = |wrong: String| format!("{}:{wrong}", path.display());
+        let mut table = DeTable::parse(&text).map_err(|error| at_line(explain(&text, &error)))?;
+        let supervisor: SupervisorFile = take(&text, &mut table, "supervisor").map_err(at_line)?;
+        let proxy_keys: toml::Table = take(&text, &mut table.clone(), "proxy").map_err(at_line)?;
+        let proxy: ProxyFile = take(&text, &mut table, "proxy").map_err(at_line)?;
+        if proxy.directory.is_some() {
+            return Err(format!(
+                "{}: [proxy] uses the supervisor of `up`; remove `directory`",
+                path.display()
+            ));
+        }
+        let mut node =
+            interpolate::node_table(&text, table, &|name| std::env::var(name).ok()).map_err(at_line)?;
+        self.add_flags(&mut node)?;
+        let of_node = node.configuration(Given::default()).map_err(|wrong| match self.ward {
+            Some(_) if wrong.entry.is_some_and(|(kind, _)| kind == "ward") => wrong.to_string(),
+            _ => located(path, &text, None, &wrong),
+        })?;
+        let of_supervisor = supervisor.configuration(&self.given);
+        let mut of_supervisor =
+            of_supervisor.map_err(|wrong| located(path, &text, Some("supervisor"), &wrong))?;
+        let entry = Entry::new("", "proxy").notes("", "restart `wardkeep up`", "");
+        let with_key = |entry: Entry, (key, value): (&String, &toml::Value)| {
+            entry.key(format!("proxy.{key}"), ConfigEffect::Refused, value.to_string())
+        };
+        of_supervisor.entries.push(proxy_keys.iter().fold(entry, with_key));
+        warn_of_values(path, &text);
+        warn_of_env_files(&node)?;
+        Ok(Settings { node: (node, of_node), supervisor: (supervisor, of_supervisor), proxy })
+    }
+
+    fn add_flags(&self, file: &mut NodeFile) -> Result<(), String> {
+        if let Some(keys) = &self.ward {
+            let ward: WardEntry = keys.clone().try_into().map_err(|error| error.message().to_owned())?;
+            file.ward = vec![ward];
+        }
+        let mut serving = Vec::from_iter(file.ward.iter_mut().filter(|ward| ward.serve.is_some()));
+        for ward in &mut serving {
+            ward.safe.extend(self.safe.iter().cloned());
+            ward.idempotent.extend(self.idempotent.iter().cloned());
+        }
+        // The only ward needs no reflection: it gets all calls.
+        if let [WardEntry { serve: Some(serve), .. }] = &mut serving[..]
+            && serve.services.is_empty()
+        {
+            serve.services.push(ANY_SERVICE.to_owned());
+        }
+        file.shown.as_deref_mut().map_or(Ok(()), |shown| self.add_flags(shown))
+    }
+}
+
+/// Removes a table from a file, and reads it. The error is the line number and what is wrong.
+fn take<T: DeserializeOwned>(text: &str, file: &mut Spanned<DeTable<'_>>, name: &str) -> Result<T, String> {
+    let read = match file.get_mut().remove(name) {
+        Some(value) if value.get_ref().is_table() => T::deserialize(ValueDeserializer::from(value)),
+        Some(value) => {
+            let line = line(text, value.span().start);
+            return Err(format!(
+                "{line}: `up` runs a {name} itself; put its settings under [{name}], or use `wardkeep serve node`"
+            ));
+        }
+        None => T::deserialize(Deserializer::from(Spanned::new(0..0, DeTable::new()))),
+    };
+    read.map_err(|error| explain(text, &error))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const WARD: &str = "[[ward]]\nname = 'a'\ncommand = 'a'\nserve = true\n";
+
+    fn read(text: &str, source: Source) -> Result<Settings, String> {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, text).unwrap();
+        let read = Source { file: Some(file.path().to_owned()), ..source }.read();
+        read.map_err(|wrong| wrong.replace(file.path().to_str().unwrap(), "FILE"))
+    }
+
+    #[test]
+    fn each_part_has_its_keys_and_flags_add_to_the_wards() {
+        let text = format!(
+            "zone = 'z'\n{WARD}safe = 'Get*, List*'\n[proxy]\nlisten = 'p:1'\n[[supervisor.queue]]\nname = 'q'"
+        );
+        let Settings { node: (node, _), supervisor, proxy } =
+            read(&text, Source { safe: vec!["Find".into()], ..Source::default() }).unwrap();
+        assert_eq!(
+            (node.zone.unwrap(), proxy.listen.unwrap(), supervisor.0.queue.len()),
+            ("z".into(), "p:1".into(), 1)
+        );
+        assert_eq!(node.ward[0].safe, ["Get*", "List*", "Find"]);
+        assert_eq!(node.ward[0].serve.as_ref().unwrap().services, [ANY_SERVICE]);
+    }
+
+    #[test]
+    fn an_error_has_its_line_in_the_whole_file() {
+        for (more, expected) in [
+            ("[proxy]\nlissen = 'a:1'", "FILE:6: unknown field `lissen`; did you mean `listen`?"),
+            ("[supervisor]\n\n[[supervisor.queue]]\nname = 'q'\ntries = 0", "FILE:9: queue q: tries must be"),
+            ("safe = ['Get?']", "FILE:5: ward a: safe: \"Get?\" is not a pattern"),
+        ] {
+            let wrong = read(&format!("{WARD}{more}"), Source::default()).err().unwrap();
+            assert!(wrong.starts_with(expected), "{wrong}");
+        }
+        let wrong = read("supervisor = 'http://a:1'", Source::default()).err().unwrap();
+        assert!(wrong.starts_with("FILE:1: `up` runs a supervisor itself"), "{wrong}");
+    }
+}

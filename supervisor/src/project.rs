@@ -1,0 +1,79 @@
+//! The folder `.wardkeep` of a project that `wardkeep up` runs: its data, and how other commands find it.
+
+use std::{
+    fs::{self, DirBuilder, File, TryLockError},
+    io::{self, Write as _},
+    os::unix::fs::{DirBuilderExt as _, MetadataExt as _},
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+const FOLDER: &str = ".wardkeep";
+
+/// Has the address of the supervisor. It counts only while it is locked, so a process that was killed leaves nothing behind.
+const ADDRESS: &str = "up";
+
+/// Other commands lock the file for a moment to see whether it is free.
+const LOCK_TRIES: usize = 10;
+const LOCK_PAUSE: Duration = Duration::from_millis(20);
+
+/// A project that is up, until this is dropped.
+pub(crate) struct Project {
+    dir: PathBuf,
+    address: File,
+}
+
+impl Project {
+    /// # Errors
+    /// Says in one line why not, such as that the project is up already.
+    pub(crate) async fn open(folder: &Path) -> Result<Self, String> {
+        let dir = folder.join(FOLDER);
+        let cannot = |error: io::Error| {
+            format!(
+                "cannot keep data in {}: {error}; run it in a folder to which you can write",
+                dir.display()
+            )
+        };
+        DirBuilder::new().recursive(true).mode(0o700).create(&dir).map_err(cannot)?;
+        fs::write(dir.join(".gitignore"), "*\n").map_err(cannot)?;
+        let address = File::options().create(true).append(true).open(dir.join(ADDRESS)).map_err(cannot)?;
+        for _ in 0..LOCK_TRIES {
+            match address.try_lock() {
+                Ok(()) => {
+                    return address.set_len(0).map_err(cannot).map(|()| Self { dir: dir.clone(), address });
+                }
+                Err(TryLockError::WouldBlock) => tokio::time::sleep(LOCK_PAUSE).await,
+                Err(TryLockError::Error(error)) => return Err(cannot(error)),
+            }
+        }
+        Err(format!("{} is up already; see `wardkeep status`, or stop it first", folder.display()))
+    }
+
+    pub(crate) fn path(&self, name: &str) -> PathBuf {
+        self.dir.join(name)
+    }
+
+    /// Lets commands in the project's folder find its supervisor.
+    pub(crate) fn announce(&self, supervisor: &str) -> io::Result<()> {
+        (&self.address).write_all(format!("{supervisor}\n").as_bytes())
+    }
+}
+
+/// The supervisor of the project that is up in the current folder, or in one above it.
+pub(crate) fn supervisor() -> Option<String> {
+    let of = |folder: &Path| {
+        let path = folder.join(FOLDER).join(ADDRESS);
+        // In a folder like /tmp, another user could lead our commands to a server of theirs.
+        let is_trusted =
+            |owner| owner == 0 || owner == nix::unistd::geteuid().as_raw() || owns(owner, folder);
+        path.metadata().ok().filter(|it| it.is_file() && is_trusted(it.uid()))?;
+        let file = File::open(path).ok()?;
+        let is_up = matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock));
+        io::read_to_string(file).ok().filter(|_| is_up)?.strip_suffix('\n').map(str::to_owned)
+    };
+    std::env::current_dir().ok()?.ancestors().find_map(of)
+}
+
+fn owns(user: u32, folder: &Path) -> bool {
+    folder.metadata().is_ok_and(|it| it.uid() == user)
+}

@@ -1,0 +1,46 @@
+//! The proxy as the entrance of `wardkeep up`. It may be public, so its callers get none of the rights of its process.
+
+use http::{HeaderValue, Request};
+use tokio::net::TcpListener;
+use tonic::body::Body;
+use wardkeep_client::{Member, ReplicatedBuilder};
+use wardkeep_proto::{headers, tls::Caller};
+use wardkeep_server::boxed_service::BoxedService;
+
+/// In place of an identity. Nodes of earlier releases refuse such a call.
+const STRANGER: HeaderValue = HeaderValue::from_static("stranger");
+
+/// What an entrance has in place of the settings of a proxy.
+pub(crate) struct Entrance {
+    pub(crate) listener: TcpListener,
+    /// The node in the same process.
+    pub(crate) node: (Member, BoxedService),
+}
+
+/// Hands the calls to this node over without a connection.
+pub(super) fn hand_over(
+    channel: ReplicatedBuilder,
+    (member, node): (Member, BoxedService),
+) -> ReplicatedBuilder {
+    let serve =
+        move |request| futures_util::FutureExt::map(node.serve(request), Ok::<_, std::convert::Infallible>);
+    channel.member_over(member, tower::service_fn(serve))
+}
+
+/// Whether the caller has shown no valid certificate.
+pub(super) fn is_stranger(request: &Request<Body>) -> bool {
+    request.extensions().get::<Caller>().and_then(Caller::identity).is_none()
+}
+
+/// Names the caller to the nodes. A stranger cannot set any header of ours.
+pub(super) fn identify(request: &mut Request<Body>) {
+    let identity = request.extensions().get::<Caller>().and_then(Caller::identity);
+    let name = identity.and_then(|identity| identity.uri().parse().ok());
+    let sent = request.headers_mut();
+    if name.is_none() {
+        let ours = Vec::from_iter(sent.keys().filter(|name| name.as_str().starts_with("wardkeep-")).cloned());
+        ours.into_iter().for_each(|name| _ = sent.remove(name));
+    }
+    sent.insert(headers::ON_BEHALF_OF, name.unwrap_or(STRANGER));
+    sent.insert(headers::ENTRANCE, HeaderValue::from_static("1"));
+}

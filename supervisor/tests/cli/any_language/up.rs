@@ -1,0 +1,257 @@
+//! `wardkeep up`, and wards that say which of their methods are safe.
+
+use std::fs;
+
+use tokio::process::Command;
+use wardkeep_client::Replicated;
+use wardkeep_kit::within_time;
+use wardkeep_proto::tls::Server;
+use wardkeep_tls::Credentials;
+
+use super::*;
+
+/// The folder of a project. It has the files of `worker.py`.
+struct Folder {
+    site: Site,
+    python: String,
+}
+
+async fn with_folder(test: impl AsyncFnOnce(&Folder)) {
+    if let Some(python) = wardkeep_kit::python().await {
+        let folder = Folder { site: Site::empty(), python: python.into_string().unwrap() };
+        for file in ["worker.py", "work.proto"] {
+            fs::copy(format!("{SCRIPTS}/{file}"), folder.site.path(file)).unwrap();
+        }
+        folder.write("");
+        within_time(Duration::from_secs(240), test(&folder)).await;
+    }
+}
+
+impl Folder {
+    /// Other tests expect nothing at the usual address of a supervisor.
+    fn write(&self, keys: &str) {
+        self.site.write("wardkeep.toml", &format!("{keys}\n[supervisor]\nlisten = {:?}", self.site.address));
+    }
+
+    fn ward(&self, args: &str, keys: &str) -> String {
+        format!("[[ward]]\nname = 'work'\ncommand = '{} -B worker.py {args}'\n{keys}\n", self.python)
+    }
+
+    fn command(&self, line: &str) -> Command {
+        let mut command = binary::wardkeep();
+        command
+            .args(line.split(' '))
+            .current_dir(self.site.dir.path())
+            .env("WARDKEEP_TLS_DIR", self.site.path("tls"));
+        command
+    }
+
+    async fn run(&self, line: &str) -> (i32, String) {
+        let output = self.command(line).output().await.unwrap();
+        (output.status.code().unwrap(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
+    }
+
+    async fn ok(&self, line: &str) -> String {
+        let (code, text) = self.run(line).await;
+        assert_eq!(code, 0, "{line}: {text}");
+        text
+    }
+
+    /// Starts `up`, and waits until a call is answered.
+    async fn up(&self, args: &str) -> (Process, Client) {
+        let mut command = self.command(format!("up --listen 127.0.0.1:0 {args}").trim());
+        let mut up = Process::start(command.stdout(Stdio::piped()).stderr(Stdio::piped()));
+        let client = Client::to(format!("http://{}", up.out.word_after("call ").await));
+        up.out.says(" is ready").await;
+        while client.call("Do", "").await.is_err_and(|status| status.code() == Code::Unavailable) {
+            sleep(Duration::from_millis(20)).await;
+        }
+        (up, client)
+    }
+}
+
+impl Client {
+    /// The first attempt waits until it is cancelled, so only a hedge can answer.
+    async fn hedges(&self, method: &'static str, file: &str) {
+        for _ in 0..30 {
+            self.call(method, "").await.unwrap();
+        }
+        assert_eq!(self.call(method, &format!("race {file}")).await.unwrap().result, "won");
+        until(|| fs::read_to_string(file).unwrap() == "cancelled").await;
+    }
+}
+
+#[tokio::test]
+async fn a_server_without_reflection_is_hedged_and_healed_by_one_command_and_continues_after_a_kill() {
+    with_folder(async |folder| {
+        let args = format!(
+            "--copies 2 --safe */Do -- {} -B worker.py 127.0.0.1:{{port}} no-reflection",
+            folder.python
+        );
+        let (mut up, client) = folder.up(&args).await;
+        assert!(up.out.next().await.contains("sent only once: all methods but */Do"), "{:?}", up.out.seen);
+        client.hedges("Do", &folder.site.path("race")).await;
+
+        // A safe call that fails goes to the other copy. Another call runs once.
+        let broken = client.call("Once", "break").await.unwrap().pid;
+        for _ in 0..6 {
+            assert_ne!(client.ask("").await.pid, broken);
+        }
+        signal(broken, Signal::SIGKILL);
+        while !folder.run("explain app").await.1.contains("SIGKILL") {}
+        let (slow, note) = (client.call("Once", "sleep 0.1").await.unwrap().pid, folder.site.path("note"));
+        client.call("Once", &format!("note {note} once 0.3")).await.unwrap();
+        assert_eq!(folder.site.lines("note").len(), 1);
+
+        // The program's own errors are as they were.
+        let missing = client.call("Do", "missing").await.unwrap_err();
+        assert_eq!(
+            (missing.message(), missing.metadata().get("x-shelf").unwrap().as_bytes()),
+            ("no such photo", &b"7"[..])
+        );
+        let invalid = client.call("Do", "invalid").await.unwrap_err();
+        assert!(String::from_utf8_lossy(invalid.details()).contains("too wide"), "{invalid:?}");
+
+        let (code, text) = folder.run(&format!("up {args}")).await;
+        assert!(code == 2 && text.contains("is up already") && text.lines().count() == 1, "{text}");
+        up.killed().await;
+        until(|| !lives(slow)).await;
+        let (mut up, client) = folder.up(&args).await;
+        assert!(folder.ok("events").await.contains("SIGKILL"));
+
+        // The first signal lets calls finish, and the second does not.
+        let stuck = client.call("Once", &format!("hang-once {}", folder.site.path("hung")));
+        up.out.says("| waiting for a lock").await;
+        up.signal(Signal::SIGINT);
+        up.err.says("press Ctrl-C again").await;
+        up.signal(Signal::SIGINT);
+        assert_eq!(up.ended().await.code(), Some(130));
+        stuck.await.unwrap_err();
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn what_a_ward_declares_reaches_proxies_clients_and_jobs_and_can_change_while_it_runs() {
+    with_folder(async |folder| {
+        let ward = |safe| {
+            folder.ward(
+                "unix:{socket} no-reflection",
+                &format!("serve = {{ proto = 'work.proto' }}\ncopies = 2\nsafe = {safe:?}"),
+            )
+        };
+        folder.write(&ward("Nothing*"));
+        let (mut up, _) = folder.up("").await;
+        assert!(
+            up.out.next().await.contains(r#"safe = ["test.Work/Once", "test.Work/Watch"]"#),
+            "{:?}",
+            up.out.seen
+        );
+        up.err.says(r#"the pattern "Nothing*" matches none of its methods"#).await;
+        assert!(folder.ok("ward show work").await.contains("Nothing* (matches no method)"));
+
+        folder.write(&ward("test.Work/On*"));
+        assert!(folder.ok("config apply -y").await.contains("nothing restarted"));
+        assert!(folder.ok("job add test.Work/Once -o json").await.contains("\"id\""));
+        assert!(folder.ok("job ls --all -o json").await.contains("\"repeatable\": true"));
+        let (_proxy, through_proxy) = proxy(&["--directory", &folder.site.uri()]).await;
+        through_proxy.hedges("Once", &folder.site.path("race")).await;
+
+        // Its first call already goes to two copies.
+        let channel = Replicated::builder().directory(&folder.site.uri(), "test.Work").build().unwrap();
+        let (mut grpc, request) =
+            (Grpc::new(channel), Request::new(format!("race {}", folder.site.path("other"))));
+        let reply = grpc
+            .unary::<_, String, _>(request, "/test.Work/Once".parse().unwrap(), ProstCodec::default())
+            .await;
+        assert!(reply.unwrap().into_inner().ends_with("won"));
+
+        up.signal(Signal::SIGTERM);
+        assert_eq!(up.ended().await.code(), Some(0));
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn callers_at_the_entrance_are_strangers_unless_they_show_a_certificate() {
+    with_folder(async |folder| {
+        let ask = async |client: &Client| {
+            let disguised = with_header(
+                "header wardkeep-caller",
+                "wardkeep-on-behalf-of",
+                "spiffe://127.0.0.1/client/web",
+            );
+            client.send("Do", disguised).await.map(|reply| reply.into_inner().result).map_err(|it| it.code())
+        };
+        let (open, closed) = ("serve = true", "serve = true\nallow = ['client/web']");
+        folder.write(&folder.ward("unix:{socket}", closed));
+        let (up, stranger) = folder.up("").await;
+        assert_eq!(ask(&stranger).await, Err(Code::Unauthenticated));
+        let path = "/wardkeep.v1.Operator/GetFleet".parse().unwrap();
+        let refused =
+            stranger.grpc().await.unary::<(), (), _>(Request::new(()), path, ProstCodec::default()).await;
+        assert_eq!(refused.unwrap_err().code(), Code::Unimplemented);
+        up.killed().await;
+
+        folder.ok(&format!("tls init --name {}", folder.site.address)).await;
+        let (up, stranger) = folder.up("").await;
+        let join = async |role: &str, name: &str| {
+            let line = folder.ok(&format!("tls token --role {role} --name {name}")).await;
+            folder.ok(&format!("{} --tls-dir {name}", line.trim().strip_prefix("wardkeep ").unwrap())).await;
+            Credentials::open(folder.site.path(name)).unwrap()
+        };
+        let with = |credentials: &Credentials, entrance: &Client| {
+            let uri = entrance.uri.replace("http:", "https:");
+            Client { channel: credentials.channel(&uri, Server::Host("127.0.0.1".into())).unwrap(), uri }
+        };
+        let (web, other) = (join("client", "web").await, join("client", "other").await);
+        assert_eq!(ask(&with(&web, &stranger)).await.unwrap(), "client/web");
+        assert_eq!(
+            [ask(&stranger).await, ask(&with(&other, &stranger)).await],
+            [Err(Code::Unauthenticated), Err(Code::PermissionDenied)]
+        );
+        up.killed().await;
+
+        // A ward without `allow` is open at the entrance, also on a node that has joined.
+        folder.write("");
+        folder.site.write("far.toml", &folder.ward("unix:{socket}", open));
+        let mut command = folder.command("up --listen 127.0.0.1:0");
+        let mut up = Process::start(command.stdout(Stdio::piped()).stderr(Stdio::null()));
+        let stranger = Client::to(format!("http://{}", up.out.word_after("call ").await));
+        join("node", "far").await;
+        let _far = Process::start(
+            folder
+                .command("serve node --config far.toml --tls-dir far --listen 127.0.0.1:0")
+                .stderr(Stdio::null()),
+        );
+        while ask(&stranger).await != Ok("None".to_owned()) {
+            sleep(Duration::from_millis(50)).await;
+        }
+        assert_eq!(ask(&with(&other, &stranger)).await.unwrap(), "client/other");
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn init_writes_a_file_that_up_accepts_and_mistakes_get_one_line() {
+    with_folder(async |folder| {
+        let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let in_use = format!("up --listen {} -- true", taken.local_addr().unwrap());
+        let fails = async |line: &str, why: &str| {
+            let (code, text) = folder.run(line).await;
+            assert!(code == 2 && text.contains(why) && text.lines().count() == 1, "{line}: {text}");
+        };
+        fails(&in_use, "choose another address with --listen").await;
+        fails("up --proto nothing.proto -- true", "cannot read nothing.proto").await;
+        fails("init", "wardkeep.toml exists already").await;
+        fs::remove_file(folder.site.path("wardkeep.toml")).unwrap();
+        fails("up", "write one with `wardkeep init`").await;
+        folder.ok("init").await;
+        folder.ok("up --check").await;
+        assert_eq!(
+            fs::read_to_string(folder.site.path("wardkeep.schema.json")).unwrap(),
+            folder.ok("config schema").await
+        );
+    })
+    .await;
+}
