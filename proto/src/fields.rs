@@ -129,7 +129,8 @@ impl Types {
         comparison.found
     }
 
-    /// Compares replies whose type is not known by the numbers of their fields, and not as a whole.
+    /// Compares replies whose type is not known by the numbers of their fields, and not as a whole. These are named
+    /// `field1`, `field2` and so on.
     #[doc(hidden)]
     pub fn compare_unknown_by_numbers(&mut self) {
         self.messages.entry(String::new()).or_default();
@@ -211,7 +212,9 @@ impl Comparison<'_> {
         let Some((one, other)) = read(shape, one).zip(read(shape, other)) else { return self.differs() };
         for number in one.keys().chain(other.keys()).collect::<BTreeSet<_>>() {
             let field = shape.fields.get(number);
-            self.path.push(field.map_or_else(|| number.to_string(), |field| field.name.clone()));
+            // A bare number is a field that a known type lacks.
+            let by_number = || if name.is_empty() { format!("field{number}") } else { number.to_string() };
+            self.path.push(field.map_or_else(by_number, |field| field.name.clone()));
             let [ours, theirs] =
                 [&one, &other].map(|values| values.get(number).map_or(&[][..], Vec::as_slice));
             match field {

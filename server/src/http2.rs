@@ -184,7 +184,33 @@ fn is_peer_error(error: &io::Error) -> bool {
 /// and may finish their calls within [`Limits::shutdown_grace`]. Returns the listener.
 ///
 /// With `tls`, requests say who their [`Caller`](wardkeep_proto::tls::Caller) is. The service has to check that.
-pub async fn serve<L, S>(
+pub fn serve<L, S>(
+    listener: L,
+    service: S,
+    limits: Limits,
+    ending: impl Into<Ending>,
+    tls: Option<Arc<dyn Tls>>,
+) -> impl Future<Output = L>
+where
+    L: Listener,
+    S: Service<Request<Body>, Response = Response<Body>, Error = Infallible> + Clone + Send + 'static,
+    S::Future: Send + 'static,
+{
+    serve_to(Strangers::Limited, listener, service, limits, ending, tls)
+}
+
+/// How a server with TLS treats callers without a certificate.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Strangers {
+    /// They get a few small calls, as they need to join.
+    Limited,
+    /// They are served as if there were no TLS: their requests have no `Caller`.
+    Welcome,
+}
+
+/// Like [`serve`], for a server that may be meant for strangers.
+pub async fn serve_to<L, S>(
+    strangers: Strangers,
     mut listener: L,
     service: S,
     limits: Limits,
@@ -221,6 +247,7 @@ where
                 () = end.cancelled() => None,
             };
             if let Some(Opened { io, caller, outdated, .. }) = greeted {
+                let caller = caller.filter(|it| strangers == Strangers::Limited || it.identity().is_some());
                 let calls = TaskTracker::new();
                 let streams = Streams::new(limits, info, here, caller, calls.clone());
                 if let Err(error) = streams.serve(io, service, goaway, outdated, end).await {

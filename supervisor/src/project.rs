@@ -8,6 +8,9 @@ use std::{
     time::Duration,
 };
 
+use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
+use sha2::{Digest as _, Sha256};
+
 const FOLDER: &str = ".wardkeep";
 
 /// Has the address of the supervisor. It counts only while it is locked, so a process that was killed leaves nothing behind.
@@ -51,6 +54,12 @@ impl Project {
 
     pub(crate) fn path(&self, name: &str) -> PathBuf {
         self.dir.join(name)
+    }
+
+    /// Where the node keeps its last good releases. Another command is another program, and must not start one of those.
+    pub(crate) fn releases_of(&self, command: &[String]) -> PathBuf {
+        let hash = Sha256::digest(command.join("\0"));
+        self.dir.join("releases").join(BASE64_URL_SAFE_NO_PAD.encode(&hash[..9]))
     }
 
     /// Lets commands in the project's folder find its supervisor.

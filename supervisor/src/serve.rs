@@ -399,7 +399,8 @@ pub fn proxy(
                 .transpose()
                 .map_err(Error::from)?,
         };
-        let directory = file.directory.take().or_else(|| joined_supervisor(&tls_dir));
+        let of_project = || crate::project::supervisor().filter(|_| file.members.is_empty());
+        let directory = file.directory.clone().or_else(of_project).or_else(|| joined_supervisor(&tls_dir));
         let directory = directory.as_deref().or(file.members.is_empty().then_some(DEFAULT_SUPERVISOR));
         let result = proxy::run(file, channel, directory, tls, None, shutdown_signal()).await;
         drop(telemetry);

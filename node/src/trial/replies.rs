@@ -132,6 +132,15 @@ mod tests {
     }
 
     #[test]
+    fn without_a_type_each_field_counts_by_its_number() {
+        let reply =
+            |first: u8| Ending { body: vec![0, 0, 0, 0, 4, 8, first, 16, 7].into(), ..Default::default() };
+        let mut types = Types::default();
+        types.compare_unknown_by_numbers();
+        assert_eq!(Vec::from_iter(differences(&types, "/a.B/C", &reply(1), &reply(2))), ["field1"]);
+    }
+
+    #[test]
     fn noise_covers_what_is_inside_it_but_not_its_own_shape_or_what_is_around_it() {
         let noise = ["items".to_owned(), "size.width".to_owned()].into();
         for name in ["items", "items.@order", "items.id", "items.id.@shape", "size.width"] {

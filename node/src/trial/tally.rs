@@ -134,6 +134,9 @@ impl Counts {
 
     /// A cancelled call is only timed: it would have taken at least so long.
     pub(super) fn count(&mut self, side: Side, ending: &Ending, is_timed: bool) {
+        // A release that fails at once is no measure for the speed of one that answers.
+        let has_failed = ending.status.is_some_and(|it| it.is_failure && it.code != Code::DeadlineExceeded);
+        let is_timed = is_timed && !(side == Side::Old && has_failed);
         if is_timed && side == Side::New {
             self.times.add(ending.took);
         }

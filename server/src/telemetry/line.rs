@@ -80,7 +80,8 @@ impl<'writer> FormatFields<'writer> for CleanFields {
     }
 }
 
-/// Formats an event as `WARD: MESSAGE [error ID]`.
+/// Formats an event as `WARD: MESSAGE [error ID]`. Of errors, it writes only those with which a ward has ended: one fault
+/// can fail any number of calls.
 pub(crate) struct Brief;
 
 impl<S, N> FormatEvent<S, N> for Brief
@@ -95,17 +96,22 @@ where
         event: &Event<'_>,
     ) -> fmt::Result {
         let [mut ward, mut message, mut more] = [const { String::new() }; 3];
+        let mut is_of_call = false;
         event.record(&mut |field: &tracing::field::Field, value: &dyn fmt::Debug| {
             let value = format!("{value:?}");
             match (field.name(), value.trim_matches('"')) {
                 (_, "") => {}
                 ("message", _) => message = value,
+                ("request", _) => is_of_call = true,
                 ("ward", name) => ward = format!("{name}: "),
                 ("error.id", id) => more += &format!(" [error {id}]"),
                 ("error", text) => more += &format!(" ({text})"),
                 _ => {}
             }
         });
+        if event.metadata().target() == "wardkeep::error" && (is_of_call || ward.is_empty()) {
+            return Ok(());
+        }
         writeln!(writer, "{}", clean(&format!("{ward}{message}{more}")))
     }
 }

@@ -69,7 +69,7 @@ pub(crate) async fn in_directory(session: &Session, wanted: &str, method: &str) 
             return Err(Failure::new(
                 Exit::NotFound,
                 format!(
-                    "the types of {wanted} are not known: ward {} has no reflection; name its .proto file with --proto, or with `proto` in `serve`",
+                    "the types of {wanted} are not known: ward {} has no reflection; start it with `wardkeep up --proto FILE`, or with `proto` in its `serve`",
                     any.ward
                 ),
             ));

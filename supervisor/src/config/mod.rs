@@ -183,6 +183,13 @@ fn explain(text: &str, error: &toml::de::Error) -> String {
     {
         message = format!("{}: {message}", key.escape_debug());
     }
+    let is_of_ward = message.contains("`serve`");
+    if let Some(key) = ["proto", "proto_path", "descriptors", "services", "port"]
+        .into_iter()
+        .find(|key| is_of_ward && message.starts_with(&format!("unknown field `{key}`")))
+    {
+        return format!("{line}: `{key}` belongs in `serve`; write serve = {{ {key} = ... }}");
+    }
     match nearest_key(&message) {
         Some(key) => {
             let message = message.split(", expected").next().unwrap_or(&message);

@@ -234,6 +234,9 @@ impl Deliveries {
     /// Where jobs can be sent. Ends the deliveries to nodes that are unresponsive or gone.
     fn offers(&mut self, view: &v1::DirectoryView) -> Offers {
         let mut offers = Offers::default();
+        // The jobs of a service that is down wait for it, and do not go to a ward that takes any service.
+        let offered = view.members.iter().flat_map(|member| &member.offers);
+        offers.ready.extend(offered.map(|offer| (offer.service.clone(), Vec::new())));
         for member in view.members.iter().filter(|member| !member.unresponsive) {
             let Some(node) = &member.node else { continue };
             let place = (node.name.clone(), node.boot_id.clone());

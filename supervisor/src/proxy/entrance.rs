@@ -5,7 +5,7 @@ use tokio::net::TcpListener;
 use tonic::body::Body;
 use wardkeep_client::{Member, ReplicatedBuilder};
 use wardkeep_proto::{headers, tls::Caller};
-use wardkeep_server::boxed_service::BoxedService;
+use wardkeep_server::{boxed_service::BoxedService, peer::Peer};
 
 /// In place of an identity. Nodes of earlier releases refuse such a call.
 const STRANGER: HeaderValue = HeaderValue::from_static("stranger");
@@ -30,6 +30,13 @@ pub(super) fn hand_over(
 /// Whether the caller has shown no valid certificate.
 pub(super) fn is_stranger(request: &Request<Body>) -> bool {
     request.extensions().get::<Caller>().and_then(Caller::identity).is_none()
+}
+
+/// For questions to the proxy itself, in a fleet with TLS: other users need a certificate for them, as on a node.
+pub(super) fn mark_if_foreign(request: &mut Request<Body>) {
+    if is_stranger(request) && !request.extensions().get::<Peer>().is_some_and(|peer| peer.is_own()) {
+        request.extensions_mut().insert(Caller::Unknown("it has shown no certificate".into()));
+    }
 }
 
 /// Names the caller to the nodes. A stranger cannot set any header of ours.

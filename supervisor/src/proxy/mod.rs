@@ -42,7 +42,7 @@ use wardkeep_server::{
     error::ServerError,
     error_buffer::ErrorBuffer,
     health::Health,
-    http2::{self, Limits},
+    http2::{self, Limits, Strangers},
     systemd,
 };
 use wardkeep_tls::Credentials;
@@ -196,7 +196,7 @@ pub(crate) async fn run(
         channel = channel.directory(directory, only);
     }
     let (stop, calls) = (CancellationToken::new(), directory.map(|_| Arc::<CopyCalls>::default()));
-    let standalone = Standalone { is_shared, is_entrance, calls: calls.clone() };
+    let standalone = Standalone { is_shared, is_entrance, has_tls: guard.is_some(), calls: calls.clone() };
     let Parts { router, learner } =
         Parts::new(&file, (channel, given), tls, standalone, own_node, stop.clone())?;
     let channel = learner.channel.clone();
@@ -230,7 +230,9 @@ pub(crate) async fn run(
         Some(threads) => servers.spawn(
             http2::serve(threads.serve(listener, None), service, limits, stop.clone(), guard).map(drop),
         ),
-        None => servers.spawn(http2::serve(listener, service, limits, stop.clone(), guard).map(drop)),
+        None => servers.spawn(
+            http2::serve_to(Strangers::Welcome, listener, service, limits, stop.clone(), guard).map(drop),
+        ),
     };
     tracing::info!(directory, identity = identity.map(|it| it.to_string()), "proxy up");
 

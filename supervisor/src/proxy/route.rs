@@ -14,7 +14,7 @@ use wardkeep_node::outgoing::{
 };
 use wardkeep_proto::{
     Error, Kind, context::ServedBy, error::Code, headers, identity::Role, outgoing::Observer as _,
-    tls::Caller, v1,
+    patterns::ANY_SERVICE, tls::Caller, v1,
 };
 use wardkeep_server::{
     access::{Allowed, Denied},
@@ -97,6 +97,7 @@ pub(super) struct Standalone {
     pub(super) is_shared: bool,
     /// It is the [entrance] of `wardkeep up`.
     pub(super) is_entrance: bool,
+    pub(super) has_tls: bool,
     /// Counts its calls for the supervisor, if it has one.
     pub(super) calls: Option<Arc<CopyCalls>>,
 }
@@ -116,11 +117,17 @@ impl Router {
     }
 
     pub(super) fn call(self: &Arc<Self>, request: Request<Body>) -> BoxFuture<'static, Response<Body>> {
-        let calls = self.standalone.calls.as_ref();
-        if !self.standalone.is_entrance || !entrance::is_stranger(&request) {
-            return self.route(request, calls);
-        }
-        self.route(request, calls).map(hide_details_of_nodes).boxed()
+        let hides_details = self.standalone.is_entrance && entrance::is_stranger(&request);
+        let reply = self.call_with_details(request);
+        if hides_details { reply.map(hide_details_of_nodes).boxed() } else { reply }
+    }
+
+    /// For callers from which somebody else hides the details of errors.
+    pub(super) fn call_with_details(
+        self: &Arc<Self>,
+        request: Request<Body>,
+    ) -> BoxFuture<'static, Response<Body>> {
+        self.route(request, self.standalone.calls.as_ref())
     }
 
     /// For a call that has arrived at the way out of a program.
@@ -192,6 +199,9 @@ impl Router {
             entrance::identify(request);
             return Ok(());
         }
+        if self.standalone.is_entrance && self.standalone.has_tls {
+            entrance::mark_if_foreign(request);
+        }
         let Some(caller) = request.extensions().get::<Caller>() else { return Ok(()) };
         if is_for_us {
             return Allowed::of(request.uri().path()).check(caller, request);
@@ -220,10 +230,10 @@ impl Router {
         }
         learn::until_settled(&self.known, service).await;
         let known = self.known.borrow();
+        let is_taken =
+            known.takes_any_service || known.services.get(ANY_SERVICE).is_some_and(|it| it.is_offered);
         match known.services.get(service) {
-            Some(seen) if !seen.is_offered && !known.takes_any_service => {
-                Err(Refusal::Gone(service.to_owned()))
-            }
+            Some(seen) if !seen.is_offered && !is_taken => Err(Refusal::Gone(service.to_owned())),
             // If it was never offered, the nodes know whether it may be starting, and the channel why there are no nodes.
             _ => Ok(()),
         }

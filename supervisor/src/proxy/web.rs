@@ -59,7 +59,7 @@ pub(super) fn service(router: Arc<Router>, origins: &[String], allows_credential
         *request.version_mut() = Version::HTTP_2;
         let request = request.map(|body| Body::new(Limited::new(body, MAX_REQUEST_BYTES)));
         router
-            .call(request)
+            .call_with_details(request)
             .map(|reply| {
                 // What a ward of the node that answered has said on purpose is meant for its callers.
                 let served_by =

@@ -42,8 +42,11 @@ pub(crate) fn sent_once(spec: &WardSpec, how: Declaring) -> Option<String> {
     let patterns =
         Vec::from_iter(spec.sent_once.iter().take(MAX_NAMED).map(|path| path.trim_start_matches('/')));
     let line = declaration(&patterns, how);
-    some(&names)
-        .map(|names| one_line(&format!("{names}. To hedge them, keep those that only read in: {line}")))
+    some(&names).map(|names| {
+        one_line(&format!(
+            "{names}. To hedge them, remove the methods that write from this, and add it: {line}"
+        ))
+    })
 }
 
 /// The patterns of a ward. One that matches none of its methods is marked.

@@ -48,7 +48,7 @@ const WARD: &str = "app";
 const ANY_PORT: &str = "127.0.0.1:0";
 
 /// The programs' output is printed, and not logged. Its target `ward` is also the beginning of all ours.
-const WARNINGS: &str = "warn,ward=off,wardkeep=warn";
+const WARNINGS: &str = "warn,ward=off,wardkeep=warn,wardkeep::fleet::sessions=error";
 
 /// Runs a project until SIGTERM or Ctrl-C.
 ///
@@ -118,6 +118,7 @@ pub fn up(args: UpArgs, global: Global, log_args: &LogArgs) -> LocalBoxFuture<'_
             let own = if has_tls { Some(join(&project, &tls_dir, &name, &address).await?) } else { None };
             let builder = node_builder(&name, &node_file, Some(address.clone()), own.clone());
             let builder = builder.configured(shown, wards, move || Ok(of_node.read()?.node.1));
+            let builder = builder.state_dir(project.releases_of(&args.command));
             let node = bind_node(builder, &node_file, &project, own.as_ref()).await?;
             node.give_way_out(WayOut::new(name.clone(), node.local_addr(), Some(address.clone()), own));
 
@@ -226,12 +227,11 @@ fn with_remedy(error: ServeError, keys: &str) -> ServeError {
 }
 
 async fn bind_node(
-    builder: wardkeep_node::NodeBuilder,
+    mut builder: wardkeep_node::NodeBuilder,
     file: &NodeFile,
     project: &Project,
     tls: Option<&Credentials>,
 ) -> Result<Node, ServeError> {
-    let mut builder = builder.state_dir(project.path("releases"));
     if file.output_dir.is_none() {
         builder = builder.output_dir(project.path("output"));
     }

@@ -1,6 +1,11 @@
 //! What `wardkeep up` prints: where to call, how its wards are, and their output.
 
-use std::{collections::BTreeMap, net::SocketAddr, pin::pin, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::SocketAddr,
+    pin::pin,
+    time::Duration,
+};
 
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use tokio::{
@@ -15,6 +20,7 @@ use wardkeep_server::log_queue;
 use crate::{
     operator::{output_text::harmless, session::Session},
     report::{
+        alarms::{Alarm, Diagnosis},
         names::short_name,
         repeats::{Declaring, sent_once},
     },
@@ -23,6 +29,7 @@ use crate::{
 /// Texts that wait for the reader of stdout. Beyond that, the node keeps the output.
 const QUEUE: usize = 16;
 
+const LOOK_INTERVAL: Duration = Duration::from_secs(2);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// How long the last lines may take to be printed.
@@ -97,33 +104,54 @@ pub(super) async fn run(
     tokio::select! {
         () = write => {}
         () = tell => {}
+        () = tell_alarms(session, &texts) => {}
     }
 }
 
-/// How a ward is, unless it is between two states. The log has the reason of each failure.
+/// What to say of a ward that is ready, or was stopped. Trouble is told by [`tell_alarms`].
 fn state(ward: &Ward, how: Declaring) -> Option<String> {
     let name = short_name(ward);
-    let Some(copies) =
-        ward.copies.as_ref().filter(|_| matches!(ward.state(), WardState::Running | WardState::Starting))
-    else {
-        return match ward.state() {
-            WardState::Running => Some(format!("{name} is ready")),
-            WardState::Quarantined => Some(format!("{name} keeps failing; see `wardkeep explain {name}`")),
-            WardState::Stopped if ward.held => Some(format!("{name} is stopped")),
-            _ => None,
-        };
+    let copies = match (ward.state(), &ward.copies) {
+        (WardState::Stopped, _) if ward.held && !ward.failed => return Some(format!("{name} is stopped")),
+        (WardState::Running, None) => return Some(format!("{name} is ready")),
+        (WardState::Running, Some(copies)) if copies.ready >= copies.wanted => copies.wanted,
+        _ => return None,
     };
-    if !copies.problem.is_empty() {
-        return Some(format!(
-            "{name} has {} of {} copies ready; see `wardkeep status`",
-            copies.ready, copies.wanted
-        ));
-    }
-    let spec =
-        ward.spec.as_ref().filter(|spec| copies.ready >= copies.wanted && !spec.services.is_empty())?;
-    let number = if copies.wanted > 1 { format!(", with {} copies", copies.wanted) } else { String::new() };
+    let spec = ward.spec.as_ref().filter(|spec| !spec.services.is_empty())?;
+    let number = if copies > 1 { format!(", with {copies} copies") } else { String::new() };
     let once = sent_once(spec, how).map(|methods| format!("\nsent only once: {methods}")).unwrap_or_default();
     Some(format!("{name} is ready{number}{once}"))
+}
+
+/// Tells each alarm of `status` once, and each notice that a ward does not run what its files say.
+async fn tell_alarms(session: &Session, texts: &mpsc::Sender<String>) {
+    let (mut told, mut was_wrong) = (BTreeSet::new(), false);
+    loop {
+        sleep(LOOK_INTERVAL).await;
+        let Ok((_, fleet)) = session.fleet().await else { continue };
+        let Diagnosis { alarms, findings, .. } = Diagnosis::of(&fleet);
+        let mut now = BTreeMap::new();
+        for Alarm { finding, service, consequence, .. } in &alarms {
+            let follows =
+                consequence.as_ref().map(|it| format!("; because of that, {it}")).unwrap_or_default();
+            let subject = service.as_deref().unwrap_or(finding.subject.name());
+            now.insert(subject.to_owned(), format!("wrong: {}{follows}", finding.text));
+        }
+        let of_releases = findings.notices.iter().filter(|it| it.kind.starts_with("release"));
+        now.extend(of_releases.map(|it| (it.text.clone(), format!("worth a look: {}", it.text))));
+        if fleet.wards.is_empty() {
+            now.insert(
+                String::new(),
+                "there are no wards; add a [[ward]], and run `wardkeep config apply`".to_owned(),
+            );
+        }
+        let is_over = std::mem::replace(&mut was_wrong, !alarms.is_empty()) && alarms.is_empty();
+        let news = now.iter().filter(|(key, _)| !told.contains(*key)).map(|(_, line)| line.as_str());
+        for line in is_over.then_some("nothing is wrong any more").into_iter().chain(news) {
+            _ = texts.send(session.out.paragraph(line, 0)).await;
+        }
+        told = now.into_keys().collect();
+    }
 }
 
 /// Passes on the output of a ward since the start of its node. Returns the name of the ward when that is gone.

@@ -173,6 +173,22 @@ impl Client {
         Self { channel: Endpoint::from_shared(uri.clone()).unwrap().connect_lazy(), uri }
     }
 
+    /// A client of the user `nobody`. It needs root.
+    fn of_nobody(uri: &str) -> Self {
+        // A socket belongs to the user of the thread that opens it.
+        let open = || {
+            nix::unistd::setfsuid(65534.into());
+            tokio::net::TcpSocket::new_v4().unwrap()
+        };
+        let address: std::net::SocketAddr = uri.trim_start_matches("http://").parse().unwrap();
+        let connect = tower::service_fn(move |_| async move {
+            let socket = std::thread::spawn(open).join().unwrap();
+            socket.connect(address).await.map(hyper_util::rt::TokioIo::new)
+        });
+        let channel = Endpoint::from_shared(uri.to_owned()).unwrap().connect_with_connector_lazy(connect);
+        Self { uri: uri.to_owned(), channel }
+    }
+
     async fn grpc(&self) -> Grpc<Channel> {
         let mut grpc = Grpc::new(self.channel.clone()).max_decoding_message_size(usize::MAX);
         grpc.ready().await.unwrap();

@@ -228,6 +228,14 @@ async fn callers_at_the_entrance_are_strangers_unless_they_show_a_certificate() 
             sleep(Duration::from_millis(50)).await;
         }
         assert_eq!(ask(&with(&other, &stranger)).await.unwrap(), "client/other");
+
+        // Others than our own user get more than the few small calls that joining needs.
+        if nix::unistd::geteuid().is_root() {
+            let long = "x".repeat(100_000);
+            assert_eq!(Client::of_nobody(&stranger.uri).ask(&format!("echo {long}")).await.result, long);
+        } else {
+            wardkeep_kit::skip("not root");
+        }
     })
     .await;
 }

@@ -68,20 +68,9 @@ async fn other_users_are_refused_and_a_ward_of_another_user_has_to_opt_in() {
         lab.node("n", WORKER, &format!("serve = true\n{wards}")).await;
         assert_eq!(lab.way_out("other").await, "none");
 
-        // A socket belongs to the user of the thread that opens it.
-        let open = || {
-            nix::unistd::setfsuid(65534.into());
-            tokio::net::TcpSocket::new_v4().unwrap()
-        };
         for (ward, expected) in [("own", Code::PermissionDenied), ("opted", Code::Ok)] {
-            let address: std::net::SocketAddr = lab.way_out(ward).await.parse().unwrap();
-            let connect = tower::service_fn(move |_| async move {
-                let socket = std::thread::spawn(open).join().unwrap();
-                socket.connect(address).await.map(hyper_util::rt::TokioIo::new)
-            });
-            let uri = format!("http://{address}");
-            let channel = Endpoint::from_shared(uri.clone()).unwrap().connect_with_connector_lazy(connect);
-            let reply = Client { uri, channel }.call("Do", "").await;
+            let reply =
+                Client::of_nobody(&format!("http://{}", lab.way_out(ward).await)).call("Do", "").await;
             assert_eq!(reply.as_ref().map_or_else(Status::code, |_| Code::Ok), expected, "{ward}: {reply:?}");
         }
     })
