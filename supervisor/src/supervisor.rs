@@ -225,6 +225,7 @@ impl<L: Listener> Supervisor<L> {
             reload,
             error_buffer: ErrorBuffer::new(),
             view: Default::default(),
+            watchers: Default::default(),
             role: Default::default(),
             leadership: Default::default(),
             fleet: Default::default(),
@@ -366,9 +367,10 @@ fn services(lasting: &Lasting, stop: &CancellationToken) -> Result<(Health, Rela
     let health = Health::default();
     let certificates =
         api::certificates::Api { certificates: lasting.certificates.clone(), stop: stop.clone() };
+    let watch = directory::Watch { view: lasting.view.subscribe(), watchers: lasting.watchers.clone() };
     let own = Services::new()
         .with(health.clone())
-        .with(DirectoryServer::new(directory::Watch(lasting.view.subscribe())).accept_compressed(Gzip))
+        .with(DirectoryServer::new(watch).accept_compressed(Gzip))
         .with(CertificatesServer::new(certificates))
         .reflecting_for(
             &[wardkeep_proto::FILE_DESCRIPTOR_SET],

@@ -70,6 +70,8 @@ pub(crate) struct Lasting {
     pub(crate) error_buffer: ErrorBuffer,
     /// The directory: its own, or a copy of the leader's.
     pub(crate) view: watch::Sender<Arc<v1::DirectoryView>>,
+    /// Has a receiver for each client that watches it.
+    pub(crate) watchers: watch::Sender<()>,
     pub(crate) role: watch::Sender<Role>,
     /// Its `store` is empty unless that is shared.
     pub(crate) leadership: watch::Sender<v1::Leadership>,
@@ -213,7 +215,7 @@ impl Term {
             schedules,
         };
         let outbox = Outbox::new(history, followers, &state, path, max_bytes, lease);
-        let snapshots = Snapshots::new(picture, lasting.view.clone());
+        let snapshots = Snapshots::new(picture, lasting.view.clone(), lasting.watchers.clone());
         deciding.spawn(Fleet::new(settings, state, outbox, snapshots, orders, fatal_requests).run(inbox));
         lasting.fleet.send_replace(Some(to_fleet.clone()));
         lasting.set_role(Role::Leads(Arc::new(services.into_service(NAME))));

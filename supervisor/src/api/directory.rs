@@ -11,7 +11,11 @@ use wardkeep_server::peer::Peer;
 
 use crate::api::{Answer, access};
 
-pub(crate) struct Watch(pub(crate) watch::Receiver<Arc<v1::DirectoryView>>);
+pub(crate) struct Watch {
+    pub(crate) view: watch::Receiver<Arc<v1::DirectoryView>>,
+    /// Each watch holds a receiver, so that they can be counted.
+    pub(crate) watchers: watch::Sender<()>,
+}
 
 #[tonic::async_trait]
 impl Directory for Watch {
@@ -23,8 +27,10 @@ impl Directory for Watch {
             access::caller().is_some() && !matches!(request.extensions().get(), Some(Peer::User(_)));
         let service = request.into_inner().service;
         // Version 0: this supervisor has not seen any yet.
-        let views = WatchStream::new(self.0.clone()).filter(|view| ready(view.version > 0));
+        let views = WatchStream::new(self.view.clone()).filter(|view| ready(view.version > 0));
+        let counted = self.watchers.subscribe();
         let views = views.map(move |view| {
+            let _until_the_end = &counted;
             let mut view = only(&view, &service);
             view.members.retain(|member| {
                 !needs_tls || member.node.as_ref().is_some_and(|it| it.uri.starts_with("https://"))

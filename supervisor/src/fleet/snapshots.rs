@@ -22,6 +22,7 @@ const MIN_INTERVAL: Duration = Duration::from_millis(10);
 pub(crate) struct Snapshots {
     fleet: watch::Sender<Arc<v1::Fleet>>,
     directory: watch::Sender<Arc<v1::DirectoryView>>,
+    watchers: watch::Sender<()>,
     /// Whether there are changes since the last snapshot, apart from those of work counters.
     pub(crate) state_changed: bool,
     pub(crate) counters_changed: bool,
@@ -35,9 +36,18 @@ impl Snapshots {
     pub(crate) fn new(
         fleet: watch::Sender<Arc<v1::Fleet>>,
         directory: watch::Sender<Arc<v1::DirectoryView>>,
+        watchers: watch::Sender<()>,
     ) -> Self {
         let (published_at, interval) = (Instant::now(), MIN_INTERVAL);
-        Self { fleet, directory, state_changed: true, counters_changed: false, published_at, interval }
+        Self {
+            fleet,
+            directory,
+            watchers,
+            state_changed: true,
+            counters_changed: false,
+            published_at,
+            interval,
+        }
     }
 
     /// When the next snapshot is due. `None` if nothing has changed since the last one.
@@ -55,8 +65,7 @@ impl Snapshots {
 
     /// Number of clients that watch the directory.
     pub(crate) fn watchers(&self) -> usize {
-        // The directory service itself holds one receiver.
-        self.directory.receiver_count().saturating_sub(1)
+        self.watchers.receiver_count()
     }
 
     /// Publishes a snapshot. The work on it began at `begun`.

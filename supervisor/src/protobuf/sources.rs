@@ -7,7 +7,10 @@ use std::{
 
 use protox::{
     Compiler,
-    file::{ChainFileResolver, DescriptorSetFileResolver, GoogleFileResolver, IncludeFileResolver},
+    file::{
+        ChainFileResolver, DescriptorSetFileResolver, File, FileResolver, GoogleFileResolver,
+        IncludeFileResolver,
+    },
 };
 use wardkeep_node::Describe;
 
@@ -31,13 +34,30 @@ impl ProtoFiles {
     }
 }
 
+/// Reads the files in a folder, however they were saved.
+struct Folder(PathBuf);
+
+impl FileResolver for Folder {
+    fn resolve_path(&self, path: &Path) -> Option<String> {
+        IncludeFileResolver::new(self.0.clone()).resolve_path(path)
+    }
+
+    fn open_file(&self, name: &str) -> Result<File, protox::Error> {
+        let path = self.0.join(name);
+        if !path.is_file() {
+            return Err(protox::Error::file_not_found(name));
+        }
+        File::from_source(name, &crate::input::file(&path).map_err(protox::Error::new)?)
+    }
+}
+
 fn real(path: &Path) -> Result<PathBuf, String> {
     path.canonicalize().map_err(|error| format!("cannot read {}: {error}", path.display()))
 }
 
 fn compile(files: &[PathBuf], roots: &[PathBuf]) -> Result<(Vec<u8>, BTreeSet<String>), protox::Error> {
     let mut resolver = ChainFileResolver::new();
-    roots.iter().for_each(|root| resolver.add(IncludeFileResolver::new(root.clone())));
+    roots.iter().for_each(|root| resolver.add(Folder(root.clone())));
     resolver.add(GoogleFileResolver::new());
     DescriptorSetFileResolver::decode(GOOGLEAPIS).into_iter().for_each(|common| resolver.add(common));
     let mut compiler = Compiler::with_file_resolver(resolver);

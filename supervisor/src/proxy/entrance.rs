@@ -1,5 +1,7 @@
 //! The proxy as the entrance of `wardkeep up`. It may be public, so its callers get none of the rights of its process.
 
+use std::sync::Arc;
+
 use http::{HeaderValue, Request};
 use tokio::net::TcpListener;
 use tonic::body::Body;
@@ -7,12 +9,16 @@ use wardkeep_client::{Member, ReplicatedBuilder};
 use wardkeep_proto::{headers, tls::Caller};
 use wardkeep_server::{boxed_service::BoxedService, peer::Peer};
 
+use super::Threads;
+
 /// In place of an identity. Nodes of earlier releases refuse such a call.
 const STRANGER: HeaderValue = HeaderValue::from_static("stranger");
 
 /// What an entrance has in place of the settings of a proxy.
 pub(crate) struct Entrance {
     pub(crate) listener: TcpListener,
+    /// The node opens connections to its programs on them, so they have to last as long as the node.
+    pub(crate) threads: Arc<Threads>,
     /// The node in the same process.
     pub(crate) node: (Member, BoxedService),
 }

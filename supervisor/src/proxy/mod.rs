@@ -47,7 +47,7 @@ use wardkeep_server::{
 };
 use wardkeep_tls::Credentials;
 
-pub(crate) use self::{entrance::Entrance, way_out::WayOut};
+pub(crate) use self::{entrance::Entrance, threads::Threads, way_out::WayOut};
 use self::{
     health::ProxyHealth,
     learn::Learner,
@@ -55,7 +55,6 @@ use self::{
     metrics::Metrics,
     reflection::PlainServers,
     route::{Router, Standalone},
-    threads::Threads,
 };
 use crate::{
     api,
@@ -178,13 +177,14 @@ pub(crate) async fn run(
     let is_shared = guard.as_ref().is_some_and(|tls| tls.identity().role() == Role::Proxy);
     let address = file.listen.as_deref().unwrap_or(PROXY_ADDRESS);
     let cannot_listen = |source| ServerError::CannotListen { address: address.to_owned(), source };
-    let (listener, own_node) = match entrance {
-        Some(Entrance { listener, node }) => (listener, Some(node)),
-        None => (listen("gRPC", address, file.insecure || is_shared).await?, None),
+    let (listener, threads, own_node) = match entrance {
+        Some(Entrance { listener, threads, node }) => (listener, threads, Some(node)),
+        None => {
+            let listener = listen("gRPC", address, file.insecure || is_shared).await?;
+            (listener, Arc::new(Threads::start().map_err(cannot_listen)?), None)
+        }
     };
     let bound = listener.local_addr().map_err(cannot_listen)?;
-    // The node's work on a call has to be on the node's threads, which end after these.
-    let threads = (!is_entrance).then(Threads::start).transpose().map_err(cannot_listen)?;
 
     let metrics = Metrics::default();
     let only = if let [service] = &file.services[..] { service } else { "" };
@@ -226,14 +226,9 @@ pub(crate) async fn run(
         servers.spawn(http1::serve(listener, service, access(None), limits, NEVER, stop.clone()));
     }
     let service = tower::service_fn(move |request| router.call(request).map(Ok::<_, Infallible>));
-    match &threads {
-        Some(threads) => servers.spawn(
-            http2::serve(threads.serve(listener, None), service, limits, stop.clone(), guard).map(drop),
-        ),
-        None => servers.spawn(
-            http2::serve_to(Strangers::Welcome, listener, service, limits, stop.clone(), guard).map(drop),
-        ),
-    };
+    let strangers = if is_entrance { Strangers::Welcome } else { Strangers::Limited };
+    let listener = threads.serve(listener, None);
+    servers.spawn(http2::serve_to(strangers, listener, service, limits, stop.clone(), guard).map(drop));
     tracing::info!(directory, identity = identity.map(|it| it.to_string()), "proxy up");
 
     tokio::select! {

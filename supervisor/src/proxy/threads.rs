@@ -12,7 +12,7 @@ use tonic::transport::server::{Connected as _, TcpConnectInfo};
 use wardkeep_server::http2::Listener;
 
 /// The threads end with their tasks when this is dropped.
-pub(super) struct Threads {
+pub(crate) struct Threads {
     runtimes: Vec<Handle>,
     _stop: DropGuard,
 }
@@ -28,7 +28,7 @@ pub(super) struct SpreadListener {
 
 impl Threads {
     /// Starts as many threads as the current runtime has workers.
-    pub(super) fn start() -> io::Result<Self> {
+    pub(crate) fn start() -> io::Result<Self> {
         let stop = CancellationToken::new();
         let _stop = stop.clone().drop_guard();
         let start = |_| {

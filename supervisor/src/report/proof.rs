@@ -140,13 +140,18 @@ pub(crate) fn proof(deploy: &Deploy) -> Vec<String> {
     }
     let others = list(others.into_iter().map(short_method), MAX_NAMED);
     lines.extend(some(&others).map(|names| format!("Not tried: {names}")));
-    if deploy.shadow.iter().any(|method| compared(method) > 0 && !deploy.methods.contains(&method.name)) {
-        lines.push("Without descriptors, replies were compared by the numbers of their fields.".to_owned());
-    }
     if !deploy.schemas_compared {
         lines.push("The descriptors were not compared.".to_owned());
     }
     lines
+}
+
+/// Says so if replies were compared without their types.
+pub(crate) fn without_types(deploy: &Deploy) -> Option<String> {
+    let is_undescribed =
+        |method: &MethodTrial| compared(method) > 0 && !deploy.methods.contains(&method.name);
+    let text = "Without descriptors, replies were compared by the numbers of their fields.";
+    deploy.shadow.iter().any(is_undescribed).then(|| text.to_owned())
 }
 
 /// How the descriptors have changed.

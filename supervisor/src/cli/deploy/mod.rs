@@ -253,6 +253,7 @@ fn report(deploy: &Deploy, supplied: Option<String>, out: &Out) -> String {
     }
     let mut lines = Vec::from_iter(supplied);
     lines.extend(proof::schema_changes(deploy));
+    lines.extend(proof::without_types(deploy));
     if deploy.outcome() == DeployOutcome::Passed && !is_undo(deploy) {
         lines.extend(proof::proof(deploy));
         lines.extend(deploys::warnings(deploy));

@@ -7,6 +7,7 @@ use std::{
     io::ErrorKind,
     path::{Path, PathBuf},
     pin::pin,
+    sync::Arc,
     time::{Duration, SystemTime},
 };
 
@@ -36,7 +37,7 @@ use crate::{
     operator::{exit::Exit, options::Global, session::Session},
     project::Project,
     protobuf::sources::ProtoFiles,
-    proxy::{self, Entrance, WayOut},
+    proxy::{self, Entrance, Threads, WayOut},
     report::repeats::Declaring,
     supervisor::{Supervisor, local_uri},
 };
@@ -81,6 +82,9 @@ pub fn up(args: UpArgs, global: Global, log_args: &LogArgs) -> LocalBoxFuture<'_
             .map_or_else(|| absolute(".".as_ref()), Path::to_owned);
         let project = Project::open(&folder).await.map_err(ServeError::Usage)?;
         let listener = open_entrance(args.listen.as_ref().or(proxy_file.listen.as_ref())).await?;
+        let threads =
+            Threads::start().map_err(|error| ServeError::Usage(format!("cannot start threads: {error}")))?;
+        let threads = Arc::new(threads);
         let shown =
             source.file.as_ref().map_or("the command line".to_owned(), |file| file.display().to_string());
         let (of_supervisor, of_node) = (source.clone(), source);
@@ -125,7 +129,7 @@ pub fn up(args: UpArgs, global: Global, log_args: &LogArgs) -> LocalBoxFuture<'_
             let how = if args.command.is_empty() { Declaring::InFile } else { Declaring::WithFlag };
             let (handle, (info, service)) = (node.handle(), node.in_process());
             let printing = print::run(&session, (listener.local_addr().ok(), web), &handle, how);
-            let entrance = Entrance { listener, node: (info.into(), service) };
+            let entrance = Entrance { listener, threads: threads.clone(), node: (info.into(), service) };
             let stop_node = CancellationToken::new();
             let entering = proxy::run(
                 proxy_file,

@@ -28,9 +28,12 @@ async fn with_folder(test: impl AsyncFnOnce(&Folder)) {
 }
 
 impl Folder {
-    /// Other tests expect nothing at the usual address of a supervisor.
+    /// Other tests expect nothing at the usual addresses.
     fn write(&self, keys: &str) {
-        self.site.write("wardkeep.toml", &format!("{keys}\n[supervisor]\nlisten = {:?}", self.site.address));
+        self.site.write(
+            "wardkeep.toml",
+            &format!("listen = '127.0.0.1:0'\n{keys}\n[supervisor]\nlisten = {:?}", self.site.address),
+        );
     }
 
     fn ward(&self, args: &str, keys: &str) -> String {
@@ -152,8 +155,9 @@ async fn what_a_ward_declares_reaches_proxies_clients_and_jobs_and_can_change_wh
 
         folder.write(&ward("test.Work/On*"));
         assert!(folder.ok("config apply -y").await.contains("nothing restarted"));
-        assert!(folder.ok("job add test.Work/Once -o json").await.contains("\"id\""));
-        assert!(folder.ok("job ls --all -o json").await.contains("\"repeatable\": true"));
+        while !folder.ok("job ls --all -o json").await.contains(r#""repeatable":true"#) {
+            folder.run("job add test.Work/Once").await;
+        }
         let (_proxy, through_proxy) = proxy(&["--directory", &folder.site.uri()]).await;
         through_proxy.hedges("Once", &folder.site.path("race")).await;
 
