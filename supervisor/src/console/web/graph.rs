@@ -22,12 +22,12 @@ use crate::{
 };
 
 /// The size of a box, and the distance from one to the next. The gap between two columns has the labels.
-const BOX: (usize, usize) = (140, 44);
-const STEP: (usize, usize) = (320, 72);
+const BOX: (usize, usize) = (128, 44);
+const STEP: (usize, usize) = (288, 72);
 const MARGIN: usize = 24;
 
 /// Characters that fit into a box.
-const MAX_LABEL: usize = 18;
+const MAX_LABEL: usize = 16;
 
 /// A larger graph would be too slow to draw twice a second. The table has all edges.
 const MAX_DRAWN: usize = 500;
@@ -108,9 +108,12 @@ fn picture(diagnosis: &Diagnosis<'_>) -> Markup {
     let edges = || graph.edges.iter().filter_map(|edge| Some((edge, corners[edge.from]?, corners[edge.to]?)));
     let (arrows, labels): (Vec<_>, Vec<_>) =
         edges().map(|(edge, from, to)| arrow(diagnosis, edge, from, to)).unzip();
+    let (width, height) = (right + BOX.0 + MARGIN, bottom + STEP.1 + MARGIN);
+    // The cause is often in the last column, which should be in sight. More columns would get too small to read.
+    let shrinks = (3..=4).contains(&(right / STEP.0));
     html! {
         div.graph tabindex="0" {
-            svg width=(right + BOX.0 + MARGIN) height=(bottom + STEP.1 + MARGIN) role="img" aria-label="The table below lists these calls." {
+            svg.shrinks[shrinks] width=(width) height=(height) viewBox={ "0 0 " (width) " " (height) } role="img" aria-label="The table below lists these calls." {
                 @for it in arrows { (it) }
                 @for (vertex, corner) in drawn() { (service(diagnosis, vertex, corner)) }
                 @for it in labels { (it) }
