@@ -13,10 +13,10 @@ use tonic::{Status, body::Body};
 use tower::Service;
 use wardkeep_proto::{
     Error,
-    context::{NEVER, Recorder},
+    context::{self, NEVER, Recorder},
     descriptors::Methods,
     fields::Types,
-    outgoing::{self, Reply},
+    outgoing::Reply,
     v1,
 };
 
@@ -148,7 +148,7 @@ impl Service<Request<Body>> for Replicated {
     }
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
-        let Some(observer) = outgoing::current() else { return self.send(request) };
+        let Some(observer) = context::observer() else { return self.send(request) };
         let is_stream = self.is_stream(request.uri().path());
         observer.observe(request, is_stream, &|request| self.send(request))
     }

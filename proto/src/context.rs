@@ -17,7 +17,7 @@ use uuid::Uuid;
 use crate::{
     convert::{machine_name, new_id, timestamp},
     headers::{self, find_header},
-    outgoing::Observer,
+    outgoing::{self, Observer},
     v1,
 };
 
@@ -111,10 +111,6 @@ impl Recorder {
     pub fn with_observer(self, observer: Arc<dyn Observer>) -> Self {
         let write = move |error: &v1::Error| self.write(error);
         Self(Arc::new(RecorderParts { observer: Some(observer), write }))
-    }
-
-    pub(crate) fn observer(&self) -> Option<&Arc<dyn Observer>> {
-        self.0.observer.as_ref()
     }
 
     /// Stores an error.
@@ -316,6 +312,15 @@ fn first_hop() -> Option<HeaderValue> {
 
 fn id(headers: &HeaderMap, name: &HeaderName) -> Option<Uuid> {
     find_header(headers, name).and_then(|v| Uuid::try_parse_ascii(v.as_bytes()).ok())
+}
+
+/// Who sees the calls of the ward whose code is running, if any.
+#[doc(hidden)]
+pub fn observer() -> Option<Arc<dyn Observer>> {
+    match current() {
+        Some(context) => context.recorder()?.0.observer.clone(),
+        None => outgoing::of_task(),
+    }
 }
 
 /// Identifies an incoming call, whatever its attempt. `None` if it has no request ID, or one that other calls

@@ -6,8 +6,6 @@ use futures_util::future::BoxFuture;
 use http::{Request, Response};
 use tonic::{Status, body::Body};
 
-use crate::context;
-
 /// The reply to a call.
 pub type Reply = BoxFuture<'static, Result<Response<Body>, Status>>;
 
@@ -31,10 +29,7 @@ pub fn scope<F: Future>(observer: Arc<dyn Observer>, future: F) -> impl Future<O
     OF_TASK.scope(observer, future)
 }
 
-/// The observer of the ward whose code is running, if any.
-pub fn current() -> Option<Arc<dyn Observer>> {
-    match context::current() {
-        Some(context) => context.recorder()?.observer().cloned(),
-        None => OF_TASK.try_with(Clone::clone).ok(),
-    }
+/// The observer of the task ward whose code is running, if any.
+pub(crate) fn of_task() -> Option<Arc<dyn Observer>> {
+    OF_TASK.try_with(Clone::clone).ok()
 }
