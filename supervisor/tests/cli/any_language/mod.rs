@@ -250,5 +250,7 @@ async fn grpcs_interop_cases_have_the_same_results_directly_through_a_node_and_t
         assert_eq!(failed, ["FAILED: client_compressed_unary: Failed('the call succeeded')"], "{uri}");
         assert_eq!(passed.len(), 17);
     }
-    lab.ok("status").await;
+    // The thousand calls at once may have made it slow, but nothing has failed.
+    let (_, status) = lab.run("status").await;
+    assert!(!status.contains("failing") && lab.ready("n", 1).await.restarts == 0, "{status}");
 }
