@@ -24,7 +24,7 @@ const MAX_SETBACKS: usize = 128;
 /// find out that it hangs. Ending the call breaks a deadlock of services that call each other.
 const LIMITS_UNTIL_ENDED: u32 = 2;
 
-/// See the [module](self).
+/// The outgoing calls of one process, or of one incarnation of Rust code.
 #[derive(Debug, Default)]
 pub struct CopyCalls {
     registry: Arc<Registry>,

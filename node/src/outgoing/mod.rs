@@ -1,8 +1,8 @@
 //! The calls that wards make to other services: programs through the node's [`way_out`], and Rust code with its client.
 //!
-//! [`OutgoingCalls`] counts those of one ward by method, and knows which of them wait. [`CopyCalls`] is the part of one
+//! `OutgoingCalls` counts those of one ward by method, and knows which of them wait. [`CopyCalls`] is the part of one
 //! process or incarnation. It says whether that only waits for a dependency, and which failed call has led to an error.
-//! [`observe`] follows one call.
+//! `observe` follows one call.
 //!
 //! Nothing but a handle exists for a ward until it makes its first call.
 
