@@ -128,7 +128,8 @@ pub fn up(args: UpArgs, global: Global, log_args: &LogArgs) -> LocalBoxFuture<'_
 
             let how = if args.command.is_empty() { Declaring::InFile } else { Declaring::WithFlag };
             let (handle, (info, service)) = (node.handle(), node.in_process());
-            let printing = print::run(&session, (listener.local_addr().ok(), web), &handle, how);
+            let printing =
+                print::run(&session, (listener.local_addr().ok(), web), &handle, how, &stop_entrance);
             let entrance = Entrance { listener, threads: threads.clone(), node: (info.into(), service) };
             let stop_node = CancellationToken::new();
             let entering = proxy::run(

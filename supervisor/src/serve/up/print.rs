@@ -13,6 +13,7 @@ use tokio::{
     sync::mpsc,
     time::{sleep, timeout},
 };
+use tokio_util::sync::CancellationToken;
 use wardkeep_node::NodeHandle;
 use wardkeep_proto::v1::{Ward, WardState, WatchOutputRequest};
 use wardkeep_server::log_queue;
@@ -58,6 +59,7 @@ pub(super) async fn run(
     (entrance, web): (Option<SocketAddr>, Option<String>),
     node: &NodeHandle,
     how: Declaring,
+    stopping: &CancellationToken,
 ) {
     let (texts, mut queued) = mpsc::channel::<String>(QUEUE);
     let write = async {
@@ -104,7 +106,8 @@ pub(super) async fn run(
     tokio::select! {
         () = write => {}
         () = tell => {}
-        () = tell_alarms(session, &texts) => {}
+        // A ward that ends with `up` has not recovered.
+        Some(()) = stopping.run_until_cancelled(tell_alarms(session, &texts)) => {}
     }
 }
 
