@@ -59,14 +59,23 @@ fn fits(pattern: &str, text: &str) -> bool {
     rest.is_some()
 }
 
+/// The offers that get the calls to a service: those with its name if there are any, and otherwise [`ANY_SERVICE`].
+fn offered_as<'a, 'b>(mut offered: impl Iterator<Item = &'b str>, service: &'a str) -> &'a str {
+    if offered.any(|it| it == service) { service } else { ANY_SERVICE }
+}
+
+/// The name under which the offers that get the calls to a service stand in a view of the directory.
+pub fn offered_in<'a>(view: &v1::DirectoryView, service: &'a str) -> &'a str {
+    offered_as(view.members.iter().flat_map(|member| &member.offers).map(|it| &*it.service), service)
+}
+
 /// Whether all wards that could get a call of this method declare that it may be repeated. Each offer is its service,
 /// whether it is ready, and its patterns.
 pub fn is_declared<'a>(
     offers: impl Iterator<Item = (&'a str, bool, &'a [String])> + Clone,
     path: &str,
 ) -> bool {
-    let (wanted, _) = parts(path);
-    let service = if offers.clone().any(|(service, ..)| service == wanted) { wanted } else { ANY_SERVICE };
+    let service = offered_as(offers.clone().map(|(service, ..)| service), parts(path).0);
     let offers = offers.filter(move |(offered, ..)| *offered == service);
     let is_any_ready = offers.clone().any(|(_, is_ready, _)| is_ready);
     let mut asked = offers.filter(|(_, is_ready, _)| *is_ready || !is_any_ready).peekable();

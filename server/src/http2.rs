@@ -184,19 +184,19 @@ fn is_peer_error(error: &io::Error) -> bool {
 /// and may finish their calls within [`Limits::shutdown_grace`]. Returns the listener.
 ///
 /// With `tls`, requests say who their [`Caller`](wardkeep_proto::tls::Caller) is. The service has to check that.
-pub fn serve<L, S>(
+pub async fn serve<L, S>(
     listener: L,
     service: S,
     limits: Limits,
     ending: impl Into<Ending>,
     tls: Option<Arc<dyn Tls>>,
-) -> impl Future<Output = L>
+) -> L
 where
     L: Listener,
     S: Service<Request<Body>, Response = Response<Body>, Error = Infallible> + Clone + Send + 'static,
     S::Future: Send + 'static,
 {
-    serve_to(Strangers::Limited, listener, service, limits, ending, tls)
+    serve_to(Strangers::Limited, listener, service, limits, ending, tls).await
 }
 
 /// How a server with TLS treats callers without a certificate.

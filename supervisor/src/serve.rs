@@ -5,7 +5,7 @@ mod up;
 
 use std::{
     io::{self, IsTerminal as _},
-    path::Path,
+    path::{Path, PathBuf},
     pin::pin,
     sync::Arc,
 };
@@ -149,8 +149,7 @@ pub fn supervisor(args: ServeSupervisor, log_args: &LogArgs) -> LocalBoxFuture<'
         let mut builder = Supervisor::builder();
         builder.notifies_systemd = true;
         if let Some(path) = args.config.clone() {
-            // The file is found again if the working directory changes.
-            let read = std::path::absolute(&path).unwrap_or(path);
+            let read = absolute(&path);
             let name = read.display().to_string();
             builder =
                 builder.configured(name, configuration, move || Ok(config::supervisor(&read, &given)?.1));
@@ -251,6 +250,11 @@ fn all_addresses(address: &str) -> String {
     format!("{}:{port}", if host.contains(':') { "[::]" } else { "0.0.0.0" })
 }
 
+/// A path with which a file is found again if the working directory changes.
+fn absolute(path: &Path) -> PathBuf {
+    std::path::absolute(path).unwrap_or_else(|_| path.to_owned())
+}
+
 /// The configuration keys that flags or the environment override.
 fn given(keys: &[(&'static str, bool)]) -> Vec<&'static str> {
     keys.iter().filter(|(_, given)| *given).map(|(key, _)| *key).collect()
@@ -300,8 +304,7 @@ pub fn node(args: ServeNode, log_args: &LogArgs) -> LocalBoxFuture<'_, Result<()
         let mut builder =
             node_builder(&name, &file, supervisors.clone(), tls.clone()).restartable().check_flag("--check");
         if let Some(path) = args.config {
-            // The file is found again if the working directory changes.
-            let read = std::path::absolute(&path).unwrap_or(path);
+            let read = absolute(&path);
             let name = read.display().to_string();
             builder = builder.configured(name, configuration, move || Ok(config::node(&read, &given)?.1));
         }

@@ -103,7 +103,9 @@ impl Shared {
         let latest = self.members.declarations.load(Acquire);
         {
             let known = self.methods.read().unwrap_or_else(PoisonError::into_inner);
-            if let Some(method) = known.called.get(path).filter(|_| known.declarations == latest) {
+            if known.declarations == latest
+                && let Some(method) = known.called.get(path)
+            {
                 return method.clone();
             }
         }

@@ -84,12 +84,10 @@ impl ControlLoop {
 
     /// Tells the steward in charge about a ward that was added or has new settings.
     pub(crate) fn announce_ward(&mut self, slot: u32) {
-        if let Some(hosted) = self.setup.host.at(slot)
-            && let Some(route) = hosted.more.as_ref().and_then(|more| more.route.as_ref())
-        {
+        let Some(hosted) = self.setup.host.at(slot) else { return };
+        if let Some(route) = hosted.more.as_ref().and_then(|more| more.route.as_ref()) {
             route.warn_of_idle_patterns(hosted.ward.services());
         }
-        let Some(hosted) = self.setup.host.at(slot) else { return };
         let (ward, report) = (v1::Ward { results: None, ..hosted.view(self.name()) }, hosted.report());
         self.setup.leadership.set_rules(&hosted.ward);
         self.tell_own_steward(Event::WardJoined { node: self.name().into(), ward: report });

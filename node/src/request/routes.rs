@@ -82,9 +82,11 @@ impl RouteTable {
     ) -> Result<(), Error> {
         let next = self.next(wards.clone(), |service, ward| self.log_replaced(service, ward))?;
         self.current.store(Arc::new(next));
-        wards.for_each(|(ward, route)| {
-            route.into_iter().for_each(|it| it.warn_of_idle_patterns(ward.services()))
-        });
+        for (ward, route) in wards {
+            if let Some(route) = route {
+                route.warn_of_idle_patterns(ward.services());
+            }
+        }
         Ok(())
     }
 

@@ -46,8 +46,7 @@ fn only(view: &v1::DirectoryView, service: &str) -> v1::DirectoryView {
     if service.is_empty() {
         return view.clone();
     }
-    let is_offered = view.members.iter().flat_map(|it| &it.offers).any(|offer| offer.service == service);
-    let service = if is_offered { service } else { wardkeep_proto::patterns::ANY_SERVICE };
+    let service = wardkeep_proto::patterns::offered_in(view, service);
     let members = view.members.iter().filter_map(|member| {
         let offers: Vec<_> = member.offers.iter().filter(|offer| offer.service == service).cloned().collect();
         (!offers.is_empty()).then(|| v1::Member { offers, ..member.clone() })

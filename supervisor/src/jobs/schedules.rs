@@ -15,7 +15,7 @@ use tokio::{
 };
 use tonic::{Code, Status, client::Grpc};
 use wardkeep_proto::{
-    patterns::{ANY_SERVICE, is_declared_in},
+    patterns::{is_declared_in, offered_in},
     reflection::Reflection,
     v1,
 };
@@ -100,8 +100,7 @@ fn planned(file: &[v1::Schedule], known: &[Plan]) -> Vec<Plan> {
 async fn prepare(plan: &mut Plan, view: &v1::DirectoryView, tls: Option<&Credentials>) {
     let service = service_of(&plan.schedule.method);
     let name = plan.schedule.method.rsplit('/').next().unwrap_or_default();
-    let is_offered = view.members.iter().flat_map(|it| &it.offers).any(|offer| offer.service == service);
-    let offered = if is_offered { service } else { ANY_SERVICE };
+    let offered = offered_in(view, service);
     let has_it = |offer: &v1::Offer| {
         offer.ready && offer.service == offered && !offer.missing_methods.iter().any(|it| it == name)
     };

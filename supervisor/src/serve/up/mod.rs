@@ -23,8 +23,8 @@ use wardkeep_tls::{
 };
 
 use super::{
-    ServeError, all_addresses, bind_supervisor, credentials, given, log, node_builder, run_with_reload,
-    shutdown_signal,
+    ServeError, absolute, all_addresses, bind_supervisor, credentials, given, log, node_builder,
+    run_with_reload, shutdown_signal,
 };
 use crate::{
     cli::args::{LogArgs, LogFormat, MethodArgs, ServeSupervisor, UpArgs},
@@ -164,10 +164,6 @@ pub fn up(args: UpArgs, global: Global, log_args: &LogArgs) -> LocalBoxFuture<'_
             () = signals => pending().await,
         }
     })
-}
-
-fn absolute(path: &Path) -> PathBuf {
-    std::path::absolute(path).unwrap_or_else(|_| path.to_owned())
 }
 
 /// The file, and the ward that the flags describe.
