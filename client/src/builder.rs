@@ -18,7 +18,9 @@ use crate::{
     CallObserver, Codes, ConfigError, Member, Replicated, Stats, WellFormedLayer,
     balance::{Diversity, Members, Wiring},
     call::{KnownMethods, Settings, Shared, body},
-    connection::{AnyChannel, BoxError, Dial, Dialer, Pool, Tasks, dial_with, endpoint::Pings},
+    connection::{
+        AnyChannel, BoxError, Connect, Dial, Dialer, Pool, Tasks, Translate, dial_with, endpoint::Pings,
+    },
     error_reports::ErrorReports,
     policy::{AttemptBudget, HedgingLimits, Methods, ReplicationPolicy, Throttle, service_config},
     roster::{
@@ -37,6 +39,7 @@ pub struct ReplicatedBuilder {
     dial: Option<Dial>,
     tls: Option<Arc<dyn Tls>>,
     member_tls: Option<Arc<dyn ClientTls>>,
+    translate: Option<Translate>,
     keeps_members: bool,
     checks_health: bool,
     connects_each_runtime: bool,
@@ -92,6 +95,17 @@ impl ReplicatedBuilder {
     #[doc(hidden)]
     pub fn keep_statuses(mut self) -> Self {
         self.settings.keeps_statuses = true;
+        self
+    }
+
+    /// The [members](Self::members) do not speak gRPC. `translate` makes a channel to each, from a function that connects to
+    /// it. The channel also has to answer health checks.
+    #[doc(hidden)]
+    pub fn translate_for_members(
+        mut self,
+        translate: impl Fn(&Member, Connect) -> AnyChannel + Send + Sync + 'static,
+    ) -> Self {
+        self.translate = Some(Arc::new(translate));
         self
     }
 
@@ -410,6 +424,7 @@ impl ReplicatedBuilder {
             tasks.run(async { match renewing.await {} });
         }
         (dialer.tls, dialer.member_tls) = (self.tls, self.member_tls);
+        dialer.translate = self.translate;
         dialer.connects_each_runtime = self.connects_each_runtime;
         let wiring = Wiring {
             dialer,

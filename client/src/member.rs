@@ -60,6 +60,10 @@ pub struct Offer {
     pub copies: u32,
     /// Patterns of the methods that the ward declares safe or idempotent, such as `*/Get*`.
     pub repeatable: Vec<String>,
+    /// For an HTTP ward: patterns of the paths whose requests are sent only once.
+    pub once: Vec<String>,
+    /// For an HTTP ward: the names by which an entrance chooses it.
+    pub hosts: Vec<String>,
 }
 
 impl Member {
@@ -107,6 +111,8 @@ impl Member {
             missing_methods,
             copies: 0,
             repeatable: Vec::new(),
+            once: Vec::new(),
+            hosts: Vec::new(),
         });
         self
     }
@@ -175,6 +181,8 @@ impl Member {
             missing_methods: o.missing_methods,
             copies: o.copies,
             repeatable: o.repeatable,
+            once: o.once,
+            hosts: o.hosts,
         });
         let offers: Vec<Offer> = offers.collect();
         let mut up = offers.iter().filter(|offer| offer.ready).peekable();

@@ -17,6 +17,7 @@ use wardkeep_proto::{
     descriptors::Methods,
     fields::Types,
     outgoing::Reply,
+    protocol::http::is_marked_safe,
     v1,
 };
 
@@ -155,10 +156,17 @@ impl Service<Request<Body>> for Replicated {
 }
 
 impl Replicated {
-    fn send(&self, mut request: Request<Body>) -> Reply {
+    /// Like [`call`](Service::call), for a proxy, which observes its calls itself.
+    #[doc(hidden)]
+    pub fn send(&self, mut request: Request<Body>) -> Reply {
         let now = Instant::now();
         let shared = self.shared.clone();
-        let method = shared.method(request.uri().path());
+        let mut method = shared.method(request.uri().path());
+        if let Some(safe) = &method.if_safe
+            && is_marked_safe(request.headers())
+        {
+            method = safe.clone();
+        }
         let mut context =
             identify::context_of(&request, method.path.clone(), shared.settings.default_deadline, now);
         if let Some(timeout) = method.plan.timeout {

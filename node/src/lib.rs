@@ -72,7 +72,7 @@ pub use crate::{
     error::NodeError,
     node::{Node, NodeHandle, shutdown_signal, signalled},
     overload::{Priority, Rate, TenantLimits, Tenants},
-    process::{Describe, Listen, Program, ProgramOutput, Recycle, Serve, StartError},
+    process::{Describe, Listen, Program, ProgramOutput, Protocol, Recycle, Serve, StartError},
     request::Audience,
     ward::{OnPanic, OrderError, ProcessWard, ServiceWard, TaskWard, Ward, WardContext, WorkUnit},
 };

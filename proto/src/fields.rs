@@ -1,7 +1,7 @@
 //! Compares encoded messages by their fields. Equal messages need not have equal bytes: maps and fields have no order,
 //! lists may be packed or not, and default values may be left out. Floating-point numbers are equal if only their last bits differ.
 
-mod values;
+pub(crate) mod values;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 

@@ -42,6 +42,18 @@ pub const OTHER_USER: HeaderName = HeaderName::from_static("wardkeep-other-user"
 #[doc(hidden)]
 pub const ENTRANCE: HeaderName = HeaderName::from_static("wardkeep-entrance");
 
+/// `1` says that the HTTP request in this envelope may be hedged, repeated and shadowed.
+#[doc(hidden)]
+pub const SAFE: HeaderName = HeaderName::from_static("wardkeep-safe");
+
+/// HTTP requests with the same number go to the same member, and to the same copy.
+#[doc(hidden)]
+pub const AFFINITY: HeaderName = HeaderName::from_static("wardkeep-affinity");
+
+/// The status of the HTTP reply in this envelope. Sent in the head.
+#[doc(hidden)]
+pub const HTTP_STATUS: HeaderName = HeaderName::from_static("wardkeep-http-status");
+
 /// The attempt's number, from 1.
 pub const ATTEMPT: HeaderName = HeaderName::from_static("wardkeep-attempt");
 

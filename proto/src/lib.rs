@@ -20,6 +20,7 @@
 //!
 //! * `opentelemetry`: spans of an OpenTelemetry layer pass their trace context on;
 //! * `anyhow`, `eyre`: `.unexpected()` for results with the error types of these crates;
+//! * `compare-http`: compares the replies of HTTP services, for deploys;
 //! * `symbols`: resolves the addresses of a stack to function names.
 #![deny(unsafe_code)]
 
@@ -41,6 +42,8 @@ pub mod identity;
 pub mod outgoing;
 #[doc(hidden)]
 pub mod patterns;
+#[doc(hidden)]
+pub mod protocol;
 pub mod reflection;
 #[doc(hidden)]
 pub mod retry_budget;

@@ -9,8 +9,8 @@ use std::{
     time::Duration,
 };
 
-use futures_util::FutureExt as _;
-use http::{Request, Response};
+use futures_util::{FutureExt as _, future::select};
+use http::{Request, Response, Version};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::{TcpListener, TcpStream},
@@ -32,6 +32,7 @@ use crate::{
     connections::Connections,
     error::ServerError,
     handshake::{Handshakes, Opened},
+    http1,
     limits::LAST_CALLS_GRACE,
     peer::{self, Peer},
     preface,
@@ -41,6 +42,7 @@ use crate::{
 pub use crate::{
     connections::{Calling, Connection, Place},
     limits::{Limits, SMALL_REQUEST_BYTES},
+    streams::Protocols,
 };
 
 /// A source of connections.
@@ -211,6 +213,25 @@ pub enum Strangers {
 /// Like [`serve`], for a server that may be meant for strangers.
 pub async fn serve_to<L, S>(
     strangers: Strangers,
+    listener: L,
+    service: S,
+    limits: Limits,
+    ending: impl Into<Ending>,
+    tls: Option<Arc<dyn Tls>>,
+) -> L
+where
+    L: Listener,
+    S: Service<Request<Body>, Response = Response<Body>, Error = Infallible> + Clone + Send + 'static,
+    S::Future: Send + 'static,
+{
+    serve_protocols(Protocols::Grpc, strangers, listener, service, limits, ending, tls).await
+}
+
+/// Like [`serve_to`], for a server that may also take plain HTTP.
+#[doc(hidden)]
+pub async fn serve_protocols<L, S>(
+    protocols: Protocols,
+    strangers: Strangers,
     mut listener: L,
     service: S,
     limits: Limits,
@@ -240,23 +261,29 @@ where
             let (local, peer) =
                 info.as_ref().map_or((None, None), |info| (info.local_addr, info.remote_addr));
             let greeted = tokio::select! {
-                greeted = greet(io, &handshakes, (local, here.peer()), limits.handshake_timeout) => greeted,
+                greeted = greet(io, &handshakes, protocols, (local, here.peer()), limits.handshake_timeout) => greeted,
                 // A client that has just connected may already have sent a call.
                 () = async { goaway.clone().await; sleep(LAST_CALLS_GRACE).await } => None,
                 _ = here.has_to_go() => None,
                 () = end.cancelled() => None,
             };
-            if let Some(Opened { io, caller, outdated, .. }) = greeted {
-                let caller = caller.filter(|it| strangers == Strangers::Limited || it.identity().is_some());
-                let calls = TaskTracker::new();
-                let streams = Streams::new(limits, info, here, caller, calls.clone());
-                if let Err(error) = streams.serve(io, service, goaway, outdated, end).await {
-                    tracing::debug!(?peer, %error, "connection ended");
-                }
-                drop(place);
-                calls.close();
-                calls.wait().await;
+            let Some((Opened { io, caller, outdated, .. }, version)) = greeted else { return };
+            let caller = caller.filter(|it| strangers == Strangers::Limited || it.identity().is_some());
+            if version != Version::HTTP_2 {
+                let origin = http1::Origin { info, connection: here, caller };
+                let goaway = select(Box::pin(goaway), outdated).map(drop);
+                end.run_until_cancelled(http1::serve(io, service, origin, goaway)).await;
+                return;
             }
+            let calls = TaskTracker::new();
+            let streams = Streams::new(limits, protocols, info, here, caller, calls.clone());
+            // Boxed, so that connections of HTTP/1 need no room for it.
+            if let Err(error) = Box::pin(streams.serve(io, service, goaway, outdated, end)).await {
+                tracing::debug!(?peer, %error, "connection ended");
+            }
+            drop(place);
+            calls.close();
+            calls.wait().await;
         };
         tasks.spawn_on(serving, &listener.runtime());
     }
@@ -269,17 +296,21 @@ where
     listener
 }
 
-/// Waits for the HTTP/2 preface. A client that speaks another protocol gets an explanation. A connection that
-/// sends nothing in time is closed.
+/// Waits for the HTTP/2 preface. A client that speaks another protocol gets an explanation, unless the server takes
+/// HTTP/1. A connection that sends nothing in time is closed.
 async fn greet(
     io: impl Io,
     handshakes: &Handshakes,
+    protocols: Protocols,
     (local, peer): (Option<SocketAddr>, Peer),
     limit: Duration,
-) -> Option<Opened> {
+) -> Option<(Opened, Version)> {
     let opened = handshakes.open(io, peer).await.ok()?;
     match timeout(limit, preface::read(opened.io)).await {
-        Ok(Ok(greeted)) if greeted.is_http2() => return Some(Opened { io: Box::new(greeted), ..opened }),
+        Ok(Ok(greeted)) if greeted.is_http2() || protocols == Protocols::GrpcAndHttp => {
+            let version = if greeted.is_http2() { Version::HTTP_2 } else { Version::HTTP_11 };
+            return Some((Opened { io: Box::new(greeted), ..opened }, version));
+        }
         Ok(Ok(greeted)) => {
             if greeted.is_tls() && !opened.is_encrypted {
                 let why = "it uses TLS, but this server has no certificate; restart it after `wardkeep tls init` or `wardkeep join`";

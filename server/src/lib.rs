@@ -33,6 +33,8 @@ pub mod event_text;
 pub mod handshake;
 #[doc(hidden)]
 pub mod health;
+#[doc(hidden)]
+pub mod http1;
 pub mod http2;
 #[doc(hidden)]
 pub mod latency;
@@ -64,6 +66,10 @@ pub mod systemd;
 pub mod telemetry;
 #[doc(hidden)]
 pub mod throttle;
+#[doc(hidden)]
+pub mod tunnel;
+#[doc(hidden)]
+pub mod upstream;
 pub mod variables;
 pub mod well_formed;
 #[doc(hidden)]

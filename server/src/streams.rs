@@ -30,6 +30,7 @@ use tower::Service;
 use wardkeep_proto::{
     batched_writes::BatchedWrites,
     http2::{ReceivedBody, has_room, until_silent},
+    protocol::grpc::is_grpc,
     tls::Caller,
 };
 
@@ -64,9 +65,20 @@ const SMALL_FRAME_BYTES: usize = 256 << 20;
 #[derive(Clone, Copy, Debug)]
 pub struct GoAway;
 
+/// What a server takes.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Protocols {
+    /// Only gRPC.
+    Grpc,
+    /// Also HTTP/1, and requests of any content type over HTTP/2.
+    GrpcAndHttp,
+}
+
 /// What the calls of a connection have in common.
 pub(crate) struct Streams {
     limits: Limits,
+    protocols: Protocols,
     request_bytes: usize,
     info: Option<TcpConnectInfo>,
     connection: Arc<Connection>,
@@ -83,6 +95,7 @@ pub(crate) struct Streams {
 impl Streams {
     pub(crate) fn new(
         mut limits: Limits,
+        protocols: Protocols,
         info: Option<TcpConnectInfo>,
         connection: Arc<Connection>,
         caller: Option<Caller>,
@@ -96,6 +109,7 @@ impl Streams {
         let resets = ResetBudget::new(limits.pending_resets, Instant::now());
         Arc::new(Self {
             limits,
+            protocols,
             info,
             request_bytes,
             connection,
@@ -246,8 +260,12 @@ impl Streams {
         S::Future: Send + 'static,
     {
         let streams = self.clone();
-        let mut request = request
-            .map(|stream| Body::new(Limited::request(ReceivedBody::new(stream, ()), self.request_bytes)));
+        // The bodies of plain HTTP have no messages.
+        let has_messages = self.protocols == Protocols::Grpc || is_grpc(&request);
+        let mut request = request.map(|stream| {
+            let body = ReceivedBody::new(stream, ());
+            if has_messages { Body::new(Limited::request(body, self.request_bytes)) } else { Body::new(body) }
+        });
         if let Some(info) = &self.info {
             request.extensions_mut().insert(info.clone());
         }
@@ -266,7 +284,9 @@ impl Streams {
             let begun = {
                 let mut answer = pin!(answer);
                 poll_fn(|cx| match answer.as_mut().poll(cx) {
-                    Poll::Ready(Ok(response)) => Poll::Ready(streams.begin_reply(response, &mut respond)),
+                    Poll::Ready(Ok(response)) => {
+                        Poll::Ready(streams.begin_reply(response, has_messages, &mut respond))
+                    }
                     Poll::Pending => respond.poll_reset(cx).map(|_| None),
                 })
                 .await
@@ -281,6 +301,7 @@ impl Streams {
     fn begin_reply(
         &self,
         response: Response<Body>,
+        has_messages: bool,
         respond: &mut SendResponse<Bytes>,
     ) -> Option<(Limited<Body>, SendStream<Bytes>)> {
         self.resets.answered();
@@ -290,7 +311,8 @@ impl Streams {
         }
         let ends = body.is_end_stream();
         let stream = respond.send_response(Response::from_parts(head, ()), ends).ok()?;
-        (!ends).then(|| (Limited::reply(body, self.limits.message_bytes), stream))
+        let most = if has_messages { self.limits.message_bytes } else { usize::MAX };
+        (!ends).then(|| (Limited::reply(body, most), stream))
     }
 }
 

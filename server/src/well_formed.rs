@@ -22,6 +22,7 @@ use wardkeep_proto::{
     error::{Came, ERROR_ID_KEY, read_headers, write_headers},
     headers,
     outgoing::Observer,
+    protocol,
     tls::Caller,
     trace,
 };
@@ -221,8 +222,7 @@ impl Place {
 
 /// The full name of the service that a request is for. Empty if the path contains none.
 pub fn service_of(request: &Request<Body>) -> &str {
-    let path = request.uri().path().strip_prefix('/').unwrap_or_default();
-    path.rsplit_once('/').map(|(service, _)| service).unwrap_or_default()
+    protocol::service_of(request.uri().path())
 }
 
 /// Creates the reply for a call that fails before it has a body.

@@ -372,6 +372,11 @@ pub fn proxy(
         file.idempotent.extend(args.methods.idempotent);
         file.proto.extend(args.methods.proto);
         file.proto_path.extend(args.methods.proto_path);
+        file.protocol = args.http.protocol.or(file.protocol);
+        file.once.extend(args.http.once);
+        file.trusted_proxies.extend(args.http.trusted_proxies);
+        file.probe = args.http.probe.or(file.probe);
+        file.http2 |= args.http.http2;
         file.member_tls |= args.member_tls;
         file.member_ca = args.member_ca.or(file.member_ca);
         file.member_cert = args.member_cert.or(file.member_cert);
@@ -404,6 +409,9 @@ pub fn proxy(
         };
         let of_project = || crate::project::supervisor().filter(|_| file.members.is_empty());
         let directory = file.directory.clone().or_else(of_project).or_else(|| joined_supervisor(&tls_dir));
+        // HTTP members are no nodes, so a proxy with only those needs nothing of the fleet.
+        let is_alone = file.is_http() && file.services.is_empty() && file.directory.is_none();
+        let (directory, tls) = if is_alone { (None, None) } else { (directory, tls) };
         let directory = directory.as_deref().or(file.members.is_empty().then_some(DEFAULT_SUPERVISOR));
         let result = proxy::run(file, channel, directory, tls, None, shutdown_signal()).await;
         drop(telemetry);

@@ -45,6 +45,7 @@ pub struct MemberTls {
     authority: Option<PathBuf>,
     certificate: Option<(PathBuf, PathBuf)>,
     server_name: Option<String>,
+    is_http1: bool,
 }
 
 impl MemberTls {
@@ -63,6 +64,13 @@ impl MemberTls {
     /// Expects this name in the certificates of all servers, instead of the host of their address.
     pub fn server_name(mut self, name: impl Into<String>) -> Self {
         self.server_name = Some(name.into());
+        self
+    }
+
+    /// Asks servers for HTTP/1.1 instead of HTTP/2.
+    #[doc(hidden)]
+    pub fn for_http1(mut self) -> Self {
+        self.is_http1 = true;
         self
     }
 
@@ -112,7 +120,7 @@ impl MemberTls {
                 config.with_client_auth_cert(certificates(chain)?, secret).map_err(unfit)?
             }
         };
-        config.alpn_protocols = vec![b"h2".to_vec()];
+        config.alpn_protocols = vec![if self.is_http1 { "http/1.1" } else { "h2" }.into()];
         Ok(config)
     }
 }

@@ -128,7 +128,9 @@ impl Members {
     /// The subchannels of our own to the members that are not from the directory.
     pub(crate) fn unlisted(&self) -> Vec<Arc<Subchannel>> {
         let view = self.view.load();
-        let unlisted = view.iter().filter(|peer| !peer.member.is_listed && peer.link.custom.is_none());
+        let unlisted = view
+            .iter()
+            .filter(|peer| !peer.member.is_listed && (peer.link.custom.is_none() || peer.link.is_translated));
         unlisted.map(|peer| peer.link.clone()).collect()
     }
 
@@ -376,6 +378,8 @@ mod tests {
     fn members_that_are_not_ready_or_do_not_offer_the_service_are_not_asked() {
         let offer = |ready| Offer {
             service: "a.B".into(),
+            once: Vec::new(),
+            hosts: Vec::new(),
             ward: "w".into(),
             incarnation: 1,
             ready,
@@ -397,6 +401,8 @@ mod tests {
     fn if_no_member_is_ready_all_that_offer_the_service_are_asked() {
         let offer = |ready| Offer {
             service: "a.B".into(),
+            once: Vec::new(),
+            hosts: Vec::new(),
             ward: "w".into(),
             incarnation: 1,
             ready,
@@ -441,6 +447,8 @@ mod tests {
             let missing_methods = missing.iter().map(|it| (*it).to_owned()).collect();
             let (service, ward) = ("a.B".into(), "w".into());
             let offer = Offer {
+                once: Vec::new(),
+                hosts: Vec::new(),
                 service,
                 ward,
                 incarnation: 1,
@@ -535,6 +543,8 @@ mod tests {
             let mut member = member("a");
             member.offers.push(Offer {
                 service: "a.B".into(),
+                once: Vec::new(),
+                hosts: Vec::new(),
                 ward: "w".into(),
                 incarnation,
                 ready: true,

@@ -54,6 +54,8 @@ pub(crate) struct Subchannel {
     pub(crate) record: Option<SocketAddr>,
     /// The user's channel to the member. Without one, connections of our own are used.
     pub(crate) custom: Option<AnyChannel>,
+    /// The member does not speak gRPC. `custom` translates, also its health checks.
+    pub(crate) is_translated: bool,
     /// If the member's address is invalid, this is the reason.
     pool: Result<Arc<Pool>, Arc<str>>,
     wiring: Wiring,
@@ -81,6 +83,12 @@ impl Subchannel {
         // gRPC's own clients send this authority over a Unix socket.
         let uri = if member.socket().is_some() { "http://localhost" } else { &member.uri };
         let uri = address(uri).map_err(|e| chain(&e).into());
+        let translated = match (&wiring.dialer.translate, &uri) {
+            (Some(translate), Ok(uri)) if custom.is_none() && !member.is_listed && !member.is_node => {
+                Some(translate(member, wiring.dialer.for_member(member, uri).into_connect(uri.clone())))
+            }
+            _ => None,
+        };
         Self {
             peer: Arc::new(Peer {
                 name: member.name.clone(),
@@ -88,7 +96,8 @@ impl Subchannel {
                 trusted: member.trusted,
             }),
             record: member.address,
-            custom,
+            is_translated: translated.is_some(),
+            custom: custom.or(translated),
             pool: uri.map(|uri| Arc::new(Pool::new(uri.clone(), wiring.dialer.for_member(member, &uri)))),
             wiring: wiring.clone(),
             in_flight: AtomicUsize::new(0),
@@ -121,11 +130,16 @@ impl Subchannel {
     /// Whether the member answers the handshake of a new connection.
     pub(crate) async fn is_alive(&self) -> bool {
         let Ok(pool) = &self.pool else { return false };
-        pool.is_alive().await
+        self.is_translated || pool.is_alive().await
     }
 
     /// A channel for calls of our own. Each uses the connection that other calls use at that time.
     pub(crate) fn channel(self: &Arc<Self>) -> AnyChannel {
+        if self.is_translated
+            && let Some(channel) = &self.custom
+        {
+            return channel.clone();
+        }
         let link = Arc::downgrade(self);
         AnyChannel::new(tower::service_fn(move |request| {
             let link = link.upgrade();

@@ -12,8 +12,7 @@ use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use http::Response;
 use tokio::time::{Instant, sleep_until};
 use tonic::body::Body;
-use wardkeep_proto::Error;
-use wardkeep_proto::error::Code;
+use wardkeep_proto::{Error, error::Code, protocol::http::status_in};
 
 use crate::{
     Attempt, AttemptList, AttemptPhase, Ending, Report, Winner,
@@ -24,6 +23,10 @@ use crate::{
     policy::rules,
     specificity,
 };
+
+/// How long an HTTP reply with a 4xx status waits for a better one. Such requests have no deadline, and the other attempt may
+/// be at a server that is frozen.
+const DECLINED_WAITS: Duration = Duration::from_secs(1);
 
 /// An attempt that was started, and what became of it.
 struct Started {
@@ -82,6 +85,8 @@ pub(crate) struct RunningAttempts {
     begun: Vec<Started>,
     /// The different answers, for a quorum.
     answers: Vec<Bytes>,
+    /// The first attempt that was [declined](AttemptOutcome::Declined), and until when it waits.
+    declined: Option<(u32, Instant)>,
     /// The status code of the reply that the caller got.
     pub(crate) delivered: Code,
     /// What cancelled attempts are compared with.
@@ -95,6 +100,7 @@ impl RunningAttempts {
             call: Arc::new(call),
             begun: Vec::with_capacity(1),
             answers: Vec::new(),
+            declined: None,
             delivered: Code::Ok,
             verdict: Verdict::default(),
         }
@@ -121,14 +127,23 @@ impl RunningAttempts {
                 Decision::GiveUp => return None,
             }
             let call = &self.call;
-            let wake = self.race.wake_at().map(|at| call.started + at);
+            let mut wake = self.race.wake_at().map(|at| call.started + at);
+            if let Some((number, until)) = self.declined {
+                if until <= Instant::now() {
+                    self.race.close_account(call.started.elapsed(), Some(number), &mut call.shared.budget());
+                    return self.deliver(number);
+                }
+                wake = Some(wake.map_or(until, |wake| wake.min(until)));
+            }
             let event = tokio::select! {
                 biased;
                 Some((number, outcome)) = next_ended(&mut self.begun) => {
                     Some(self.ended(number, outcome))
                 }
                 () = call.began.notified(), if call.rules.tied.is_some() => self.find_begun(),
-                Some(()) = at(wake) => Some(Event::Due),
+                Some(()) = at(wake) => {
+                    self.declined.is_none_or(|(_, until)| wake < Some(until)).then_some(Event::Due)
+                }
                 Some(()) = async { suspicions.as_mut()?.changed().await.ok() }, if wake.is_some() => {
                     Some(Event::Suspicion)
                 }
@@ -183,6 +198,10 @@ impl RunningAttempts {
                 (Ending::Answered, known.unwrap_or(self.answers.len() - 1) as u32)
             }
             AttemptOutcome::Good(..) => (Ending::Answered, 0),
+            AttemptOutcome::Declined(..) => {
+                self.declined.get_or_insert((number, now + DECLINED_WAITS));
+                (Ending::Answered, 0)
+            }
             _ => (Ending::Failed(outcome.code()), 0),
         };
         let mut seen = outcome.for_race(answer);
@@ -223,6 +242,11 @@ impl RunningAttempts {
                 end.ending = Ending::Won;
                 reply
             }
+            AttemptOutcome::Declined(code, reply) => {
+                end.ending = Ending::Won;
+                self.delivered = code;
+                reply
+            }
             AttemptOutcome::Refused(error, reply, _) => {
                 call.record(&error);
                 self.delivered = error.code();
@@ -246,6 +270,9 @@ impl RunningAttempts {
     /// The member's own error, if all attempts have failed and it says everything: only one member was asked,
     /// or all gave the same error. The caller gets it unchanged, so its ID can be looked up at the member.
     pub(crate) fn common_error(&mut self) -> Option<Response<Body>> {
+        if let Some(number) = self.reply_of_program() {
+            return self.deliver(number);
+        }
         let mut heard = Vec::new();
         for (number, begun) in (1..).zip(&self.begun) {
             let end = begun.end.as_ref()?;
@@ -269,6 +296,16 @@ impl RunningAttempts {
         let one = heard.iter().all(|(_, other, _)| Arc::ptr_eq(other, link));
         let is_kept = self.call.keeps_status(error) && heard.iter().all(|(.., it)| it.error().is_some());
         (one || is_kept || heard.iter().all(|(.., outcome)| same(outcome))).then(|| self.deliver(number))?
+    }
+
+    /// The attempt with the best HTTP reply, if all have failed. Callers get a program's own page rather than our error.
+    fn reply_of_program(&self) -> Option<u32> {
+        let has_page = |begun: &Started| match begun.end.as_ref().and_then(|end| end.outcome.as_ref()) {
+            Some(AttemptOutcome::Refused(_, reply, _)) => status_in(reply.headers()).is_some(),
+            _ => false,
+        };
+        let failed = || self.begun.iter().rfind(|begun| has_page(begun)).map(|begun| begun.attempt.number);
+        self.declined.map(|(number, _)| number).or_else(failed)
     }
 
     /// Whether the call is not sent again because it may have killed nodes.

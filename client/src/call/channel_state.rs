@@ -11,6 +11,7 @@ use tokio::{
     sync::watch,
     time::{Instant, timeout},
 };
+use wardkeep_proto::{headers::AFFINITY, protocol::http::is_http};
 
 use crate::{
     CallError, CallObserver, Codes, FATAL, Stats,
@@ -71,6 +72,8 @@ pub(crate) struct Method {
     /// The descriptors say that its replies are a stream.
     pub(crate) streams_replies: bool,
     pub(crate) timings: Timings,
+    /// For the route of an HTTP service: what its safe requests share. All others are sent once.
+    pub(crate) if_safe: Option<Arc<Method>>,
 }
 
 /// The methods that were called.
@@ -111,18 +114,41 @@ impl Shared {
         }
         let KnownMethods { called: methods, declared, declarations } =
             &mut *self.methods.write().unwrap_or_else(PoisonError::into_inner);
+        let fresh = || Arc::new(Mutex::new(Window::new(Instant::now())));
         let method = |path: &str, timings| {
             let streams_replies = declared.shapes.get(path).is_some_and(|shape| shape.server_streaming);
             let (key, plan) = (
                 affinity::hash(path.as_bytes()),
                 declared.plan_for_wards(path, self.members.is_declared(path)),
             );
-            Arc::new(Method { path: path.into(), key, plan, streams_replies, timings })
+            Arc::new(Method { path: path.into(), key, plan, streams_replies, timings, if_safe: None })
         };
         if std::mem::replace(declarations, latest) != latest {
-            methods.iter_mut().for_each(|(path, known)| *known = method(path, known.timings.clone()));
+            for (path, known) in methods.iter_mut().filter(|(path, _)| !is_http(path)) {
+                *known = method(path, known.timings.clone());
+            }
         }
-        let fresh = || Arc::new(Mutex::new(Window::new(Instant::now())));
+        if is_http(path) {
+            let route = |is_safe, if_safe| {
+                let (key, plan) = (affinity::hash(path.as_bytes()), declared.plan_for_http(is_safe));
+                Arc::new(Method {
+                    path: path.into(),
+                    key,
+                    plan,
+                    streams_replies: false,
+                    timings: fresh(),
+                    if_safe,
+                })
+            };
+            // A proxy names few routes at a time, but they change.
+            if methods.len() >= 2 * MAX_METHODS {
+                methods.retain(|path, _| !is_http(path));
+            }
+            return methods
+                .entry(path.into())
+                .or_insert_with(|| route(false, Some(route(true, None))))
+                .clone();
+        }
         if methods.len() < MAX_METHODS {
             return methods.entry(path.into()).or_insert_with(|| method(path, fresh())).clone();
         }
@@ -137,7 +163,8 @@ impl Shared {
         method: &Method,
         headers: &HeaderMap,
     ) -> Result<CallTargets, CallError> {
-        let value = self.settings.affinity.as_ref().and_then(|name| headers.get(name));
+        let value =
+            self.settings.affinity.as_ref().and_then(|name| headers.get(name).or(headers.get(AFFINITY)));
         let key = value.map(|value| affinity::hash(value.as_bytes()));
         let order = || {
             let at = self.members.wiring.since_created(Instant::now());

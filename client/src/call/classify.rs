@@ -15,6 +15,7 @@ use wardkeep_proto::{
     error::OUTCOME_UNKNOWN,
     framing::Framing,
     headers::{BEGAN, FATE, GRPC_ACCEPT_ENCODING, GRPC_STATUS, RETRY_PUSHBACK, find_header},
+    protocol::http::status_in,
 };
 
 use super::streaming::{reply_pause, unless_paused};
@@ -37,6 +38,11 @@ impl RunningAttempt {
         reply: Response<Body>,
     ) -> Result<AttemptOutcome, AttemptOutcome> {
         let (call, peer) = (&self.call, &self.link.peer);
+        if call.method.plan.reading == Reading::Http
+            && let Some(status) = status_in(reply.headers())
+        {
+            return Box::pin(self.judge_envelope(status, reply)).await;
+        }
         let (mut head, mut body) = reply.into_parts();
         // A trailers-only reply is complete. Anything after it is ignored.
         if find_header(&head.headers, &GRPC_STATUS).is_some() {
@@ -126,7 +132,7 @@ impl RunningAttempt {
     }
 
     /// Reads what a node reports in its trailers: how busy it is, and what a withdrawn attempt cost.
-    fn read_node_trailers(&self, trailers: &HeaderMap) {
+    pub(super) fn read_node_trailers(&self, trailers: &HeaderMap) {
         if !self.link.peer.trusted {
             return;
         }
@@ -165,7 +171,7 @@ impl RunningAttempt {
     }
 }
 
-async fn next_frame(peer: &Peer, body: &mut Body) -> Result<Frame<Bytes>, AttemptOutcome> {
+pub(super) async fn next_frame(peer: &Peer, body: &mut Body) -> Result<Frame<Bytes>, AttemptOutcome> {
     let status = match body.frame().await {
         Some(Ok(frame)) => return Ok(frame),
         Some(Err(status)) => status,
@@ -201,7 +207,7 @@ async fn late_metadata(
 /// Whether the reply has come far enough to be given to the caller before it has ended.
 fn commits(reading: Reading, seen: &Framing) -> bool {
     match reading {
-        Reading::Pass | Reading::Headers => true,
+        Reading::Pass | Reading::Headers | Reading::Http => true,
         Reading::Whole => false,
         Reading::Unknown => seen.begun > 1,
     }
@@ -215,7 +221,7 @@ fn joined(chunks: &VecDeque<Bytes>) -> Bytes {
     slices.concat().into()
 }
 
-fn pushback(headers: &HeaderMap) -> Option<Pushback> {
+pub(super) fn pushback(headers: &HeaderMap) -> Option<Pushback> {
     let value = find_header(headers, &RETRY_PUSHBACK)?;
     let pause = value.to_str().ok().and_then(service_config::pushback);
     Some(pause.map_or(Pushback::Stop, Pushback::After))

@@ -9,6 +9,7 @@ pub(crate) mod cancel;
 pub(crate) mod channel_state;
 pub(crate) mod classify;
 mod decompress;
+mod envelope;
 pub(crate) mod identify;
 pub(crate) mod latency;
 pub(crate) mod outcome;

@@ -82,6 +82,8 @@ pub(crate) struct Verdict {
 pub(crate) enum AttemptOutcome {
     /// A reply for the caller. For a quorum, also the bytes of its messages.
     Good(Response<Body>, Bytes),
+    /// An HTTP reply with a 4xx status. It is no error, but another attempt may have a better one.
+    Declined(Code, Response<Body>),
     /// An error that the member returned, and the reply that carried it.
     Refused(Error, Response<Body>, Option<Pushback>),
     /// No usable reply came.
@@ -93,6 +95,7 @@ impl AttemptOutcome {
     pub(crate) fn for_race(&self, answer: u32) -> Outcome {
         match self {
             Self::Good(..) => Outcome::Good { answer },
+            Self::Declined(code, _) => Outcome::Refused { code: *code, pushback: None, unbegun: false },
             Self::Refused(error, reply, pushback) => {
                 // For untrusted members the header REFUSED has been removed.
                 let unbegun =
@@ -119,7 +122,7 @@ impl AttemptOutcome {
 
     pub(crate) fn error(&self) -> Option<&Error> {
         match self {
-            Self::Good(..) => None,
+            Self::Good(..) | Self::Declined(..) => None,
             Self::Refused(error, ..) | Self::Failed(error, _) => Some(error),
         }
     }

@@ -17,19 +17,27 @@ use tower::{Service, ServiceExt as _, service_fn, util::BoxCloneSyncService};
 use wardkeep_proto::{
     endpoint::{NO_CERTIFICATE, is_tls, port},
     supervisors::Supervisors,
-    tls::{ClientTls, Server, Tls, bare_host, boxed, encrypts},
+    tls::{self, ClientTls, Server, Tls, bare_host, boxed, encrypts},
 };
 
 use crate::{
     Member, Stats, chain,
     connection::{
-        BoxError, CancelLimits, ConnectError, Connection, Driver, Io, endpoint::tcp_connector,
-        first_to_answer, interleaved,
+        AnyChannel, BoxError, BoxFuture, CancelLimits, ConnectError, Connection, Driver, Io,
+        endpoint::tcp_connector, first_to_answer, interleaved,
     },
 };
 
+const NO_ADDRESS: &str = "the host name has no address";
+
 /// Opens a connection to an address.
 pub(crate) type Dial = BoxCloneSyncService<Uri, Box<dyn Io>, BoxError>;
+
+/// Opens a connection to one member, with TLS if it has that, and speaks nothing on it.
+pub(crate) type Connect = Arc<dyn Fn() -> BoxFuture<Result<Box<dyn tls::Io>, BoxError>> + Send + Sync>;
+
+/// Makes the channel to a member that does not speak gRPC.
+pub(crate) type Translate = Arc<dyn Fn(&Member, Connect) -> AnyChannel + Send + Sync>;
 
 /// Turns a connector of any type into a [`Dial`] service.
 pub(crate) fn dial_with<C>(connector: C) -> Dial
@@ -61,6 +69,8 @@ pub(crate) struct Dialer {
     pub(crate) tls: Option<Arc<dyn Tls>>,
     /// Replaces `tls` for members with `https://` that are not from the directory.
     pub(crate) member_tls: Option<Arc<dyn ClientTls>>,
+    /// Set if the user's members do not speak gRPC.
+    pub(crate) translate: Option<Translate>,
     /// Replaces the look-up of the host.
     address: Option<SocketAddr>,
     /// Who has to answer if the connection has TLS.
@@ -88,6 +98,7 @@ impl Dialer {
             dial,
             tls: None,
             member_tls: None,
+            translate: None,
             address: None,
             server: Server::Supervisor,
             supervisors: None,
@@ -138,14 +149,8 @@ impl Dialer {
                 Some(supervisors) => supervisors.best(boxed(connector.clone()), self.dial.is_none()).await?,
                 None => None,
             };
-            let uri = best.as_ref().unwrap_or(uri);
-            let addresses = match self.address {
-                Some(address) => vec![format!("http://{address}").parse()?],
-                None if self.dial.is_none() => look_up(uri).await?,
-                None => vec![uri.clone()],
-            };
-            let first = first_to_answer(addresses, self.timeout, connect).await;
-            first.unwrap_or_else(|| Err("the host name has no address".into()))
+            let addresses = self.addresses(best.as_ref().unwrap_or(uri)).await?;
+            first_to_answer(addresses, self.timeout, connect).await.unwrap_or_else(|| Err(NO_ADDRESS.into()))
         };
         let opened = match tokio::time::timeout(self.timeout, opening).await {
             Ok(opened) => opened.map_err(|error| ConnectError(chain(&*error).into())),
@@ -159,6 +164,36 @@ impl Dialer {
         let counter = if opened.is_ok() { connections } else { connection_errors };
         counter.fetch_add(1, Relaxed);
         opened
+    }
+
+    async fn addresses(&self, uri: &Uri) -> Result<Vec<Uri>, BoxError> {
+        Ok(match self.address {
+            Some(address) => vec![format!("http://{address}").parse()?],
+            None if self.dial.is_none() => look_up(uri).await?,
+            None => vec![uri.clone()],
+        })
+    }
+
+    /// Connects to a member that does not speak gRPC. It is no node, so the certificate of the fleet is not used.
+    pub(crate) fn into_connect(self, uri: Uri) -> Connect {
+        let shared = Arc::new((self.connector(None, Arc::default()), self, uri));
+        Arc::new(move || {
+            let shared = shared.clone();
+            Box::pin(async move {
+                let (connector, dialer, uri) = &*shared;
+                let opening = async {
+                    let connect = async |address: Uri| connector.clone().oneshot(address).await;
+                    let first = first_to_answer(dialer.addresses(uri).await?, dialer.timeout, connect).await;
+                    first.unwrap_or_else(|| Err(NO_ADDRESS.into()))
+                };
+                let why = match tokio::time::timeout(dialer.timeout, opening).await {
+                    Ok(Ok(io)) => return Ok(Box::new(TokioIo::new(io)) as Box<dyn tls::Io>),
+                    Ok(Err(error)) => chain(&*error),
+                    Err(_) => format!("no connection within {} ms", dialer.timeout.as_millis()),
+                };
+                Err(ConnectError(why.into()).into())
+            })
+        })
     }
 
     /// Opens connections up to the point where HTTP/2 begins. Sets `accepted` when a server has accepted one.

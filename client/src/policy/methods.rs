@@ -25,6 +25,8 @@ pub(crate) enum Reading {
     Headers,
     /// To its trailers, or to the start of a second message. For methods that are not in the descriptors.
     Unknown,
+    /// To the end of its first message. For the envelope of an HTTP reply, which has its status in its head.
+    Http,
 }
 
 /// How a call is carried out.
@@ -172,6 +174,20 @@ impl Methods {
         let declared = declared.filter(|path| path.split('/').nth(1) == Some(service));
         let known: BTreeSet<_> = self.shapes.of(service).map(|(path, _)| path).chain(declared).collect();
         known.into_iter().filter(|path| self.plan(path).repeatable()).map(str::to_owned).collect()
+    }
+
+    /// Decides how an HTTP request is carried out.
+    pub(crate) fn plan_for_http(&self, is_safe: bool) -> Plan {
+        let once = Plan { reading: Reading::Http, ..Plan::once(SentOnce::NotIdempotent) };
+        let policy = match self.default {
+            _ if !is_safe => return once,
+            // These two need the replies of gRPC.
+            None | Some(ReplicationPolicy::Tied { .. } | ReplicationPolicy::Quorum { .. }) => {
+                ReplicationPolicy::WHILE_SERVING
+            }
+            Some(policy) => policy,
+        };
+        Plan { once: None, policy, ..once }
     }
 
     /// Decides how a call of this method is carried out.

@@ -2,7 +2,7 @@
 
 use std::{error::Error as _, ffi::OsString, fmt, future::pending, sync::Arc, time::Duration};
 
-use http::Uri;
+use http::{Uri, uri::PathAndQuery};
 use tokio::{net::TcpStream, time::timeout};
 use tonic::transport::{Channel, Endpoint};
 use tonic_health::pb::{
@@ -91,6 +91,12 @@ impl Probe {
     pub(crate) fn command(mut words: impl Iterator<Item = OsString>) -> Result<Self, String> {
         let path = words.next().ok_or("command names no program")?;
         Ok(Self::of(Way::Command(path, words.collect())))
+    }
+
+    /// The path and the query, if this is a probe for HTTP alone that follows no redirects.
+    pub(crate) fn http_path(&self) -> Option<&PathAndQuery> {
+        let [Way::Http(uri, Redirects::Succeed)] = &self.ways[..] else { return None };
+        uri.path_and_query()
     }
 
     /// Longest time between two pulses of a healthy program.

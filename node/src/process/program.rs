@@ -18,7 +18,7 @@ use crate::{
     error::NodeError,
     outgoing::way_out,
     process::{
-        Describe, Listen, OutputLimits, Probe, Serve, StartError,
+        Describe, Listen, OutputLimits, Probe, Protocol, Serve, StartError,
         env_file::{EnvFile, Variables},
         output_files::MIN_DISK_BYTES,
         parent_death, sd_notify, start_error,
@@ -56,6 +56,7 @@ pub struct Program {
     pub(crate) probe: Option<Probe>,
     pub(crate) serve: Option<Serve>,
     pub(crate) describe: Option<std::sync::Arc<dyn Describe>>,
+    pub(crate) protocol: Protocol,
     /// `None`: only if it runs as the node's user.
     uses_proxy: Option<bool>,
 }
@@ -122,6 +123,7 @@ impl Program {
             probe: None,
             serve: None,
             describe: None,
+            protocol: Protocol::Grpc,
             uses_proxy: None,
         }
     }
@@ -419,6 +421,18 @@ impl Program {
         self
     }
 
+    /// Sets what a program that [serves](Self::serves) speaks.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn speaks(mut self, protocol: Protocol) -> Self {
+        self.protocol = protocol;
+        self
+    }
+
+    pub(crate) fn is_http(&self) -> bool {
+        self.serve.is_some() && self.protocol != Protocol::Grpc
+    }
+
     /// Sets whether `wardkeep serve node` gives the program an address for its own calls, in `WARDKEEP_PROXY`. By default it
     /// does, unless the program runs as another [user](Self::user) than the node.
     #[doc(hidden)]
@@ -465,6 +479,10 @@ impl Program {
 
     /// The pulse timeout of its ward, if none is set.
     pub(crate) fn default_pulse_timeout(&self) -> Option<Duration> {
+        // A copy that fails its probe is only avoided. All copies fail it while their database is away.
+        if self.serve.is_some() {
+            return None;
+        }
         self.probe.as_ref().map(|probe| probe.max_pulse_gap().saturating_mul(3))
     }
 
@@ -515,7 +533,10 @@ impl Program {
             other => other.to_string(),
         })?;
         if let Some(serve) = &self.serve {
-            if self.notify || self.probe.is_some() {
+            if self.is_http() {
+                self.check_http(serve)?;
+            }
+            if self.notify || self.probe.is_some() && !self.is_http() {
                 return Err(
                     "serve makes the node check the program's health; remove `notify` and `probe`".into()
                 );
@@ -549,6 +570,26 @@ impl Program {
             )),
             _ => Ok(()),
         }
+    }
+
+    fn check_http(&self, serve: &Serve) -> Result<(), String> {
+        let of_grpc = [
+            ("services", !serve.services.is_empty()),
+            ("descriptors", serve.descriptors.is_some()),
+            ("proto", self.describe.is_some()),
+            ("dedupe", serve.dedupe.is_some()),
+            ("allow_method", !serve.allow_method.is_empty()),
+        ];
+        if let Some((key, _)) = of_grpc.into_iter().find(|(_, is_set)| *is_set) {
+            return Err(format!("{key} is for gRPC, but the program speaks HTTP; remove it"));
+        }
+        if self.probe.as_ref().is_some_and(|probe| probe.http_path().is_none()) {
+            return Err(
+                "probe: each copy is asked at its own port, so write a path: probe = { http = \"/healthz\" }"
+                    .into(),
+            );
+        }
+        Ok(())
     }
 
     /// Whether the program has to be able to send notifications, because it would otherwise never be ready or

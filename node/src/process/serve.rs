@@ -57,6 +57,18 @@ pub trait Describe: fmt::Debug + Send + Sync + 'static {
     fn describe(&self, dir: &Path) -> Result<(Vec<u8>, BTreeSet<String>), String>;
 }
 
+/// What a program that serves speaks.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Protocol {
+    /// gRPC.
+    Grpc,
+    /// HTTP/1.1 or 1.0.
+    Http1,
+    /// HTTP/2 without TLS.
+    Http2,
+}
+
 /// Where a program listens.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Listen {

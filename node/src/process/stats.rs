@@ -102,6 +102,11 @@ impl ProcessStats {
         usage
     }
 
+    /// Whether a signal has stopped a process of a group.
+    pub(crate) fn is_stopped(&self, group: i32) -> bool {
+        self.processes.iter().any(|process| process.pgrp == group && process.state == 'T')
+    }
+
     /// The CPU time of a group. `None` if one of its processes waits for a processor, or is under a debugger.
     pub(crate) fn cpu_at_rest(&self, group: i32) -> Option<Duration> {
         let is_traced =

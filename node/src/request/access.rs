@@ -7,6 +7,7 @@ use tonic::body::Body;
 use wardkeep_proto::{
     headers::{ENTRANCE, ON_BEHALF_OF, OTHER_USER, find_header},
     identity::{Identity, Role},
+    protocol::grpc::method_of,
     tls::Caller,
 };
 use wardkeep_server::{
@@ -17,7 +18,7 @@ use wardkeep_server::{
 use crate::{
     overload::ConfiguredLimits,
     request::{routes::RouteTarget, shadowed::Shadowed},
-    ward::{Route, service::method_of},
+    ward::Route,
 };
 
 /// The identity with which a request is served.

@@ -40,9 +40,14 @@ use tonic::body::Body;
 use tower::Service;
 use uuid::Uuid;
 use wardkeep_proto::{
-    call_span,
+    Error, call_span,
     context::{self, RequestContext},
-    headers, trace, v1,
+    headers,
+    protocol::http::{
+        envelope::{Content, Part, Reader, read_fields},
+        is_http,
+    },
+    trace, v1,
 };
 use wardkeep_server::{
     boxed_service::BoxedService,
@@ -158,12 +163,37 @@ impl Routing {
         let refusal = if self.draining.load(Relaxed) && !is_join() && !is_shadowed() {
             NodeError::Draining(self.place.served_by.node.to_string())
         } else if let Some(live) = route.current.load_full() {
-            return serve(live, &self.calls, self.limits.tenants().as_deref(), request);
+            let tenants = self.limits.tenants();
+            if let Some(tenants) = &*tenants
+                && is_http(request.uri().path())
+            {
+                return Box::pin(serve_for_http_tenant(live, self.calls.clone(), tenants.clone(), request));
+            }
+            return serve(live, &self.calls, tenants.as_deref(), request);
         } else {
             NodeError::WardNotRunning { ward: route.ward.to_string(), state: "not running" }
         };
         Box::pin(ready(self.place.refuse(refusal, &route.ward, &request)))
     }
+}
+
+/// The header that names the tenant of an HTTP request is inside its envelope.
+async fn serve_for_http_tenant(
+    live: Arc<Live>,
+    calls: Arc<AttemptRegistry>,
+    tenants: Arc<TenantTable>,
+    request: Request<Body>,
+) -> Response<Body> {
+    let (mut head, body) = request.into_parts();
+    let mut reader = Reader::new(body);
+    let first = match reader.next().await {
+        Ok(first) => first,
+        Err(status) => return well_formed::refuse(Error::from_status(&status)),
+    };
+    let tenant = read_fields(&first.headers).ok().and_then(|mut inner| inner.remove(&tenants.header));
+    head.headers.extend(tenant.map(|tenant| (tenants.header.clone(), tenant)));
+    let body = first.followed_by(Content::new(&Part::default(), Some(reader)), |status| status);
+    serve(live, &calls, Some(&tenants), Request::from_parts(head, body)).await
 }
 
 /// Runs a call in a running incarnation: steps 4 to 7.

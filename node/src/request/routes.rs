@@ -10,7 +10,10 @@ use std::{
 
 use arc_swap::ArcSwap;
 use tonic::server::NamedService as _;
-use wardkeep_proto::{Error, descriptors::Methods, patterns::ANY_SERVICE, v1::replica_server::ReplicaServer};
+use wardkeep_proto::{
+    Error, descriptors::Methods, patterns::ANY_SERVICE, protocol::http::ward_of,
+    v1::replica_server::ReplicaServer,
+};
 use wardkeep_server::{boxed_service::BoxedService, error::ServerError, services::Services};
 
 use crate::{
@@ -28,6 +31,9 @@ pub(crate) const NOT_KNOWN_YET: &str = " ";
 
 /// Where the calls to a service go that no ward offers by name.
 pub(crate) fn fallback<'a>(targets: &'a Targets, service: &str) -> Option<&'a RouteTarget> {
+    if ward_of(service).is_some() {
+        return None;
+    }
     let any = targets.get(ANY_SERVICE).filter(|_| !service.starts_with("wardkeep.v1."));
     any.or_else(|| targets.get(NOT_KNOWN_YET))
 }
@@ -108,7 +114,7 @@ impl RouteTable {
         let served =
             BTreeSet::from_iter(wards.clone().flat_map(|(ward, _)| ward.services()).map(String::as_str));
         let is_served = |name: &str| served.contains(name) || self.built_in.contains_key(name);
-        let programs = wards.clone().filter(|(ward, _)| ward.serve().is_some());
+        let programs = wards.clone().filter(|(ward, _)| ward.serve().is_some() && !ward.is_http());
         let programs = Vec::from_iter(programs.filter_map(|(_, route)| route.cloned()));
         let running =
             move || programs.iter().filter_map(|it| Some(it.current.load_full()?.service.clone())).collect();

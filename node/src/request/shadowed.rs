@@ -5,6 +5,7 @@ use tonic::body::Body;
 use wardkeep_proto::{
     headers::{SHADOW, find_header},
     identity::Role,
+    protocol::http::{is_http, is_marked_safe},
     tls::Caller,
     v1,
 };
@@ -22,6 +23,7 @@ pub(crate) fn mark(request: &mut Request<Body>, target: Option<&RouteTarget>, or
     let method = route.record.method(path);
     let is_safe = (method.is_some_and(|it| it.no_side_effects) || route.record.is_declared_safe(path))
         && !method.is_some_and(|it| it.streams());
+    let is_safe_http = is_http(path) && is_marked_safe(request.headers());
     // Without TLS, nobody can be told from a node.
     let is_source = request.extensions().get::<Caller>().is_none_or(|caller| {
         caller
@@ -29,7 +31,7 @@ pub(crate) fn mark(request: &mut Request<Body>, target: Option<&RouteTarget>, or
             .is_some_and(|it| it.role() == Role::Node && order.sources.iter().any(|name| name == it.name()))
     });
     if is_source
-        && (is_safe || order.shadowed_methods.iter().any(|it| it == path))
+        && (is_safe || is_safe_http || order.shadowed_methods.iter().any(|it| it == path))
         && find_header(request.headers(), &SHADOW).is_some()
     {
         request.extensions_mut().insert(Shadowed);

@@ -2,6 +2,7 @@
 
 use std::{
     collections::{BTreeMap, HashMap, VecDeque},
+    hash::Hasher as _,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError, Weak,
         atomic::{AtomicUsize, Ordering::Relaxed},
@@ -21,9 +22,10 @@ use wardkeep_steward::Siblings;
 use super::{
     offer::Offer,
     results::pause_of,
-    upstream::{Address, Fault, Upstream},
+    upstream::{Fault, Upstream},
 };
 use crate::{
+    fatal_requests::hasher,
     outgoing::CopyCalls,
     process::{ProcessStats, Standings, Started, Usage},
     results::{MIN_FAIR_TIME, Outcome, Window},
@@ -66,6 +68,8 @@ pub(super) struct State {
     /// The requests that it has lost lately.
     pub(super) lost: Vec<v1::RequestId>,
     pub(super) calls: HashMap<u64, CallInProgress>,
+    /// How many of them are WebSockets or streams of events. Most of those are idle.
+    subscriptions: usize,
     /// The latest requests that may be repeated, and whose calls have ended.
     ended: VecDeque<Uuid>,
     pub(super) total_calls: u64,
@@ -85,6 +89,8 @@ pub(super) struct CallInProgress {
     pub(super) streams: bool,
     /// If it may be repeated: the ID of its request, and the number of the attempt.
     pub(super) request: Option<(Uuid, u32)>,
+    /// Calls with the same number go to the same copy while that is well.
+    pub(super) affinity: Option<u64>,
 }
 
 impl State {
@@ -120,7 +126,7 @@ impl State {
             Some(_) => 2,
             None => 1,
         };
-        (lacks, condition, self.calls.len())
+        (lacks, condition, self.calls.len() - if call.streams { 0 } else { self.subscriptions })
     }
 }
 
@@ -128,18 +134,11 @@ impl Worker {
     pub(super) fn new(
         number: u64,
         group: i32,
-        address: Address,
+        upstream: Upstream,
         started: Started,
         outgoing: Arc<CopyCalls>,
     ) -> Arc<Self> {
-        Arc::new(Self {
-            number,
-            group,
-            upstream: Upstream::new(address),
-            started,
-            outgoing,
-            state: Mutex::default(),
-        })
+        Arc::new(Self { number, group, upstream, started, outgoing, state: Mutex::default() })
     }
 
     pub(super) fn state(&self) -> MutexGuard<'_, State> {
@@ -160,6 +159,7 @@ impl Worker {
 pub(super) struct Lease {
     pub(super) worker: Arc<Worker>,
     key: u64,
+    is_subscription: bool,
     /// `None` once the call has been counted, or if the copy has no others to be compared with.
     trial: Option<Trial>,
 }
@@ -176,6 +176,14 @@ struct Trial {
 }
 
 impl Lease {
+    /// The reply has turned out to be one that may never end.
+    pub(super) fn becomes_subscription(&mut self) {
+        let mut state = self.worker.state();
+        state.calls.entry(self.key).and_modify(|call| call.streams = true);
+        state.subscriptions += 1;
+        self.is_subscription = true;
+    }
+
     pub(super) fn answered(&mut self) {
         self.trial.iter_mut().for_each(|trial| trial.answered = Some(trial.begun.elapsed()));
     }
@@ -213,6 +221,7 @@ impl Drop for Lease {
             self.count(|worked| (!has_begun).then(|| Outcome::of_dropped(worked, left)));
         }
         let mut state = self.worker.state();
+        state.subscriptions -= usize::from(self.is_subscription);
         if let Some((id, _)) = state.calls.remove(&self.key).and_then(|call| call.request) {
             state.ended.truncate(MAX_ENDED - 1);
             state.ended.push_front(id);
@@ -327,7 +336,14 @@ impl Copies {
         // However few calls there are, most go to the others.
         let is_first = call.request.is_none_or(|(_, attempt)| attempt == 1);
         let may_test = is_first && turn.is_multiple_of(2 * ready.len() + 1);
-        let worker = untried.min_by_key(|worker| worker.state().rank(path, &call, may_test))?;
+        let worker = match call.affinity {
+            None => untried.min_by_key(|worker| worker.state().rank(path, &call, may_test))?,
+            // Rendezvous hashing: if a copy leaves, only its own keys move.
+            Some(key) => untried.min_by_key(|worker| {
+                let (lacks, condition, _) = worker.state().rank(path, &call, false);
+                (lacks, condition, hasher([key, worker.number]).finish())
+            })?,
+        };
         let begun = Instant::now();
         let trial = (ready.len() > 1).then(|| Trial {
             copies: self.clone(),
@@ -341,7 +357,7 @@ impl Copies {
         (state.total_calls, state.last_call) = (state.total_calls + 1, Some(begun));
         let key = state.total_calls;
         state.calls.insert(key, call);
-        Some(Lease { worker: worker.clone(), key, trial })
+        Some(Lease { worker: worker.clone(), key, is_subscription: false, trial })
     }
 
     /// Resets the age of the calls in these slices of a heartbeat, if their copy only waits for a dependency.

@@ -1,4 +1,7 @@
-//! Passes a call on to a copy, and to another one if that fails and the call may be repeated.
+//! Passes a call on to a copy, and to another one if that fails and the call may be repeated. [`envelope`] has what is
+//! different for HTTP.
+
+mod envelope;
 
 use std::{
     collections::VecDeque,
@@ -26,9 +29,11 @@ use wardkeep_proto::{
     error::Code,
     framing::Framing,
     headers::{self, GRPC_STATUS, find_header},
+    protocol::http::is_http,
 };
 use wardkeep_server::{
     boxed_service::Serve,
+    upstream::Request as HttpRequest,
     well_formed::{refuse, unbegun},
 };
 
@@ -76,6 +81,9 @@ impl Forward {
 
 impl Serve for Forward {
     fn serve(&self, request: Request<Body>) -> BoxFuture<'static, Response<Body>> {
+        if is_http(request.uri().path()) {
+            return self.serve_envelope(request);
+        }
         let (mut head, body) = request.into_parts();
         let (copies, method) = (self.copies.clone(), self.record.method(head.uri.path()));
         let may_repeat = method.is_some_and(|method| method.idempotent)
@@ -94,6 +102,8 @@ impl Serve for Forward {
                 head,
                 method,
                 may_repeat,
+                streams: method.is_some_and(|method| method.streams()),
+                affinity: None,
                 context,
                 progress,
                 bad_request: OnceLock::new(),
@@ -124,6 +134,17 @@ enum Payload {
     Whole(Bytes),
     /// `None` once a copy has it.
     Stream(Option<Body>),
+    Http(Box<HttpRequest>),
+}
+
+impl Payload {
+    fn can_be_sent(&self) -> bool {
+        match self {
+            Self::Whole(_) => true,
+            Self::Stream(body) => body.is_some(),
+            Self::Http(request) => request.can_be_sent(),
+        }
+    }
 }
 
 struct Call {
@@ -131,6 +152,9 @@ struct Call {
     /// `None` if no descriptors have it.
     method: Option<Method>,
     may_repeat: bool,
+    /// See [`CallInProgress`].
+    streams: bool,
+    affinity: Option<u64>,
     context: WardContext,
     progress: Arc<CallProgress>,
     /// Why a streamed request could not be read. That is not the program's fault.
@@ -185,10 +209,10 @@ impl Call {
             self.progress.work.pause();
             copies.wait().await;
             self.progress.work.renew();
-            let streams = self.method.is_some_and(|method| method.streams());
+            let Self { streams, affinity, .. } = *self;
             let request =
                 self.context.request().filter(|_| self.may_repeat).map(|it| (it.request_id, it.attempt));
-            let counted = CallInProgress { progress: self.progress.clone(), streams, request };
+            let counted = CallInProgress { progress: self.progress.clone(), streams, request, affinity };
             let left = self.context.remaining();
             let Some(lease) = copies.lease(path, &tried, counted, left) else { break };
             let worker = lease.worker.clone();
@@ -215,7 +239,7 @@ impl Call {
             last = Some(no_answer(worker.number, &fault));
             let has_begun = fault == Fault::Closed || fault.code().is_some();
             is_lost |= has_begun;
-            if matches!(payload, Payload::Stream(None)) || has_begun && !self.may_repeat {
+            if !payload.can_be_sent() || has_begun && !self.may_repeat {
                 break;
             }
             if !has_begun {
@@ -254,6 +278,7 @@ impl Call {
         let body = match payload {
             Payload::Whole(bytes) => Body::new(Full::new(bytes.clone())),
             Payload::Stream(body) => body.take().unwrap_or_default(),
+            Payload::Http(_) => Body::empty(),
         };
         let mut request = Request::from_parts(self.head.clone(), body);
         if let Some(left) = self.context.remaining() {
@@ -292,6 +317,9 @@ impl Call {
         mut lease: Lease,
         payload: &mut Payload,
     ) -> Result<Response<Body>, Fault> {
+        if let Payload::Http(request) = payload {
+            return Box::pin(self.attempt_http(lease, request)).await;
+        }
         let sent = self.send(&lease, payload).await;
         let (head, body) = sent.inspect_err(|fault| self.blame(&mut lease, fault))?.into_parts();
         if find_header(&head.headers, &GRPC_STATUS).is_some() {

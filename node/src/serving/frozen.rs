@@ -2,6 +2,9 @@
 //!
 //! A health check needs a free handler, so a busy program fails it, too. A program is frozen if it neither answers the
 //! HTTP/2 handshake of a new connection nor uses the processor.
+//!
+//! An HTTP server has no such handshake, and many have one thread. Such a server looks frozen while it waits for a slow query.
+//! So unless a signal has stopped it, it gets more time, and all the time for which a caller waits.
 
 use std::time::Duration;
 
@@ -10,15 +13,18 @@ use tokio::{task::spawn_blocking, time::sleep};
 use super::{copies::Worker, upstream::Fault};
 use crate::process::ProcessStats;
 
-pub(super) const FROZEN_AFTER: Duration = Duration::from_secs(10);
+const FROZEN_AFTER: Duration = Duration::from_secs(10);
+
+/// The same for an HTTP server that may be waiting. nginx gives a request as long.
+const ASLEEP_FOR: Duration = Duration::from_secs(60);
 
 /// Operators see it after this time.
 const SHOWN_AFTER: Duration = Duration::from_secs(3);
 
 const STEP: Duration = Duration::from_millis(500);
 
-/// Returns when the copy has been frozen for [`FROZEN_AFTER`], and `is_wanted` says that it is to be replaced then.
-pub(super) async fn watch(worker: &Worker, is_wanted: impl Fn() -> bool) {
+/// Returns when the copy is frozen, and `is_wanted` says that it is to be replaced then. Returns how long it had to be.
+pub(super) async fn watch(worker: &Worker, is_wanted: impl Fn() -> bool) -> Duration {
     loop {
         sleep(STEP).await;
         let is_silent = {
@@ -29,7 +35,7 @@ pub(super) async fn watch(worker: &Worker, is_wanted: impl Fn() -> bool) {
             tokio::select! {
                 biased;
                 () = answers(worker) => worker.state().is_frozen = false,
-                () = rests(worker, &is_wanted) => return,
+                limit = rests(worker, &is_wanted) => return limit,
             }
         }
     }
@@ -47,19 +53,28 @@ async fn answers(worker: &Worker) {
     }
 }
 
-/// Returns when the processes of the copy have not run for [`FROZEN_AFTER`].
-async fn rests(worker: &Worker, is_wanted: impl Fn() -> bool) {
+/// Returns when the processes of the copy have not run for too long. Returns that limit.
+async fn rests(worker: &Worker, is_wanted: impl Fn() -> bool) -> Duration {
     // Counted in steps, so that time in which the node itself was frozen is left out.
     let (group, mut before, mut lasted) = (worker.group, None, Duration::ZERO);
-    while lasted < FROZEN_AFTER || !is_wanted() {
+    loop {
         sleep(STEP).await;
-        let used = spawn_blocking(move || ProcessStats::take().ok()?.cpu_at_rest(group)).await.ok().flatten();
+        let look = move || {
+            ProcessStats::take().ok().map(|stats| (stats.cpu_at_rest(group), stats.is_stopped(group)))
+        };
+        let (used, is_stopped) = spawn_blocking(look).await.ok().flatten().unwrap_or_default();
+        let may_wait = worker.upstream.http.is_some() && !is_stopped;
+        let is_waited_for = may_wait && worker.state().calls.values().any(|call| !call.streams);
         let has_rested = used.is_some() && std::mem::replace(&mut before, used) == used;
-        lasted = if has_rested { lasted + STEP } else { Duration::ZERO };
+        lasted = if has_rested && !is_waited_for { lasted + STEP } else { Duration::ZERO };
         // A server with one thread looks the same while it waits for a call of its own.
         if lasted >= FROZEN_AFTER / 2 && worker.outgoing.excuse(FROZEN_AFTER) {
             lasted = Duration::ZERO;
         }
-        worker.state().is_frozen = lasted >= SHOWN_AFTER;
+        worker.state().is_frozen = lasted >= SHOWN_AFTER && !may_wait;
+        let limit = if may_wait { ASLEEP_FOR } else { FROZEN_AFTER };
+        if lasted >= limit && is_wanted() {
+            return limit;
+        }
     }
 }

@@ -1,4 +1,4 @@
-//! Programs that serve gRPC. To the request path, such a program is a service like any other.
+//! Programs that serve gRPC or HTTP. To the request path, such a program is a service like any other.
 //!
 //! * [`forward`] is that service. It takes the least busy of the [`copies`], and sends the call over an [`upstream`]
 //!   connection. [`headers`] keeps one caller's headers from harming the others. [`retries`] limits repeats.

@@ -9,11 +9,16 @@ use tonic_health::pb::{
     HealthCheckRequest, health_check_response::ServingStatus, health_client::HealthClient,
 };
 use tower::{service_fn, util::BoxCloneSyncService};
-use wardkeep_proto::{checked::Checked, descriptors::Methods, patterns::ANY_SERVICE, reflection::Reflection};
-use wardkeep_server::accepting_compressed;
+use wardkeep_proto::{
+    checked::Checked, descriptors::Methods, patterns::ANY_SERVICE, protocol, reflection::Reflection,
+};
+use wardkeep_server::{accepting_compressed, upstream::Unwell};
 
 use super::upstream::{Fault, Upstream};
-use crate::process::{Describe, Program, Serve, is_service_name};
+use crate::{
+    process::{Describe, Program, Serve, is_service_name},
+    ward::Route,
+};
 
 /// Most services of a ward. A supervisor accepts no more.
 const MAX_SERVICES: usize = 128;
@@ -35,6 +40,11 @@ pub(crate) struct Offer {
 }
 
 impl Offer {
+    /// That of an HTTP ward, which is known before it starts.
+    pub(crate) fn of_http(ward: &str) -> Self {
+        Self { services: vec![protocol::http::service(ward)], ..Self::default() }
+    }
+
     /// What several processes offer together. They differ while a new version replaces the old one.
     pub(super) fn of_all(newest_first: impl Iterator<Item = Arc<Self>>) -> Self {
         let (mut all, mut services) = (Self::default(), BTreeSet::new());
@@ -90,6 +100,20 @@ impl Settings {
     fn unusable(&self, why: &str) -> Fault {
         let file = self.dir.join(self.serve.descriptors.clone().unwrap_or_default());
         Fault::Undescribed(format!("cannot be described by {}: {why}", file.display()))
+    }
+}
+
+/// Like [`ask`], for a process of an HTTP ward. Its probe has the first of the ward's `hosts`.
+pub(super) async fn ask_http(
+    upstream: &wardkeep_server::upstream::Upstream,
+    route: &Route,
+    known: Option<Arc<Offer>>,
+) -> Result<Arc<Offer>, Fault> {
+    let host = route.record.rules.load().hosts.iter().find(|host| !host.starts_with('*')).cloned();
+    match upstream.check(host.as_deref().unwrap_or("localhost")).await {
+        Ok(()) => Ok(known.unwrap_or_else(|| Arc::new(Offer::of_http(&route.ward)))),
+        Err(Unwell::Failed(failure)) => Err(failure.into()),
+        Err(probe) => Err(Fault::NotReady(probe.to_string())),
     }
 }
 

@@ -16,20 +16,20 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 use wardkeep_proto::v1::ExitKind;
+use wardkeep_server::upstream::Settings as HttpSettings;
 use wardkeep_steward::WardSpec;
 
 use super::{
     copies::Worker,
-    frozen::{self, FROZEN_AFTER},
-    offer,
+    frozen, offer,
     upstream::{Address, Fault, Upstream},
 };
 use crate::{
     error::NodeError,
     outgoing::CopyCalls,
     process::{
-        Group, Kept, LastWords, Listen, Program, Release, Serve, Socket, StartError, Started, Tail, inspect,
-        output,
+        Group, Kept, LastWords, Listen, Probe, Program, Protocol, Release, Serve, Socket, StartError,
+        Started, Tail, inspect, output,
     },
     ward::{
         Ended, Incarnation, Route,
@@ -118,8 +118,10 @@ impl Run {
     }
 
     fn reserve(&self, program: &Program) -> io::Result<(Address, Reservation)> {
+        // Most HTTP servers know `PORT`, and no socket.
+        let wants_port = program.mentions("{port}") || program.is_http() && !program.mentions("{socket}");
         Ok(match self.serve.listen {
-            Listen::Socket if !program.mentions("{port}") => {
+            Listen::Socket if !wants_port => {
                 // Its folder is private, and is cleaned up even if the node is killed.
                 let neighbour = Socket::open_private()?;
                 let path = neighbour.path().with_file_name("grpc");
@@ -184,10 +186,19 @@ impl Run {
         let started = self.incarnation.home.guard.start(command);
         let (child, group) =
             started.map_err(|error| self.failure().start_failed(StartError::new(&program, error)))?;
-        let worker = Worker::new(number, group.id().as_raw(), address, origin, outgoing);
+        let worker =
+            Worker::new(number, group.id().as_raw(), upstream_of(&program, address), origin, outgoing);
         let copy = Process { run: self, settings, worker: worker.clone(), changed };
         Ok((worker, copy.run(child, group, orders).inspect(|_| drop((reservation, way_out))).boxed()))
     }
+}
+
+fn upstream_of(program: &Program, address: Address) -> Upstream {
+    if !program.is_http() {
+        return Upstream::new(address);
+    }
+    let probe = program.probe.as_ref().and_then(Probe::http_path).cloned();
+    Upstream::of_http(address, HttpSettings { is_http2: program.protocol == Protocol::Http2, probe })
 }
 
 struct Process {
@@ -212,7 +223,10 @@ impl Process {
             let what = tokio::select! {
                 what = self.watch() => what,
                 left = self.leave(orders.clone()) => match left {
-                    Some(grace) => return (grace, None),
+                    Some(grace) => {
+                        self.worker.upstream.http.iter().for_each(|http| http.close_idle());
+                        return (grace, None);
+                    }
                     None => format!("was stuck on a call for {:?}", spec.stall_timeout.unwrap_or_default()),
                 },
             };
@@ -280,17 +294,19 @@ impl Process {
         };
         tokio::select! {
             what = limits => what,
-            () = frozen::watch(&self.worker, || self.run.route.record.rules.load().replace_frozen) => {
+            lasted = frozen::watch(&self.worker, || self.run.route.record.rules.load().replace_frozen) => {
                 // Even SIGKILL may not reach it.
                 self.worker.upstream.close();
-                format!("was frozen: it has neither answered nor used the processor for {FROZEN_AFTER:?}")
+                format!("was frozen: it has neither answered nor used the processor for {lasted:?}")
             }
             never = self.check() => match never {},
         }
     }
 
     async fn check(&self) -> std::convert::Infallible {
-        let started = Instant::now();
+        let (started, probe) = (Instant::now(), self.run.program.probe.as_ref());
+        let (interval, patience) =
+            probe.map_or((CHECK_INTERVAL, CHECK_INTERVAL), |it| (it.interval, it.timeout));
         let unhealthy = |fault| {
             let mut state = self.worker.state();
             let since = state.unhealthy.take().map_or_else(Instant::now, |(_, since)| since);
@@ -301,8 +317,11 @@ impl Process {
             // calls may be stuck.
             let upstream = Upstream::new(self.worker.upstream.address.clone());
             let known = self.worker.state().offer.clone();
-            let mut asked = offer::ask(&upstream, &self.settings, known.clone()).boxed();
-            let mut answer = timeout(CHECK_INTERVAL, &mut asked).await;
+            let mut asked = match &self.worker.upstream.http {
+                Some(http) => offer::ask_http(http, &self.run.route, known.clone()).boxed(),
+                None => offer::ask(&upstream, &self.settings, known.clone()).boxed(),
+            };
+            let mut answer = timeout(patience, &mut asked).await;
             if answer.is_err() {
                 unhealthy(Fault::Silent);
                 answer = timeout(CHECK_TIMEOUT, &mut asked).await;
@@ -324,7 +343,7 @@ impl Process {
             }
             let is_ready = self.worker.state().offer.is_some();
             sleep(if is_ready {
-                CHECK_INTERVAL
+                interval
             } else {
                 (started.elapsed() / 10).clamp(POLL_INTERVAL, CHECK_INTERVAL)
             })

@@ -12,6 +12,9 @@ use wardkeep_proto::retry_budget::{Repeat, RetryBudget};
 /// If two copies lose calls within this time, the fault may be one that all share.
 const TOGETHER: Duration = Duration::from_secs(2);
 
+/// Callers choose the names of HTTP routes, and of methods that a pattern matches.
+const MAX_METHODS: usize = 1_024;
+
 #[derive(Default)]
 struct Method {
     budget: RetryBudget,
@@ -19,7 +22,7 @@ struct Method {
     last_loss: Option<(u64, Duration)>,
 }
 
-/// By path. It has only idempotent methods of the descriptors, and only once they have lost a call.
+/// By path. It has only methods that may be repeated, and only once they have lost a call.
 #[derive(Default)]
 pub(super) struct Retries(Mutex<BTreeMap<String, Method>>);
 
@@ -31,6 +34,9 @@ impl Retries {
     /// A copy has begun a call, and has lost it. Returns the repeat that the call may have.
     pub(super) fn lost(&self, now: Duration, path: &str, copy: u64) -> Option<Repeat> {
         let mut methods = self.methods();
+        if methods.len() >= MAX_METHODS {
+            methods.clear();
+        }
         let method = methods.entry(path.to_owned()).or_default();
         let is_shared = |(other, at)| other != copy && now.saturating_sub(at) < TOGETHER;
         let repeat = if method.last_loss.is_some_and(is_shared) { Repeat::Retry } else { Repeat::Failover };

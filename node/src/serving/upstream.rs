@@ -1,4 +1,4 @@
-//! HTTP/2 connections to one process of a program.
+//! The connections to one process of a program.
 
 use std::{
     fmt, io,
@@ -29,6 +29,7 @@ use wardkeep_proto::{
     http2::{ReceivedBody, send_body},
     tls::Io,
 };
+use wardkeep_server::upstream::{self as http_upstream, Failure};
 
 /// Most connections. Another one is opened while all streams of the others are in use.
 const MAX_CONNECTIONS: usize = 64;
@@ -85,6 +86,8 @@ pub(super) enum Fault {
     NoStatus,
     #[error("sent a reply that is not gRPC: HTTP status {}, content type {content_type}", .0.as_u16(), content_type = .1)]
     NotGrpc(StatusCode, String),
+    #[error("sent a reply that is not HTTP: {0}")]
+    NotHttp(String),
     #[error("{0}")]
     NotReady(String),
     #[error("{0}")]
@@ -98,7 +101,7 @@ impl Fault {
             Self::Reset(Reason::ENHANCE_YOUR_CALM) => Code::ResourceExhausted,
             Self::Reset(Reason::INADEQUATE_SECURITY) => Code::PermissionDenied,
             Self::Reset(_) | Self::BadReply(_) => Code::Internal,
-            Self::NoStatus => Code::Unknown,
+            Self::NoStatus | Self::NotHttp(_) => Code::Unknown,
             Self::NotGrpc(status, _) => Code::of_http(*status),
             _ => return None,
         })
@@ -119,12 +122,26 @@ impl From<h2::Error> for Fault {
     }
 }
 
+impl From<Failure> for Fault {
+    fn from(failure: Failure) -> Self {
+        match failure {
+            Failure::Unsent(error) => {
+                error.downcast().map_or_else(|error| Self::Unreachable(error.to_string()), |fault| *fault)
+            }
+            Failure::BadReply(what) => Self::NotHttp(what),
+            Failure::Closed(_) | Failure::BadRequest(_) => Self::Closed,
+        }
+    }
+}
+
 /// The body of a reply. It keeps its connection, and the task that sends the rest of the request.
 pub(super) type ReplyBody = ReceivedBody<(Arc<Connection>, Option<AbortOnDropHandle<()>>)>;
 
 /// See the [module](self). Connections run on the runtime that first needs them.
 pub(super) struct Upstream {
     pub(super) address: Address,
+    /// Set if the process speaks HTTP. It then has no other connections.
+    pub(super) http: Option<Arc<http_upstream::Upstream>>,
     shared: Connections,
     uploads: Connections,
 }
@@ -138,7 +155,18 @@ struct Connections {
 
 impl Upstream {
     pub(super) fn new(address: Address) -> Self {
-        Self { address, shared: Connections::default(), uploads: Connections::default() }
+        Self { address, http: None, shared: Connections::default(), uploads: Connections::default() }
+    }
+
+    /// For a process that speaks HTTP.
+    pub(super) fn of_http(address: Address, settings: http_upstream::Settings) -> Self {
+        let target = address.clone();
+        let open = move || {
+            let address = target.clone();
+            async move { Ok(timeout(OPEN_TIMEOUT, connect(&address)).await.unwrap_or(Err(Fault::Silent))?) }
+                .boxed()
+        };
+        Self { http: Some(http_upstream::Upstream::new(Arc::new(open), settings)), ..Self::new(address) }
     }
 
     /// A connection for one call.
@@ -154,11 +182,15 @@ impl Upstream {
 
     /// Opens a new connection and closes it again. It waits for an answer as long as it takes.
     pub(super) async fn handshake(&self) -> Result<(), Fault> {
-        Connection::open(&self.address).await.map(drop)
+        match &self.http {
+            Some(http) => Ok(http.ping().await?),
+            None => Connection::open(&self.address).await.map(drop),
+        }
     }
 
     /// Ends all calls in progress.
     pub(super) fn close(&self) {
+        self.http.iter().for_each(|http| http.close());
         for connections in [&self.shared, &self.uploads] {
             let mut open = connections.open.lock().unwrap_or_else(PoisonError::into_inner);
             open.drain(..).for_each(|(connection, _)| connection.driver.abort());
@@ -206,12 +238,7 @@ pub(super) struct Connection {
 
 impl Connection {
     async fn open(address: &Address) -> Result<Self, Fault> {
-        let io = connect(address).await.map_err(|error| match error.kind() {
-            io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused => {
-                Fault::NotListening(address.to_string())
-            }
-            _ => Fault::Unreachable(error.to_string()),
-        })?;
+        let io = connect(address).await?;
         let fault = |error: h2::Error| if error.is_io() { Fault::ClosesConnections } else { Fault::NotHttp2 };
         let (requests, mut driver) =
             endpoint::http2().handshake(BatchedWrites::new(io)).await.map_err(fault)?;
@@ -252,7 +279,16 @@ fn spawn(task: impl Future<Output = ()> + Send + 'static) -> AbortOnDropHandle<(
     AbortOnDropHandle::new(tokio::runtime::Handle::current().spawn(task))
 }
 
-async fn connect(address: &Address) -> io::Result<Box<dyn Io>> {
+async fn connect(address: &Address) -> Result<Box<dyn Io>, Fault> {
+    open_stream(address).await.map_err(|error| match error.kind() {
+        io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused => {
+            Fault::NotListening(address.to_string())
+        }
+        _ => Fault::Unreachable(error.to_string()),
+    })
+}
+
+async fn open_stream(address: &Address) -> io::Result<Box<dyn Io>> {
     Ok(match address {
         Address::Unix(path) => Box::new(UnixStream::connect(path).await?),
         Address::Tcp(address) => {

@@ -2,9 +2,10 @@
 //!
 //! [`Tap`] stands between the request path and the ward. It gives copies of calls to [`shadow`], or a share of them to
 //! the candidate. [`observe`] sees how a call ends, and [`tally`] counts. [`replies`] says in what two answers differ,
-//! [`schema`] compares descriptors, and [`usage`] memory and CPU. [`candidate`] is about a whole node on trial.
+//! [`envelopes`] has what is different for HTTP, [`schema`] compares descriptors, and [`usage`] memory and CPU. [`candidate`] is about a whole node on trial.
 
 pub(crate) mod candidate;
+mod envelopes;
 mod observe;
 mod replies;
 pub(crate) mod schema;
@@ -22,7 +23,14 @@ use http::{Request, Response};
 use tokio::{runtime::Handle, sync::mpsc, time::Instant};
 use tokio_util::task::AbortOnDropHandle;
 use tonic::body::Body;
-use wardkeep_proto::{descriptors::Methods, error::Code, fields::Types, headers, v1};
+use wardkeep_proto::{
+    descriptors::Methods,
+    error::Code,
+    fields::Types,
+    headers,
+    protocol::http::{is_http, is_marked_safe},
+    v1,
+};
 use wardkeep_server::{boxed_service::BoxedService, deploys::schema::Schema};
 
 use self::{
@@ -144,8 +152,9 @@ impl Tap {
                 && named.insert(path.to_owned())
     }
 
+    /// Whether a call is known to end. An HTTP request ends with the head of its reply.
     fn is_unary(&self, path: &str) -> bool {
-        self.sides.methods.get(path).is_some_and(|method| !method.streams())
+        is_http(path) || self.sides.methods.get(path).is_some_and(|method| !method.streams())
     }
 
     /// Makes a call, and counts it for one side of a tally.
@@ -184,10 +193,12 @@ impl Tap {
         if !self.state().canary.of(self.name(path)).is_candidates_turn(share, self.is_unary(path)) {
             return self.marked(self.counted(&live.service, request, (tally, Side::Old)), "old");
         }
-        if !self.is_unary(path) {
+        let is_safe_http = is_http(path) && is_marked_safe(request.headers());
+        if !self.is_unary(path) || is_http(path) && !is_safe_http {
             return self.marked(self.counted(&self.sides.new, request, (tally, Side::New)), "new");
         }
-        let may_repeat = self.sides.methods.get(path).is_some_and(|method| method.idempotent)
+        let may_repeat = is_safe_http
+            || self.sides.methods.get(path).is_some_and(|method| method.idempotent)
             || self.sides.old.record.rules.load().may_repeat(path);
         let (old, (head, body)) = (live.service.clone(), request.into_parts());
         Box::pin(async move {

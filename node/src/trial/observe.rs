@@ -17,7 +17,9 @@ use wardkeep_proto::{
     error::Code,
     framing::{Framing, messages},
     headers::REFUSED,
+    protocol::http::{client_error, status_in},
 };
+use wardkeep_server::upstream::Subscription;
 
 use crate::{results::Outcome, serving::status_of};
 
@@ -33,7 +35,9 @@ impl Status {
     pub(super) const LATE: Self = Self { code: Code::DeadlineExceeded, is_failure: true };
 
     pub(super) fn of(end: &HeaderMap) -> Option<Self> {
-        status_of(end).map(|(code, message)| Self::new(code, &message))
+        let (code, message) = status_of(end)?;
+        let of_http = status_in(end).and_then(client_error).filter(|_| code == Code::Ok);
+        Some(Self::new(of_http.unwrap_or(code), &message))
     }
 
     fn new(code: Code, message: &str) -> Self {
@@ -68,6 +72,8 @@ struct Observer<F: FnOnce(Ending)> {
     keep: usize,
     body: Option<Vec<u8>>,
     metadata: HeaderMap,
+    /// The status and the time of an HTTP reply, which are known before its body.
+    at_head: Option<(Status, Duration)>,
     report: Option<F>,
 }
 
@@ -83,7 +89,8 @@ impl<F: FnOnce(Ending)> Observer<F> {
     fn end(&mut self, status: Option<Status>) {
         if let Some(report) = self.report.take() {
             let metadata = std::mem::take(&mut self.metadata);
-            report(Ending { status, took: self.begun.elapsed(), body: self.body.take(), metadata });
+            let took = self.at_head.map_or_else(|| self.begun.elapsed(), |(_, took)| took);
+            report(Ending { status, took, body: self.body.take(), metadata });
         }
     }
 }
@@ -112,6 +119,7 @@ pub(super) fn observed(
         keep,
         body: Some(Vec::new()),
         metadata: HeaderMap::new(),
+        at_head: None,
         report: Some(report),
     };
     Box::pin(reply.map(move |reply| {
@@ -119,6 +127,12 @@ pub(super) fn observed(
         let Some(status) = Status::of(reply.headers()) else {
             return reply.map(|body| Body::new(Observed { body, observer }));
         };
+        if reply.extensions().get::<Subscription>().is_some() {
+            observer.body = None;
+        } else if keep > 0 && status_in(reply.headers()).is_some() {
+            observer.at_head = Some((status, begun.elapsed()));
+            return reply.map(|body| Body::new(Observed { body, observer }));
+        }
         // That a caller or a service is refused is an answer.
         let may_pass = matches!(status.code, Code::Unavailable | Code::ResourceExhausted);
         observer.end(Some(status).filter(|_| !(may_pass && reply.headers().contains_key(REFUSED))));
@@ -153,7 +167,10 @@ impl<F: FnOnce(Ending) + Unpin> http_body::Body for Observed<F> {
                 }
             },
             Some(Err(status)) => observer.end(Some(Status::new(status.code().into(), status.message()))),
-            None => observer.end(Some(Status::new(Code::Unknown, ""))),
+            None => {
+                let status = observer.at_head.map_or(Status::new(Code::Unknown, ""), |(status, _)| status);
+                observer.end(Some(status));
+            }
         }
         Poll::Ready(frame)
     }

@@ -7,10 +7,11 @@ use tonic::metadata::MetadataMap;
 use wardkeep_proto::{
     fields::{SHAPE, Types, is_other_shape},
     headers::GRPC_DETAILS,
+    protocol::http::is_http,
 };
 use wardkeep_server::deploys::is_within;
 
-use super::observe::Ending;
+use super::{envelopes, observe::Ending};
 
 /// The names of differences that leave nothing else to compare.
 const STATUS: &str = "@status";
@@ -31,6 +32,9 @@ const OF_SENDER: [&str; 9] =
 pub(super) fn differences(types: &Types, path: &str, one: &Ending, other: &Ending) -> BTreeSet<String> {
     if one.status != other.status {
         return [STATUS.to_owned()].into();
+    }
+    if is_http(path) {
+        return envelopes::differences(one, other).unwrap_or_else(|| [REPLY.to_owned()].into());
     }
     let fields = match (one.message(), other.message()) {
         (Some(one), Some(other)) => types.compare(path, one, other),

@@ -19,10 +19,17 @@ use tokio::{
     time::{Instant, timeout},
 };
 use tonic::body::Body;
-use wardkeep_proto::{context::format_timeout, error::Code, fields::SHAPE, framing::Framing, headers};
+use wardkeep_proto::{
+    context::format_timeout,
+    error::Code,
+    fields::SHAPE,
+    framing::Framing,
+    headers,
+    protocol::http::{is_http, is_marked_safe},
+};
 
 use super::{
-    Mode, Tap, left,
+    Mode, Tap, envelopes, left,
     observe::{Ending, Status, observed},
     replies,
     tally::{Finding, Side},
@@ -71,6 +78,8 @@ pub(super) struct Sample {
     old: Ending,
     /// How many calls each old copy had at that time. The candidate gets no more at once, so that the times compare.
     at_a_time: usize,
+    /// The shadowed request differs from the real one so much that the old release has to answer it, too.
+    is_changed: bool,
 }
 
 impl Tap {
@@ -81,6 +90,8 @@ impl Tap {
         let is_safe = method.is_some_and(|it| it.no_side_effects)
             || sides.old.record.is_declared_safe(path)
             || sides.named.iter().any(|it| it == path);
+        let http_rules = is_http(path).then(|| sides.old.record.rules.load_full());
+        let is_safe = if http_rules.is_some() { is_marked_safe(request.headers()) } else { is_safe };
         if !is_safe || method.is_some_and(|it| it.streams()) {
             self.state().other_calls += 1;
             return live.service.serve(request);
@@ -113,9 +124,16 @@ impl Tap {
                 let (body, framing) =
                     std::mem::take(&mut *read.lock().unwrap_or_else(PoisonError::into_inner));
                 let is_whole = framing.begun == 1 && body.len() == framing.longest + 5 && old.body.is_some();
-                if is_whole && old.status.is_some_and(|it| it.code != Code::ResourceExhausted) {
-                    place.send(Sample { head: copy, body: body.into(), old, at_a_time });
+                if !is_whole || old.status.is_none_or(|it| it.code == Code::ResourceExhausted) {
+                    return;
                 }
+                let (body, is_changed) = match http_rules.map(|rules| envelopes::shadowed(&body, &rules.once))
+                {
+                    None => (body.into(), false),
+                    Some(Some(request)) => (request.envelope, request.was_conditional),
+                    Some(None) => return,
+                };
+                place.send(Sample { head: copy, body, old, at_a_time, is_changed });
             },
         )
     }
@@ -128,9 +146,14 @@ impl Tap {
         copy.extensions.remove::<Arc<CallProgress>>();
         copy.extensions.insert(Again);
         let sent = &mut copy.headers;
-        for name in
-            [headers::REQUEST_ID, headers::ATTEMPT, headers::RETRY, headers::DELIVERY, headers::PRIORITY]
-        {
+        for name in [
+            headers::REQUEST_ID,
+            headers::ATTEMPT,
+            headers::RETRY,
+            headers::DELIVERY,
+            headers::PRIORITY,
+            headers::AFFINITY,
+        ] {
             sent.remove(name);
         }
         sent.insert(headers::SHADOW, HeaderValue::from_static("1"));
@@ -181,8 +204,14 @@ impl Tap {
     /// Shadows one call. `None` if it says nothing.
     async fn compare(&self, sample: Sample) -> Option<()> {
         let (path, is_warm) = (sample.head.uri.path(), Instant::now() >= self.sides.warm_at);
-        let is_compressed = sample.old.body.as_ref()?.first() == Some(&1);
-        let plain = if is_compressed { Some(self.answer(Asked::Old(1), &sample).await?) } else { None };
+        let is_readable =
+            |reply: &Ending| !is_http(path) || !is_answer(reply) || envelopes::is_readable(reply);
+        let is_compressed = sample.old.body.as_ref()?.first() == Some(&1) || !is_readable(&sample.old);
+        let plain = if is_compressed || sample.is_changed {
+            Some(self.answer(Asked::Old(1), &sample).await.filter(is_readable)?)
+        } else {
+            None
+        };
         let old = plain.as_ref().unwrap_or(&sample.old);
         let new = self
             .ask(Asked::Candidate, &sample)

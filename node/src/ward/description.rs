@@ -5,7 +5,7 @@ use std::{fmt, sync::Arc, time::Duration};
 use bytes::Bytes;
 use tonic::{body::Body, server::NamedService};
 use tower::{BoxError, Service};
-use wardkeep_proto::{Error, descriptors::Methods, v1};
+use wardkeep_proto::{Error, descriptors::Methods, protocol::http::hosts, v1};
 use wardkeep_server::wire;
 use wardkeep_steward::{Restart, WardSpec};
 
@@ -104,7 +104,9 @@ impl Ward {
     /// Declares a process ward: an external program. It runs in a process group of its own.
     pub fn process(name: impl Into<Arc<str>>, program: Program) -> ProcessWard {
         let pulse_timeout = program.default_pulse_timeout();
-        let mut ward = Self::new(name, Work::Process(Arc::new(program), Arc::default()));
+        let name = name.into();
+        let offer = if program.is_http() { Offer::of_http(&name) } else { Offer::default() };
+        let mut ward = Self::new(name, Work::Process(Arc::new(program), Arc::new(offer)));
         ward.spec = Arc::new(WardSpec { pulse_timeout, in_process: false, ..WardSpec::new("") });
         ProcessWard(ward)
     }
@@ -148,6 +150,10 @@ impl Ward {
         self.program()?.serve.as_ref()
     }
 
+    pub(crate) fn is_http(&self) -> bool {
+        self.program().is_some_and(|program| program.is_http())
+    }
+
     pub(crate) fn answers_calls(&self) -> bool {
         matches!(self.work, Work::Service(..)) || self.serve().is_some()
     }
@@ -175,7 +181,12 @@ impl Ward {
         if let Some((what, _)) = limits.into_iter().find(|(_, limit)| **limit == Some(Duration::ZERO)) {
             return Err(format!("{what} must be greater than zero; leave it out for no limit"));
         }
-        self.rules.check()?;
+        self.rules.check(self.is_http())?;
+        if self.is_http() && !hosts::is_name(&self.name) {
+            return Err(
+                "the name of an HTTP ward is a host name, so use only letters, digits, - and _".to_owned()
+            );
+        }
         match &self.work {
             Work::Process(program, _) => {
                 program.check(*pulse_timeout)?;
@@ -224,6 +235,8 @@ impl Ward {
             kept_when_failing: !replace_failing,
             safe: safe.clone(),
             idempotent: idempotent.clone(),
+            once: self.rules.once.clone(),
+            hosts: self.rules.hosts.clone(),
             ..wire::ward_spec_message(&self.named_spec(), self.kind(), self.services())
         }
     }
@@ -519,6 +532,18 @@ impl TaskWard {
 }
 
 impl ProcessWard {
+    /// For an HTTP program: patterns of paths whose requests are never hedged, repeated or shadowed.
+    #[doc(hidden)]
+    pub fn once(self, paths: impl IntoIterator<Item: Into<String>>) -> Self {
+        self.set_rules(|rules| rules.once.extend(paths.into_iter().map(Into::into)))
+    }
+
+    /// For an HTTP program: the names by which an entrance chooses it.
+    #[doc(hidden)]
+    pub fn hosts(self, names: impl IntoIterator<Item: Into<String>>) -> Self {
+        self.set_rules(|rules| rules.hosts.extend(names.into_iter().map(Into::into)))
+    }
+
     /// Sets whether a copy of a program that [serves](Program::serves) is replaced when it is frozen: it has neither
     /// answered a new connection nor used the processor for 10 s, and no debugger is attached. Default: `true`.
     pub fn replace_frozen(self, replace: bool) -> Self {

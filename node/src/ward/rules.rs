@@ -5,7 +5,10 @@ use std::{
     sync::{Arc, LazyLock},
 };
 
-use wardkeep_proto::patterns::{self, any_matches};
+use wardkeep_proto::{
+    patterns::{self, any_matches},
+    protocol::http,
+};
 use wardkeep_server::wire::{self, MAX_FAILURE_RATE, MOST_AFTER};
 use wardkeep_steward::{GroupSpec, MAX_DEPTH, Strategy};
 
@@ -22,6 +25,9 @@ pub(crate) struct Rules {
     /// Patterns of methods.
     pub(crate) safe: Vec<String>,
     pub(crate) idempotent: Vec<String>,
+    /// For HTTP: patterns of paths that are not safe, and the names by which an entrance chooses the ward.
+    pub(crate) once: Vec<String>,
+    pub(crate) hosts: Vec<String>,
 }
 
 impl Rules {
@@ -36,6 +42,8 @@ impl Rules {
                 replace_frozen: true,
                 safe: Vec::new(),
                 idempotent: Vec::new(),
+                once: Vec::new(),
+                hosts: Vec::new(),
             })
         });
         DEFAULT.clone()
@@ -46,7 +54,23 @@ impl Rules {
         any_matches(&self.safe, path) || any_matches(&self.idempotent, path)
     }
 
-    pub(crate) fn check(&self) -> Result<(), String> {
+    fn check_protocol(&self, is_http: bool) -> Result<(), String> {
+        if !is_http && (!self.once.is_empty() || !self.hosts.is_empty()) {
+            let key = if self.once.is_empty() { "hosts" } else { "once" };
+            return Err(format!("{key} is for HTTP, so it needs serve = {{ protocol = \"http\" }}"));
+        }
+        if is_http && (!self.safe.is_empty() || !self.idempotent.is_empty()) {
+            let key = if self.safe.is_empty() { "idempotent" } else { "safe" };
+            return Err(format!(
+                "{key} is for gRPC; in HTTP, GET, HEAD and OPTIONS are safe, and `once` excepts paths"
+            ));
+        }
+        http::check_paths(&self.once).map_err(|why| format!("once: {why}"))?;
+        http::hosts::check(&self.hosts).map_err(|why| format!("hosts: {why}"))
+    }
+
+    pub(crate) fn check(&self, is_http: bool) -> Result<(), String> {
+        self.check_protocol(is_http)?;
         patterns::check(&self.safe).map_err(|why| format!("safe: {why}"))?;
         patterns::check(&self.idempotent).map_err(|why| format!("idempotent: {why}"))?;
         if !(0.0..=1.0).contains(&self.max_failure_rate) {

@@ -21,7 +21,9 @@ use tokio::time::timeout;
 use tonic::body::Body;
 use wardkeep_proto::{
     descriptors::{Method, Methods},
-    patterns, v1,
+    patterns,
+    protocol::grpc::method_of,
+    v1,
 };
 use wardkeep_server::{boxed_service::BoxedService, panics::Contained, wire};
 
@@ -112,11 +114,6 @@ impl ServiceDescription {
             Concurrency::Unlimited => None,
         }
     }
-}
-
-/// The last part of `/package.Service/Method`.
-pub(crate) fn method_of(path: &str) -> &str {
-    path.rsplit_once('/').map_or(path, |(_, method)| method)
 }
 
 /// How many calls a service ward works on at the same time.

@@ -32,7 +32,15 @@ pub(super) fn are_equal(kind: Type, one: Value<'_>, other: Value<'_>) -> bool {
         Type::Float => FLOAT_TOLERANCE,
         _ => return one == other,
     };
-    let (one, other) = (number(kind, one), number(kind, other));
+    are_close(number(kind, one), number(kind, other), tolerance)
+}
+
+#[cfg(feature = "compare-http")]
+pub(crate) fn are_equal_doubles(one: f64, other: f64) -> bool {
+    are_close(one, other, DOUBLE_TOLERANCE)
+}
+
+fn are_close(one: f64, other: f64, tolerance: f64) -> bool {
     one == other
         || one.is_nan() && other.is_nan()
         || (one - other).abs() <= tolerance * one.abs().min(other.abs())
@@ -42,7 +50,11 @@ pub(super) fn is_other_shape(kind: Type, one: Value<'_>, other: Value<'_>) -> bo
     let (Value::Number(one), Value::Number(other)) = (one, other) else {
         return is_other_text(one.bytes(), other.bytes());
     };
-    let (one, other) = (number(kind, one).abs(), number(kind, other).abs());
+    is_other_unit(number(kind, one), number(kind, other))
+}
+
+pub(crate) fn is_other_unit(one: f64, other: f64) -> bool {
+    let (one, other) = (one.abs(), other.abs());
     let (small, large) = (one.min(other), one.max(other));
     one.is_nan() != other.is_nan() || small >= LARGE && large >= OTHER_UNIT * small
 }
@@ -57,6 +69,6 @@ pub(super) fn is_other_text(one: &[u8], other: &[u8]) -> bool {
 }
 
 /// Whether one is more than twice as long as the other.
-pub(super) fn is_other_size(one: usize, other: usize) -> bool {
+pub(crate) fn is_other_size(one: usize, other: usize) -> bool {
     one.max(other) > one.min(other).saturating_mul(2)
 }

@@ -4,7 +4,10 @@ pub mod counts;
 pub mod releases;
 pub mod schema;
 
-use wardkeep_proto::v1::{Deploy, DeployRequest, DeployStage};
+use wardkeep_proto::{
+    protocol::http::is_http,
+    v1::{Deploy, DeployRequest, DeployStage},
+};
 
 /// What a deploy is about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,10 +59,16 @@ pub const OF_RELEASE: [&str; 2] = [MEMORY, CALLERS];
 /// Whether the operator has said that this field of a method changes.
 pub fn is_expected(expected: &[String], method: &str, field: &str) -> bool {
     let fits = |entry: &String| match entry.split_once(':') {
-        Some((of, name)) => of == method && is_within(field, name),
-        None => entry == method && field != "@latency" && field != CALLERS,
+        Some((of, name)) => names_method(of, method) && is_within(field, name),
+        None => names_method(entry, method) && field != "@latency" && field != CALLERS,
     };
     !field.is_empty() && expected.iter().any(fits)
+}
+
+/// `/SERVICE/*` names all routes of an HTTP service.
+fn names_method(entry: &str, method: &str) -> bool {
+    entry == method
+        || is_http(entry) && entry.strip_suffix('*').is_some_and(|start| method.starts_with(start))
 }
 
 /// Whether the operator has said that this method, field or value changes in the descriptors. The name of a type

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Value as Json, json};
-use wardkeep_proto::v1;
+use wardkeep_proto::{protocol, v1};
 
 use crate::report::releases;
 use crate::report::{
@@ -68,6 +68,8 @@ pub(crate) fn ward(ward: &v1::Ward) -> Json {
         "safe": spec.safe,
         "idempotent": spec.idempotent,
         "sent_once": spec.sent_once,
+        "once": spec.once,
+        "hosts": spec.hosts,
         "stall_timeout_ms": millis(spec.stall_timeout),
         "pulse_timeout_ms": millis(spec.pulse_timeout),
         "start_timeout_ms": millis(spec.start_timeout),
@@ -141,7 +143,7 @@ fn retry(retry: &v1::Retry) -> Json {
 /// The latest calls of a ward, a method or a copy: the fields of `wardkeep.v1.CallResults`.
 pub(crate) fn call_results(results: &v1::CallResults) -> Json {
     json!({
-        "name": some(&results.name),
+        "name": some(&protocol::name(&results.name)),
         "calls": results.calls,
         "failures": results.failures,
         "cancelled": results.cancelled,
@@ -340,7 +342,7 @@ pub(crate) fn error(error: &v1::Error) -> Json {
         "hops": error.hops.iter().map(hop).collect::<Json>(),
         "related_ids": error.related_ids,
         "failed_call": error.failed_call.as_ref().map(|call| json!({
-            "method": call.method,
+            "method": protocol::full_name(&call.method),
             "error_id": some(&call.error_id),
             "likely": call.likely,
         })),
@@ -360,7 +362,7 @@ fn hop(hop: &v1::Hop) -> Json {
         "node": hop.node,
         "ward": hop.ward,
         "incarnation": hop.incarnation,
-        "method": hop.method,
+        "method": protocol::full_name(&hop.method),
         "entered_at": rfc3339(hop.entered_at),
         "sites": hop.sites.iter().map(site).collect::<Json>(),
         "build_id": hop.build_id,

@@ -8,8 +8,8 @@ use std::{
 
 use humantime::format_duration;
 use wardkeep_node::{
-    Backoff, GroupSpec, Listen, NodeConfig, Priority, ProcessWard, Program, Recycle, Restart, Serve, Tenants,
-    Ward,
+    Backoff, GroupSpec, Listen, NodeConfig, Priority, ProcessWard, Program, Protocol, Recycle, Restart,
+    Serve, Tenants, Ward,
 };
 use wardkeep_proto::{
     duration,
@@ -499,6 +499,7 @@ impl WardEntry {
         ward = with(ward, self.start_timeout, ProcessWard::start_timeout);
         ward = with(ward, self.grace, ProcessWard::grace);
         ward = ward.after(&self.after).safe(&self.safe).idempotent(&self.idempotent);
+        ward = ward.once(&self.once).hosts(&self.hosts);
         ward = with(ward, self.quarantine_retry, ProcessWard::quarantine_retry);
         ward = with(ward, self.max_failure_rate, ProcessWard::max_failure_rate);
         ward = with(ward, self.replace_failing, ProcessWard::replace_failing);
@@ -530,8 +531,14 @@ impl WardEntry {
         }
         program = program.keeps_output(lines, bytes as usize).keeps_output_on_disk(disk);
         if let Some(probe) = &self.probe {
-            program = probe.add_to(program)?;
+            program = probe.add_to(program, self.is_http())?;
         }
+        program = match (self.is_http(), self.serve.as_ref().is_some_and(|serve| serve.http2)) {
+            (true, true) => program.speaks(Protocol::Http2),
+            (true, false) => program.speaks(Protocol::Http1),
+            (false, true) => return Err("serve has `http2`, which needs protocol = \"http\"".to_owned()),
+            (false, false) => program,
+        };
         if let Some(serve) = self.serve.as_ref().filter(|serve| !serve.proto.is_empty()) {
             if serve.descriptors.is_some() {
                 return Err("serve has `proto` and `descriptors`; use one of the two".to_owned());

@@ -52,7 +52,7 @@ const ON_CHANGE: [(&str, ConfigEffect, &[&str]); 26] = [
     ("ward", Refused, &["dedupe", "allow", "allow_method"]),
     ("ward", Live, &["output", "group", "restart", "manual_start", "significant"]),
     ("ward", Live, &["after", "quarantine_retry", "max_failure_rate", "replace_failing", "replace_frozen"]),
-    ("ward", Live, &["safe", "idempotent"]),
+    ("ward", Live, &["safe", "idempotent", "once", "hosts"]),
     // The program finds its pulse timeout in its environment.
     ("ward with notify", Restarts, &["pulse_timeout"]),
     ("ward without notify", Live, &["pulse_timeout", "start_timeout", "grace", "max_memory"]),
@@ -148,7 +148,7 @@ fn ward(entry: &WardEntry) -> Result<Entry, String> {
         "replace_failing": true,
         "replace_frozen": true,
         "stop_signal": "SIGTERM",
-        "pulse_timeout": entry.probe.as_ref().map(|_| "from the probe"),
+        "pulse_timeout": (entry.probe.is_some() && entry.serve.is_none()).then_some("from the probe"),
         "grace": time(WardSpec::new("").grace),
     });
     let shown = Entry::new("ward", &entry.name).notes("is started", "", "is stopped");

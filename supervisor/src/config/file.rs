@@ -14,7 +14,7 @@ use crate::{
         program::{EnvFileEntry, ProbeEntry, env_files},
         queues::QueueEntry,
         schedules::ScheduleEntry,
-        values::{bytes, command, list, listen, patterns, text, texts},
+        values::{Protocol, bytes, command, list, listen, patterns, text, texts},
     },
     launcher::spec::Launch,
 };
@@ -377,7 +377,7 @@ pub struct WardEntry {
     pub(crate) notify: bool,
     /// How to ask the program whether it is ready and healthy.
     pub(crate) probe: Option<ProbeEntry>,
-    /// The program is a gRPC server, and gets its calls through the node.
+    /// The program is a gRPC or HTTP server, and gets its calls through the node.
     #[serde(default, deserialize_with = "serve")]
     #[schemars(schema_with = "schema::serve")]
     pub(crate) serve: Option<ServeEntry>,
@@ -453,12 +453,30 @@ pub struct WardEntry {
     #[serde(default, deserialize_with = "patterns")]
     #[schemars(schema_with = "schema::list")]
     pub(crate) idempotent: Vec<String>,
+    /// For HTTP: patterns of paths whose requests are never hedged, repeated or shadowed, such as `/login/*`.
+    #[serde(default, deserialize_with = "patterns")]
+    #[schemars(schema_with = "schema::list")]
+    pub(crate) once: Vec<String>,
+    /// For HTTP: the names in `Host` by which an entrance with several wards chooses this one.
+    #[serde(default, deserialize_with = "patterns")]
+    #[schemars(schema_with = "schema::list")]
+    pub(crate) hosts: Vec<String>,
+}
+
+impl WardEntry {
+    pub(crate) fn is_http(&self) -> bool {
+        self.serve.as_ref().is_some_and(|serve| serve.protocol == Some(Protocol::Http))
+    }
 }
 
 /// The key `serve` of a ward. See [`wardkeep_node::Serve`].
 #[derive(Debug, Default, Deserialize, JsonSchema, Serialize)]
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct ServeEntry {
+    /// What the program speaks. Default: grpc.
+    pub(crate) protocol: Option<Protocol>,
+    /// With the protocol `http`: the program speaks HTTP/2 without TLS, and not HTTP/1.1.
+    pub(crate) http2: bool,
     /// The fixed address at which the program listens.
     pub(crate) address: Option<String>,
     /// It listens on a free port, which is in `PORT`, and not on a Unix socket.

@@ -9,15 +9,21 @@ use wardkeep_client::{HedgeDelay, Replicated, ReplicatedBuilder, ReplicationPoli
 use wardkeep_proto::patterns;
 
 use super::schema;
+pub use super::values::Protocol;
 use crate::config::{convert::with, file::duration};
 
 /// Default address of a proxy.
 pub const PROXY_ADDRESS: &str = "127.0.0.1:7600";
 
+/// In front of the name of a cookie, in `affinity`.
+pub(crate) const COOKIE: &str = "cookie:";
+
 /// The settings of a proxy. docs/proxy.md describes them.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct ProxyFile {
+    /// What callers and members speak. Default: grpc, and for `up` what its wards speak.
+    pub(crate) protocol: Option<Protocol>,
     /// The address for callers, as `host:port`.
     #[serde(default, deserialize_with = "super::values::listen")]
     pub(crate) listen: Option<String>,
@@ -35,7 +41,7 @@ pub struct ProxyFile {
     pub(crate) insecure: bool,
     /// The address of the supervisor that knows the nodes.
     pub(crate) directory: Option<String>,
-    /// gRPC servers: `HOST:PORT`, `unix:PATH` or `dns:///HOST:PORT`.
+    /// Servers: `HOST:PORT`, `unix:PATH` or `dns:///HOST:PORT`.
     pub(crate) members: Vec<String>,
     /// Use TLS for members, and trust the system's authorities.
     pub(crate) member_tls: bool,
@@ -49,9 +55,9 @@ pub struct ProxyFile {
     pub(crate) member_server_name: Option<String>,
     /// Whether the health of members is checked. Default: true.
     pub(crate) health_checks: Option<bool>,
-    /// Calls with the same value of this header go to the same member.
+    /// Calls with the same value of this header go to the same member. For HTTP, also `cookie:NAME`.
     pub(crate) affinity: Option<String>,
-    /// Pass on calls to these services only. Default: all.
+    /// Pass on calls to these gRPC services and HTTP wards only. Default: all gRPC services.
     pub(crate) services: Vec<String>,
     /// How to send calls that may be repeated. Default: hedged.
     pub(crate) policy: Option<PolicyArg>,
@@ -89,8 +95,23 @@ pub struct ProxyFile {
     #[serde(deserialize_with = "super::values::list")]
     #[schemars(schema_with = "schema::list")]
     pub(crate) proto_path: Vec<PathBuf>,
+    /// For HTTP: patterns of paths whose requests are never hedged or repeated, such as `/login/*`.
+    #[serde(deserialize_with = "super::values::patterns")]
+    #[schemars(schema_with = "schema::list")]
+    pub(crate) once: Vec<String>,
+    /// For HTTP: the addresses or networks of the web servers in front, whose `X-Forwarded-*` headers are believed.
+    #[serde(deserialize_with = "super::values::patterns")]
+    #[schemars(schema_with = "schema::list")]
+    pub(crate) trusted_proxies: Vec<String>,
+    /// For HTTP: a member is ready when a GET of this path succeeds. Default: when it accepts connections.
+    pub(crate) probe: Option<String>,
+    /// For HTTP: the members speak HTTP/2, and not HTTP/1.1.
+    pub(crate) http2: bool,
     /// Settings of single methods.
     method: Vec<MethodEntry>,
+    /// For `up`: the HTTP wards of its own file that its entrance serves.
+    #[serde(skip)]
+    pub(crate) own_http_wards: Vec<String>,
 }
 
 /// A `[[method]]`.
@@ -146,8 +167,51 @@ impl ProxyFile {
         if let Some(path) = &self.service_config {
             channel = channel.service_config(&crate::input::file(path)?);
         }
-        let channel = with(channel, self.affinity.as_deref(), ReplicatedBuilder::affinity);
+        // The value of a cookie travels in a header of ours.
+        let affinity =
+            self.affinity.as_deref().map(|it| if it.starts_with(COOKIE) { "wardkeep-affinity" } else { it });
+        let channel = with(channel, affinity, ReplicatedBuilder::affinity);
         Ok(with(channel, self.default_deadline, ReplicatedBuilder::default_deadline))
+    }
+
+    /// Whether its members speak HTTP, and it takes no gRPC calls.
+    pub(crate) fn is_http(&self) -> bool {
+        self.protocol == Some(Protocol::Http)
+    }
+
+    /// Whether it takes HTTP requests, perhaps beside gRPC calls.
+    pub(crate) fn takes_http(&self) -> bool {
+        self.is_http() || !self.own_http_wards.is_empty()
+    }
+
+    /// Finds keys that are for the other protocol.
+    pub(crate) fn check_protocol(&self) -> Result<(), String> {
+        let of_http = [
+            ("once", !self.once.is_empty() && !self.takes_http()),
+            ("trusted_proxies", !self.trusted_proxies.is_empty() && !self.takes_http()),
+            (
+                "affinity by a cookie",
+                self.affinity.iter().any(|it| it.starts_with(COOKIE)) && !self.takes_http(),
+            ),
+            ("probe", self.probe.is_some() && !self.is_http()),
+            ("http2", self.http2 && !self.is_http()),
+        ];
+        if let Some((key, _)) = of_http.into_iter().find(|(_, is_wrong)| *is_wrong) {
+            return Err(format!("{key} is for HTTP; add --protocol http, or remove it"));
+        }
+        let of_grpc = [
+            ("safe", !self.safe.is_empty()),
+            ("idempotent", !self.idempotent.is_empty()),
+            ("proto", !self.proto.is_empty()),
+            ("service_config", self.service_config.is_some()),
+            ("web_listen", self.web_listen.is_some()),
+            ("[[method]]", !self.method.is_empty()),
+            ("this policy", matches!(self.policy, Some(PolicyArg::Tied | PolicyArg::Quorum))),
+        ];
+        match of_grpc.into_iter().find(|(_, is_set)| *is_set && self.is_http()) {
+            Some((key, _)) => Err(format!("{key} is for gRPC, but the protocol is http; remove it")),
+            None => Ok(()),
+        }
     }
 
     /// The patterns of methods that may be repeated.

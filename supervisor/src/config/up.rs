@@ -16,7 +16,7 @@ use crate::{
         NodeFile, SupervisorFile, explain,
         file::{Given, SupervisorConfig, WardEntry},
         interpolate, line, located,
-        proxy::ProxyFile,
+        proxy::{Protocol, ProxyFile},
         warn_of_env_files, warn_of_values,
     },
     input,
@@ -34,6 +34,9 @@ pub(crate) struct Source {
     /// Patterns for all wards that serve.
     pub(crate) safe: Vec<String>,
     pub(crate) idempotent: Vec<String>,
+    pub(crate) once: Vec<String>,
+    /// What the entrance speaks, if a flag says that.
+    pub(crate) protocol: Option<Protocol>,
     /// Keys of `[supervisor]` that flags set.
     pub(crate) given: Vec<&'static str>,
 }
@@ -55,7 +58,7 @@ impl Source {
         let mut table = DeTable::parse(&text).map_err(|error| at_line(explain(&text, &error)))?;
         let supervisor: SupervisorFile = take(&text, &mut table, "supervisor").map_err(at_line)?;
         let proxy_keys: toml::Table = take(&text, &mut table.clone(), "proxy").map_err(at_line)?;
-        let proxy: ProxyFile = take(&text, &mut table, "proxy").map_err(at_line)?;
+        let mut proxy: ProxyFile = take(&text, &mut table, "proxy").map_err(at_line)?;
         if proxy.directory.is_some() {
             return Err(format!(
                 "{}: [proxy] uses the supervisor of `up`; remove `directory`",
@@ -69,6 +72,8 @@ impl Source {
             Some(_) if wrong.entry.is_some_and(|(kind, _)| kind == "ward") => wrong.to_string(),
             _ => located(path, &text, None, &wrong),
         })?;
+        proxy.protocol = self.protocol.or(proxy.protocol);
+        assign_http_wards(&node.ward, &mut proxy).map_err(|wrong| format!("{}: {wrong}", path.display()))?;
         let of_supervisor = supervisor.configuration(&self.given);
         let mut of_supervisor =
             of_supervisor.map_err(|wrong| located(path, &text, Some("supervisor"), &wrong))?;
@@ -87,12 +92,25 @@ impl Source {
             let ward: WardEntry = keys.clone().try_into().map_err(|error| error.message().to_owned())?;
             file.ward = vec![ward];
         }
-        let mut serving = Vec::from_iter(file.ward.iter_mut().filter(|ward| ward.serve.is_some()));
+        let serving = file.ward.iter_mut().filter(|ward| ward.serve.is_some());
+        let (mut of_http, mut serving): (Vec<_>, Vec<_>) = serving.partition(|ward| ward.is_http());
+        if of_http.is_empty() && !self.once.is_empty() {
+            return Err("--once is for HTTP; add --protocol http, or remove it".to_owned());
+        }
+        if serving.is_empty() && !of_http.is_empty() && !(self.safe.is_empty() && self.idempotent.is_empty())
+        {
+            return Err(
+                "--safe and --idempotent are for gRPC; in HTTP, GET, HEAD and OPTIONS are safe".to_owned()
+            );
+        }
+        for ward in &mut of_http {
+            ward.once.extend(self.once.iter().cloned());
+        }
         for ward in &mut serving {
             ward.safe.extend(self.safe.iter().cloned());
             ward.idempotent.extend(self.idempotent.iter().cloned());
         }
-        // The only ward needs no reflection: it gets all calls.
+        // The only gRPC ward needs no reflection: it gets all calls.
         if let [WardEntry { serve: Some(serve), .. }] = &mut serving[..]
             && serve.services.is_empty()
         {
@@ -100,6 +118,37 @@ impl Source {
         }
         file.shown.as_deref_mut().map_or(Ok(()), |shown| self.add_flags(shown))
     }
+}
+
+/// Chooses the HTTP wards that the entrance serves: those in `services`, or else those with `hosts`, or else the only one.
+fn assign_http_wards(wards: &[WardEntry], proxy: &mut ProxyFile) -> Result<(), String> {
+    let of_http = Vec::from_iter(wards.iter().filter(|ward| ward.is_http()));
+    if of_http.is_empty() || proxy.protocol == Some(Protocol::Grpc) {
+        return Ok(());
+    }
+    let is_assigned = |ward: &&&WardEntry| match proxy.services[..] {
+        [] => !ward.hosts.is_empty() || of_http.len() == 1,
+        _ => proxy.services.contains(&ward.name),
+    };
+    let assigned = Vec::from_iter(of_http.iter().filter(is_assigned));
+    if assigned.is_empty() && proxy.services.is_empty() {
+        let first = &of_http[0].name;
+        return Err(format!(
+            "several wards serve HTTP; name the public one under [proxy], as in services = [{first:?}], or give each public one `hosts`"
+        ));
+    }
+    if let [one, other, ..] = Vec::from_iter(assigned.iter().filter(|ward| ward.hosts.is_empty()))[..] {
+        return Err(format!(
+            "the entrance cannot tell {} from {}; give one of them `hosts`",
+            one.name, other.name
+        ));
+    }
+    proxy.own_http_wards = assigned.iter().map(|ward| ward.name.clone()).collect();
+    let has_grpc = wards.iter().any(|ward| ward.serve.is_some() && !ward.is_http());
+    if !has_grpc && proxy.members.is_empty() && proxy.services.len() <= assigned.len() {
+        proxy.protocol = Some(Protocol::Http);
+    }
+    Ok(())
 }
 
 /// Removes a table from a file, and reads it. The error is the line number and what is wrong.

@@ -2,8 +2,20 @@
 
 use std::collections::BTreeMap;
 
-use serde::{Deserialize, Deserializer, de::Error as _};
+use clap::ValueEnum;
+use schemars::JsonSchema;
+use serde::{Deserialize, Deserializer, Serialize, de::Error as _};
 use toml::Value;
+
+/// What a service speaks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, JsonSchema, Serialize, ValueEnum)]
+#[serde(rename_all = "snake_case")]
+pub enum Protocol {
+    /// gRPC.
+    Grpc,
+    /// HTTP, with WebSockets.
+    Http,
+}
 
 /// What only a shell would understand.
 const SHELL: &[char] = &['|', '&', ';', '<', '>', '(', ')', '$', '`', '*', '?', '~', '#', '\n'];

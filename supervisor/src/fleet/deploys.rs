@@ -308,7 +308,7 @@ fn check_methods(request: &v1::DeployRequest, known: &BTreeSet<String>) -> Resul
     let named = request
         .expected_changes
         .iter()
-        .filter(|it| it.starts_with('/'))
+        .filter(|it| it.starts_with('/') && !wardkeep_proto::protocol::http::is_http(it))
         .filter_map(|it| it.split(':').next());
     let mut named = named.chain(request.shadowed_methods.iter().map(String::as_str));
     let Some(unknown) = named.find(|path| !known.is_empty() && !known.contains(*path)) else { return Ok(()) };

@@ -141,6 +141,8 @@ fn offers(ward: &v1::Ward, takes_calls: bool, methods: &BTreeSet<&str>) -> impl 
             missing_methods: missing_methods(spec, service, methods),
             copies: ward.copies.as_ref().map_or(0, |copies| copies.ready),
             repeatable: [&spec.safe[..], &spec.idempotent].concat(),
+            once: spec.once.clone(),
+            hosts: spec.hosts.clone(),
         })
     })
 }

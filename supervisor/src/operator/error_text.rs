@@ -76,7 +76,13 @@ pub(crate) fn facts(error: &Error) -> Table {
     if let Some(call) = &error.failed_call {
         let how = if call.error_id.is_empty() { "did not answer in time" } else { "failed" };
         let likely = if call.likely { " at the same time, which is likely the cause" } else { "" };
-        row("its call", &format!("{} {how}{likely}", call.method.trim_start_matches('/')));
+        row(
+            "its call",
+            &format!(
+                "{} {how}{likely}",
+                wardkeep_proto::protocol::full_name(&call.method).trim_start_matches('/')
+            ),
+        );
     }
     for (n, line) in error.output.iter().enumerate() {
         row(if n == 0 { "output" } else { "" }, line);
@@ -171,8 +177,10 @@ pub(crate) fn stack(hops: &[Hop]) -> Table {
         let entered = date(hop.entered_at).map(|at| at.format("%T%.3f").to_string());
         // For an error from elsewhere, the called method is also its only site. Do not show it twice.
         let sites = hop.sites.iter().map(site).filter(|site| *site != hop.method);
-        let what: Vec<_> =
-            std::iter::once(hop.method.clone()).chain(sites).filter(|s| !s.is_empty()).collect();
+        let what: Vec<_> = std::iter::once(wardkeep_proto::protocol::full_name(&hop.method).into_owned())
+            .chain(sites)
+            .filter(|s| !s.is_empty())
+            .collect();
         table.row([
             n.to_string().into(),
             (&hop.machine).into(),

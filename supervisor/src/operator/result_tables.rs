@@ -25,7 +25,7 @@ pub(crate) fn cells(results: Option<&CallResults>) -> [Cell; 4] {
 /// A table whose rows have a name, results and a note. `None` if it has no rows.
 fn table<'a>(
     [name, note]: [&str; 2],
-    rows: impl IntoIterator<Item = (&'a str, Option<&'a CallResults>, Cell)>,
+    rows: impl IntoIterator<Item = (impl Into<Cell>, Option<&'a CallResults>, Cell)>,
 ) -> Option<Table> {
     let [rate, failed, p50, p99] = FIGURES;
     let mut table = Table::new([name, rate, failed, p50, p99, note]).optional(&["P50", "P99"]);

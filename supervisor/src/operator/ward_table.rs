@@ -154,7 +154,12 @@ pub(crate) fn details(ward: &Ward, now: DateTime<Utc>) -> Table {
         table.fact("CPU", format!("{now}{} in all", short_duration(millis(usage.cpu))));
     }
     table.fact("limits", limits);
-    table.fact("services", spec.services.join(" "));
+    if repeats::is_http(&spec) {
+        table.fact("protocol", "HTTP");
+        table.fact("hosts", spec.hosts.join(" "));
+    } else {
+        table.fact("services", spec.services.join(" "));
+    }
     table.fact("safe", repeats::patterns(&spec, &spec.safe));
     table.fact("idempotent", repeats::patterns(&spec, &spec.idempotent));
     table.fact(

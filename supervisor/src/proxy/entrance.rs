@@ -6,7 +6,7 @@ use http::{HeaderValue, Request};
 use tokio::net::TcpListener;
 use tonic::body::Body;
 use wardkeep_client::{Member, ReplicatedBuilder};
-use wardkeep_proto::{headers, tls::Caller};
+use wardkeep_proto::{headers, protocol::http::is_http, tls::Caller};
 use wardkeep_server::{boxed_service::BoxedService, peer::Peer};
 
 use super::Threads;
@@ -49,8 +49,10 @@ pub(super) fn mark_if_foreign(request: &mut Request<Body>) {
 pub(super) fn identify(request: &mut Request<Body>) {
     let identity = request.extensions().get::<Caller>().and_then(Caller::identity);
     let name = identity.and_then(|identity| identity.uri().parse().ok());
+    let is_envelope = is_http(request.uri().path());
     let sent = request.headers_mut();
-    if name.is_none() {
+    // The headers of an envelope are all ours.
+    if name.is_none() && !is_envelope {
         let ours = Vec::from_iter(sent.keys().filter(|name| name.as_str().starts_with("wardkeep-")).cloned());
         ours.into_iter().for_each(|name| _ = sent.remove(name));
     }

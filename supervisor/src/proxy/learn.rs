@@ -20,6 +20,7 @@ use wardkeep_proto::{
     descriptors::Methods,
     fields::Types,
     patterns::{ANY_SERVICE, matches},
+    protocol::http::ward_of,
     reflection::Reflection,
     v1,
 };
@@ -212,7 +213,8 @@ impl Learner {
     }
 
     fn serves(&self, service: &String) -> bool {
-        self.services.is_empty() || self.services.contains(service) || service == ANY_SERVICE
+        let is_wanted = self.services.is_empty() || self.services.contains(service) || service == ANY_SERVICE;
+        is_wanted && ward_of(service).is_none()
     }
 
     /// Tells calls and our health service which services are ready.

@@ -7,7 +7,7 @@ use wardkeep_node::Describe as _;
 use wardkeep_proto::endpoint::{address, is_tls};
 use wardkeep_tls::{Credentials, MemberTls};
 
-use super::learn::Descriptors;
+use super::{http::members::offer_http, learn::Descriptors};
 use crate::{
     config::{convert::with, proxy::ProxyFile},
     protobuf::sources::ProtoFiles,
@@ -44,7 +44,11 @@ impl Given {
         if is_set && file.members.is_empty() {
             return Err("TLS is set for members, but there are none; add --member".to_owned());
         }
-        let members = parse(&file.members, is_set || has_certificate)?;
+        let has_certificate = has_certificate && !file.is_http();
+        let mut members = parse(&file.members, is_set || has_certificate)?;
+        if file.is_http() {
+            offer_http(&mut members)?;
+        }
         if is_set && members.iter().all(|it| it.uri.starts_with("unix")) {
             return Err(
                 "TLS is set for members, but Unix sockets have none; remove the TLS settings".to_owned()
@@ -57,6 +61,7 @@ impl Given {
         }
         let tls = (is_set || is_needed).then(|| {
             let tls = with(MemberTls::default(), member_ca.as_ref(), MemberTls::authority);
+            let tls = if file.is_http() && !file.http2 { tls.for_http1() } else { tls };
             let tls = with(tls, certificate, |tls, (chain, key)| tls.certificate(chain, key));
             with(tls, member_server_name.as_ref(), MemberTls::server_name)
         });

@@ -6,7 +6,7 @@ use std::{
 };
 
 use wardkeep_client::{CallObserver, CallSummary, Ending, Member, MemberStats, Replicated};
-use wardkeep_proto::error::Code;
+use wardkeep_proto::{error::Code, protocol};
 use wardkeep_server::log_queue;
 
 use crate::{
@@ -39,9 +39,13 @@ pub(super) struct Metrics(Arc<Mutex<BTreeMap<String, OfMethod>>>);
 impl CallObserver for Metrics {
     fn called(&self, call: &CallSummary<'_>) {
         let mut methods = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let name = call.method.trim_start_matches('/');
-        let is_plain =
-            || name.len() < 256 && name.chars().all(|c| c.is_ascii_alphanumeric() || "._/".contains(c));
+        let name = protocol::full_name(call.method);
+        let name = name.trim_start_matches('/');
+        // The names of HTTP requests are our own.
+        let is_plain = || {
+            protocol::http::is_http(call.method)
+                || name.len() < 256 && name.chars().all(|c| c.is_ascii_alphanumeric() || "._/".contains(c))
+        };
         let has_room = methods.contains_key(name)
             || methods.len() < MAX_METHODS && call.code != Code::Unimplemented && is_plain();
         let new = || OfMethod {

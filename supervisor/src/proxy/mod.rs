@@ -1,15 +1,17 @@
-//! `wardkeep proxy`: a gRPC server in front of a replicated channel, for callers in any language.
+//! `wardkeep proxy`: a gRPC or HTTP server in front of a replicated channel, for callers in any language.
 //!
 //! [`route`] decides what happens to a call. [`members`] reads the servers that the user names. [`learn`] asks them and the
 //! nodes which methods may be repeated. [`health`] and [`reflection`] answer for all of them.
-//! [`threads`] serve the calls, [`web`] translates for browsers, and [`metrics`] counts. [`way_out`] is the same proxy in a node, and
+//! [`threads`] serve the calls, [`http`] translates plain HTTP, [`web`] translates for browsers, and [`metrics`] counts. [`way_out`] is the same proxy in a node, and
 //! [`entrance`] in `wardkeep up`.
 
 mod entrance;
 mod health;
+mod http;
 mod learn;
 mod members;
 mod metrics;
+mod port;
 mod reflection;
 mod route;
 mod threads;
@@ -17,14 +19,12 @@ mod way_out;
 mod web;
 
 use std::{
-    convert::Infallible,
     future::{pending, ready},
     net::SocketAddr,
     sync::Arc,
     time::Duration,
 };
 
-use futures_util::FutureExt as _;
 use tokio::{
     net::TcpListener,
     sync::watch,
@@ -50,9 +50,11 @@ use wardkeep_tls::Credentials;
 pub(crate) use self::{entrance::Entrance, threads::Threads, way_out::WayOut};
 use self::{
     health::ProxyHealth,
+    http::{Assignment, Front},
     learn::Learner,
     members::Given,
     metrics::Metrics,
+    port::Port,
     reflection::PlainServers,
     route::{Router, Standalone},
 };
@@ -87,7 +89,19 @@ pub(crate) fn check(file: &ProxyFile, has_certificate: bool) -> Result<(Replicat
         return Err("credentials are allowed, but for no origin; add --allow-origin".to_owned());
     }
     file.directory.as_deref().map(Supervisors::parse).transpose().map_err(|error| error.to_string())?;
-    let channel = file.channel()?;
+    file.check_protocol()?;
+    http::Settings::read(file)?;
+    if file.is_http() && file.members.is_empty() && file.services.is_empty() && file.own_http_wards.is_empty()
+    {
+        return Err(
+            "no HTTP service is named; add --member ADDRESS, or --service WARD for a ward of the fleet"
+                .to_owned(),
+        );
+    }
+    let mut channel = file.channel()?;
+    if file.is_http() {
+        channel = http::members::speak_http(channel, file)?;
+    }
     channel.clone().into_layer().map_err(|error| error.what().to_owned())?;
     // What a node accepts, and the header of a message.
     let most = Limits::default().message_bytes + 5;
@@ -163,7 +177,7 @@ pub(crate) async fn run(
 ) -> Result<(), Error> {
     let identity = tls.as_ref().map(Tls::identity);
     let is_entrance = entrance.is_some();
-    let is_open = !is_entrance && (file.insecure || file.web_listen.is_some());
+    let is_open = !is_entrance && (file.insecure || file.web_listen.is_some() || file.is_http());
     if let Some(identity) =
         identity.as_ref().filter(|it| is_open && !matches!(it.role(), Role::Client | Role::Proxy))
     {
@@ -180,14 +194,20 @@ pub(crate) async fn run(
     let (listener, threads, own_node) = match entrance {
         Some(Entrance { listener, threads, node }) => (listener, threads, Some(node)),
         None => {
-            let listener = listen("gRPC", address, file.insecure || is_shared).await?;
+            // Callers of HTTP reach only what the user has named for them.
+            let what = if file.is_http() { "HTTP" } else { "gRPC" };
+            let listener = listen(what, address, file.insecure || is_shared || file.is_http()).await?;
             (listener, Arc::new(Threads::start().map_err(cannot_listen)?), None)
         }
     };
     let bound = listener.local_addr().map_err(cannot_listen)?;
 
     let metrics = Metrics::default();
-    let only = if let [service] = &file.services[..] { service } else { "" };
+    let only = match &file.services[..] {
+        [service] if !file.takes_http() => service,
+        _ => "",
+    };
+    let assignment = assignment(&file, own_node.as_ref().map(|(node, _)| node));
     let mut channel = channel.keep_members().observer(metrics.clone());
     if file.health_checks != Some(false) {
         channel = channel.check_health();
@@ -225,10 +245,15 @@ pub(crate) async fn run(
         );
         servers.spawn(http1::serve(listener, service, access(None), limits, NEVER, stop.clone()));
     }
-    let service = tower::service_fn(move |request| router.call(request).map(Ok::<_, Infallible>));
-    let strangers = if is_entrance { Strangers::Welcome } else { Strangers::Limited };
-    let listener = threads.serve(listener, None);
-    servers.spawn(http2::serve_to(strangers, listener, service, limits, stop.clone(), guard).map(drop));
+    let settings = http::Settings::read(&file).map_err(NodeError::Misconfigured)?;
+    let front = file.takes_http().then(|| Front::new(router.clone(), &channel, assignment, settings));
+    let port = Port {
+        router: (!file.is_http()).then_some(router),
+        front,
+        strangers: if is_entrance { Strangers::Welcome } else { Strangers::Limited },
+        tls: guard,
+    };
+    servers.spawn(port.serve(threads.serve(listener, None), limits, stop.clone()));
     tracing::info!(directory, identity = identity.map(|it| it.to_string()), "proxy up");
 
     tokio::select! {
@@ -244,6 +269,14 @@ pub(crate) async fn run(
     while servers.join_next().await.is_some() {}
     channel.close().await;
     Ok(())
+}
+
+/// The HTTP wards that a proxy serves. `own_node` is that of `up`.
+fn assignment(file: &ProxyFile, own_node: Option<&Member>) -> Assignment {
+    let is_named = !file.services.is_empty();
+    let wards = if file.is_http() && is_named { &file.services } else { &file.own_http_wards };
+    let node = if is_named { None } else { own_node.map(|node| node.name.clone()) };
+    Assignment::Entrance { wards: wards.clone(), node }
 }
 
 /// Tells the supervisor once a second what the callers get, until it is dropped.

@@ -14,7 +14,7 @@ use wardkeep_node::outgoing::{
 };
 use wardkeep_proto::{
     Error, Kind, context::ServedBy, error::Code, headers, identity::Role, outgoing::Observer as _,
-    patterns::ANY_SERVICE, tls::Caller, v1,
+    patterns::ANY_SERVICE, protocol::http::ward_of, tls::Caller, v1,
 };
 use wardkeep_server::{
     access::{Allowed, Denied},
@@ -36,7 +36,7 @@ pub(super) const NAME: &str = "proxy";
 
 /// Why a call is not passed on.
 #[derive(Debug, thiserror::Error)]
-enum Refusal {
+pub(super) enum Refusal {
     #[error("this proxy does not serve {0:.200}; see its option --service")]
     NotServed(String),
     #[error("no node offers {0:.200} at the moment")]
@@ -136,23 +136,68 @@ impl Router {
         owner: &Owner,
         mut request: Request<Body>,
     ) -> BoxFuture<'static, Response<Body>> {
-        let is_owner =
-            matches!(request.extensions().get(), Some(Peer::User(user)) if *user == 0 || *user == owner.user);
-        if !is_owner {
-            let refusal =
-                Error::from(Refusal::NotOwner { ward: owner.ward.clone(), user: user_name(owner.user) })
-                    .at(NAME, "", 0);
-            self.place.error_buffer.write_limited(&owner.ward, &refusal);
+        let peer = request.extensions().get().copied();
+        if let Err(refusal) = self.admit_owner(owner, peer.as_ref(), request.headers_mut()) {
             return ready(unbegun(refusal.to_untrusted_status(NAME).into_http())).boxed();
         }
         if service_of(&request).starts_with("wardkeep.v1.") {
             let refusal = Refusal::ControlPlane(service_of(&request).to_owned());
             return ready(self.place.refuse(refusal, "", &request)).boxed();
         }
-        if owner.is_other_user {
-            request.headers_mut().insert(headers::OTHER_USER, HeaderValue::from_static("1"));
-        }
         self.route(request, Some(&owner.calls))
+    }
+
+    /// Checks that a caller may use the way out of a program, and says in the `headers` of its call whose that is.
+    pub(super) fn admit_owner(
+        &self,
+        owner: &Owner,
+        peer: Option<&Peer>,
+        headers: &mut HeaderMap,
+    ) -> Result<(), Error> {
+        if !matches!(peer, Some(Peer::User(user)) if *user == 0 || *user == owner.user) {
+            let refusal =
+                Error::from(Refusal::NotOwner { ward: owner.ward.clone(), user: user_name(owner.user) })
+                    .at(NAME, "", 0);
+            self.place.error_buffer.write_limited(&owner.ward, &refusal);
+            return Err(refusal);
+        }
+        if owner.is_other_user {
+            headers.insert(headers::OTHER_USER, HeaderValue::from_static("1"));
+        }
+        Ok(())
+    }
+
+    /// Sends the envelope of an HTTP request. `calls` are those of the program that makes it.
+    pub(super) async fn send_envelope(
+        &self,
+        mut envelope: Request<Body>,
+        calls: Option<&Arc<CopyCalls>>,
+    ) -> Response<Body> {
+        if self.standalone.is_entrance {
+            entrance::identify(&mut envelope);
+        }
+        envelope.extensions_mut().clear();
+        let send = |envelope| self.channel.send(envelope);
+        let reply = match calls.or(self.standalone.calls.as_ref()) {
+            Some(calls) => calls.clone().observe(envelope, false, &send),
+            None => send(envelope),
+        };
+        reply.await.unwrap_or_else(Status::into_http)
+    }
+
+    /// The error with which the envelope of an HTTP request has been refused. It is logged and stored.
+    pub(super) fn error_of(&self, mut refusal: Response<Body>) -> Error {
+        let error = self.place.check_reply(refusal.headers_mut(), false);
+        error.unwrap_or_else(|| {
+            self.record(Error::from_status(&Status::internal("an envelope has no HTTP reply")))
+        })
+    }
+
+    /// Logs and stores an error that has arisen here.
+    pub(super) fn record(&self, error: Error) -> Error {
+        let error = error.at(NAME, "", 0);
+        self.place.error_buffer.write(&error);
+        error
     }
 
     fn route(
@@ -224,6 +269,8 @@ impl Router {
         let is_listed = self.services.iter().any(|listed| listed == service);
         if !is_listed && !self.services.is_empty()
             || service == v1::replica_server::SERVICE_NAME
+            // Only the proxy makes envelopes. A caller's own could have any host and any headers.
+            || ward_of(service).is_some()
             || self.standalone.is_entrance && service.starts_with("wardkeep.v1.")
         {
             return Err(Refusal::NotServed(service.to_owned()));

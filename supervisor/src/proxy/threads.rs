@@ -1,8 +1,9 @@
-//! The threads that serve gRPC. Each has its own runtime, and its own connections to callers and members. So a call stays
+//! The threads that serve callers. Each has its own runtime, and its own connections to callers and members. So a call stays
 //! on one thread, and wakes no other.
 
 use std::{io, thread};
 
+use nix::sys::socket::{setsockopt, sockopt};
 use tokio::{
     net::{TcpListener, TcpStream},
     runtime::{Builder, Handle},
@@ -45,6 +46,10 @@ impl Threads {
     }
 
     pub(super) fn serve(&self, listener: TcpListener, first: Option<TcpStream>) -> SpreadListener {
+        // Its connections inherit this. Otherwise a WebSocket whose caller has vanished would stay for ever.
+        if let Err(error) = setsockopt(&listener, sockopt::KeepAlive, &true) {
+            tracing::debug!(%error, "SO_KEEPALIVE cannot be set");
+        }
         SpreadListener { listener, first, runtimes: self.runtimes.clone(), chosen: Handle::current() }
     }
 }

@@ -17,12 +17,13 @@ use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 use tower::BoxError;
 use wardkeep_client::Member;
 use wardkeep_node::outgoing::way_out::{Owner, Proxy, VARIABLE};
-use wardkeep_proto::v1;
-use wardkeep_server::http2::{self, Limits};
+use wardkeep_proto::{protocol::grpc::is_grpc, v1};
+use wardkeep_server::http2::{self, Limits, Protocols, Strangers};
 use wardkeep_tls::Credentials;
 
 use super::{
     Parts,
+    http::{Assignment, Front},
     route::{Router, Standalone},
     threads::Threads,
 };
@@ -42,6 +43,7 @@ pub(crate) struct WayOut {
 /// All ends when this is dropped.
 struct Started {
     router: Arc<Router>,
+    front: Arc<Front>,
     threads: Threads,
     _learning: AbortOnDropHandle<()>,
 }
@@ -82,6 +84,7 @@ impl WayOut {
             None,
             CancellationToken::new(),
         )?;
+        let front = Front::new(router.clone(), &learner.channel, Assignment::WayOut, Default::default());
         let (own, has_directory) = (self.own.clone(), self.directory.is_some());
         let learn = async move {
             let fall_back = async {
@@ -93,7 +96,7 @@ impl WayOut {
             tokio::join!(learner.run(), fall_back);
         };
         let _learning = AbortOnDropHandle::new(tokio::runtime::Handle::current().spawn(learn));
-        Ok(Started { router, threads: Threads::start()?, _learning })
+        Ok(Started { router, front, threads: Threads::start()?, _learning })
     }
 
     async fn serve_port(
@@ -103,10 +106,27 @@ impl WayOut {
         owner: Owner,
     ) -> Result<(), BoxError> {
         let started = self.started.get_or_try_init(async || self.start()).await?;
-        let (router, listener) = (started.router.clone(), started.threads.serve(listener, Some(first)));
-        let service =
-            tower::service_fn(move |request| router.call_for(&owner, request).map(Ok::<_, Infallible>));
-        http2::serve(listener, service, Limits::default(), CancellationToken::new(), None).await;
+        let listener = started.threads.serve(listener, Some(first));
+        let (router, front) = (started.router.clone(), started.front.clone());
+        let service = tower::service_fn(move |request| {
+            let reply = if is_grpc(&request) {
+                router.call_for(&owner, request)
+            } else {
+                front.call(request, Some(owner.clone()))
+            };
+            reply.map(Ok::<_, Infallible>)
+        });
+        let (limits, never) = (Limits::default(), CancellationToken::new());
+        http2::serve_protocols(
+            Protocols::GrpcAndHttp,
+            Strangers::Limited,
+            listener,
+            service,
+            limits,
+            never,
+            None,
+        )
+        .await;
         Ok(())
     }
 }

@@ -248,7 +248,7 @@ fn harm(graph: &Graph<'_>, edge: &Edge<'_>) -> (&'static str, String) {
     }
 }
 
-fn is_slow(vertex: &Vertex<'_>, Slowness { method, takes, usual, .. }: &Slowness<'_>) -> String {
+fn is_slow(vertex: &Vertex<'_>, Slowness { method, takes, usual, .. }: &Slowness) -> String {
     format!(
         "{} has become slow: {method} takes {}, and usually {}",
         vertex.name,

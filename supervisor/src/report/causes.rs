@@ -97,12 +97,12 @@ fn are_late(results: &CallResults) -> bool {
     results.failures > 0 && (results.failure.is_none() || failed_with(results, Code::DeadlineExceeded))
 }
 
-fn lasting<'a>(slowness: Option<Slowness<'a>>) -> Option<Slowness<'a>> {
+fn lasting(slowness: Option<Slowness>) -> Option<Slowness> {
     slowness.filter(|it| it.affects_most_calls && it.lasted >= SLOW_FOR)
 }
 
 /// Set if most calls of a service have been slow for a while.
-pub(crate) fn has_become_slow<'a>(vertex: &Vertex<'a>) -> Option<Slowness<'a>> {
+pub(crate) fn has_become_slow<'a>(vertex: &Vertex<'a>) -> Option<Slowness> {
     lasting(vertex.slowness())
 }
 
@@ -216,9 +216,8 @@ fn explains(edge: &Edge<'_>, dependency: &Vertex<'_>, has_problem: bool, trouble
     });
     // The calls of a service that is down have ended with it.
     let explains_crashes = trouble.is_down && results.failures > 0 && is_away;
-    let is_too_little = |its: &Slowness<'_>| {
-        trouble.has_stalled && trouble.takes.is_some_and(|own| own / FAR_LONGER > its.takes)
-    };
+    let is_too_little =
+        |its: &Slowness| trouble.has_stalled && trouble.takes.is_some_and(|own| own / FAR_LONGER > its.takes);
     let is_slow = edge.slowness().is_some_and(|its| !is_too_little(&its))
         || edge.hanging().is_some()
         || is_failing && is_recent && are_late(&results);

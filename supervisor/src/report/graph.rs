@@ -7,6 +7,7 @@ use std::{
 
 use wardkeep_proto::{
     patterns::ANY_SERVICE,
+    protocol::http::ward_of,
     v1::{CallResults, Dependency, Fleet, Group, Strategy, Ward},
 };
 use wardkeep_server::wire::to_duration;
@@ -54,9 +55,9 @@ pub(crate) struct Graph<'a> {
 }
 
 /// Calls that take many times as long as they did.
-pub(crate) struct Slowness<'a> {
+pub(crate) struct Slowness {
     /// The slow method with the most calls.
-    pub(crate) method: &'a str,
+    pub(crate) method: String,
     pub(crate) takes: Duration,
     pub(crate) usual: Duration,
     pub(crate) lasted: Duration,
@@ -64,8 +65,8 @@ pub(crate) struct Slowness<'a> {
     pub(crate) affects_most_calls: bool,
 }
 
-impl<'a> Slowness<'a> {
-    fn of(parts: impl Iterator<Item = &'a CallResults> + Clone) -> Option<Self> {
+impl Slowness {
+    fn of<'a>(parts: impl Iterator<Item = &'a CallResults> + Clone) -> Option<Self> {
         let slow = parts.clone().filter(|it| it.slow_p50.is_some());
         let busiest = slow.clone().max_by(|a, b| a.per_second.total_cmp(&b.per_second))?;
         let (slow_rate, rate): (f64, f64) =
@@ -85,7 +86,7 @@ impl<'a> Vertex<'a> {
         Service { name: self.wards.first().map_or("", |ward| short_name(ward)), wards: self.wards.clone() }
     }
 
-    pub(crate) fn slowness(&self) -> Option<Slowness<'a>> {
+    pub(crate) fn slowness(&self) -> Option<Slowness> {
         Slowness::of(self.wards.iter().flat_map(|ward| methods(ward)))
     }
 
@@ -104,7 +105,7 @@ impl<'a> Edge<'a> {
         sum(self.parts())
     }
 
-    pub(crate) fn slowness(&self) -> Option<Slowness<'a>> {
+    pub(crate) fn slowness(&self) -> Option<Slowness> {
         Slowness::of(self.parts())
     }
 
@@ -155,9 +156,10 @@ impl<'a> Graph<'a> {
         let mut edges = BTreeMap::<_, (Vec<_>, bool)>::new();
         for (from, call) in calls {
             let service = service_called(call);
-            let targets = match providers.get(service).or_else(|| providers.get(ANY_SERVICE)) {
+            let of_any = providers.get(ANY_SERVICE).filter(|_| ward_of(service).is_none());
+            let targets = match providers.get(service).or(of_any) {
                 Some(names) => Vec::from_iter(names.iter().map(|name| (VertexKind::Ward, *name))),
-                None => vec![(VertexKind::Outside, service)],
+                None => vec![(VertexKind::Outside, ward_of(service).unwrap_or(service))],
             };
             for to in &targets {
                 wards.entry(from).or_default();

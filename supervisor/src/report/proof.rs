@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use wardkeep_proto::{
     fields::SHAPE,
+    protocol::http::is_http,
     v1::{DependencyUse, Deploy, MethodTrial, SchemaChange, TrialCalls},
 };
 use wardkeep_server::{
@@ -140,7 +141,8 @@ pub(crate) fn proof(deploy: &Deploy) -> Vec<String> {
     }
     let others = list(others.into_iter().map(short_method), MAX_NAMED);
     lines.extend(some(&others).map(|names| format!("Not tried: {names}")));
-    if !deploy.schemas_compared {
+    let is_only_http = !tried.is_empty() && tried.iter().all(|path| is_http(path));
+    if !deploy.schemas_compared && !is_only_http {
         lines.push("The descriptors were not compared.".to_owned());
     }
     lines
@@ -148,8 +150,9 @@ pub(crate) fn proof(deploy: &Deploy) -> Vec<String> {
 
 /// Says so if replies were compared without their types.
 pub(crate) fn without_types(deploy: &Deploy) -> Option<String> {
-    let is_undescribed =
-        |method: &MethodTrial| compared(method) > 0 && !deploy.methods.contains(&method.name);
+    let is_undescribed = |method: &MethodTrial| {
+        compared(method) > 0 && !deploy.methods.contains(&method.name) && !is_http(&method.name)
+    };
     let text = "Without descriptors, replies were compared by the numbers of their fields.";
     deploy.shadow.iter().any(is_undescribed).then(|| text.to_owned())
 }

@@ -1,6 +1,6 @@
 //! Which methods of a ward are sent only once, and what would change that.
 
-use wardkeep_proto::{patterns::matches, v1::WardSpec};
+use wardkeep_proto::{patterns::matches, protocol::http::ward_of, v1::WardSpec};
 
 use crate::report::{
     format::{list, one_line, some},
@@ -26,6 +26,9 @@ fn declaration(patterns: &[&str], how: Declaring) -> String {
 
 /// The methods that are not hedged, with the line that would change that. `None` if there are none.
 pub(crate) fn sent_once(spec: &WardSpec, how: Declaring) -> Option<String> {
+    if is_http(spec) {
+        return Some(sent_once_in_http(spec, how));
+    }
     if spec.methods.is_empty() {
         let declared = list(spec.safe.iter().chain(&spec.idempotent), MAX_NAMED);
         let text = match some(&declared) {
@@ -47,6 +50,22 @@ pub(crate) fn sent_once(spec: &WardSpec, how: Declaring) -> Option<String> {
             "{names}. To hedge them, remove the methods that write from this, and add it: {line}"
         ))
     })
+}
+
+pub(crate) fn is_http(spec: &WardSpec) -> bool {
+    spec.services.iter().any(|service| ward_of(service).is_some())
+}
+
+fn sent_once_in_http(spec: &WardSpec, how: Declaring) -> String {
+    let unsafe_ones = "all requests but GET, HEAD and OPTIONS";
+    if !spec.once.is_empty() {
+        return one_line(&format!("{unsafe_ones}, and all to {}", list(&spec.once, MAX_NAMED)));
+    }
+    let line = match how {
+        Declaring::InFile => "once = [\"/login/*\"]",
+        Declaring::WithFlag => "--once '/login/*'",
+    };
+    format!("{unsafe_ones}. If a link works only once, name its path, as in {line}")
 }
 
 /// The patterns of a ward. One that matches none of its methods is marked.

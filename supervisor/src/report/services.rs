@@ -70,13 +70,13 @@ pub(crate) fn is_failing(ward: &Ward) -> bool {
     results(ward).into_iter().chain(methods(ward)).any(|it| it.failing_since.is_some())
 }
 
-/// `Method`, of `/package.Service/Method`.
-pub(crate) fn method_name(results: &CallResults) -> &str {
+/// `Method`, of `/package.Service/Method`, or the route of an HTTP request.
+pub(crate) fn method_name(results: &CallResults) -> String {
     short_method(&results.name)
 }
 
-pub(crate) fn short_method(path: &str) -> &str {
-    some(path.rsplit('/').next().unwrap_or_default()).unwrap_or("other methods")
+pub(crate) fn short_method(path: &str) -> String {
+    some(&wardkeep_proto::protocol::short_name(path)).unwrap_or("other methods").to_owned()
 }
 
 /// The results of several wards together.

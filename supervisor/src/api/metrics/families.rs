@@ -301,7 +301,11 @@ fn results(fleet: &v1::Fleet) -> Vec<Family> {
         for ward in &service.wards {
             let labels = vec![("node", ward.node.clone()), ("ward", service.name.to_owned())];
             for it in ward.results.iter().flat_map(|results| &results.methods) {
-                methods.push(([labels.clone(), vec![("method", it.name.clone())]].concat(), it));
+                methods.push((
+                    [labels.clone(), vec![("method", wardkeep_proto::protocol::name(&it.name).into_owned())]]
+                        .concat(),
+                    it,
+                ));
             }
             failing.push((labels, Value::Gauge(flag(bad.iter().any(|(it, _)| it.node == ward.node)))));
         }

@@ -20,7 +20,7 @@ pub(super) fn families(fleet: &v1::Fleet) -> Vec<Family> {
                 ("node", ward.node.clone()),
                 ("ward", short_name(ward).to_owned()),
                 ("dependency", graph.vertices[edge.to].name.clone()),
-                ("method", results.name.clone()),
+                ("method", wardkeep_proto::protocol::name(&results.name).into_owned()),
             ];
             calls.push((labels, call, results));
         }

@@ -33,7 +33,7 @@ pub use crate::cli::args::{
     },
     list::{ErrorListArgs, ErrorSort, GroupListArgs, GroupSort, ListArgs, OfNodes, Sort},
     node::{DrainLimit, NodeCommand},
-    serve::{LogArgs, LogFormat, MethodArgs, ProxyArgs, Serve, ServeNode, ServeSupervisor, UpArgs},
+    serve::{HttpArgs, LogArgs, LogFormat, MethodArgs, ProxyArgs, Serve, ServeNode, ServeSupervisor, UpArgs},
     store::{StoreArgs, StoreCommand, TransferArgs},
     tls::{JoinArgs, TlsCommand, TokenArgs},
     ward::{LogsArgs, WardCommand, WardRestart, WardTarget},

@@ -4,7 +4,10 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueEnum};
 
-use crate::{cli::args::store::StoreArgs, config::proxy::PolicyArg};
+use crate::{
+    cli::args::store::StoreArgs,
+    config::proxy::{PolicyArg, Protocol},
+};
 
 /// The daemons.
 #[derive(Debug, Subcommand)]
@@ -103,8 +106,8 @@ pub struct ProxyArgs {
     /// Address of the supervisor that knows the nodes [default: as --supervisor; with --member none]
     #[arg(long, value_name = "URL")]
     pub directory: Option<String>,
-    /// A gRPC server: HOST:PORT, `unix:PATH`, or `dns:///HOST:PORT` for all addresses of a name. With `SERVICE=` in front, it
-    /// is for that service only. Can be repeated
+    /// A server: HOST:PORT, `unix:PATH`, or `dns:///HOST:PORT` for all addresses of a name. With `SERVICE=` in front, it
+    /// is for that gRPC service or HTTP host only. Can be repeated
     #[arg(long = "member", value_name = "ADDR")]
     pub members: Vec<String>,
     /// Use TLS for members, and trust the system's authorities
@@ -122,10 +125,10 @@ pub struct ProxyArgs {
     /// Name in the certificates of members [default: the host of each]
     #[arg(long, value_name = "NAME")]
     pub member_server_name: Option<String>,
-    /// Send calls with the same value of this header to the same member
+    /// Send calls with the same value of this header to the same member. For HTTP, also cookie:NAME
     #[arg(long, value_name = "HEADER")]
     pub affinity: Option<String>,
-    /// Pass on calls to this service only. Can be repeated [default: all]
+    /// Pass on calls to this gRPC service or HTTP ward only. Can be repeated [default: all gRPC services]
     #[arg(long = "service", value_name = "NAME")]
     pub services: Vec<String>,
     /// What is known of the methods.
@@ -161,6 +164,34 @@ pub struct ProxyArgs {
     /// Check the configuration, then exit
     #[arg(long)]
     pub check: bool,
+    /// The settings of HTTP.
+    #[command(flatten)]
+    pub http: Box<HttpArgs>,
+}
+
+/// What `up` and `proxy` are told about HTTP.
+#[derive(Args, Clone, Debug, Default)]
+pub struct HttpArgs {
+    /// What callers and servers speak [default: grpc]
+    #[arg(long, value_enum, hide_possible_values = true, value_name = "grpc|http", help_heading = "HTTP")]
+    pub protocol: Option<Protocol>,
+    /// Paths whose GET changes something, such as '/login/*'. They are never hedged, repeated or shadowed
+    #[arg(long, value_name = "PATTERNS", value_delimiter = ',', value_parser = path_pattern, help_heading = "HTTP")]
+    pub once: Vec<String>,
+    /// Believe the X-Forwarded-* headers of this address or network, such as 10.0.0.0/8. Can be repeated
+    #[arg(long = "trusted-proxy", value_name = "ADDR", value_delimiter = ',', help_heading = "HTTP")]
+    pub trusted_proxies: Vec<String>,
+    /// A server is ready when a GET of this path succeeds [default: when it accepts connections]
+    #[arg(long, value_name = "PATH", help_heading = "HTTP")]
+    pub probe: Option<String>,
+    /// The servers speak HTTP/2, and not HTTP/1.1
+    #[arg(long, help_heading = "HTTP")]
+    pub http2: bool,
+}
+
+fn path_pattern(text: &str) -> Result<String, String> {
+    let pattern = text.trim().to_owned();
+    wardkeep_proto::protocol::http::check_paths(std::slice::from_ref(&pattern)).map(|()| pattern)
 }
 
 /// What `up` and `proxy` are told about methods.
@@ -209,7 +240,13 @@ pub struct UpArgs {
     /// Check the configuration, then exit
     #[arg(long)]
     pub check: bool,
-    /// A gRPC server that listens where {port}, PORT or WARDKEEP_ADDRESS says [default: the wards of the file]
+    /// The settings of HTTP.
+    #[command(flatten)]
+    pub http: Box<HttpArgs>,
+    /// Send requests with the same value of this header, or of cookie:NAME, to the same copy
+    #[arg(long, value_name = "HEADER", help_heading = "HTTP")]
+    pub affinity: Option<String>,
+    /// A server that listens where {port}, PORT or WARDKEEP_ADDRESS says [default: the wards of the file]
     #[arg(trailing_var_arg = true)]
     pub command: Vec<String>,
 }

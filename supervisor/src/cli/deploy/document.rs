@@ -1,6 +1,7 @@
 //! A deploy for `-o json`.
 
 use serde_json::{Value as Json, json};
+use wardkeep_proto::protocol;
 use wardkeep_proto::v1::{Deploy, DeployOutcome, DeployStage, MethodTrial, TrialUsage};
 use wardkeep_server::deploys::counts::{latencies, sides};
 
@@ -21,7 +22,7 @@ fn method(method: &MethodTrial) -> Json {
         .fields
         .iter()
         .map(|it| json!({ "field": it.name, "differences": it.differences, "noise": it.noise }));
-    json!({ "method": method.name, "old": old, "new": new, "not_compared": method.not_compared, "fields": fields.collect::<Json>() })
+    json!({ "method": protocol::name(&method.name), "old": old, "new": new, "not_compared": method.not_compared, "fields": fields.collect::<Json>() })
 }
 
 fn usage(usage: &TrialUsage) -> Json {
@@ -42,7 +43,7 @@ pub(crate) fn document(deploy: &Deploy) -> Json {
     });
     let bounds = tried.into_iter().map(|path| {
         let [differences, failures] = bounds(deploy, path);
-        json!({ "method": path, "differences_below": differences, "failures_below": failures })
+        json!({ "method": protocol::name(path), "differences_below": differences, "failures_below": failures })
     });
     let schema_changes = deploy
         .schema_changes
@@ -54,7 +55,7 @@ pub(crate) fn document(deploy: &Deploy) -> Json {
     let callers = deploy.callers.iter().filter_map(|it| {
         let calls = it.calls.as_ref()?;
         let [old, new] = sides(calls).map(|side| json!({ "calls": side.calls, "failures": side.failures }));
-        Some(json!({ "ward": it.ward, "method": calls.name, "old": old, "new": new }))
+        Some(json!({ "ward": it.ward, "method": protocol::name(&calls.name), "old": old, "new": new }))
     });
     json!({
         "id": deploy.id,

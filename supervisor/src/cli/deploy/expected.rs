@@ -5,6 +5,10 @@ use std::collections::BTreeSet;
 use prost_reflect::{DescriptorPool, MessageDescriptor};
 use wardkeep_proto::{
     fields::{ORDER, SHAPE},
+    protocol::{
+        self,
+        http::{OTHER_ROUTES, is_http, service, ward_of},
+    },
     v1::{DeployRequest, Fleet},
 };
 use wardkeep_server::deploys::{OF_RELEASE, is_within};
@@ -22,9 +26,17 @@ use crate::{
 const OTHER_PARTS: [&str; 6] = ["@status", "@latency", "@metadata", "@details", "@reply", "@other"];
 
 /// The form that the supervisor takes: the name of a method begins with a slash.
-pub(super) fn parse(change: &str) -> Result<String, Failure> {
+/// `ward` is the subject of the deploy, if that serves HTTP.
+pub(super) fn parse(change: &str, http_ward: Option<&str>) -> Result<String, Failure> {
     if let Some(whole) = OF_RELEASE.iter().find(|it| change.rsplit(':').next() == Some(it)) {
         return Ok((*whole).to_owned());
+    }
+    let path = format!("/{}", change.trim_start_matches('/'));
+    if is_http(&path) {
+        return Ok(path);
+    }
+    if let Some(ward) = http_ward {
+        return parse_route(change, ward);
     }
     if !change.contains(['/', ':', '@']) {
         return Ok(change.to_owned());
@@ -32,9 +44,36 @@ pub(super) fn parse(change: &str) -> Result<String, Failure> {
     split(change).map(|(service, rest)| format!("/{service}/{rest}"))
 }
 
+/// `GET /users/{id}:name`. `*` stands for all routes.
+fn parse_route(change: &str, ward: &str) -> Result<String, Failure> {
+    let (route, field) = change.split_at(change.find(':').unwrap_or(change.len()));
+    let route = match route.split_once(" /") {
+        _ if route == "*" => route.to_owned(),
+        _ if route == OTHER_ROUTES => String::new(),
+        Some((verb, path)) if verb.bytes().all(|byte| byte.is_ascii_uppercase()) => format!("{verb}/{path}"),
+        _ => {
+            let example =
+                "write a route as the report has it, such as 'GET /users/{id}:name', or '*:@text' for all";
+            return Err(Failure::usage(one_line(&format!("--expect-change {change}: {example}"))));
+        }
+    };
+    Ok(format!("/{}/{route}{field}", service(ward)))
+}
+
+/// An entry as the operator writes it, in a deploy of this subject.
+pub(super) fn written(entry: &str, subject: &str) -> String {
+    let (path, field) = entry.split_at(entry.find(':').unwrap_or(entry.len()));
+    if ward_of(protocol::service_of(path)) == Some(subject) {
+        return format!("{}{field}", protocol::short_name(path));
+    }
+    entry.trim_start_matches('/').to_owned()
+}
+
 /// Checks the fields of a request. Those of a service that does not describe itself are taken as they are.
 pub(super) async fn check(session: &Session, fleet: &Fleet, request: &DeployRequest) -> Result<(), Failure> {
-    for change in request.expected_changes.iter().filter(|it| !OF_RELEASE.contains(&it.as_str())) {
+    for change in
+        request.expected_changes.iter().filter(|it| !OF_RELEASE.contains(&it.as_str()) && !is_http(it))
+    {
         let checked = match change.split_once(':') {
             Some((method, field)) => check_field_of_reply(session, method, field).await,
             None if change.starts_with('/') => Ok(()),

@@ -34,7 +34,7 @@ use crate::{
         deploys,
         format::{count, list, now, one_line, quoted},
         names::{name_of, short_name},
-        proof,
+        proof, repeats,
     },
 };
 
@@ -127,15 +127,13 @@ fn request(fleet: &Fleet, args: &DeployArgs) -> Result<(DeployRequest, String), 
         let path = |name: &String| split(name).map(|(service, rest)| format!("/{service}/{rest}"));
         names.iter().map(path).collect::<Result<Vec<_>, _>>()
     };
+    let expected = |http_ward: Option<&str>| {
+        args.expect_change.iter().map(|it| expected::parse(it, http_ward)).collect::<Result<Vec<_>, _>>()
+    };
     let mut request = DeployRequest {
         undo: args.undo,
         further: args.further,
         shadowed_methods: paths(&args.shadow)?,
-        expected_changes: args
-            .expect_change
-            .iter()
-            .map(|it| expected::parse(it))
-            .collect::<Result<_, _>>()?,
         calls: args.calls.unwrap_or_default(),
         within: args.within.map(duration),
         warm_up: args.warm_up.map(duration),
@@ -151,6 +149,7 @@ fn request(fleet: &Fleet, args: &DeployArgs) -> Result<(DeployRequest, String), 
             return Err(Failure::usage("name a ward, or one node that is on trial"));
         };
         name_of(resolve::node(fleet, node)?).clone_into(&mut request.candidate);
+        request.expected_changes = expected(None)?;
         return Ok((request.clone(), format!("node {}", request.candidate)));
     };
     let chosen = args.of.names(fleet)?;
@@ -162,6 +161,8 @@ fn request(fleet: &Fleet, args: &DeployArgs) -> Result<(DeployRequest, String), 
         resolve::namesakes(&Vec::from_iter(among), wanted)?
     };
     request.ward = wards.first().map(|ward| short_name(ward).to_owned()).unwrap_or_default();
+    let is_http = wards.iter().filter_map(|ward| ward.spec.as_ref()).any(repeats::is_http);
+    request.expected_changes = expected(is_http.then_some(&request.ward))?;
     if chosen.is_some() || wanted.contains('/') {
         request.nodes = wards.iter().map(|ward| ward.node.clone()).collect();
     }
@@ -274,7 +275,10 @@ fn report(deploy: &Deploy, supplied: Option<String>, out: &Out) -> String {
     if !deploy.unexpected_changes.is_empty() {
         let known = deploy.request.iter().flat_map(|it| &it.expected_changes);
         let flag = |change: &String| {
-            format!(" --expect-change {}", quoted(&one_line(change.trim_start_matches('/'))))
+            format!(
+                " --expect-change {}",
+                quoted(&one_line(&expected::written(change, Subject::of(deploy).name())))
+            )
         };
         let flags: String = known.chain(&deploy.unexpected_changes).map(flag).collect();
         text += &format!("If the change is intended: {}{flags}\n", deploys::command(deploy));

@@ -27,11 +27,11 @@ use super::{
     run_with_reload, shutdown_signal,
 };
 use crate::{
-    cli::args::{LogArgs, LogFormat, MethodArgs, ServeSupervisor, UpArgs},
+    cli::args::{HttpArgs, LogArgs, LogFormat, MethodArgs, ServeSupervisor, UpArgs},
     config::{
         NodeFile,
         file::{HTTP_ADDRESS, NODE_ADDRESS, SUPERVISOR_ADDRESS},
-        proxy::PROXY_ADDRESS,
+        proxy::{PROXY_ADDRESS, Protocol},
         up::{FILE, Settings, Source},
     },
     operator::{exit::Exit, options::Global, session::Session},
@@ -58,8 +58,10 @@ const WARNINGS: &str = "warn,ward=off,wardkeep=warn,wardkeep::fleet::sessions=er
 pub fn up(args: UpArgs, global: Global, log_args: &LogArgs) -> LocalBoxFuture<'_, Result<(), ServeError>> {
     Box::pin(async move {
         let source = source(&args).map_err(ServeError::Usage)?;
-        let Settings { node: (node_file, wards), supervisor, proxy: proxy_file } =
+        let Settings { node: (node_file, wards), supervisor, proxy: mut proxy_file } =
             source.read().map_err(ServeError::Usage)?;
+        proxy_file.trusted_proxies.extend(args.http.trusted_proxies.iter().cloned());
+        proxy_file.affinity = args.affinity.clone().or(proxy_file.affinity);
         let tls_dir = global.tls_dir.clone().unwrap_or_default();
         let has_tls = !supervisor.0.insecure && AuthorityFile::of(&tls_dir).exists();
         let channel = proxy::check(&proxy_file, has_tls).map_err(ServeError::Usage)?;
@@ -128,8 +130,9 @@ pub fn up(args: UpArgs, global: Global, log_args: &LogArgs) -> LocalBoxFuture<'_
 
             let how = if args.command.is_empty() { Declaring::InFile } else { Declaring::WithFlag };
             let (handle, (info, service)) = (node.handle(), node.in_process());
-            let printing =
-                print::run(&session, (listener.local_addr().ok(), web), &handle, how, &stop_entrance);
+            let scheme = if proxy_file.takes_http() { "http://" } else { "" };
+            let callers = listener.local_addr().ok().map(|address| format!("{scheme}{address}"));
+            let printing = print::run(&session, (callers, web), &handle, how, &stop_entrance);
             let entrance = Entrance { listener, threads: threads.clone(), node: (info.into(), service) };
             let stop_node = CancellationToken::new();
             let entering = proxy::run(
@@ -169,6 +172,7 @@ pub fn up(args: UpArgs, global: Global, log_args: &LogArgs) -> LocalBoxFuture<'_
 /// The file, and the ward that the flags describe.
 fn source(args: &UpArgs) -> Result<Source, String> {
     let MethodArgs { safe, idempotent, proto, proto_path } = args.methods.clone();
+    let HttpArgs { protocol, once, probe, http2, .. } = *args.http.clone();
     let file = args.config.clone().or_else(|| Path::new(FILE).exists().then(|| FILE.into()));
     let (file, given) =
         (file.as_deref().map(absolute), given(&[("http_listen", args.http_listen.is_some())]));
@@ -180,7 +184,10 @@ fn source(args: &UpArgs) -> Result<Source, String> {
             Some(_) if !proto.is_empty() => {
                 Err(format!("--proto is for a command; in {FILE}, write serve = {{ proto = [...] }}"))
             }
-            Some(_) => Ok(Source { file, ward: None, safe, idempotent, given }),
+            Some(_) if probe.is_some() || http2 => Err(format!(
+                "--probe and --http2 are for a command; in {FILE}, write probe = {{ http = \"/healthz\" }}, or `http2` in `serve`"
+            )),
+            Some(_) => Ok(Source { file, ward: None, safe, idempotent, once, protocol, given }),
         };
     }
     let texts = |paths: &[PathBuf]| Vec::from_iter(paths.iter().map(|path| path.display().to_string()));
@@ -191,13 +198,21 @@ fn source(args: &UpArgs) -> Result<Source, String> {
     let (name, command, copies) =
         (args.name.as_deref().unwrap_or(WARD), args.command.clone(), args.copies.unwrap_or(1));
     let port = !command.iter().any(|word| word.contains("{socket}"));
-    let ward = toml::toml! {
+    let is_http = protocol == Some(Protocol::Http);
+    if !is_http && (probe.is_some() || http2) {
+        return Err("--probe and --http2 are for HTTP; add --protocol http".to_owned());
+    }
+    let speaks = if is_http { "http" } else { "grpc" };
+    let mut ward = toml::toml! {
         name = name
         command = command
         copies = copies
-        serve = { port = port, proto = protos, proto_path = folders }
+        serve = { protocol = speaks, http2 = http2, port = port, proto = protos, proto_path = folders }
     };
-    Ok(Source { file, ward: Some(ward), safe, idempotent, given })
+    if let Some(path) = probe {
+        ward.extend(toml::toml! { probe = { http = path } });
+    }
+    Ok(Source { file, ward: Some(ward), safe, idempotent, once, protocol, given })
 }
 
 /// The usual address of a daemon, unless another project has it.

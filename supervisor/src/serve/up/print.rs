@@ -2,7 +2,6 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    net::SocketAddr,
     pin::pin,
     time::Duration,
 };
@@ -56,7 +55,7 @@ pub(super) async fn during<T>(printing: impl Future<Output = ()>, daemons: impl 
 /// Ends if stdout is closed.
 pub(super) async fn run(
     session: &Session,
-    (entrance, web): (Option<SocketAddr>, Option<String>),
+    (entrance, web): (Option<String>, Option<String>),
     node: &NodeHandle,
     how: Declaring,
     stopping: &CancellationToken,

@@ -8,6 +8,7 @@ mod errors;
 mod fatal_requests;
 mod load;
 mod members;
+mod plain_http;
 mod proxy;
 mod results;
 mod rollout;

@@ -11,12 +11,12 @@ use wardkeep_tls::Credentials;
 use super::*;
 
 /// The folder of a project. It has the files of `worker.py`.
-struct Folder {
-    site: Site,
-    python: String,
+pub(super) struct Folder {
+    pub(super) site: Site,
+    pub(super) python: String,
 }
 
-async fn with_folder(test: impl AsyncFnOnce(&Folder)) {
+pub(super) async fn with_folder(test: impl AsyncFnOnce(&Folder)) {
     if let Some(python) = wardkeep_kit::python().await {
         let folder = Folder { site: Site::empty(), python: python.into_string().unwrap() };
         for file in ["worker.py", "work.proto"] {
@@ -29,7 +29,7 @@ async fn with_folder(test: impl AsyncFnOnce(&Folder)) {
 
 impl Folder {
     /// Other tests expect nothing at the usual addresses.
-    fn write(&self, keys: &str) {
+    pub(super) fn write(&self, keys: &str) {
         self.site.write(
             "wardkeep.toml",
             &format!("listen = '127.0.0.1:0'\n{keys}\n[supervisor]\nlisten = {:?}", self.site.address),
@@ -40,7 +40,7 @@ impl Folder {
         format!("[[ward]]\nname = 'work'\ncommand = '{} -B worker.py {args}'\n{keys}\n", self.python)
     }
 
-    fn command(&self, line: &str) -> Command {
+    pub(super) fn command(&self, line: &str) -> Command {
         let mut command = binary::wardkeep();
         command
             .args(line.split(' '))
@@ -49,12 +49,12 @@ impl Folder {
         command
     }
 
-    async fn run(&self, line: &str) -> (i32, String) {
+    pub(super) async fn run(&self, line: &str) -> (i32, String) {
         let output = self.command(line).output().await.unwrap();
         (output.status.code().unwrap(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
     }
 
-    async fn ok(&self, line: &str) -> String {
+    pub(super) async fn ok(&self, line: &str) -> String {
         let (code, text) = self.run(line).await;
         assert_eq!(code, 0, "{line}: {text}");
         text

@@ -1,0 +1,173 @@
+//! Passes an HTTP request on to a copy.
+
+use std::{
+    hash::Hasher as _,
+    pin::Pin,
+    sync::{Arc, OnceLock, atomic::Ordering::Relaxed},
+    task::{Context, Poll, ready},
+};
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use http::{HeaderMap, Request, Response};
+use http_body::{Body as _, Frame};
+use tonic::{Status, body::Body};
+use wardkeep_proto::{
+    headers::{AFFINITY, GRPC_STATUS, find_header},
+    protocol::http::is_excepted,
+};
+use wardkeep_server::{
+    upstream::{Failure, Request as HttpRequest, Subscription},
+    well_formed::{refuse, unbegun},
+};
+
+use super::{Call, CallersFault, Forward, OneCopy, Payload, count_end, no_answer};
+use crate::{
+    error::NodeError,
+    fatal_requests::hasher,
+    serving::{
+        copies::{Copies, Lease},
+        headers::prepare,
+        upstream::Fault,
+    },
+    ward::WardContext,
+};
+
+impl Forward {
+    pub(super) fn serve_envelope(&self, request: Request<Body>) -> BoxFuture<'static, Response<Body>> {
+        let (mut head, body) = request.into_parts();
+        let (copies, retries, rules) =
+            (self.copies.clone(), self.retries.clone(), self.record.rules.load_full());
+        let mut extensions = std::mem::take(&mut head.extensions);
+        let parts: Option<(WardContext, _)> = extensions.remove().zip(extensions.remove());
+        let excluded = extensions.remove().map(|OneCopy(turn)| copies.all_but(turn)).unwrap_or_default();
+        if let Some((context, _)) = &parts {
+            prepare(&mut head.headers, context);
+        }
+        Box::pin(async move {
+            let mut request = match HttpRequest::read(&head.headers, body).await {
+                Ok(request) => Box::new(request),
+                Err(status) => {
+                    let mut reply = status.into_http();
+                    reply.extensions_mut().insert(CallersFault);
+                    return reply;
+                }
+            };
+            // The request path adds both. Without them, it is a shadowed request to a candidate.
+            let Some((context, progress)) = parts else {
+                return Box::pin(ask_newest(&copies, &mut request)).await;
+            };
+            // The proxy may not have heard of this pattern yet.
+            if request.is_safe && is_excepted(&rules.once, request.path()) {
+                request.is_safe = false;
+                if context.request().is_some_and(|it| it.attempt > 1) {
+                    let ward = context.ward().to_owned();
+                    let state = "to get this request only once";
+                    return unbegun(refuse(NodeError::WardNotRunning { ward, state }.into()));
+                }
+            }
+            let call = Arc::new(Call {
+                method: None,
+                may_repeat: request.is_safe,
+                streams: request.is_upgrade(),
+                affinity: affinity(&head.headers),
+                head,
+                context,
+                progress,
+                bad_request: OnceLock::new(),
+                is_open: false.into(),
+            });
+            call.run(&copies, &retries, Payload::Http(request), excluded).await
+        })
+    }
+}
+
+fn affinity(envelope: &HeaderMap) -> Option<u64> {
+    let mut hasher = hasher([0, 0]);
+    hasher.write(find_header(envelope, &AFFINITY)?.as_bytes());
+    Some(hasher.finish())
+}
+
+/// Sends a request to the newest copy, and counts nothing.
+async fn ask_newest(copies: &Copies, request: &mut HttpRequest) -> Response<Body> {
+    let ask = async { copies.newest()?.upstream.http.as_ref()?.send(request).await.ok() };
+    ask.await.unwrap_or_else(|| Status::unavailable("no copy answers").into_http())
+}
+
+impl Call {
+    /// Sends the request to one copy.
+    pub(super) async fn attempt_http(
+        self: &Arc<Self>,
+        mut lease: Lease,
+        request: &mut HttpRequest,
+    ) -> Result<Response<Body>, Fault> {
+        let Some(upstream) = &lease.worker.upstream.http else {
+            return Err(Fault::NotReady("speaks gRPC".to_owned()));
+        };
+        let reply = match upstream.send(request).await {
+            Ok(reply) => reply,
+            Err(failure) => {
+                if let Failure::BadRequest(status) = &failure {
+                    self.bad_request.get_or_init(|| status.clone());
+                }
+                let fault = failure.into();
+                self.blame(&mut lease, &fault);
+                return Err(fault);
+            }
+        };
+        lease.answered();
+        if find_header(reply.headers(), &GRPC_STATUS).is_some() {
+            count_end(&mut lease, reply.headers());
+        }
+        // All of it has arrived.
+        if reply.body().size_hint().exact().is_some() {
+            return Ok(reply);
+        }
+        let is_subscription = reply.extensions().get::<Subscription>().is_some();
+        if is_subscription {
+            lease.becomes_subscription();
+        }
+        Ok(reply.map(|body| Body::new(Streamed { body, lease, is_subscription, call: self.clone() })))
+    }
+}
+
+/// The envelope of a reply that its copy is still sending.
+struct Streamed {
+    body: Body,
+    lease: Lease,
+    is_subscription: bool,
+    call: Arc<Call>,
+}
+
+impl http_body::Body for Streamed {
+    type Data = Bytes;
+    type Error = Status;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+        let Self { body, lease, is_subscription, call } = &mut *self;
+        if *is_subscription {
+            call.progress.work.pause();
+        }
+        let frame = ready!(Pin::new(body).poll_frame(cx));
+        Poll::Ready(match frame {
+            Some(Ok(frame)) => {
+                frame.trailers_ref().into_iter().for_each(|trailers| count_end(lease, trailers));
+                Some(Ok(frame))
+            }
+            // Programs often end these by closing their connection. The caller sees that the last part is missing.
+            Some(Err(_)) if *is_subscription => None,
+            Some(Err(_)) if call.progress.caller_gone.load(Relaxed) => {
+                Some(Err(Status::cancelled("the request has broken off")))
+            }
+            Some(Err(_)) => {
+                call.blame(lease, &Fault::Closed);
+                lease.worker.failed(&Fault::Closed, None);
+                Some(Err(call.interrupted(no_answer(lease.worker.number, &Fault::Closed)).into()))
+            }
+            None => None,
+        })
+    }
+}

@@ -1,0 +1,207 @@
+//! In what two HTTP replies differ: status, some headers, and the content after decompression. JSON is compared by its
+//! fields, other text by its lines, and the rest by its bytes.
+//!
+//! The first reply is the measure: a header or a field that only the second has is no difference. No name has any content in it.
+
+mod json;
+mod text;
+
+use std::{collections::BTreeSet, io::Read};
+
+use flate2::read::{MultiGzDecoder, ZlibDecoder};
+use http::{HeaderMap, header};
+use prost::Message as _;
+
+use super::envelope::{Part, read_fields};
+use crate::{fields::SHAPE, framing::messages};
+
+const STATUS: &str = "@status";
+const REPLY: &str = "@reply";
+
+/// The headers that change what a browser or a cache does.
+const COMPARED: [&str; 12] = [
+    "access-control-allow-credentials",
+    "access-control-allow-origin",
+    "allow",
+    "cache-control",
+    "content-disposition",
+    "content-language",
+    "content-range",
+    "content-security-policy",
+    "location",
+    "strict-transport-security",
+    "www-authenticate",
+    "x-frame-options",
+];
+
+/// Larger contents are not compared.
+const MAX_CONTENT_BYTES: u64 = 16 << 20;
+
+/// A whole reply.
+pub struct Reply {
+    status: u32,
+    headers: HeaderMap,
+    content: Vec<u8>,
+}
+
+impl Reply {
+    /// Reads the body of an envelope. `None` if that is not complete, or its content cannot be decompressed.
+    pub fn read(envelope: &[u8]) -> Option<Self> {
+        let parts = messages(envelope).map(Part::decode).collect::<Result<Vec<_>, _>>().ok()?;
+        let first = parts.first().filter(|_| parts.last().is_some_and(|last| last.is_last))?;
+        let headers = read_fields(&first.headers).ok()?;
+        let sent = Vec::from_iter(parts.iter().map(|part| &part.data[..])).concat();
+        let encoding = headers.get(header::CONTENT_ENCODING).map(|it| it.as_bytes().to_ascii_lowercase());
+        let content = match encoding.as_deref() {
+            _ if sent.is_empty() => sent,
+            None | Some(b"identity") => sent,
+            Some(b"gzip" | b"x-gzip") => decompressed(MultiGzDecoder::new(&sent[..]))?,
+            Some(b"deflate") => decompressed(ZlibDecoder::new(&sent[..]))?,
+            Some(_) => return None,
+        };
+        Some(Self { status: first.status, headers, content })
+    }
+
+    /// Such as `text/html`.
+    fn media_type(&self) -> String {
+        let value =
+            self.headers.get(header::CONTENT_TYPE).and_then(|it| it.to_str().ok()).unwrap_or_default();
+        value.split(';').next().unwrap_or_default().trim().to_ascii_lowercase()
+    }
+
+    /// All values of a header, without their tokens.
+    fn values(&self, name: &str) -> Vec<String> {
+        let values = self.headers.get_all(name).iter();
+        values.map(|value| text::without_noise(&String::from_utf8_lossy(value.as_bytes()))).collect()
+    }
+
+    /// The name of each cookie, alone and with each of the flags that protect it.
+    fn cookies(&self) -> BTreeSet<(String, String)> {
+        let mut cookies = BTreeSet::new();
+        for cookie in self.values("set-cookie") {
+            let name = cookie.split('=').next().unwrap_or_default();
+            let attributes = cookie.split(';').skip(1).map(|it| it.trim().to_ascii_lowercase());
+            let flags =
+                attributes.filter(|it| it == "secure" || it == "httponly" || it.starts_with("samesite="));
+            cookies.extend(flags.chain([String::new()]).map(|flag| (name.to_owned(), flag)));
+        }
+        cookies
+    }
+
+    /// The names of what is different in another reply. They follow the rules of [`fields`](crate::fields).
+    pub fn differences(&self, other: &Self) -> BTreeSet<String> {
+        if self.status != other.status {
+            return [STATUS.to_owned()].into();
+        }
+        let mut found = BTreeSet::new();
+        for name in COMPARED {
+            let (ours, theirs) = (self.values(name), other.values(name));
+            if ours.is_empty() || ours == theirs {
+                continue;
+            }
+            found.insert(format!("@headers.{name}"));
+            if theirs.is_empty() {
+                found.insert(format!("@headers.{name}{SHAPE}"));
+            }
+        }
+        if !self.cookies().is_subset(&other.cookies()) {
+            found.insert("@headers.set-cookie".to_owned());
+        }
+        if self.media_type() != other.media_type() {
+            found.insert("@headers.content-type".to_owned());
+        }
+        if self.content != other.content {
+            found.extend(self.differences_in_content(&other.content));
+        }
+        found
+    }
+
+    fn differences_in_content(&self, other: &[u8]) -> BTreeSet<String> {
+        if self.media_type().ends_with("json")
+            && let Some(found) = json::differences(&self.content, other)
+        {
+            return found;
+        }
+        let is_text = self.media_type().starts_with("text/")
+            || str::from_utf8(&self.content).is_ok_and(|text| !text.contains('\0'));
+        if is_text { text::differences(&self.content, other) } else { [REPLY.to_owned()].into() }
+    }
+}
+
+fn decompressed(decoder: impl Read) -> Option<Vec<u8>> {
+    let mut content = Vec::new();
+    let length = decoder.take(MAX_CONTENT_BYTES + 1).read_to_end(&mut content).ok()?;
+    (length as u64 <= MAX_CONTENT_BYTES).then_some(content)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Write as _;
+
+    use super::*;
+
+    fn reply(status: u32, headers: &str, content: impl Into<Vec<u8>>) -> Reply {
+        let (headers, data) = (headers.to_owned().into(), content.into().into());
+        Reply::read(&Part { status, headers, data, is_last: true, ..Part::default() }.framed()).unwrap()
+    }
+
+    fn names(one: &Reply, other: &Reply) -> String {
+        Vec::from_iter(one.differences(other)).join(" ")
+    }
+
+    #[test]
+    fn status_and_chosen_headers_are_compared() {
+        let of = |one, other| names(&reply(302, one, ""), &reply(302, other, ""));
+        assert_eq!(names(&reply(200, "", "a"), &reply(404, "", "b")), "@status");
+        assert_eq!(
+            of("location:/a\nserver:old\netag:1", "location:/b\nserver:new\netag:2"),
+            "@headers.location"
+        );
+        assert_eq!(
+            of("x-frame-options:DENY", ""),
+            "@headers.x-frame-options @headers.x-frame-options.@shape"
+        );
+        assert_eq!(of("content-type:text/html", "content-type:Text/HTML; charset=utf-8\nallow:GET"), "");
+        assert_eq!(of("content-type:text/html", "content-type:text/plain"), "@headers.content-type");
+        assert_eq!(of("set-cookie:id=1; HttpOnly", "set-cookie:id=2; httponly; Secure\nset-cookie:b=1"), "");
+        assert_eq!(of("set-cookie:id=1; HttpOnly", "set-cookie:id=1"), "@headers.set-cookie");
+    }
+
+    #[test]
+    fn json_is_compared_by_fields_after_decompression() {
+        let json = "content-type:application/json\n";
+        let of = |one: &str, other: &str| {
+            let mut packed = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
+            packed.write_all(other.as_bytes()).unwrap();
+            let packed = reply(200, &format!("{json}content-encoding:gzip"), packed.finish().unwrap());
+            names(&reply(200, json, one), &packed)
+        };
+        assert_eq!(of(r#"{"a":1,"b":0.3}"#, r#"{ "b": 0.30000000000000004, "a": 1.0, "new": 2 }"#), "");
+        assert_eq!(of(r#"{"items":[{"price":1}]}"#, r#"{"items":[{"price":2}]}"#), "items.price");
+        assert_eq!(of(r#"{"id":9007199254740993}"#, r#"{"id":9007199254740992}"#), "id");
+        assert_eq!(of(r#"{"a":1,"b":1}"#, r#"{"a":"1"}"#), "a a.@shape b b.@shape");
+        assert_eq!(of(r#"{"tags":["x","y"]}"#, r#"{"tags":["y","x"]}"#), "tags.@order");
+        assert_eq!(of(r#"{"jane@example.com":{"age":1}}"#, r#"{"jane@example.com":{"age":2}}"#), "{id}.age");
+        assert_eq!(of("[1,2]", "[1,2,3]"), "@reply");
+        assert_eq!(of(r#"{"a":1}"#, "oops"), "@reply");
+    }
+
+    #[test]
+    fn text_is_compared_by_lines_without_tokens_and_dates() {
+        let of = |one: &str, other: &str| names(&reply(200, "", one), &reply(200, "", other));
+        for (one, other) in [
+            ("value=\"q8ZfT0aK3mXw7LpB2sVdR9\"", "value=\"Hh4nY1cU6eJo5GtA0iWbN3\""),
+            ("<script nonce=\"a+b/c==\">", "<script nonce=\"Zz-9_q\">"),
+            ("at 2026-12-29T14:03:59.123Z", "at 2026-12-30T09:00:00.5Z"),
+            ("Tue, 29 Dec 2026 14:03:59 GMT", "Tue, 29 Dec 2026 14:04:00 GMT"),
+            ("0193b1c4-7d2e-7c11-9e0a-3f5d8b2a6c10", "11111111-aaaa-4bbb-8ccc-222222222222"),
+            ("/assets/index-BxK3f9aZ.js", "/assets/index-0c1d2e3f.js"),
+        ] {
+            assert_eq!(of(one, other), "", "{one}");
+        }
+        assert_eq!(of("a\ntotal: 10\nc", "a\ntotal: 12\nc"), "@text.line2");
+        assert_eq!(of("a\n10 in stock", "a\n10 sold"), "@text.line2 @text.line2.@shape");
+        assert_eq!(of("a\nb\nc", "a\nc"), "@text");
+        assert_eq!(names(&reply(200, "", [0, 1]), &reply(200, "", [0, 2])), "@reply");
+    }
+}

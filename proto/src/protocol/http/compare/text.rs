@@ -1,0 +1,98 @@
+//! Compares text by its lines, which are named by their numbers. Tokens, nonces, dates and times of day are left out.
+
+use std::collections::BTreeSet;
+
+use crate::fields::{SHAPE, values::is_other_size};
+
+const TEXT: &str = "@text";
+
+/// If more lines differ, the text differs as a whole.
+const MAX_LINES: usize = 12;
+
+/// A word of so many letters and digits is a token. With letters alone, it needs twice as many.
+const TOKEN_BYTES: usize = 16;
+
+/// The length of the hash in the name of a script or a style sheet, which changes with each build.
+const ASSET_HASH_BYTES: usize = 8;
+
+/// What stands in front of a nonce, in HTML and in a content security policy.
+const BEFORE_NONCE: [&str; 3] = ["nonce=\"", "nonce='", "'nonce-"];
+
+/// `9` stands for a digit, and `f` for a hex digit. Further digits that follow are part of it.
+const FORMS: [&str; 5] =
+    ["ffffffff-ffff-ffff-ffff-ffffffffffff", "9999-99-99T99:99", "9999-99-99", "99:99", "9:99"];
+
+pub(super) fn differences(one: &[u8], other: &[u8]) -> BTreeSet<String> {
+    let [one, other] = [one, other].map(|text| without_noise(&String::from_utf8_lossy(text)));
+    let pairs = (1..).zip(one.lines().zip(other.lines()));
+    let differing = Vec::from_iter(pairs.filter(|(_, (one, other))| one != other));
+    let mut found = BTreeSet::new();
+    if one.lines().count() != other.lines().count() || differing.len() > MAX_LINES {
+        found.insert(TEXT.to_owned());
+        if is_other_size(one.len(), other.len()) {
+            found.insert(format!("{TEXT}{SHAPE}"));
+        }
+        return found;
+    }
+    // A line with a counter in it is noise, but its other words still count.
+    let words = |line: &str| {
+        let all = line.split(|c: char| !c.is_alphanumeric());
+        all.filter(|word| !word.contains(|c: char| c.is_ascii_digit())).collect::<String>()
+    };
+    for (number, (one, other)) in differing {
+        found.insert(format!("{TEXT}.line{number}"));
+        if words(one) != words(other) {
+            found.insert(format!("{TEXT}.line{number}{SHAPE}"));
+        }
+    }
+    found
+}
+
+/// The text with `*` in place of each token, nonce, date and time of day.
+pub(super) fn without_noise(text: &str) -> String {
+    let (mut kept, mut rest) = (String::with_capacity(text.len()), text);
+    while let Some(first) = rest.chars().next() {
+        let word = rest.bytes().take_while(u8::is_ascii_alphanumeric).count();
+        let noise = noise_at(&kept, rest, word);
+        let (piece, after) = rest.split_at(noise.unwrap_or(word.max(first.len_utf8())));
+        kept.push_str(if noise.is_some() { "*" } else { piece });
+        rest = after;
+    }
+    kept
+}
+
+/// The length of the noise with which `rest` begins. Its first `word` bytes are letters and digits.
+fn noise_at(before: &str, rest: &str, word: usize) -> Option<usize> {
+    if BEFORE_NONCE.iter().any(|text| before.ends_with(text)) {
+        let is_base64 = |byte: &u8| byte.is_ascii_alphanumeric() || b"+/=-_".contains(byte);
+        return Some(rest.bytes().take_while(is_base64).count()).filter(|length| *length > 0);
+    }
+    if word == 0 {
+        return None;
+    }
+    if let Some(form) = FORMS.iter().find(|form| has_form(rest, form)) {
+        let after = &rest.as_bytes()[form.len()..];
+        let more = after.windows(2).take_while(|pair| {
+            pair[0].is_ascii_digit() || b":.".contains(&pair[0]) && pair[1].is_ascii_digit()
+        });
+        let more = more.count();
+        let ends_with_digit = more + 1 == after.len() && after[more].is_ascii_digit();
+        return Some(form.len() + more + usize::from(ends_with_digit));
+    }
+    let (letters, after) = rest.split_at(word);
+    let digits = letters.bytes().filter(u8::is_ascii_digit).count();
+    let is_token = word >= TOKEN_BYTES && digits > 0 && digits < word || word >= 2 * TOKEN_BYTES;
+    let is_asset_hash = word >= ASSET_HASH_BYTES
+        && before.ends_with(['.', '-'])
+        && (after.starts_with(".js") || after.starts_with(".css"));
+    (is_token || is_asset_hash).then_some(word)
+}
+
+fn has_form(text: &str, form: &str) -> bool {
+    let fits = |(byte, wanted): (u8, u8)| match wanted {
+        b'9' => byte.is_ascii_digit(),
+        b'f' => byte.is_ascii_hexdigit(),
+        _ => byte == wanted,
+    };
+    text.len() >= form.len() && text.bytes().zip(form.bytes()).all(fits)
+}

@@ -1,0 +1,245 @@
+//! HTTP services: which requests are safe, what a status means, and which headers belong to one connection.
+//!
+//! The service of an HTTP ward is `http+WARD`, and the path of a call is `/http+WARD/GET/users/{id}`. No gRPC service has
+//! a `+` in its name.
+
+#[cfg(feature = "compare-http")]
+pub mod compare;
+pub mod envelope;
+pub mod hosts;
+pub mod routes;
+
+use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header};
+use percent_encoding::percent_decode_str;
+use tonic::Status;
+
+use crate::{
+    Error,
+    error::{Code, OUTCOME_UNKNOWN},
+    headers::{GRPC_STATUS, HTTP_STATUS, RETRY_PUSHBACK, SAFE, find_header},
+    patterns::{MOST_PATTERNS, fits},
+};
+
+const SERVICE_PREFIX: &str = "http+";
+
+/// The name of all requests whose routes have none of their own.
+pub const OTHER_ROUTES: &str = "other routes";
+
+const MAX_PATTERN_BYTES: usize = 512;
+
+/// The service that an HTTP ward offers.
+pub fn service(ward: &str) -> String {
+    format!("{SERVICE_PREFIX}{ward}")
+}
+
+/// The ward of an HTTP service. `None` for a gRPC service.
+pub fn ward_of(service: &str) -> Option<&str> {
+    service.strip_prefix(SERVICE_PREFIX)
+}
+
+/// Whether this is the path of an [`envelope`].
+#[inline]
+pub fn is_http(path: &str) -> bool {
+    path.starts_with("/http+")
+}
+
+pub(super) fn service_of(path: &str) -> &str {
+    path.split('/').nth(1).unwrap_or_default()
+}
+
+pub(super) fn route_of(path: &str) -> String {
+    match path.splitn(3, '/').nth(2) {
+        None | Some("") => OTHER_ROUTES.to_owned(),
+        Some(route) => routes::display(route),
+    }
+}
+
+/// Whether a request may be hedged, repeated and shadowed, unless its path is [excepted](is_excepted).
+pub fn is_safe(method: &Method, has_body: bool, is_upgrade: bool) -> bool {
+    [Method::GET, Method::HEAD, Method::OPTIONS].contains(method) && !has_body && !is_upgrade
+}
+
+/// Whether the proxy has found the request in an envelope with these headers safe.
+pub fn is_marked_safe(envelope: &HeaderMap) -> bool {
+    find_header(envelope, &SAFE).is_some()
+}
+
+/// Whether one of the patterns in `once` matches a path. `/login/*` also matches `/login`.
+pub fn is_excepted(once: &[String], path: &str) -> bool {
+    if once.is_empty() {
+        return false;
+    }
+    let decoded = percent_decode_str(path).decode_utf8_lossy();
+    let matches = |pattern: &str, path: &str| fits(pattern, path) || pattern.strip_suffix("/*") == Some(path);
+    once.iter().any(|pattern| matches(pattern, path) || matches(pattern, &decoded))
+}
+
+/// Checks the patterns of `once`.
+///
+/// # Errors
+/// Says in one line what is wrong.
+pub fn check_paths(patterns: &[String]) -> Result<(), String> {
+    if patterns.len() > MOST_PATTERNS {
+        return Err(format!("there are more than {MOST_PATTERNS} patterns; let `*` stand for several paths"));
+    }
+    let is_valid = |pattern: &&String| {
+        pattern.starts_with(['/', '*'])
+            && pattern.len() <= MAX_PATTERN_BYTES
+            && !pattern.contains(|c: char| c.is_control() || c.is_whitespace() || "?#{}".contains(c))
+    };
+    match patterns.iter().find(|pattern| !is_valid(pattern)) {
+        Some(wrong) => {
+            Err(format!("{wrong:.80?} is not a path such as \"/login/*\", without a verb or a query"))
+        }
+        None => Ok(()),
+    }
+}
+
+/// Says in the head of an envelope how a request has ended. `describe` returns the name of the request.
+///
+/// 5xx is the server's failure. 429, and 503 with `Retry-After`, are refusals. All else is an answer.
+pub fn write_ending(
+    envelope: &mut HeaderMap,
+    status: StatusCode,
+    reply: &HeaderMap,
+    describe: impl FnOnce() -> String,
+) {
+    envelope.insert(HTTP_STATUS, status.as_u16().into());
+    let code = match status.as_u16() {
+        429 => {
+            // It is about the caller. Another copy with a limit of its own must not undo that.
+            envelope.insert(RETRY_PUSHBACK, HeaderValue::from_static("-1"));
+            Code::ResourceExhausted
+        }
+        503 if reply.contains_key(header::RETRY_AFTER) => Code::ResourceExhausted,
+        // Not UNAVAILABLE, after which a client asks the same copy again.
+        500.. => Code::Unknown,
+        _ => {
+            envelope.insert(GRPC_STATUS, HeaderValue::from_static("0"));
+            return;
+        }
+    };
+    // The message is percent-encoded, so its header is always valid.
+    let _ =
+        Status::new(code.into(), format!("{} was answered with {status}", describe())).add_header(envelope);
+}
+
+/// The status of the program's reply in an envelope with these headers. `None` if the error is one of ours.
+pub fn status_in(envelope: &HeaderMap) -> Option<StatusCode> {
+    StatusCode::from_bytes(find_header(envelope, &HTTP_STATUS)?.as_bytes()).ok()
+}
+
+/// The gRPC code that stands for a 4xx reply. `None` for other statuses.
+pub fn client_error(status: StatusCode) -> Option<Code> {
+    match status {
+        StatusCode::NOT_FOUND => Some(Code::NotFound),
+        status if status.is_client_error() => Some(Code::FailedPrecondition),
+        _ => None,
+    }
+}
+
+/// The status with which a caller gets an error of ours.
+pub fn status_of(error: &Error) -> StatusCode {
+    match (error.code(), error.reason()) {
+        (Code::DeadlineExceeded, _) => StatusCode::GATEWAY_TIMEOUT,
+        (_, OUTCOME_UNKNOWN | "NO_ANSWER") => StatusCode::BAD_GATEWAY,
+        (_, "TENANT_OVER_LIMIT") => StatusCode::TOO_MANY_REQUESTS,
+        (Code::InvalidArgument | Code::Cancelled, _) => StatusCode::BAD_REQUEST,
+        (Code::PermissionDenied | Code::Unauthenticated, _) => StatusCode::FORBIDDEN,
+        (Code::Unavailable | Code::ResourceExhausted | Code::Unimplemented | Code::FailedPrecondition, _) => {
+            StatusCode::SERVICE_UNAVAILABLE
+        }
+        _ => StatusCode::BAD_GATEWAY,
+    }
+}
+
+/// The items of a header that is a list, such as `Connection`.
+pub fn items<'a>(headers: &'a HeaderMap, name: &HeaderName) -> impl Iterator<Item = &'a [u8]> + use<'a> {
+    let values = headers.get_all(name).into_iter();
+    let items = values.flat_map(|value| value.as_bytes().split(|byte| *byte == b','));
+    items.map(<[u8]>::trim_ascii).filter(|item| !item.is_empty())
+}
+
+/// Whether a header that is a list has this item.
+pub fn has_item(headers: &HeaderMap, name: &HeaderName, wanted: &str) -> bool {
+    items(headers, name).any(|item| item.eq_ignore_ascii_case(wanted.as_bytes()))
+}
+
+/// Removes the headers that are about one connection (RFC 9110, section 7.6.1).
+pub fn remove_hop_by_hop(headers: &mut HeaderMap) {
+    let is_hop_by_hop = |name: &&HeaderName| {
+        matches!(
+            name.as_str(),
+            "connection"
+                | "keep-alive"
+                | "proxy-authenticate"
+                | "proxy-authorization"
+                | "proxy-connection"
+                | "te"
+                | "transfer-encoding"
+                | "upgrade"
+        )
+    };
+    let mut removed = Vec::from_iter(headers.keys().filter(is_hop_by_hop).cloned());
+    if removed.is_empty() {
+        return;
+    }
+    let named = items(headers, &header::CONNECTION).filter_map(|name| HeaderName::from_bytes(name).ok());
+    // Without these two, the message would mean something else.
+    removed.extend(named.filter(|name| name != header::HOST && name != header::CONTENT_LENGTH));
+    // RFC 9112, section 6.3: the length does not count then.
+    if removed.contains(&header::TRANSFER_ENCODING) && headers.contains_key(header::TRANSFER_ENCODING) {
+        removed.push(header::CONTENT_LENGTH);
+    }
+    for name in removed {
+        headers.remove(name);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn map(pairs: &[(&'static str, &'static str)]) -> HeaderMap {
+        pairs.iter().map(|(name, value)| (name.parse().unwrap(), value.parse().unwrap())).collect()
+    }
+
+    #[test]
+    fn a_status_is_an_answer_a_refusal_or_a_failure() {
+        let code = |status: u16, reply: &[_]| {
+            let mut envelope = HeaderMap::new();
+            write_ending(&mut envelope, status.try_into().unwrap(), &map(reply), || "GET /".to_owned());
+            assert_eq!(status_in(&envelope).unwrap(), status);
+            Code::from(Status::from_header_map(&envelope).unwrap().code())
+        };
+        assert_eq!([101, 200, 304, 404].map(|status| code(status, &[])), [Code::Ok; 4]);
+        assert_eq!([500, 502, 503].map(|status| code(status, &[])), [Code::Unknown; 3]);
+        assert_eq!([code(429, &[]), code(503, &[("retry-after", "1")])], [Code::ResourceExhausted; 2]);
+    }
+
+    #[test]
+    fn once_matches_paths_however_they_are_encoded() {
+        let once = ["/login/*".to_owned(), "*/bestätigen".to_owned()];
+        assert_eq!(check_paths(&once), Ok(()));
+        for path in ["/login/abc/def", "/login/", "/login", "/%6cogin/x", "/de/best%C3%A4tigen"] {
+            assert!(is_excepted(&once, path), "{path}");
+        }
+        assert!(!is_excepted(&once, "/logins") && !is_excepted(&once, "/x/login/y"));
+        for wrong in ["login", "GET /login", "/login?token=*", "/users/{id}", ""] {
+            assert!(check_paths(&[wrong.to_owned()]).is_err(), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn headers_of_the_connection_go_and_repeated_ones_stay() {
+        let stay = [("host", "a"), ("set-cookie", "a=1"), ("set-cookie", "b=2"), ("content-length", "3")];
+        let go =
+            [("connection", "X-Hop, host"), ("connection", "content-length"), ("x-hop", "1"), ("te", "gzip")];
+        let mut headers = map(&[&go[..], &stay].concat());
+        remove_hop_by_hop(&mut headers);
+        assert_eq!(headers, map(&stay));
+        headers.insert(header::TRANSFER_ENCODING, HeaderValue::from_static("chunked"));
+        remove_hop_by_hop(&mut headers);
+        assert_eq!(headers, map(&stay[..3]));
+    }
+}

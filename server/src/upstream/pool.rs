@@ -1,0 +1,245 @@
+//! The connections to one HTTP server.
+//!
+//! A server may close an idle connection just when a request is on its way. Then nobody knows whether it was carried out. A safe
+//! request is simply sent again. Any other takes a connection that was used a moment ago, or a new one.
+
+use std::{
+    io::{self, IoSlice},
+    pin::Pin,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    task::{Context, Poll},
+    time::Duration,
+};
+
+use futures_util::FutureExt as _;
+use http::{Request, Response};
+use hyper::{
+    body::Incoming,
+    client::conn::{TrySendError, http1, http2},
+};
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use tokio::{
+    io::{AsyncRead, AsyncWrite, ReadBuf},
+    runtime::{self, Handle},
+    time::Instant,
+};
+use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
+use tower::BoxError;
+use wardkeep_proto::tls::Io;
+
+use super::{Connect, request::Upload};
+
+/// No server closes a connection for being idle this long.
+const JUST_USED: Duration = Duration::from_millis(20);
+
+/// Idle connections are closed after this time. Of the usual servers, gunicorn closes them first, after 2 s.
+pub(super) const MAX_IDLE_TIME: Duration = Duration::from_secs(1);
+
+const MAX_IDLE_CONNECTIONS: usize = 512;
+
+/// A connection holds at most so much of a body in each direction. This is also the largest head of a reply.
+const MAX_BUFFER_BYTES: usize = 128 << 10;
+
+/// Which connections a request may take.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Reuse {
+    Idle,
+    JustUsed,
+    Never,
+}
+
+pub(super) struct Pool {
+    connect: Connect,
+    /// The latest is last.
+    idle: Mutex<Vec<Idle>>,
+    /// All requests of HTTP/2 share it.
+    shared: tokio::sync::Mutex<Option<(http2::SendRequest<Upload>, Arc<Driver>)>>,
+    closed: CancellationToken,
+}
+
+/// The task that does the I/O of a connection. The connection is closed when this is dropped.
+type Driver = AbortOnDropHandle<Option<()>>;
+
+struct Http1 {
+    sender: http1::SendRequest<Upload>,
+    /// The one on which it runs. A request from another would wake a second thread.
+    runtime: runtime::Id,
+    _driver: Driver,
+}
+
+struct Idle {
+    connection: Http1,
+    since: Instant,
+}
+
+enum Sender {
+    Http1(Http1, Arc<Pool>),
+    Http2(http2::SendRequest<Upload>, #[expect(dead_code, reason = "it is only dropped")] Arc<Driver>),
+}
+
+/// A connection for one request.
+pub(super) struct Connection {
+    sender: Sender,
+    /// It has had other requests.
+    pub(super) is_reused: bool,
+}
+
+impl Pool {
+    pub(super) fn new(connect: Connect) -> Arc<Self> {
+        let (idle, shared, closed) = Default::default();
+        Arc::new(Self { connect, idle, shared, closed })
+    }
+
+    fn idle(&self) -> MutexGuard<'_, Vec<Idle>> {
+        self.idle.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn close(&self) {
+        self.closed.cancel();
+    }
+
+    /// Closes the connections that have been idle for so long.
+    pub(super) fn close_idle(&self, age: Duration) {
+        self.idle().retain(|idle| idle.since.elapsed() < age && !idle.connection.sender.is_closed());
+    }
+
+    /// Opens a connection, and speaks nothing on it.
+    pub(super) async fn open(&self) -> Result<Box<dyn Io>, BoxError> {
+        (self.connect)().await
+    }
+
+    fn drive(&self, connection: impl Future + Send + 'static) -> Driver {
+        // Its errors are those of its requests.
+        let running = self.closed.clone().run_until_cancelled_owned(connection.map(drop));
+        AbortOnDropHandle::new(Handle::current().spawn(running))
+    }
+
+    pub(super) async fn http1(self: &Arc<Self>, reuse: Reuse) -> Result<Connection, BoxError> {
+        let idle = self.take_idle(reuse);
+        let is_reused = idle.is_some();
+        let connection = match idle {
+            Some(connection) => connection,
+            None => Box::pin(self.open_http1()).await?,
+        };
+        Ok(Connection { sender: Sender::Http1(connection, self.clone()), is_reused })
+    }
+
+    fn take_idle(&self, reuse: Reuse) -> Option<Http1> {
+        let max_age = match reuse {
+            Reuse::Idle => MAX_IDLE_TIME,
+            Reuse::JustUsed => JUST_USED,
+            Reuse::Never => return None,
+        };
+        let (here, mut idle) = (Handle::current().id(), self.idle());
+        let latest =
+            idle.iter().rposition(|it| it.connection.runtime == here && it.connection.sender.is_ready())?;
+        (idle[latest].since.elapsed() < max_age).then(|| idle.remove(latest).connection)
+    }
+
+    async fn open_http1(&self) -> Result<Http1, BoxError> {
+        let socket = TokioIo::new(Socket(self.open().await?));
+        let mut builder = http1::Builder::new();
+        builder.title_case_headers(true).max_buf_size(MAX_BUFFER_BYTES);
+        // RFC 9112, sections 5.1 and 5.2: a proxy mends these.
+        builder
+            .allow_spaces_after_header_name_in_responses(true)
+            .allow_obsolete_multiline_headers_in_responses(true);
+        let (sender, connection) = builder.handshake(socket).await?;
+        Ok(Http1 { sender, runtime: Handle::current().id(), _driver: self.drive(connection.with_upgrades()) })
+    }
+
+    pub(super) async fn http2(&self) -> Result<Connection, BoxError> {
+        let mut shared = self.shared.lock().await;
+        if let Some((sender, driver)) = shared.clone().filter(|(sender, _)| !sender.is_closed()) {
+            return Ok(Connection { sender: Sender::Http2(sender, driver), is_reused: true });
+        }
+        let (sender, driver) = Box::pin(self.open_http2()).await?;
+        *shared = Some((sender.clone(), driver.clone()));
+        Ok(Connection { sender: Sender::Http2(sender, driver), is_reused: false })
+    }
+
+    async fn open_http2(&self) -> Result<(http2::SendRequest<Upload>, Arc<Driver>), BoxError> {
+        let mut builder = http2::Builder::new(TokioExecutor::new());
+        // Replies that nobody reads must leave room for the others.
+        builder.initial_stream_window_size(1 << 20).initial_connection_window_size(1 << 30);
+        builder.max_header_list_size(MAX_BUFFER_BYTES as u32);
+        let (sender, connection) = builder.handshake(TokioIo::new(self.open().await?)).await?;
+        Ok((sender, Arc::new(self.drive(connection))))
+    }
+}
+
+impl Connection {
+    pub(super) fn is_http2(&self) -> bool {
+        matches!(self.sender, Sender::Http2(..))
+    }
+
+    /// The error has the request if none of it was sent.
+    pub(super) fn send(
+        &mut self,
+        request: Request<Upload>,
+    ) -> impl Future<Output = Result<Response<Incoming>, TrySendError<Request<Upload>>>> {
+        match &mut self.sender {
+            Sender::Http1(connection, _) => connection.sender.try_send_request(request).left_future(),
+            Sender::Http2(sender, _) => sender.try_send_request(request).right_future(),
+        }
+    }
+
+    /// Keeps the connection for another request.
+    pub(super) fn give_back(self) {
+        let Sender::Http1(connection, pool) = self.sender else { return };
+        let mut idle = pool.idle();
+        if idle.len() < MAX_IDLE_CONNECTIONS && !connection.sender.is_closed() {
+            idle.push(Idle { connection, since: Instant::now() });
+        }
+    }
+}
+
+/// A connection that ignores that its server has closed it while we write. The server may have replied before, for example
+/// with 413, and hyper would end at the error without reading that. Reading ends the connection anyway.
+pub(super) struct Socket(pub(super) Box<dyn Io>);
+
+fn ignore_closed(written: io::Result<usize>, all: usize) -> io::Result<usize> {
+    match written {
+        Err(error) if matches!(error.kind(), io::ErrorKind::BrokenPipe | io::ErrorKind::ConnectionReset) => {
+            Ok(all)
+        }
+        written => written,
+    }
+}
+
+impl AsyncRead for Socket {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.0).poll_read(cx, buf)
+    }
+}
+
+impl AsyncWrite for Socket {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.0).poll_write(cx, bytes).map(|written| ignore_closed(written, bytes.len()))
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        let all = bytes.iter().map(|part| part.len()).sum();
+        Pin::new(&mut self.0).poll_write_vectored(cx, bytes).map(|written| ignore_closed(written, all))
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.0.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.0).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.0).poll_shutdown(cx)
+    }
+}

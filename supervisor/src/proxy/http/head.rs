@@ -1,0 +1,240 @@
+//! Checks the head of a caller's request, and makes it that of the request to the program (RFC 9110 and 9112). Pure.
+
+use std::net::IpAddr;
+
+use http::{
+    HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Version, header, request::Parts, uri::Authority,
+};
+use tonic::transport::server::TcpConnectInfo;
+use wardkeep_proto::protocol::http::{has_item, hosts, items, remove_hop_by_hop};
+
+use super::problem::Refusal;
+
+const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
+const FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
+const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
+
+/// What a request has turned out to be.
+pub(super) struct Checked {
+    /// The name in its `Host`, without the port.
+    pub(super) host: String,
+    pub(super) is_upgrade: bool,
+    pub(super) expects_continue: bool,
+}
+
+fn bad(line: &'static str) -> Refusal {
+    Refusal::Request(StatusCode::BAD_REQUEST, line)
+}
+
+/// `is_trusted` says whether the `X-Forwarded-*` headers of a peer are believed.
+pub(super) fn check(
+    head: &mut Parts,
+    has_body: bool,
+    is_trusted: impl Fn(IpAddr) -> bool,
+) -> Result<Checked, Refusal> {
+    check_verb_and_framing(head)?;
+    let host = host(head)?;
+    let upgrade = upgrade(head).filter(|_| !has_body);
+    let headers = &mut head.headers;
+    let expects_continue =
+        has_body && head.version == Version::HTTP_11 && has_item(headers, &header::EXPECT, "100-continue");
+    let accepts_trailers = has_item(headers, &header::TE, "trailers");
+    remove_hop_by_hop(headers);
+
+    let peer = head.extensions.get().and_then(TcpConnectInfo::remote_addr).map(|it| it.ip().to_canonical());
+    remove_unbelieved(headers, peer.is_some_and(is_trusted));
+    add_forwarded(headers, peer, &host);
+    headers.append(header::VIA, via(head.version));
+    if !expects_continue {
+        headers.remove(header::EXPECT);
+    }
+    if accepts_trailers {
+        headers.insert(header::TE, HeaderValue::from_static("trailers"));
+    }
+    if head.version == Version::HTTP_2 {
+        join(headers, header::COOKIE, "; ", None);
+    }
+    let name = hosts::name_in(host.to_str().unwrap_or_default()).to_owned();
+    headers.insert(header::HOST, host);
+    let is_upgrade = upgrade.is_some();
+    headers.extend(upgrade.map(|protocols| (header::UPGRADE, protocols)));
+    Ok(Checked { host: name, is_upgrade, expects_continue })
+}
+
+fn check_verb_and_framing(head: &mut Parts) -> Result<(), Refusal> {
+    if head.method == Method::CONNECT {
+        return Err(Refusal::Request(StatusCode::METHOD_NOT_ALLOWED, "This server opens no tunnels."));
+    }
+    let path = head.uri.path();
+    if !(path.starts_with('/') || path == "*" && head.method == Method::OPTIONS) {
+        return Err(bad("The path of a request must begin with a slash."));
+    }
+    // hyper has made sure that the last one is `chunked`.
+    if head.headers.contains_key(header::TRANSFER_ENCODING) {
+        let (mut encodings, line) =
+            (items(&head.headers, &header::TRANSFER_ENCODING), "Transfer-Encoding can only be chunked.");
+        if encodings.nth(1).is_some() {
+            return Err(bad(line));
+        }
+    }
+    if head.method == Method::OPTIONS || head.method == Method::TRACE {
+        let left =
+            head.headers.get(header::MAX_FORWARDS).and_then(|it| it.to_str().ok()?.parse::<u64>().ok());
+        if let Some(left) = left {
+            head.headers.insert(header::MAX_FORWARDS, left.checked_sub(1).ok_or(Refusal::LastHop)?.into());
+        }
+    }
+    Ok(())
+}
+
+/// RFC 9112, section 3.2. A name in the request line counts before the header.
+fn host(head: &Parts) -> Result<HeaderValue, Refusal> {
+    let mut given = head.headers.get_all(header::HOST).iter();
+    let (first, second) = (given.next(), given.next());
+    let host = match (head.uri.authority(), first) {
+        _ if second.is_some() => None,
+        (Some(authority), _) => authority.as_str().parse().ok(),
+        (None, Some(host)) => Some(host.clone()),
+        (None, None) if head.version == Version::HTTP_10 => {
+            let here = head.extensions.get().and_then(TcpConnectInfo::local_addr);
+            here.and_then(|address| address.to_string().parse().ok())
+        }
+        (None, None) => None,
+    };
+    let is_valid =
+        |host: &HeaderValue| !host.as_bytes().contains(&b'@') && Authority::try_from(host.as_bytes()).is_ok();
+    host.filter(is_valid).ok_or_else(|| bad("A request must have exactly one valid Host header."))
+}
+
+/// The protocols that the caller asks for. Never HTTP/2: its requests would pass by unseen, with any headers.
+fn upgrade(head: &Parts) -> Option<HeaderValue> {
+    let protocols = head.headers.get(header::UPGRADE)?;
+    let is_http = |protocol: &[u8]| {
+        let name = protocol.to_ascii_lowercase();
+        name.starts_with(b"h2") || name.starts_with(b"http") || name.starts_with(b"tls")
+    };
+    let is_wanted = head.version == Version::HTTP_11
+        && has_item(&head.headers, &header::CONNECTION, "upgrade")
+        && !items(&head.headers, &header::UPGRADE).any(is_http);
+    is_wanted.then(|| protocols.clone())
+}
+
+/// Removes our own headers, and those about earlier hops unless they are believed.
+fn remove_unbelieved(headers: &mut HeaderMap, is_trusted: bool) {
+    // To CGI and WSGI, an underscore is the same as a hyphen.
+    let begins = |name: &HeaderName, start: &str| {
+        let (name, is_same) =
+            (name.as_str(), |(ours, theirs)| ours == theirs || (ours, theirs) == (b'-', b'_'));
+        name.len() >= start.len() && start.bytes().zip(name.bytes()).all(is_same)
+    };
+    let is_removed = |name: &&HeaderName| {
+        begins(name, "wardkeep-")
+            || !is_trusted
+                && (*name == header::FORWARDED || begins(name, "x-forwarded-") || begins(name, "x-real-ip"))
+    };
+    for name in Vec::from_iter(headers.keys().filter(is_removed).cloned()) {
+        headers.remove(name);
+    }
+}
+
+fn add_forwarded(headers: &mut HeaderMap, peer: Option<IpAddr>, host: &HeaderValue) {
+    join(headers, FORWARDED_FOR, ", ", peer.map(|peer| peer.to_string()));
+    headers.entry(FORWARDED_HOST).or_insert_with(|| host.clone());
+    headers.entry(FORWARDED_PROTO).or_insert(HeaderValue::from_static("http"));
+}
+
+/// Makes one value of those that a header has, and of `last`.
+fn join(headers: &mut HeaderMap, name: HeaderName, separator: &str, last: Option<String>) {
+    let values = headers.get_all(&name).iter().map(HeaderValue::as_bytes);
+    let values = Vec::from_iter(values.chain(last.as_ref().map(String::as_bytes)));
+    if !values.is_empty()
+        && let Ok(joined) = HeaderValue::try_from(values.join(separator.as_bytes()))
+    {
+        headers.insert(name, joined);
+    }
+}
+
+fn via(version: Version) -> HeaderValue {
+    HeaderValue::from_static(match version {
+        Version::HTTP_10 => "1.0 wardkeep",
+        Version::HTTP_2 => "2 wardkeep",
+        _ => "1.1 wardkeep",
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The headers that the program gets, sorted. Or the status of the refusal.
+    fn passed(line: &str, headers: &[&str], is_trusted: bool) -> Result<Vec<String>, u16> {
+        let (verb, uri) = line.split_once(' ').unwrap();
+        let info = TcpConnectInfo { local_addr: None, remote_addr: "[::ffff:10.0.0.7]:5".parse().ok() };
+        let mut request = http::Request::builder().method(verb).uri(uri).extension(info);
+        for (name, value) in headers.iter().filter_map(|header| header.split_once(": ")) {
+            request = request.header(name, value);
+        }
+        let mut head = request.body(()).unwrap().into_parts().0;
+        check(&mut head, false, |_| is_trusted).map_err(|refusal| match refusal {
+            Refusal::Request(status, _) => status.as_u16(),
+            _ => 200,
+        })?;
+        let mut all =
+            Vec::from_iter(head.headers.iter().map(|(name, it)| format!("{name}: {}", it.to_str().unwrap())));
+        all.sort();
+        Ok(all)
+    }
+
+    #[test]
+    fn earlier_hops_are_believed_only_from_trusted_peers() {
+        let sent = [
+            "host: shop:8080",
+            "x-forwarded-for: 192.0.2.1",
+            "x-forwarded-proto: https",
+            "x_forwarded_ssl: on",
+            "forwarded: for=x",
+            "wardkeep-shadow: 1",
+            "wardkeep_caller: root",
+        ];
+        let expected = [
+            "host: shop:8080",
+            "via: 1.1 wardkeep",
+            "x-forwarded-for: 10.0.0.7",
+            "x-forwarded-host: shop:8080",
+            "x-forwarded-proto: http",
+        ];
+        assert_eq!(passed("GET /", &sent, false).unwrap(), expected);
+        let believed = passed("GET /", &sent, true).unwrap().join("\n");
+        assert!(
+            believed.contains("for: 192.0.2.1, 10.0.0.7") && believed.contains("proto: https"),
+            "{believed}"
+        );
+        assert!(!believed.contains("wardkeep-") && !believed.contains("wardkeep_"), "{believed}");
+        // A caller cannot have ours removed.
+        assert_eq!(
+            passed("GET /", &["host: shop:8080", "connection: x-forwarded-for"], false).unwrap(),
+            expected
+        );
+    }
+
+    #[test]
+    fn tunnels_and_doubtful_requests_are_refused() {
+        assert_eq!(passed("CONNECT example.com:443", &["host: example.com"], false), Err(405));
+        for headers in [&[][..], &["host: a", "host: b"], &["host: a b"], &["host: user@a"], &["host: a/b"]] {
+            assert_eq!(passed("GET /", headers, false), Err(400), "{headers:?}");
+        }
+        assert_eq!(passed("GET *", &["host: a"], false), Err(400));
+        assert_eq!(passed("POST /", &["host: a", "transfer-encoding: gzip, chunked"], false), Err(400));
+        assert_eq!(passed("OPTIONS *", &["host: a", "max-forwards: 0"], false), Err(200));
+        assert!(passed("GET http://b/x", &["host: a"], false).unwrap().contains(&"host: b".to_owned()));
+        let upgrades = |protocol| {
+            let headers = passed("GET /", &["host: a", "connection: keep-alive, Upgrade", protocol], false);
+            headers.unwrap().iter().any(|header| header.starts_with("upgrade"))
+        };
+        assert!(
+            upgrades("upgrade: websocket")
+                && !upgrades("upgrade: h2c")
+                && !upgrades("upgrade: websocket, H2C")
+        );
+    }
+}

@@ -1,0 +1,130 @@
+//! Hedging, failover, results, restarts and deploys.
+
+use super::*;
+
+/// Asks without a pause until `work` has ended. No request may fail.
+async fn under_load<T>(web: &Web, work: impl Future<Output = T>) -> T {
+    let load = async {
+        for number in 0.. {
+            web.ok(&format!("GET /users/{number}?key=secret-key")).await;
+            web.ok("POST /pid").await;
+            sleep(Duration::from_millis(5)).await;
+        }
+    };
+    tokio::select! {
+        done = work => done,
+        () = load => unreachable!(),
+    }
+}
+
+#[tokio::test]
+async fn safe_requests_are_hedged_and_repeated_and_others_are_sent_once() {
+    with_folder(async |folder| {
+        let flags = "--protocol http --copies 2 --once /login/* --affinity cookie:session";
+        let (_up, web) = folder.up_web(&format!("{flags} -- {} -B web.py", folder.python), 2).await;
+        for _ in 0..30 {
+            web.ok("GET /pid").await;
+            web.ask("GET /race?web.py").await;
+        }
+        assert_eq!(web.ok("GET /race?race").await, "won");
+        until(|| folder.site.lines("race") == ["cancelled"]).await;
+        web.ok("GET /login/abc?login").await;
+        web.ok("POST /note?post").await;
+        assert_eq!([folder.site.lines("login").len(), folder.site.lines("post").len()], [1, 1]);
+
+        let of_user =
+            async |user| web.ask_with("POST /pid", &format!("Cookie: a=b; session={user}\n")).await.body;
+        let mut copies = std::collections::BTreeSet::new();
+        for user in 0..30 {
+            assert_eq!(of_user(user).await, of_user(user).await);
+            copies.insert(of_user(user).await);
+        }
+        assert_eq!(copies.len(), 2);
+
+        // Nobody knows whether it was carried out.
+        let lost = web.ask_with("POST /die?died", "Accept: application/json\n").await;
+        assert!(lost.status == 502 && lost.head.contains("application/problem+json"), "{lost:?}");
+        assert_eq!(folder.site.lines("died").len(), 1);
+        let dead = folder.site.lines("died").remove(0);
+        while {
+            let pids = [web.ok("POST /pid").await, web.ok("POST /pid").await];
+            pids.iter().all(|pid| copies.contains(pid) && *pid != dead)
+        } {}
+
+        let broken = web.ok("POST /break").await;
+        for _ in 0..6 {
+            assert_ne!(web.ok("GET /pid").await, broken);
+        }
+        web.ask("POST /break").await;
+        web.ask("POST /break").await;
+        let failed = loop {
+            let reply = web.ask("POST /break?key=secret-key").await;
+            if reply.status != 200 {
+                break reply;
+            }
+        };
+        assert_eq!((failed.status, failed.body.as_str()), (500, "<h1>our own page</h1>"));
+        let id = failed.head.lines().find_map(|line| line.strip_prefix("wardkeep-error-id: ")).unwrap();
+        let shown = folder.shows(&format!("error show {id}"), "POST /break was answered with 500").await;
+        assert!(!shown.contains("secret"), "{shown}");
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn restarts_and_deploys_lose_no_request_and_reports_have_no_contents() {
+    with_folder(async |folder| {
+        folder.write(&folder.web_ward("web", "copies = 2\ngrace = '2s'"));
+        let (_up, web) = folder.up_web("", 2).await;
+        under_load(&web, async {
+            let upgrade = "GET /echo HTTP/1.1\nHost: a\nConnection: Upgrade\nUpgrade: websocket\n\n";
+            let mut socket = Raw::open(&web.0, upgrade).await;
+            socket.read_to("\r\n\r\n").await;
+            let begun = tokio::time::Instant::now();
+            let lasts = async {
+                socket.read_to("\0").await;
+                begun.elapsed()
+            };
+            let (_, lasted) = tokio::join!(folder.ok("ward restart web -y"), lasts);
+            assert!(lasted >= Duration::from_secs(2), "{lasted:?}");
+
+            let shown = folder.shows("ward show web", "GET /users/{id}").await;
+            assert!(!shown.contains("secret"), "{shown}");
+
+            folder.site.write("flaw", "name");
+            let (code, report) = folder.run("deploy web -y").await;
+            assert!(code == 1 && report.contains("--expect-change 'GET /users/{id}:name'"), "{report}");
+            assert!(!report.contains("secret") && !report.contains(":token"), "{report}");
+        })
+        .await;
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn the_proxy_serves_servers_that_are_no_wards() {
+    with_folder(async |folder| {
+        folder.site.write("web.py", include_str!("web.py"));
+        let addresses = [Site::empty().address, Site::empty().address];
+        let mut servers = Vec::from_iter(addresses.iter().map(|address| {
+            let mut python = tokio::process::Command::new(&folder.python);
+            python.args(["-B", "web.py"]).env("PORT", address.rsplit(':').next().unwrap());
+            Process::start(python.current_dir(folder.site.dir.path()))
+        }));
+        let mut command = folder.command("proxy --protocol http --listen 127.0.0.1:0");
+        command.args(addresses.iter().flat_map(|address| ["--member", address]));
+        let mut proxy = Process::start(command.stderr(Stdio::piped()));
+        let web = Web(proxy.err.word_after("serving HTTP on ").await);
+        for server in &servers {
+            while web.ask("POST /pid").await.body != server.pid().to_string() {}
+        }
+        servers.remove(0).killed().await;
+        for _ in 0..10 {
+            assert_eq!(web.ok("POST /pid").await, servers[0].pid().to_string());
+        }
+        servers.remove(0).killed().await;
+        let refused = web.ask("GET /pid").await;
+        assert!(refused.status == 503 && refused.body.lines().count() == 1, "{refused:?}");
+    })
+    .await;
+}

@@ -1,0 +1,115 @@
+//! HTTP services behind `wardkeep up` and the proxy. The program is `web.py`.
+
+mod differential;
+mod healing;
+mod reverse_proxy;
+
+use std::fs;
+
+use tokio::{
+    io::{AsyncReadExt as _, AsyncWriteExt as _},
+    net::TcpStream,
+};
+
+use super::{
+    up::{Folder, with_folder},
+    *,
+};
+
+/// A connection of a caller, which sends bytes as they are.
+struct Raw(TcpStream);
+
+impl Raw {
+    async fn open(address: &str, request: &str) -> Self {
+        let mut raw = Self(TcpStream::connect(address).await.unwrap());
+        raw.send(request).await;
+        raw
+    }
+
+    async fn send(&mut self, text: &str) {
+        self.0.write_all(text.replace('\n', "\r\n").as_bytes()).await.unwrap();
+    }
+
+    /// Reads up to this text, or until the connection is closed.
+    async fn read_to(&mut self, end: &str) -> String {
+        let mut read = Vec::new();
+        while !read.ends_with(end.as_bytes())
+            && let Ok(byte) = self.0.read_u8().await
+        {
+            read.push(byte);
+        }
+        String::from_utf8(read).unwrap()
+    }
+
+    async fn reply(mut self) -> Reply {
+        let text = self.read_to("\0").await;
+        let (head, body) = text.split_once("\r\n\r\n").expect(&text);
+        Reply { status: head[9..12].parse().unwrap(), head: head.to_lowercase(), body: body.to_owned() }
+    }
+}
+
+#[derive(Debug)]
+struct Reply {
+    status: u16,
+    /// In lower case.
+    head: String,
+    body: String,
+}
+
+/// The address of a server.
+struct Web(String);
+
+impl Web {
+    /// `request` is a verb and a target. Each line of `headers` has its newline.
+    async fn ask_with(&self, request: &str, headers: &str) -> Reply {
+        let host = if headers.contains("Host:") { "" } else { "Host: shop.test\n" };
+        Raw::open(&self.0, &format!("{request} HTTP/1.1\n{host}Connection: close\n{headers}\n"))
+            .await
+            .reply()
+            .await
+    }
+
+    async fn ask(&self, request: &str) -> Reply {
+        self.ask_with(request, "").await
+    }
+
+    async fn ok(&self, request: &str) -> String {
+        let reply = self.ask(request).await;
+        assert_eq!(reply.status, 200, "{request}: {reply:?}");
+        reply.body
+    }
+}
+
+impl Folder {
+    fn web_ward(&self, name: &str, keys: &str) -> String {
+        let command = format!("{} -B web.py", self.python);
+        format!("[[ward]]\nname = '{name}'\ncommand = '{command}'\nserve = {{ protocol = 'http' }}\n{keys}\n")
+    }
+
+    /// Starts `up`, and waits until so many copies are ready.
+    async fn up_web(&self, args: &str, copies: u64) -> (Process, Web) {
+        fs::write(self.site.path("web.py"), include_str!("web.py")).unwrap();
+        let mut command = self.command(format!("up --listen 127.0.0.1:0 {args}").trim());
+        let mut up = Process::start(command.stdout(Stdio::piped()).stderr(Stdio::null()));
+        let web = Web(up.out.word_after("http://").await);
+        self.ready_copies(copies).await;
+        (up, web)
+    }
+
+    async fn ready_copies(&self, copies: u64) {
+        let ready = |ward: &v1::Ward| u64::from(ward.copies.as_ref().map_or(0, |it| it.ready));
+        self.site.until(|fleet| (fleet.wards.iter().map(ready).sum::<u64>() == copies).then_some(())).await;
+    }
+
+    async fn shows(&self, line: &str, part: &str) -> String {
+        let begun = tokio::time::Instant::now();
+        loop {
+            let (_, text) = self.run(line).await;
+            if text.contains(part) {
+                return text;
+            }
+            assert!(begun.elapsed() < wardkeep_kit::PATIENCE, "{part:?} is not in\n{text}");
+            sleep(Duration::from_millis(100)).await;
+        }
+    }
+}

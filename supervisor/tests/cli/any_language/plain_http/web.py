@@ -1,0 +1,177 @@
+"""An HTTP/1.1 server that does what the first part of a path says. It needs only the standard library.
+
+A word in the file `flaw` makes a bad release of it.
+"""
+
+import hashlib
+import http.client
+import json
+import os
+import pathlib
+import random
+import select
+import socket
+import socketserver
+import time
+import urllib.parse
+from http.server import BaseHTTPRequestHandler
+
+FLAW = pathlib.Path("flaw").read_text() if os.path.exists("flaw") else ""
+is_broken = False
+
+
+class Handler(BaseHTTPRequestHandler):
+    protocol_version = "HTTP/1.1"
+    disable_nagle_algorithm = True
+
+    def __getattr__(self, name):
+        if name.startswith("do_"):
+            return self.answer
+        raise AttributeError(name)
+
+    def log_message(self, *args):
+        pass
+
+    def handle_expect_100(self):
+        if self.path != "/refuse":
+            return super().handle_expect_100()
+        self.refuse("")
+        return False
+
+    def answer(self):
+        if "X-Seed" in self.headers:
+            return self.at_random(random.Random(self.headers["X-Seed"]))
+        if is_broken:
+            self.read_body()
+            return self.reply("<h1>our own page</h1>", 500)
+        url = urllib.parse.urlsplit(self.path)
+        action = getattr(self, "on_" + url.path.strip("/").split("/")[0], None)
+        return action(url.query) if action else self.reply("no such page", 404)
+
+    def read_body(self):
+        if self.headers.get("Transfer-Encoding") != "chunked":
+            return self.rfile.read(int(self.headers.get("Content-Length", 0)))
+        body = b""
+        while size := int(self.rfile.readline(), 16):
+            body += self.rfile.read(size + 2)[:-2]
+        self.rfile.readline()
+        return body
+
+    def head(self, status, headers):
+        self.send_response_only(status)
+        for name, value in headers:
+            self.send_header(name, value)
+        self.end_headers()
+
+    def reply(self, text, status=200, kind="text/plain"):
+        self.head(status, [("Content-Type", kind), ("Content-Length", len(text))])
+        self.wfile.write(text.encode())
+
+    def at_random(self, dice):
+        """The header `Saw` says what has arrived."""
+        headers = [(name.lower(), value) for name, value in self.headers.items()]
+        saw = [self.command, self.requestline.split(" ")[1], headers, hashlib.sha1(self.read_body()).hexdigest()]
+        status = dice.choice([200, 200, 201, 204, 206, 301, 304, 400, 401, 404, 418, 429, 500, 503, 599])
+        choices = [("Set-Cookie", "a=1; Path=/"), ("Set-Cookie", "b=2"), ("Location", "http://x.test/?a=%2F")]
+        choices += [("ETag", '"x"'), ("X-Empty", ""), ("X-Latin", "caf\xe9"), ("X-Long", "x" * 20000), ("Vary", "*")]
+        choices += [("Grpc-Status", "5"), ("Content-Type", "application/grpc"), ("Content-Encoding", "br")]
+        headers = [("Saw", json.dumps(saw)), *dice.choices(choices, k=dice.randrange(5))]
+        body = dice.randbytes(dice.choice([0, 1, 100, 16384, 70000, 300000]))
+        framing = "none" if status in (204, 304) else dice.choice(["length", "length", "chunks", "close"])
+        if framing == "length":
+            headers.append(("Content-Length", len(body)))
+        elif framing == "chunks":
+            headers.append(("Transfer-Encoding", "chunked"))
+            parts = [body[at : at + 9000] for at in range(0, len(body), 9000)] + [b""]
+            body = b"".join(b"%x\r\n%s\r\n" % (len(part), part) for part in parts)
+        elif framing == "close":
+            headers.append(("Connection", "close"))
+        self.head(status, headers)
+        if framing != "none" and self.command != "HEAD":
+            self.wfile.write(body)
+
+    def on_pid(self, _):
+        self.read_body()
+        self.reply(str(os.getpid()))
+
+    def on_headers(self, _):
+        self.reply(str(self.headers).lower())
+
+    def on_break(self, _):
+        global is_broken
+        is_broken = True
+        self.on_pid("")
+
+    def on_race(self, file):
+        """The first request waits until it is cancelled."""
+        try:
+            pathlib.Path(file).touch(exist_ok=False)
+        except FileExistsError:
+            return self.reply("won")
+        select.select([self.connection], [], [])
+        pathlib.Path(file).write_text("cancelled")
+
+    def on_note(self, file):
+        self.read_body()
+        with open(file, "a") as notes:
+            print(os.getpid(), file=notes)
+        time.sleep(0.3)
+        self.reply("noted")
+
+    on_login = on_note
+
+    def on_die(self, file):
+        with open(file, "a") as notes:
+            print(os.getpid(), file=notes)
+        os._exit(1)
+
+    def on_count(self, _):
+        self.reply(str(len(self.read_body())))
+
+    def refuse(self, _):
+        self.close_connection = True
+        self.reply("too large", 413)
+
+    on_refuse = refuse
+
+    def on_events(self, file):
+        """The second event comes when the file exists."""
+        self.head(200, [("Content-Type", "text/event-stream"), ("Connection", "close")])
+        self.wfile.write(b"data: first\n\n")
+        while not os.path.exists(file):
+            time.sleep(0.01)
+        self.wfile.write(b"data: second\n\n")
+
+    def on_echo(self, _):
+        self.head(101, [("Connection", "upgrade"), ("Upgrade", "websocket")])
+        self.close_connection = True
+        while line := self.rfile.readline():
+            self.wfile.write(line.upper())
+
+    def on_hangup(self, _):
+        """Closes the connection when the next request arrives, as at the end of a keep-alive timeout."""
+        self.on_pid("")
+        if not select.select([self.connection], [], [], 0.03)[0]:
+            select.select([self.connection], [], [])
+            self.close_connection = True
+
+    def on_ask(self, host):
+        way_out = http.client.HTTPConnection(os.environ["WARDKEEP_PROXY"])
+        way_out.request("GET", "/headers", headers={"Host": host})
+        reply = way_out.getresponse()
+        self.reply(reply.read().decode(), reply.status)
+
+    def on_users(self, _):
+        user = {"name": "secret-bob" if FLAW == "name" else "secret-ann", "token": random.random()}
+        self.reply(json.dumps(user), kind="application/json")
+
+
+class Server(socketserver.ThreadingTCPServer):
+    allow_reuse_address = daemon_threads = True
+    request_queue_size = socket.SOMAXCONN
+
+    def handle_error(self, *args):
+        pass
+
+
+Server(("127.0.0.1", int(os.environ["PORT"])), Handler).serve_forever()
