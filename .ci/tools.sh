@@ -14,7 +14,7 @@ readonly PACKAGES=(
 )
 readonly PACKAGES_OF_FULL=(
   valgrind:valgrind /usr/share/doc/libc6-dbg:libc6-dbg strip:binutils dpkg-shlibdeps:dpkg-dev
-  etcd:etcd-server etcdctl:etcd-client
+  etcd:etcd-server etcdctl:etcd-client /usr/sbin/nginx:nginx-light caddy:caddy node:nodejs git:git
 )
 readonly CACHE=${XDG_CACHE_HOME:-$HOME/.cache}/wardkeep-ci
 OLDEST_RUST=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)

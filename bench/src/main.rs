@@ -45,10 +45,10 @@ struct Args {
     /// How many calls to cancel in the group `cancel`, in total
     #[arg(long, default_value_t = 10_000_000)]
     cancels: u64,
-    /// How many calls to time in the group `proxies`, for each trouble and proxy
+    /// How many calls to time in the groups `proxies` and `http`, for each trouble and proxy
     #[arg(long, default_value_t = 30_000)]
     calls: u32,
-    /// In the group `proxies`, measure only the troubles and proxies with this word in their names, or `hop`, and save nothing
+    /// In those groups, measure only the troubles and proxies with this word in their names, or `hop`, and save nothing
     #[arg(long, value_name = "WORD")]
     only: Vec<String>,
     /// Measure nothing: only write docs/benchmarks.md again, from the existing results
@@ -68,6 +68,8 @@ enum Group {
     Errors,
     /// How soon a ward runs again after a crash, and how soon a frozen node is detected
     Heal,
+    /// The proxy for HTTP beside nginx, HAProxy, Caddy and Traefik
+    Http,
     /// Adding and doing jobs, beside other job queues
     Jobs,
     /// A supervisor on PostgreSQL beside SQLite, and its failover beside etcd's
@@ -131,8 +133,9 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
             Group::Overload => overload::measure(args.rounds),
             Group::Pages => pages::measure(args.rounds)?,
             Group::Programs => programs::measure(args.rounds)?,
-            Group::Proxies => {
-                let measured = proxies::measure(&rig)?;
+            Group::Proxies | Group::Http => {
+                let measure = if matches!(group, Group::Http) { proxies::plain_http::measure } else { proxies::measure };
+                let measured = measure(&rig)?;
                 if !args.only.is_empty() {
                     continue;
                 }

@@ -254,6 +254,7 @@ pub fn daemon(line: &[String]) {
     let daemon = match cli.command {
         args::Command::Serve(Serve::Supervisor(args)) => serve::supervisor(args, &cli.log),
         args::Command::Serve(Serve::Node(args)) => serve::node(args, &cli.log),
+        args::Command::Up(args) => serve::up(args, cli.global, &cli.log),
         args::Command::Proxy(args) => serve::proxy(args, cli.global, &cli.log),
         other => panic!("{other:?} is no daemon"),
     };

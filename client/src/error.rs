@@ -8,6 +8,7 @@ use wardkeep_proto::{
     Error, Kind, context,
     endpoint::BadAddress,
     error::{OUTCOME_UNKNOWN, OUTCOME_UNKNOWN_LINE},
+    protocol::in_words,
 };
 
 use crate::{Attempt, AttemptPhase, Ending, specificity};
@@ -69,25 +70,29 @@ fn counted(attempts: &[Report]) -> String {
 /// Why a call failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CallError {
-    #[error("{method}: no member is known: {why}")]
+    #[error("{}: no member is known: {why}", in_words(method))]
     NoMembers { method: String, why: String },
-    #[error("{method}: {} failed: {}", counted(attempts), list(attempts))]
+    #[error("{}: {} failed: {}", in_words(method), counted(attempts), list(attempts))]
     AttemptsFailed { method: String, attempts: Vec<Report> },
     /// The call may be what killed them, so it is not sent to more of them.
     #[error(
-        "{method}: not sent again, because several nodes died while they worked on it; attempts: {}",
+        "{}: not sent again, because several nodes died while they worked on it; attempts: {}",
+        in_words(method),
         list(attempts)
     )]
     NodesDied { method: String, attempts: Vec<Report> },
-    #[error("{method}: fewer than {equal} equal answers: {}", list(attempts))]
+    #[error("{}: fewer than {equal} equal answers: {}", in_words(method), list(attempts))]
     NoQuorum { method: String, equal: usize, attempts: Vec<Report> },
-    #[error("{method}: not answered within {} ms; attempts: {}", allowed.as_millis(), list(attempts))]
+    #[error("{}: not answered within {} ms; attempts: {}", in_words(method), allowed.as_millis(), list(attempts))]
     Deadline { method: String, allowed: Duration, attempts: Vec<Report> },
-    #[error("{method}: the request is larger than {limit} bytes, the limit for calls that may be replicated")]
+    #[error(
+        "{}: the request is larger than {limit} bytes, the limit for calls that may be replicated",
+        in_words(method)
+    )]
     RequestTooLarge { method: String, limit: usize },
-    #[error("{method}: the request could not be read: {status}")]
+    #[error("{}: the request could not be read: {status}", in_words(method))]
     RequestUnreadable { method: String, status: Status },
-    #[error("{method}: the reply of {node} ({uri}) was interrupted: {cause}")]
+    #[error("{}: the reply of {node} ({uri}) was interrupted: {cause}", in_words(method))]
     ReplyBroken { method: String, node: String, uri: String, cause: String },
     /// The call must not be repeated, and a member may have carried it out.
     #[error("{0}; the call may have been carried out")]

@@ -1,5 +1,7 @@
 #!/usr/bin/env python3
-"""Starts a shop of three tiers on two nodes, with ten calls a second, and breaks one tier after the other.
+"""Starts a shop on two nodes, with ten requests a second, and breaks one tier after the other.
+
+An HTTP front calls three tiers of gRPC.
 
 pip install grpcio grpcio-reflection grpcio-tools
 python3 examples/shop/run.py              # a tour
@@ -8,6 +10,7 @@ python3 examples/shop/run.py --stay       # break it yourself
 
 import argparse
 import contextlib
+import http.client
 import os
 import pathlib
 import random
@@ -20,12 +23,9 @@ import time
 from collections.abc import Callable
 from typing import TypeVar
 
-import grpc
-
 HERE = pathlib.Path(__file__).resolve().parent
 TOUR = [("stock", "fails"), ("cart", "slow"), ("stock", "hangs")]
 T = TypeVar("T")
-protos, services = grpc.protos_and_services("shop.proto")
 
 
 def until(find: Callable[[], T | None], what: str) -> T:
@@ -68,24 +68,25 @@ class Shop(contextlib.ExitStack):
             'serve = true\nstall_timeout = "8s"\n'
             for tier in ("front", "cart", "stock")
         )
+        wards += f'[[ward]]\nname = "web"\ncommand = ["{sys.executable}", "-B", "web.py"]\ndir = "{HERE}"\n'
+        wards += 'serve = { protocol = "http" }\n'
         for node in ("n1", "n2"):
             file = self.dir / f"{node}.toml"
             file.write_text(f'name = "{node}"\n{wards}')
             self.start(node, r"address=(\S+)", "serve", "node", "--config", str(file))
-        proxy = self.start("proxy", r"serving gRPC on (\S+)", "proxy")
-        until(lambda: len(self.wardkeep("ward", "ls", "--state", "running", "-o", "name").split()) == 6, "the wards")
-        threading.Thread(target=self.buy, args=[proxy], daemon=True).start()
+        proxy = self.start("proxy", r"serving HTTP on (\S+)", "proxy", "--protocol", "http", "--service", "web")
+        until(lambda: len(self.wardkeep("ward", "ls", "--state", "running", "-o", "name").split()) == 8, "the wards")
+        threading.Thread(target=self.attract_customers, args=[proxy], daemon=True).start()
 
-    def buy(self, proxy: str) -> None:
-        front = services.FrontStub(grpc.insecure_channel(proxy, options=[("grpc.enable_http_proxy", 0)]))
+    def attract_customers(self, proxy: str) -> None:
         while True:
-            method = front.Put if random.random() < 0.2 else front.Get
-            method.future(protos.Item(text=str(random.random())), timeout=5).add_done_callback(self.note)
+            threading.Thread(target=self.buy, args=[proxy], daemon=True).start()
             time.sleep(0.1)
 
-    def note(self, call: "grpc.Future[object]") -> None:
-        if isinstance(call, grpc.Call) and call.exception():
-            self.last_error = str(dict(call.trailing_metadata()).get("wardkeep-error-id", ""))
+    def buy(self, proxy: str) -> None:
+        with contextlib.suppress(OSError), contextlib.closing(http.client.HTTPConnection(proxy)) as connection:
+            connection.request("POST" if random.random() < 0.2 else "GET", f"/items/{random.randrange(1000)}")
+            self.last_error = connection.getresponse().getheader("Wardkeep-Error-Id", self.last_error)
 
     def show(self, tier: str, fault: str) -> None:
         print(f"\n$ echo {fault} > {self.dir / tier}", flush=True)

@@ -5,6 +5,7 @@ use std::{error::Error as StdError, iter, path::PathBuf, time::Duration};
 use wardkeep_proto::{
     Kind,
     error::{Code, OUTCOME_UNKNOWN, OUTCOME_UNKNOWN_LINE},
+    protocol::{full_name, in_words},
     v1,
 };
 
@@ -28,7 +29,7 @@ pub enum NodeError {
     Stopped(String),
     /// A call was interrupted after its handler had started, and its method is not known to be idempotent.
     /// The caller must not repeat it blindly.
-    #[error("{method} was interrupted while it ran; its work may have been done")]
+    #[error("{} was interrupted while it ran; its work may have been done", in_words(method))]
     OutcomeUnknown {
         /// The method called.
         method: String,
@@ -37,7 +38,7 @@ pub enum NodeError {
         source: Box<NodeError>,
     },
     /// The deadline of the call has passed.
-    #[error("{method} had not answered when its deadline passed")]
+    #[error("{} had not answered when its deadline passed", in_words(method))]
     DeadlineExceeded {
         /// The method called.
         method: String,
@@ -67,7 +68,7 @@ pub enum NodeError {
         pushback: Duration,
     },
     /// Processes died while they worked on equal requests, so all nodes refuse them for a while.
-    #[error("this request to {method} is blocked on all nodes: {why} (error {error_id})")]
+    #[error("this request to {} is blocked on all nodes: {why} (error {error_id})", full_name(method))]
     RequestBlocked {
         /// The method called.
         method: String,
@@ -80,7 +81,7 @@ pub enum NodeError {
     #[error("{0}")]
     BadRequest(String),
     /// The caller withdrew this attempt, because another node has answered the call.
-    #[error("{method} was withdrawn by its caller")]
+    #[error("{} was withdrawn by its caller", in_words(method))]
     Withdrawn {
         /// The method called.
         method: String,
@@ -276,7 +277,8 @@ pub enum NodeError {
     RestartTooLate,
     /// The node has ended a call that a ward has made, because the ward could not keep its time limit while it waited.
     #[error(
-        "{method} has not answered for {waited:.1?}, which holds up its caller; the call may still be carried out"
+        "{} has not answered for {waited:.1?}, which holds up its caller; the call may still be carried out",
+        in_words(method)
     )]
     WaitedTooLong {
         /// The method that was called.

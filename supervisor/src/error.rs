@@ -138,7 +138,10 @@ pub enum SupervisorError {
         allowed: String,
     },
     /// Processes died while they worked on equal requests, so all nodes refuse them for a while.
-    #[error("all nodes refuse one request to {method} for the next 10 minutes: {why}")]
+    #[error(
+        "all nodes refuse one request to {} for the next 10 minutes: {why}",
+        wardkeep_proto::protocol::full_name(method)
+    )]
     FatalRequest {
         /// The method called.
         method: String,

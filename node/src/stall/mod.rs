@@ -199,7 +199,9 @@ impl Tracked {
             .unwrap_or_default();
         let what = match &self.code {
             Code::Task => format!("the task {does}"),
-            Code::Call(method) => format!("a call to {method:.200}{age} {does}"),
+            Code::Call(method) => {
+                format!("a call to {:.200}{age} {does}", wardkeep_proto::protocol::full_name(method))
+            }
             Code::Blocking(Some(method)) => format!("work for {method:.200}{age} {does}"),
             Code::Blocking(None) => format!("work{age} {does}"),
         };

@@ -40,6 +40,14 @@ pub fn full_name(path: &str) -> Cow<'_, str> {
     }
 }
 
+/// One call, as the subject of a sentence: like [`name`], but `a request to web` if its route has no name.
+pub fn in_words(path: &str) -> Cow<'_, str> {
+    match (http::ward_of(service_of(path)), name(path)) {
+        (Some(ward), name) if name == http::OTHER_ROUTES => format!("a request to {ward}").into(),
+        (_, name) => name,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -53,6 +61,7 @@ mod tests {
             ["http+web", "GET /users/{id}", "GET /users/{id}", "web GET /users/{id}"]
         );
         assert_eq!(short_name("/http+web/"), "other routes");
+        assert_eq!(["/http+web/", "/http+web/GET/"].map(in_words), ["a request to web", "GET /"]);
         assert_eq!(service_of("/http.Server/Get"), "http.Server");
     }
 }

@@ -295,7 +295,8 @@ fn place(event: &v1::Event) -> String {
 
 /// The methods of these requests in a sentence, each once.
 pub(crate) fn methods(requests: &[v1::RequestId]) -> String {
-    let mut methods: Vec<_> = requests.iter().map(|request| request.method.as_str()).collect();
+    let mut methods: Vec<_> =
+        requests.iter().map(|request| wardkeep_proto::protocol::full_name(&request.method)).collect();
     methods.sort_unstable();
     methods.dedup();
     methods.join(", ")

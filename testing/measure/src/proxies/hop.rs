@@ -8,7 +8,7 @@ use tokio::{task::JoinSet, time::Instant};
 use super::{
     Caller, Process, Result, Rig, addresses,
     server::Conduct,
-    way::{METHOD, Setup, Way, direct},
+    way::{METHOD, Setup, Way},
 };
 use crate::report::{Goal, Report, Row, Spread, Table};
 
@@ -16,7 +16,7 @@ const WAYS: [Way; 6] = [Way::Proxy, Way::Node, Way::Relay, Way::HaProxy, Way::Ng
 const TURN: Duration = Duration::from_secs(1);
 
 /// A kind of load, and its goal: at most `times` the CPU of the best of `peers`.
-struct Load {
+pub(super) struct Load {
     name: &'static str,
     in_flight: usize,
     bytes: usize,
@@ -24,7 +24,7 @@ struct Load {
     peers: &'static [Way],
 }
 
-const LOADS: [Load; 3] = [
+pub(super) const LOADS: [Load; 3] = [
     Load { name: "64 in flight", in_flight: 64, bytes: 100, times: 1.5, peers: &[Way::HaProxy] },
     Load {
         name: "one in flight",
@@ -40,7 +40,7 @@ const MIB: f64 = 25.0;
 
 pub(super) fn measure(rig: &Rig, report: &mut Report) -> Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let table = runtime.block_on(table(rig))?;
+    let table = runtime.block_on(table(rig, &WAYS))?;
     for (way, who) in [(Way::Proxy, "the proxy"), (Way::Node, Way::Node.name())] {
         for (column, Load { name, times, peers, .. }) in LOADS.iter().enumerate() {
             let each = peers.iter().map(|peer| (table.median(peer.name(), column), peer.name()));
@@ -60,16 +60,18 @@ pub(super) fn measure(rig: &Rig, report: &mut Report) -> Result<()> {
     Ok(())
 }
 
-async fn table(rig: &Rig) -> Result<Table> {
+/// The ways have one protocol.
+pub(super) async fn table(rig: &Rig, all: &[Way]) -> Result<Table> {
     let dir = tempfile::tempdir()?;
-    let servers = (0..3).map(|_| Conduct::default().start(rig)).collect::<Result<Vec<_>>>()?;
+    let conduct = Conduct { is_http: all[0].is_http(), ..Conduct::default() };
+    let servers = (0..3).map(|_| conduct.start(rig)).collect::<Result<Vec<_>>>()?;
     let members = addresses(&servers);
     for member in &members {
-        direct(member).await?;
+        all[0].direct(member).await?;
     }
     let (setup, mut ways) =
         (Setup { members: &members, clients: 1, has_health: true, dir: dir.path() }, Vec::new());
-    for way in rig.chosen(&WAYS, |way| way.name()).into_iter().filter(|way| way.version().is_some()) {
+    for way in rig.chosen(all, |way| way.name()).into_iter().filter(|way| way.version().is_some()) {
         ways.push((way, way.open(rig, &setup).await?, vec![Vec::new(); LOADS.len() + 1]));
     }
     for (column, load) in LOADS.iter().enumerate() {
@@ -131,7 +133,7 @@ fn cpu_micros(process: &Process) -> Result<f64> {
     Ok(texts.filter_map(|text| text.split(' ').next()?.parse::<f64>().ok()).sum::<f64>() / 1e3)
 }
 
-fn resident_mib(process: &Process) -> Result<f64> {
+pub(super) fn resident_mib(process: &Process) -> Result<f64> {
     let status = fs::read_to_string(format!("/proc/{}/status", process.child.id()))?;
     let kib = status.lines().find_map(|line| line.strip_prefix("VmRSS:")?.trim().strip_suffix(" kB"));
     Ok(kib.ok_or("the proxy has ended")?.parse::<f64>()? / 1024.0)

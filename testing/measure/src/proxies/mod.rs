@@ -1,9 +1,10 @@
 //! `cargo measure proxies`: the proxy beside Envoy, HAProxy and nginx, and the client beside tower, as real processes.
 //!
 //! `trouble` says what goes wrong, `server` acts it, `way` starts what is compared, and `tail` and `hop` measure.
-//! [`tiers`] uses the same parts for a stack, of which `tier` is one process.
+//! [`tiers`] uses the same parts for a stack, of which `tier` is one process, and [`plain_http`] uses them for HTTP.
 
 mod hop;
+pub mod plain_http;
 mod relay;
 mod server;
 mod tail;
@@ -54,7 +55,7 @@ pub fn measure(rig: &Rig) -> Result<Report> {
     let (group, title) = ("proxies".into(), "Beside other proxies".into());
     let command = format!("cargo measure proxies --calls {} --rounds {}", rig.calls, rig.rounds);
     let mut report = Report { group, title, command, rounds: rig.rounds, ..Default::default() };
-    report.notes.push(way::versions(&[way::Way::Envoy, way::Way::HaProxy, way::Way::Nginx]));
+    report.notes.push(way::versions(&[way::Way::Envoy, way::Way::HaProxy, way::Way::Nginx], "way.rs"));
     let names_hop = rig.only.iter().any(|word| word == "hop");
     if !names_hop {
         tail::measure(rig, &mut report)?;

@@ -31,7 +31,7 @@ use tonic_prost::ProstCodec;
 use wardkeep_client::testing::Dice;
 use wardkeep_node::{Node, Ward};
 
-use super::{Caller, Process, Result, Rig, way::METHOD};
+use super::{Caller, Process, Result, Rig, plain_http::wire, way::METHOD};
 use crate::report;
 
 /// How a server behaves.
@@ -40,6 +40,7 @@ pub(super) struct Conduct {
     /// With the number of a call, it decides how that call goes.
     pub(super) seed: u64,
     pub(super) is_node: bool,
+    pub(super) is_http: bool,
     /// Calls that it works on at a time. A node is not told.
     pub(super) places: usize,
     /// Multiplies the time that a request asks for.
@@ -57,6 +58,7 @@ impl Default for Conduct {
         Self {
             seed: 0,
             is_node: false,
+            is_http: false,
             places: 10_000,
             slowness: 1.0,
             hiccups: 0.0,
@@ -136,9 +138,10 @@ pub(super) fn node(dir: &Path) -> Result<String> {
 }
 
 pub(super) async fn run(address: &str, conduct: Conduct) -> Result<()> {
-    let (places, is_node) = (Semaphore::new(conduct.places), conduct.is_node);
+    let (places, is_node, is_http) = (Semaphore::new(conduct.places), conduct.is_node, conduct.is_http);
     let state = Arc::new(State { conduct, places, arrived: Mutex::default() });
-    serve(address, is_node, Arc::new(move |(_, text)| state.clone().answer(text).boxed())).await
+    let handler: Caller = Arc::new(move |(_, text)| state.clone().answer(text).boxed());
+    if is_http { wire::serve(address, handler).await } else { serve(address, is_node, handler).await }
 }
 
 /// Gives each call to `handler`. `address` may be the path of a Unix socket.

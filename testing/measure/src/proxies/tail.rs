@@ -15,7 +15,7 @@ use super::{
     Caller, Process, Result, Rig, addresses,
     server::{Conduct, python},
     trouble::{self, Trouble},
-    way::{DEADLINE, METHOD, SLOW_METHOD, Setup, Way, direct},
+    way::{DEADLINE, METHOD, SLOW_METHOD, Setup, Way},
 };
 use crate::report::{Goal, Report, Row, Spread, Table, number};
 
@@ -28,13 +28,13 @@ const STAGGER: Duration = Duration::from_millis(37);
 const MAX_STOLEN: f64 = 0.05;
 
 /// Ways that are compared with each other. They run at the same time, so a stall of the machine hits all of them.
-struct Field {
-    name: &'static str,
-    has_nodes: bool,
-    ours: &'static [Way],
+pub(super) struct Field {
+    pub(super) name: &'static str,
+    pub(super) has_nodes: bool,
+    pub(super) ours: &'static [Way],
     /// Shown, but not held to the goals.
-    others: &'static [Way],
-    peers: &'static [Way],
+    pub(super) others: &'static [Way],
+    pub(super) peers: &'static [Way],
 }
 
 const PROXIES: Field = Field {
@@ -59,34 +59,34 @@ const FIELDS: [Field; 4] = [
 ];
 
 impl Field {
-    fn ways(&self) -> Vec<Way> {
+    pub(super) fn ways(&self) -> Vec<Way> {
         [self.ours, self.others, self.peers].concat()
     }
 }
 
 #[derive(Clone, Copy)]
-struct Figures {
+pub(super) struct Figures {
     /// The 99.9th and the 99th percentile in ms.
-    tail: [f64; 2],
-    failed: f64,
+    pub(super) tail: [f64; 2],
+    pub(super) failed: f64,
     /// For each call. NaN unless it is calm.
     attempts: f64,
 }
 
 /// The figures of one field in one trouble.
-struct Played {
-    trouble: Trouble,
-    name: &'static str,
+pub(super) struct Played {
+    pub(super) trouble: Trouble,
+    pub(super) name: &'static str,
     ways: Vec<(Way, Figures)>,
 }
 
 impl Played {
-    fn of(&self, way: Way) -> Option<Figures> {
+    pub(super) fn of(&self, way: Way) -> Option<Figures> {
         self.ways.iter().find(|(it, _)| *it == way).map(|(_, figures)| *figures)
     }
 
     /// A figure of a way, divided by the lowest of the others.
-    fn ratio(&self, way: Way, others: &[Way], figure: impl Fn(Figures) -> f64) -> Option<f64> {
+    pub(super) fn ratio(&self, way: Way, others: &[Way], figure: impl Fn(Figures) -> f64) -> Option<f64> {
         let best = others.iter().filter_map(|it| self.of(*it)).map(&figure).reduce(f64::min)?;
         Some(figure(self.of(way)?) / best)
     }
@@ -101,24 +101,35 @@ pub(super) fn measure(rig: &Rig, report: &mut Report) -> Result<()> {
         report.notes.push("Skipped: Python servers, because Python has no grpcio.".to_owned());
         troubles.retain(|(trouble, _)| *trouble != Trouble::Python);
     }
-    let mut disturbed = Vec::new();
     for field in rig.chosen(&FIELDS.each_ref(), |field| field.name) {
         let ways = Vec::from_iter(field.ways().into_iter().filter(|way| chosen.contains(way)));
-        let mut rows = Vec::new();
-        for &(trouble, name) in troubles.iter().filter(|_| !ways.is_empty()) {
-            eprintln!("{}: {name}", field.name);
-            let (figures, stolen) = play(rig, trouble, &ways, field.has_nodes)?;
-            for (way, Figures { tail: [p999, p99], failed, .. }) in ways.iter().zip(&figures) {
-                eprintln!("  {:16} p99 {p99:6.1}  p99.9 {p999:6.1}  failed {failed}", way.name());
-            }
-            if stolen > MAX_STOLEN {
-                eprintln!("  the host withheld {:.0} % of a core", stolen * 100.0);
-                disturbed.push(format!("{}, *{name}* ({:.0} %)", field.name, stolen * 100.0));
-            }
-            rows.push(Played { trouble, name, ways: ways.iter().copied().zip(figures).collect() });
-        }
+        let rows = play_all(rig, field, &ways, &troubles, report)?;
         report.tables.extend(tables(rig, field, &rows));
         report.goals.extend(goals(rig, field, &rows));
+    }
+    Ok(())
+}
+
+/// Plays one trouble after the other. The report gets a note about rows that the host has disturbed.
+pub(super) fn play_all(
+    rig: &Rig,
+    field: &Field,
+    ways: &[Way],
+    troubles: &[(Trouble, &'static str)],
+    report: &mut Report,
+) -> Result<Vec<Played>> {
+    let (mut rows, mut disturbed) = (Vec::new(), Vec::new());
+    for &(trouble, name) in troubles.iter().filter(|_| !ways.is_empty()) {
+        eprintln!("{}: {name}", field.name);
+        let (figures, stolen) = play(rig, trouble, ways, field.has_nodes)?;
+        for (way, Figures { tail: [p999, p99], failed, .. }) in ways.iter().zip(&figures) {
+            eprintln!("  {:22} p99 {p99:6.1}  p99.9 {p999:6.1}  failed {failed}", way.name());
+        }
+        if stolen > MAX_STOLEN {
+            eprintln!("  the host withheld {:.0} % of a core", stolen * 100.0);
+            disturbed.push(format!("{}, *{name}* ({:.0} %)", field.name, stolen * 100.0));
+        }
+        rows.push(Played { trouble, name, ways: ways.iter().copied().zip(figures).collect() });
     }
     if !disturbed.is_empty() {
         let rows = disturbed.join("; ");
@@ -126,7 +137,7 @@ pub(super) fn measure(rig: &Rig, report: &mut Report) -> Result<()> {
             "The host of this virtual machine withheld a part of a core in these rows: {rows}."
         ));
     }
-    Ok(())
+    Ok(rows)
 }
 
 /// Runs the ways at the same time, each with its own servers and its own thread. Also returns the share of a core that the host
@@ -172,7 +183,7 @@ impl Stage {
         let (dir, lasts) =
             (tempfile::tempdir()?, Duration::from_secs_f64(f64::from(rig.calls) / trouble.rate()));
         let start = |conduct| {
-            let conduct = Conduct { is_node: has_nodes, ..conduct };
+            let conduct = Conduct { is_node: has_nodes, is_http: way.is_http(), ..conduct };
             match trouble {
                 Trouble::Python => conduct.start_in_python(rig, trouble.seconds(), dir.path()),
                 _ => conduct.start(rig),
@@ -181,7 +192,7 @@ impl Stage {
         let servers = trouble.servers(WARM_UP, lasts).into_iter().map(start).collect::<Result<Vec<_>>>()?;
         let (members, mut asides) = (addresses(&servers), Vec::new());
         for member in &members {
-            asides.push(direct(member).await?);
+            asides.push(way.direct(member).await?);
         }
         let has_health = has_nodes || trouble != Trouble::Python;
         let setup = Setup { members: &members, clients: trouble.clients(), has_health, dir: dir.path() };
@@ -240,7 +251,7 @@ async fn signal(trouble: Trouble, servers: &[Process], begin: Instant, lasts: Du
     Ok(())
 }
 
-fn tables(rig: &Rig, field: &Field, rows: &[Played]) -> [Table; 3] {
+pub(super) fn tables(rig: &Rig, field: &Field, rows: &[Played]) -> [Table; 3] {
     let table = |what, unit, about: String, figure: fn(Figures) -> f64| Table {
         name: format!("{}: {what}", field.name),
         about,

@@ -19,12 +19,13 @@ use wardkeep_client::{HedgeDelay, Member, Replicated, ReplicationPolicy};
 
 use super::{
     Process, Result, Rig,
+    plain_http::{settings, wire},
     server::{node, node_command},
 };
 
 pub(super) const DEADLINE: Duration = Duration::from_secs(1);
 /// The most attempts of wardkeep's proxy by default. Each other proxy gets as many.
-const ATTEMPTS: u32 = 4;
+pub(super) const ATTEMPTS: u32 = 4;
 pub(super) const METHOD: &str = "/test.Work/Do";
 pub(super) const SLOW_METHOD: &str = "/test.Work/Think";
 
@@ -51,7 +52,10 @@ where
 /// A plain tonic client of one address, once that answers.
 pub(super) async fn direct(address: &str) -> Result<Caller> {
     let channel = Endpoint::from_shared(format!("http://{address}"))?.connect_lazy();
-    let caller: Caller = Arc::new(move |question| ask(channel.clone(), question).boxed());
+    answering(Arc::new(move |question| ask(channel.clone(), question).boxed()), address).await
+}
+
+async fn answering(caller: Caller, address: &str) -> Result<Caller> {
     let answers = async {
         while caller((METHOD, "hello".into())).await.is_err() {
             sleep(Duration::from_millis(20)).await;
@@ -75,36 +79,62 @@ pub(super) enum Way {
     Hedged,
     Single,
     Tower,
+    HttpProxy,
+    /// `wardkeep up`, which starts three servers of its own.
+    HttpUp,
+    HttpHaProxy,
+    HaProxyWithTimeout,
+    HttpNginx,
+    Caddy,
+    Traefik,
 }
 
 impl Way {
     pub(super) fn name(self) -> &'static str {
         match self {
-            Self::Proxy => "wardkeep",
+            Self::Proxy | Self::HttpProxy => "wardkeep",
             Self::Node => "a node in front of a program",
             Self::EnvoyHedged => "Envoy, hedged",
             Self::Envoy => "Envoy",
-            Self::HaProxy => "HAProxy",
-            Self::Nginx => "nginx",
+            Self::HaProxy | Self::HttpHaProxy => "HAProxy",
+            Self::Nginx | Self::HttpNginx => "nginx",
             Self::Relay => "a bare relay on h2",
             Self::All => "All(2)",
             Self::Hedged => "Hedged",
             Self::Single => "Single",
             Self::Tower => "tower",
+            Self::HttpUp => "wardkeep up",
+            Self::HaProxyWithTimeout => "HAProxy with a timeout",
+            Self::Caddy => "Caddy",
+            Self::Traefik => "Traefik",
         }
+    }
+
+    pub(super) fn is_http(self) -> bool {
+        use Way::*;
+        matches!(self, HttpProxy | HttpUp | HttpHaProxy | HaProxyWithTimeout | HttpNginx | Caddy | Traefik)
+    }
+
+    /// A plain client of one address in the protocol of this way, once that answers.
+    pub(super) async fn direct(self, address: &str) -> Result<Caller> {
+        if self.is_http() { answering(wire::caller(address), address).await } else { direct(address).await }
     }
 
     /// The version of its program, or `None` if that is not installed. Empty if it needs none.
     pub(super) fn version(self) -> Option<String> {
         let (program, flag) = match self {
             Self::EnvoyHedged | Self::Envoy => ("envoy", "--version"),
-            Self::HaProxy => ("haproxy", "-v"),
-            Self::Nginx => ("nginx", "-v"),
+            Self::HaProxy | Self::HttpHaProxy | Self::HaProxyWithTimeout => ("haproxy", "-v"),
+            Self::Nginx | Self::HttpNginx => ("nginx", "-v"),
+            Self::Caddy => ("caddy", "version"),
+            Self::Traefik => ("traefik", "version"),
             _ => return Some(String::new()),
         };
         let output = Command::new(program).arg(flag).output().ok()?;
         let text = String::from_utf8([output.stdout, output.stderr].concat()).ok()?;
-        text.split([' ', '/', '-', '\n']).find(|word| word.contains('.')).map(str::to_owned)
+        text.split([' ', '/', '-', '\n'])
+            .find(|word| word.contains('.'))
+            .map(|word| word.trim_start_matches('v').to_owned())
     }
 
     /// Starts this way for each of the clients. The processes must live as long as the callers.
@@ -124,7 +154,7 @@ impl Way {
             }
         }
         for proxy in &proxies {
-            callers.push(direct(&proxy.address).await?);
+            callers.push(self.direct(&proxy.address).await?);
         }
         Ok((callers, proxies))
     }
@@ -132,6 +162,9 @@ impl Way {
     fn command(self, rig: &Rig, setup: &Setup<'_>, address: &str) -> Result<Command> {
         let file = setup.dir.join(port(address)?.to_string());
         let path = file.to_str().ok_or("the temporary folder has no plain name")?;
+        if self.is_http() {
+            return settings::command(self, rig, setup, address, path);
+        }
         let program = |name, args: &[&str]| {
             let mut command = Command::new(name);
             command.args(args);
@@ -155,8 +188,8 @@ impl Way {
     }
 }
 
-/// The versions of the other proxies, as a sentence.
-pub(super) fn versions(ways: &[Way]) -> String {
+/// The versions of the other proxies, as a sentence. `file` has their settings.
+pub(super) fn versions(ways: &[Way], file: &str) -> String {
     let each = ways.iter().map(|way| {
         format!(
             "{} {}",
@@ -165,7 +198,7 @@ pub(super) fn versions(ways: &[Way]) -> String {
         )
     });
     format!(
-        "{}. Their settings are in `testing/measure/src/proxies/way.rs`.",
+        "{}. Their settings are in `testing/measure/src/proxies/{file}`.",
         Vec::from_iter(each).join("; ")
     )
 }
