@@ -22,7 +22,7 @@ from typing import Any
 import grpc
 
 HERE = pathlib.Path(__file__).resolve().parent
-GUIDE = (HERE / "../../docs/compose.md").read_text().split("\n## The demonstration")[0]
+GUIDE = (HERE / "../../docs/compose.md").read_text().split("\n## ")[2]
 WORK = pathlib.Path(tempfile.mkdtemp(prefix="wardkeep-notes-"))
 PLUGIN = "" if shutil.which("docker-compose") else 'docker-compose() { docker compose "$@"; }\n'
 # The longest timer after which the supervisor acts is `attend_timeout`, 60 s. This is in seconds, with a margin.

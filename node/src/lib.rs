@@ -63,8 +63,6 @@ pub use wardkeep_server::{
 };
 pub use wardkeep_steward::{Backoff, Escalate, GroupSpec, Restart, Strategy};
 
-#[doc(hidden)]
-pub use crate::deprecated::*;
 pub use crate::{
     builder::NodeBuilder,
     config::NodeConfig,
@@ -76,6 +74,8 @@ pub use crate::{
     request::Audience,
     ward::{OnPanic, OrderError, ProcessWard, ServiceWard, TaskWard, Ward, WardContext, WorkUnit},
 };
+#[doc(hidden)]
+pub use crate::{deprecated::*, process::containers};
 
 #[cfg(feature = "mimalloc")]
 #[global_allocator]

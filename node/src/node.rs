@@ -127,7 +127,16 @@ impl NodeHandle {
     /// before that is done. The result is in the node's log.
     pub async fn reload(&self) {
         // A node that has ended has nothing to apply.
-        let _ = self.owner_requests.send(OwnerRequest::Reload).await;
+        let _ = self.owner_requests.send(OwnerRequest::Reload(None)).await;
+    }
+
+    /// Like [`reload`](Self::reload), and waits until the changes are accepted.
+    ///
+    /// # Errors
+    /// Fails if they are refused, such as during a deploy of their ward.
+    #[doc(hidden)]
+    pub async fn try_reload(&self) -> Result<(), Error> {
+        self.ask(|answer| OwnerRequest::Reload(Some(answer))).await
     }
 
     async fn ask(&self, request: impl FnOnce(Answer) -> OwnerRequest) -> Result<(), Error> {

@@ -13,6 +13,7 @@ mod api;
 mod certificates;
 #[doc(hidden)]
 pub mod cli;
+mod compose;
 #[doc(hidden)]
 pub mod config;
 #[doc(hidden)]

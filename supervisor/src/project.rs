@@ -16,6 +16,15 @@ const FOLDER: &str = ".wardkeep";
 /// Has the address of the supervisor. It counts only while it is locked, so a process that was killed leaves nothing behind.
 const ADDRESS: &str = "up";
 
+/// The folder of `up --docker`. It is the volume of our image.
+pub(crate) const IN_CONTAINER: &str = "/data";
+
+/// Has the address at which the web UI of `up --docker` is published. Empty: it is not.
+const WEB: &str = "web";
+
+/// Has a file for each link to that web UI that has not been used yet.
+const LINKS: &str = "links";
+
 /// Other commands lock the file for a moment to see whether it is free.
 const LOCK_TRIES: usize = 10;
 const LOCK_PAUSE: Duration = Duration::from_millis(20);
@@ -62,6 +71,19 @@ impl Project {
         self.dir.join("releases").join(BASE64_URL_SAFE_NO_PAD.encode(&hash[..9]))
     }
 
+    pub(crate) fn links(&self) -> PathBuf {
+        self.path(LINKS)
+    }
+
+    /// Lets `wardkeep web` make links to a web UI at this address. Earlier ones no longer work.
+    pub(crate) fn announce_web(&self, address: &str) -> io::Result<()> {
+        if self.links().exists() {
+            fs::remove_dir_all(self.links())?;
+        }
+        DirBuilder::new().mode(0o700).create(self.links())?;
+        fs::write(self.path(WEB), address)
+    }
+
     /// Lets commands in the project's folder find its supervisor.
     pub(crate) fn announce(&self, supervisor: &str) -> io::Result<()> {
         (&self.address).write_all(format!("{supervisor}\n").as_bytes())
@@ -81,6 +103,12 @@ pub(crate) fn supervisor() -> Option<String> {
         io::read_to_string(file).ok().filter(|_| is_up)?.strip_suffix('\n').map(str::to_owned)
     };
     std::env::current_dir().ok()?.ancestors().find_map(of)
+}
+
+/// In the container of `up --docker`: the address of its web UI, and the folder for links to that.
+pub(crate) fn published_web() -> Option<(String, PathBuf)> {
+    let dir = Path::new(IN_CONTAINER).join(FOLDER);
+    Some((fs::read_to_string(dir.join(WEB)).ok()?, dir.join(LINKS)))
 }
 
 fn owns(user: u32, folder: &Path) -> bool {

@@ -16,13 +16,15 @@ use wardkeep_steward::{Cause, Event, Phase, WardId};
 
 use crate::{
     config::NodeConfig,
-    control::{Applying, ConfigRead, ControlLoop, check_ward},
+    control::{Answer, Applying, ConfigRead, ControlLoop, check_ward},
     error::NodeError,
 };
 
 /// Stands for the command ID if a signal, or the program itself, has asked to reload the file. The supervisor
 /// still records the result.
 const BY_SIGNAL: u64 = 0;
+
+const BUSY: &str = "its configuration is already being applied: try again when that is done";
 
 fn restarts(changes: &[v1::ConfigChange], ward: &str) -> bool {
     changes.iter().any(|change| change.name == ward && change.effect() == ConfigEffect::Restarts)
@@ -42,6 +44,21 @@ impl ControlLoop {
         }
     }
 
+    /// Like [`Self::reload`], for an owner that tries again. It alone hears of a refusal.
+    pub(crate) fn reload_for(&mut self, answer: Answer) {
+        let is_free = self.applying.is_none() && self.config_reads.is_empty();
+        let Some(read) = self.setup.config.as_ref().filter(|_| is_free).map(|file| file.read.clone()) else {
+            return drop(answer.send(Err(NodeError::Unfit(BUSY.to_owned()).into())));
+        };
+        let (command, how) = (BY_SIGNAL, v1::ApplyConfig::default());
+        self.config_reads.spawn_blocking(move || ConfigRead {
+            command,
+            how,
+            read: read(),
+            answer: Some(answer),
+        });
+    }
+
     /// Starts to read the file, on a thread where that may block. [`Self::apply`] goes on with the result.
     pub(crate) fn begin_apply(&mut self, command: u64, how: v1::ApplyConfig) -> Result<(), Error> {
         let Some(file) = &self.setup.config else {
@@ -50,17 +67,16 @@ impl ControlLoop {
             return Ok(());
         };
         if self.applying.is_some() || !self.config_reads.is_empty() {
-            let busy = "its configuration is already being applied: try again when that is done";
-            return Err(NodeError::Unfit(busy.to_owned()).into());
+            return Err(NodeError::Unfit(BUSY.to_owned()).into());
         }
         let read = file.read.clone();
-        self.config_reads.spawn_blocking(move || ConfigRead { command, how, read: read() });
+        self.config_reads.spawn_blocking(move || ConfigRead { command, how, read: read(), answer: None });
         Ok(())
     }
 
     /// Applies the file that was read, or answers what it would change.
     pub(crate) fn apply(&mut self, asked: ConfigRead) {
-        let ConfigRead { command, how, read } = asked;
+        let ConfigRead { command, how, read, answer } = asked;
         let made = read.map_err(|what| NodeError::Unfit(what).into()).and_then(|mut now| {
             let held_back = if how.force { Vec::new() } else { self.hold_back(&mut now) };
             if how.dry_run {
@@ -68,8 +84,10 @@ impl ControlLoop {
             }
             self.apply_changes(command, now, held_back, how.force)
         });
-        if let Err(error) = made {
-            self.answer_apply_error(command, error);
+        match (answer, made) {
+            (Some(answer), made) => drop(answer.send(made)),
+            (None, Err(error)) => self.answer_apply_error(command, error),
+            (None, Ok(())) => {}
         }
     }
 

@@ -198,7 +198,8 @@ impl ControlLoop {
                 let _ = answer.send(self.add_in_order(*ward));
             }
             OwnerRequest::Remove(ward, answer) => self.remove(&ward, answer),
-            OwnerRequest::Reload => self.reload(),
+            OwnerRequest::Reload(None) => self.reload(),
+            OwnerRequest::Reload(Some(answer)) => self.reload_for(answer),
             #[cfg(any(test, feature = "testing"))]
             OwnerRequest::Ask(event) => self.tell_own_steward(event),
         }

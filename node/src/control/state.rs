@@ -40,8 +40,8 @@ pub(crate) enum OwnerRequest {
     Add(Box<Ward>, Answer),
     /// Stop a ward and remove it.
     Remove(String, Answer),
-    /// Apply the configuration file.
-    Reload,
+    /// Apply the configuration file, and say whether it was accepted.
+    Reload(Option<Answer>),
     /// Pass an event, such as an operator's request, to the node's own steward.
     #[cfg(any(test, feature = "testing"))]
     Ask(wardkeep_steward::Event),
@@ -181,6 +181,7 @@ pub(crate) struct ConfigRead {
     pub(crate) command: u64,
     pub(crate) how: v1::ApplyConfig,
     pub(crate) read: Result<NodeConfig, String>,
+    pub(crate) answer: Option<Answer>,
 }
 
 /// A configuration that is being applied. Wards are removed one after the other; then the command is

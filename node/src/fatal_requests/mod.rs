@@ -109,6 +109,8 @@ impl FatalRequests {
     /// Begins to note requests, in a file that belongs to the node of this name at this supervisor. Returns what the
     /// last process was working on when it died.
     pub(crate) fn open(&self, node: &str, supervisor: &str, boot: Uuid) -> Option<v1::DeadProcess> {
+        // An image may have no `/tmp`. If it cannot be made, opening says so.
+        let _ = std::fs::create_dir(std::env::temp_dir());
         match CallFile::open(&path(node, supervisor), boot) {
             Ok((file, died)) => {
                 self.notes().file = Some(file);

@@ -3,6 +3,7 @@
 //!
 //! * [`program`] describes what to run, and [`serve`] how it serves gRPC. [`start_error`] explains why it could not start, and [`last_words`]
 //!   why it failed. [`crash_report`] knows what runtimes print then.
+//! * [`containers`] is what the node needs of an engine, if the copies of a ward are containers.
 //! * [`env_file`] and [`user`] give it its variables and its rights.
 //! * [`guard`] and [`parent_death`] make sure that a program, and everything it has started, ends with its
 //!   node, however the node ends.
@@ -15,6 +16,7 @@
 //!   processes that it cannot have started itself: to wait for any child would steal exit codes from other
 //!   code in this process.
 
+pub mod containers;
 pub(crate) mod crash_report;
 pub(crate) mod env_file;
 pub(crate) mod guard;

@@ -19,6 +19,7 @@ use crate::{
     outgoing::way_out,
     process::{
         Describe, Listen, OutputLimits, Probe, Protocol, Serve, StartError,
+        containers::Engine,
         env_file::{EnvFile, Variables},
         output_files::MIN_DISK_BYTES,
         parent_death, sd_notify, start_error,
@@ -57,6 +58,7 @@ pub struct Program {
     pub(crate) serve: Option<Serve>,
     pub(crate) describe: Option<std::sync::Arc<dyn Describe>>,
     pub(crate) protocol: Protocol,
+    pub(crate) engine: Option<std::sync::Arc<dyn Engine>>,
     /// `None`: only if it runs as the node's user.
     uses_proxy: Option<bool>,
 }
@@ -124,6 +126,7 @@ impl Program {
             serve: None,
             describe: None,
             protocol: Protocol::Grpc,
+            engine: None,
             uses_proxy: None,
         }
     }
@@ -429,8 +432,16 @@ impl Program {
         self
     }
 
+    /// The copies of a program that [serves](Self::serves) are containers of this engine. Its command is not run.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn in_containers(mut self, engine: std::sync::Arc<dyn Engine>) -> Self {
+        self.engine = Some(engine);
+        self
+    }
+
     pub(crate) fn is_http(&self) -> bool {
-        self.serve.is_some() && self.protocol != Protocol::Grpc
+        self.serve.is_some() && matches!(self.protocol, Protocol::Http1 | Protocol::Http2)
     }
 
     /// Sets whether `wardkeep serve node` gives the program an address for its own calls, in `WARDKEEP_PROXY`. By default it

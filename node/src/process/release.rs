@@ -25,7 +25,10 @@ use self::{
     script::StartScript,
     sources::{Sources, is_code, is_of_system, stamp},
 };
-use crate::{fatal_requests::hasher, process::Program};
+use crate::{
+    fatal_requests::hasher,
+    process::{Program, containers::short_id},
+};
 
 /// Gives a release a name, by which other nodes know it.
 pub(crate) const RELEASE_VARIABLE: &str = "WARDKEEP_RELEASE";
@@ -62,6 +65,9 @@ pub(crate) struct Release {
     sources: Option<Sources>,
     #[prost(message, optional, tag = "10")]
     script: Option<StartScript>,
+    /// The ID of an image. If it is set, nothing else is.
+    #[prost(string, optional, tag = "11")]
+    image_id: Option<String>,
 }
 
 fn bytes(text: impl AsRef<OsStr>) -> Vec<u8> {
@@ -90,6 +96,9 @@ fn executable(program: &Program, dir: &Path) -> PathBuf {
 impl Release {
     /// The release that a start of this program would run now. The program must be [resolved](Program::resolved).
     pub(crate) fn of(program: &Program) -> Self {
+        if let Some(engine) = &program.engine {
+            return Self::of_image(engine.service().borrow().tagged.as_deref().unwrap_or_default());
+        }
         let outline = Self::outline(program);
         let (_, dir) = dirs(program);
         let script = StartScript::of(program, &executable(program, &dir), &dir);
@@ -107,6 +116,20 @@ impl Release {
         });
         folders.dedup();
         Self { sources: Some(Sources::of(&main_file, &folders, &outline.command[1..])), script, ..outline }
+    }
+
+    pub(crate) fn of_image(id: &str) -> Self {
+        Self { image_id: Some(id.to_owned()), ..Self::default() }
+    }
+
+    pub(crate) fn image(&self) -> Option<&str> {
+        self.image_id.as_deref()
+    }
+
+    /// Whether it is an image that has been removed.
+    pub(crate) fn is_pruned(&self, program: &Program) -> bool {
+        let of_engine = self.image_id.as_ref().zip(program.engine.as_ref());
+        of_engine.is_some_and(|(image, engine)| !engine.service().borrow().images.contains(image))
     }
 
     /// The same without what takes reading files.
@@ -154,6 +177,7 @@ impl Release {
             main_file: bytes(main_file),
             sources: None,
             script: None,
+            image_id: None,
         }
     }
 
@@ -189,7 +213,7 @@ impl Release {
 
     /// Adds what earlier releases of wardkeep have not stored, if the files are still there.
     pub(crate) fn completed(self) -> Self {
-        if self.sources.is_some() || !self.is_intact() {
+        if self.sources.is_some() || self.image_id.is_some() || !self.is_intact() {
             return self;
         }
         let Self { sources, script, .. } = Self::of(&self.program(&Program::new("")));
@@ -205,6 +229,7 @@ impl Release {
     pub(crate) fn is_still_intact(&self, last: &mut LastCheck) -> bool {
         let has_its_code = match &self.sources {
             Some(sources) => sources.are_intact(last),
+            None if self.image_id.is_some() => true,
             None => stamp(text(&self.main_file).as_ref()) == self.stamp,
         };
         has_its_code
@@ -214,7 +239,8 @@ impl Release {
 
     /// Whether a start of this program would certainly run this release. It reads no source file.
     pub(crate) fn is_in_files(&self, program: &Program) -> bool {
-        self.has_command_of(&Self::outline(program))
+        self.image_id.is_none()
+            && self.has_command_of(&Self::outline(program))
             && self.script.as_ref().is_none_or(StartScript::is_current)
             && self.sources.as_ref().is_some_and(Sources::are_untouched)
     }
@@ -222,7 +248,9 @@ impl Release {
     fn has_command_of(&self, other: &Self) -> bool {
         let [ours, theirs] =
             [self, other].map(|it| (&it.command, &it.env, &it.literal_env, &it.dir, &it.descriptors));
-        ours == theirs && self.links.iter().map(|it| &it.steps).eq(other.links.iter().map(|it| &it.steps))
+        ours == theirs
+            && self.image_id == other.image_id
+            && self.links.iter().map(|it| &it.steps).eq(other.links.iter().map(|it| &it.steps))
     }
 
     fn all_links(&self) -> impl Iterator<Item = &Link> {
@@ -238,6 +266,11 @@ impl Release {
     /// How a supervisor tells it from others. They show no argument and no variable, except for its name.
     pub(crate) fn marks(&self) -> ReleaseMarks {
         let mut settings = hasher([0, 0]);
+        if let Some(image) = &self.image_id {
+            settings.write(image.as_bytes());
+            let (name, hash) = (short_id(image).to_owned(), settings.finish());
+            return ReleaseMarks { name, links: Vec::new(), content: hash, settings: hash };
+        }
         let texts =
             self.command.iter().chain(&self.env).chain(&self.dir).chain(&self.descriptors).map(Vec::as_slice);
         for part in texts.chain(self.all_links().flat_map(|link| &link.steps).map(String::as_bytes)) {

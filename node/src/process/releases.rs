@@ -73,6 +73,10 @@ impl Standings {
 
     fn of_copy(&self, started: &Started) -> WardRelease {
         let looks_good = self.good.as_ref().is_some_and(|(good, _)| is_same(good, &started.marks));
+        if started.release.image().is_some() {
+            // Whoever has told compose to run another image has asked for it.
+            return WardRelease { adopted: !looks_good, ..self.of(&started.marks) };
+        }
         WardRelease {
             substitute: !is_same(&started.release.marks(), &started.marks),
             overwritten: looks_good && self.overwritten_at.is_some_and(|at| started.at >= at),
@@ -221,8 +225,11 @@ impl Releases {
         });
         let [good_check, previous_check] = &mut self.checks;
         let is_lost = self.own.good.get().is_some_and(|it| !it.is_still_intact(good_check));
-        self.is_previous_intact =
-            self.own.previous.as_ref().is_some_and(|it| it.is_still_intact(previous_check));
+        self.is_previous_intact = self
+            .own
+            .previous
+            .as_ref()
+            .is_some_and(|it| it.is_still_intact(previous_check) && !it.is_pruned(program));
         let is_put_back = std::mem::replace(&mut self.is_good_lost, is_lost) && !is_lost;
         if is_put_back && self.own.overwritten_at.take().is_some() {
             self.store();
@@ -258,7 +265,8 @@ impl Releases {
 
     /// Lets the next start use what is in the files, unless that is rejected.
     pub(crate) fn adopt(&mut self, program: &Program, copies: &[Started], force: bool) {
-        if !self.has_history() {
+        // A container keeps its image.
+        if !self.has_history() || program.engine.is_some() {
             return;
         }
         self.look(program);

@@ -67,6 +67,8 @@ pub enum Protocol {
     Http1,
     /// HTTP/2 without TLS.
     Http2,
+    /// Nothing that the node passes on. Such containers are only watched.
+    None,
 }
 
 /// Where a program listens.

@@ -2,10 +2,11 @@
 
 use std::{
     collections::{BTreeMap, HashMap, VecDeque},
+    fmt,
     hash::Hasher as _,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError, Weak,
-        atomic::{AtomicUsize, Ordering::Relaxed},
+        Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak,
+        atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed},
     },
     time::Duration,
 };
@@ -27,7 +28,10 @@ use super::{
 use crate::{
     fatal_requests::hasher,
     outgoing::CopyCalls,
-    process::{ProcessStats, Standings, Started, Usage},
+    process::{
+        ProcessStats, Standings, Started, Usage,
+        containers::{Container, Engine},
+    },
     results::{MIN_FAIR_TIME, Outcome, Window},
     ward::{CallProgress, Heartbeat},
 };
@@ -45,11 +49,24 @@ const MAX_LOST: usize = 256;
 /// How many requests a copy remembers after their end. A client repeats a failed one within moments.
 const MAX_ENDED: usize = 64;
 
-/// One process.
+/// How long a call that all containers have failed waits to hear that they have ended.
+const NEWS_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// A container as it was when its copy began. That of a candidate is set once it has been made.
+pub(super) type Known = Arc<OnceLock<Container>>;
+
+/// Where a copy runs.
+pub(super) enum Place {
+    /// In this process group.
+    Group(i32),
+    Container(Arc<dyn Engine>, Known),
+}
+
+/// One process, or one run of a container.
 pub(super) struct Worker {
     /// Counts the ward's processes, from 1.
     pub(super) number: u64,
-    pub(super) group: i32,
+    pub(super) place: Place,
     pub(super) upstream: Upstream,
     pub(super) started: Started,
     /// The calls that it makes itself.
@@ -74,7 +91,19 @@ pub(super) struct State {
     ended: VecDeque<Uuid>,
     pub(super) total_calls: u64,
     pub(super) usage: Usage,
+    /// The part of its processor time that is in the ward's total.
+    pub(super) counted_cpu: Duration,
     pub(super) is_frozen: bool,
+    /// Why its container is not ready, whatever a check would say.
+    pub(super) gate: Option<Fault>,
+    /// Why its container gets calls only if no other can take them.
+    pub(super) doubt: Option<Fault>,
+    /// Somebody stops its container, or that has ended.
+    pub(super) is_stopping: bool,
+    /// Calls had better wait for another container.
+    pub(super) takes_no_calls: bool,
+    /// Why its checks call for a restart of its container.
+    pub(super) broken: Option<String>,
     /// Its release is rejected, or on trial.
     is_withheld: bool,
     /// Set while it does worse than the others: the least time between two calls.
@@ -121,7 +150,7 @@ impl State {
         let condition = match self.pause {
             _ if self.is_withheld => 5,
             _ if self.has_had(call) => 4,
-            _ if self.unhealthy.is_some() || self.has_just_failed() => 3,
+            _ if self.unhealthy.is_some() || self.doubt.is_some() || self.has_just_failed() => 3,
             Some(pause) if may_test && is_due(pause) => 0,
             Some(_) => 2,
             None => 1,
@@ -133,12 +162,33 @@ impl State {
 impl Worker {
     pub(super) fn new(
         number: u64,
-        group: i32,
+        place: Place,
         upstream: Upstream,
         started: Started,
         outgoing: Arc<CopyCalls>,
     ) -> Arc<Self> {
-        Arc::new(Self { number, group, upstream, started, outgoing, state: Mutex::default() })
+        Arc::new(Self { number, place, upstream, started, outgoing, state: Mutex::default() })
+    }
+
+    /// Its process group, unless it is a container.
+    pub(super) fn group(&self) -> Option<i32> {
+        if let Place::Group(group) = self.place { Some(group) } else { None }
+    }
+
+    pub(super) fn container(&self) -> Option<&Container> {
+        if let Place::Container(_, container) = &self.place { container.get() } else { None }
+    }
+
+    /// Its number, and the name of its container.
+    fn name(&self) -> String {
+        match self.container() {
+            Some(container) => format!("{} ({})", self.number, container.name),
+            None => self.number.to_string(),
+        }
+    }
+
+    fn usage(&self, stats: &ProcessStats) -> Usage {
+        self.group().map_or_else(|| self.state().usage, |group| stats.usage(group))
     }
 
     pub(super) fn state(&self) -> MutexGuard<'_, State> {
@@ -152,6 +202,12 @@ impl Worker {
         state.lost.truncate(kept);
         state.lost.extend(lost);
         state.fault = Some((fault.clone(), Instant::now()));
+    }
+}
+
+impl fmt::Display for Worker {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "copy {}", self.name())
     }
 }
 
@@ -231,8 +287,8 @@ impl Drop for Lease {
 
 /// The calls of one copy since its start.
 pub(crate) struct Totals {
-    /// Its process group.
-    pub(crate) group: i32,
+    pub(crate) number: u64,
+    pub(crate) usage: Usage,
     pub(crate) calls: u64,
     /// Those that it has made itself, by service.
     pub(crate) outgoing: BTreeMap<String, u64>,
@@ -251,6 +307,9 @@ pub(crate) struct Copies {
     standings: Mutex<Standings>,
     /// All that may have calls: also candidates, and those that finish their last ones.
     workers: Mutex<Vec<Weak<Worker>>>,
+    are_containers: bool,
+    /// Somebody has stopped all containers.
+    pub(super) are_stopped: AtomicBool,
 }
 
 impl Default for Copies {
@@ -264,11 +323,17 @@ impl Default for Copies {
             origin: Instant::now(),
             standings: Mutex::default(),
             workers: Mutex::default(),
+            are_containers: false,
+            are_stopped: false.into(),
         }
     }
 }
 
 impl Copies {
+    pub(super) fn new(are_containers: bool) -> Self {
+        Self { are_containers, ..Self::default() }
+    }
+
     pub(super) fn siblings(&self) -> MutexGuard<'_, Siblings<u64>> {
         self.siblings.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -317,6 +382,22 @@ impl Copies {
         if !is_settled(&self.ready.borrow()) {
             let _ = Box::pin(timeout(READY_TIMEOUT, self.ready.subscribe().wait_for(is_settled))).await;
         }
+    }
+
+    /// For a call that has `tried` all copies: whether it is worth going on, because their containers are being replaced.
+    pub(super) async fn expects_other(&self, tried: &[u64]) -> bool {
+        if !self.are_containers {
+            return false;
+        }
+        let has_news = |ready: &Option<Vec<Arc<Worker>>>| {
+            ready
+                .as_ref()
+                .is_none_or(|ready| ready.is_empty() || ready.iter().any(|it| !tried.contains(&it.number)))
+        };
+        let mut ready = self.ready.subscribe();
+        timeout(NEWS_TIMEOUT, ready.wait_for(has_news))
+            .await
+            .is_ok_and(|ready| ready.is_ok_and(|it| it.is_some()))
     }
 
     /// Gives a call to the best copy whose number is not among `tried`.
@@ -387,7 +468,7 @@ impl Copies {
     pub(crate) fn results(&self, now: Duration, today: DateTime<Utc>, max_rate: f64) -> Vec<v1::CallResults> {
         let describe = |worker: &Arc<Worker>| {
             let mut state = worker.state();
-            let (name, avoided) = (worker.number.to_string(), state.pause.is_some());
+            let (name, avoided) = (worker.name(), state.pause.is_some());
             v1::CallResults { name, avoided, ..state.results.close(now, today, max_rate) }
         };
         self.ready.borrow().iter().filter(|ready| ready.len() > 1).flatten().map(describe).collect()
@@ -399,30 +480,38 @@ impl Copies {
     }
 
     /// The calls of each copy so far.
-    pub(crate) fn totals(&self) -> Vec<Totals> {
+    pub(crate) fn totals(&self, stats: &ProcessStats) -> Vec<Totals> {
         let of = |worker: &Arc<Worker>| {
             let calls = worker.state().total_calls;
-            Totals { group: worker.group, calls, outgoing: worker.outgoing.counts() }
+            Totals {
+                number: worker.number,
+                usage: worker.usage(stats),
+                calls,
+                outgoing: worker.outgoing.counts(),
+            }
         };
         self.ready.borrow().iter().flatten().map(of).collect()
     }
 
-    /// The process group of the oldest copy.
-    pub(crate) fn first_group(&self) -> Option<i32> {
-        Some(self.ready.borrow().as_ref()?.first()?.group)
+    /// The first process of the oldest copy. For a container, that is an ID on the engine's machine.
+    pub(crate) fn first_pid(&self) -> Option<i32> {
+        let first = self.ready.borrow().as_ref()?.first()?.clone();
+        first.group().or_else(|| Some(first.container()?.pid))
     }
 
     /// The process group of each copy.
     pub(crate) fn groups(&self) -> Vec<i32> {
-        self.ready.borrow().iter().flatten().map(|worker| worker.group).collect()
+        self.ready.borrow().iter().flatten().filter_map(|worker| worker.group()).collect()
     }
 
     /// Records what each copy uses, and returns the sum.
     pub(crate) fn measure(&self, stats: &ProcessStats) -> Usage {
         let (mut sum, mut cpu) = (Usage::default(), self.cpu.lock().unwrap_or_else(PoisonError::into_inner));
         for worker in self.ready.borrow().iter().flatten() {
-            let now = stats.usage(worker.group);
-            *cpu += now.cpu.saturating_sub(std::mem::replace(&mut worker.state().usage, now).cpu);
+            let now = worker.usage(stats);
+            let mut state = worker.state();
+            *cpu += now.cpu.saturating_sub(std::mem::replace(&mut state.counted_cpu, now.cpu));
+            state.usage = now;
             sum.processes += now.processes;
             sum.resident += now.resident;
         }

@@ -214,7 +214,12 @@ impl Call {
                 self.context.request().filter(|_| self.may_repeat).map(|it| (it.request_id, it.attempt));
             let counted = CallInProgress { progress: self.progress.clone(), streams, request, affinity };
             let left = self.context.remaining();
-            let Some(lease) = copies.lease(path, &tried, counted, left) else { break };
+            let Some(lease) = copies.lease(path, &tried, counted, left) else {
+                if Box::pin(copies.expects_other(&tried)).await {
+                    continue;
+                }
+                break;
+            };
             let worker = lease.worker.clone();
             self.context.set_copy(worker.outgoing.clone());
             let fault = match self.attempt(lease, &mut payload).await {
@@ -258,7 +263,11 @@ impl Call {
         let ward = self.context.ward().to_owned();
         let error = last.unwrap_or(NodeError::WardNotRunning { ward, state: "not ready" });
         if !is_lost {
-            return unbegun(refuse(error.into()));
+            let mut reply = unbegun(refuse(error.into()));
+            if copies.are_stopped.load(Relaxed) {
+                reply.extensions_mut().insert(CallersFault);
+            }
+            return reply;
         }
         let mut reply = refuse(self.interrupted(error));
         if !self.may_repeat {

@@ -10,7 +10,10 @@ use std::time::Duration;
 
 use tokio::{task::spawn_blocking, time::sleep};
 
-use super::{copies::Worker, upstream::Fault};
+use super::{
+    copies::{Place, Worker},
+    upstream::Fault,
+};
 use crate::process::ProcessStats;
 
 const FROZEN_AFTER: Duration = Duration::from_secs(10);
@@ -53,16 +56,26 @@ async fn answers(worker: &Worker) {
     }
 }
 
+/// The processor time of a copy, if it does not run now, and whether a signal has stopped it.
+async fn cpu_at_rest(worker: &Worker) -> Option<(Option<Duration>, bool)> {
+    match &worker.place {
+        &Place::Group(group) => {
+            let stats = spawn_blocking(ProcessStats::take).await.ok()?.ok()?;
+            Some((stats.cpu_at_rest(group), stats.is_stopped(group)))
+        }
+        Place::Container(engine, container) => {
+            Some((Some(engine.usage(&container.get()?.id).await?.cpu), false))
+        }
+    }
+}
+
 /// Returns when the processes of the copy have not run for too long. Returns that limit.
 async fn rests(worker: &Worker, is_wanted: impl Fn() -> bool) -> Duration {
     // Counted in steps, so that time in which the node itself was frozen is left out.
-    let (group, mut before, mut lasted) = (worker.group, None, Duration::ZERO);
+    let (mut before, mut lasted) = (None, Duration::ZERO);
     loop {
         sleep(STEP).await;
-        let look = move || {
-            ProcessStats::take().ok().map(|stats| (stats.cpu_at_rest(group), stats.is_stopped(group)))
-        };
-        let (used, is_stopped) = spawn_blocking(look).await.ok().flatten().unwrap_or_default();
+        let (used, is_stopped) = cpu_at_rest(worker).await.unwrap_or_default();
         let may_wait = worker.upstream.http.is_some() && !is_stopped;
         let is_waited_for = may_wait && worker.state().calls.values().any(|call| !call.streams);
         let has_rested = used.is_some() && std::mem::replace(&mut before, used) == used;

@@ -2,13 +2,17 @@
 //!
 //! * [`forward`] is that service. It takes the least busy of the [`copies`], and sends the call over an [`upstream`]
 //!   connection. [`headers`] keeps one caller's headers from harming the others. [`retries`] limits repeats.
-//! * [`pool`] starts and replaces copies, as [`plan`] says. [`process`] runs one of them.
+//! * [`pool`] starts and replaces copies, as [`plan`] says. A copy of a [`run`] is a [`process`] or a [`container`], and has
+//!   the same [`checks`] either way. Containers belong to compose, so they have a [`container_plan`] of their own.
 //! * [`offer`] asks a copy whether it is ready, and what it serves.
 //! * [`results`] finds a copy that does worse than the others, and [`frozen`] one that does nothing at all.
 //!
 //! The steward sees one ward. The pool replaces a copy that fails, as long as another one is ready. If none is, the
 //! incarnation has failed. At a restart, the next incarnation takes over the copies and replaces them one by one.
 
+mod checks;
+mod container;
+mod container_plan;
 mod copies;
 mod forward;
 mod frozen;
@@ -19,6 +23,7 @@ mod pool;
 mod process;
 mod results;
 mod retries;
+mod run;
 mod upstream;
 
 pub(crate) use self::{
@@ -27,5 +32,5 @@ pub(crate) use self::{
     headers::{prepare, status_of},
     offer::Offer,
     pool::{Candidate, Order, PoolHandle, Progress, SLOW_START, start},
-    process::Run,
+    run::Run,
 };

@@ -14,7 +14,7 @@ use wardkeep_proto::{
 };
 use wardkeep_server::{accepting_compressed, upstream::Unwell};
 
-use super::upstream::{Fault, Upstream};
+use super::upstream::{Address, Fault, Upstream};
 use crate::{
     process::{Describe, Program, Serve, is_service_name},
     ward::Route,
@@ -28,6 +28,9 @@ const NOT_OFFERED: [&str; 4] = ["grpc.health.", "grpc.reflection.", "grpc.channe
 
 const NO_REFLECTION: &str =
     "has no gRPC reflection; enable it, or set `proto`, `descriptors` or `services` in `serve`";
+
+const NO_LABEL: &str =
+    "has no gRPC reflection; name its services in a label, as in wardkeep.services: \"shop.Cart\"";
 
 /// The services of a program.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -157,7 +160,10 @@ pub(super) async fn ask(
     let listed = match reflection.services().await {
         Ok(listed) => listed,
         Err(status) if !is_absent(&status) => return Err(failed("reflection", &status)),
-        Err(_) if serve.services.is_empty() => return Err(Fault::Undescribed(NO_REFLECTION.to_owned())),
+        Err(_) if serve.services.is_empty() => {
+            let is_container = matches!(upstream.address, Address::Container(_));
+            return Err(Fault::Undescribed(if is_container { NO_LABEL } else { NO_REFLECTION }.to_owned()));
+        }
         Err(_) => serve.named_services().to_vec(),
     };
     let services = chosen(listed.into_iter().collect(), serve)?;

@@ -1,5 +1,7 @@
 //! Keeps the copies of one ward running, from one incarnation to the next.
 
+mod containers;
+mod problems;
 mod trial;
 
 use std::{
@@ -14,21 +16,24 @@ use tokio::{
     sync::{Notify, mpsc, watch},
     time::{Instant, sleep},
 };
-use wardkeep_proto::{
-    Error,
-    v1::{self, ExitKind},
-};
+use wardkeep_proto::v1::{self, ExitKind};
 
-use self::trial::Trial;
-pub(crate) use self::trial::{Candidate, Progress};
+use self::{
+    containers::{Containers, Outcome},
+    problems::{Facts, SHOWN_FOR, Wording, why_ended},
+    trial::Trial,
+};
+pub(crate) use self::{
+    problems::SLOW_START,
+    trial::{Candidate, Progress},
+};
 use super::{
     copies::{Copies, Worker},
     forward::Forward,
     offer::Offer,
     plan::{self, Stage, Step},
-    process::{Leave, Run},
     results,
-    upstream::Fault,
+    run::{Launch, Leave, Run},
 };
 use crate::{
     process::Listen,
@@ -50,18 +55,6 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(10);
 
 const STABLE_AFTER: Duration = Duration::from_secs(1);
 
-/// How long operators see a problem that was over at once.
-const SHOWN_FOR: Duration = Duration::from_secs(60);
-
-/// Failed checks are a problem when they last this long.
-const SHOWN_AFTER: Duration = Duration::from_secs(2);
-
-/// The same for a copy that has calls, and does not answer its checks.
-const BUSY_FOR: Duration = Duration::from_secs(15);
-
-/// How long a start may take before it is a problem, if the ward has no start timeout.
-pub(crate) const SLOW_START: Duration = Duration::from_secs(60);
-
 /// Time between two requests for the fleet's restart budget.
 const ASK_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -76,6 +69,8 @@ pub(crate) enum Order {
         grace: Duration,
         stuck: Option<usize>,
     },
+    /// The next restart is only for new settings of the ward. Its containers can run on.
+    Redescribed,
     /// No incarnation follows a hand-over.
     NoSuccessor,
     /// The fleet's restart budget allows to replace this copy.
@@ -106,9 +101,11 @@ impl PoolHandle {
 /// Creates the pool of a ward. Run the future on the thread of the control loop.
 pub(crate) fn start(run: Arc<Run>) -> (PoolHandle, impl Future<Output = ()>) {
     let (orders, received) = mpsc::unbounded_channel();
-    let handle = PoolHandle { orders, copies: Arc::default() };
+    let handle = PoolHandle { orders, copies: Arc::new(Copies::new(run.program.engine.is_some())) };
     handle.order(Order::Start(run.clone()));
     let pool = Pool {
+        containers: run.program.engine.as_ref().map(Containers::new),
+        errands: FuturesUnordered::new(),
         run,
         phase: Phase::Down,
         end: None,
@@ -162,9 +159,9 @@ impl Member {
         // Until a release is kept, copies of one generation may have started from different files.
         let started = &self.worker.started;
         let is_kept = run.release.get().is_none_or(|kept| kept.has_place_of(&started.release));
-        self.incarnation == run.incarnation.number
-            && Arc::ptr_eq(&started.generation, &run.release)
-            && is_kept
+        let is_of_generation =
+            Arc::ptr_eq(&started.generation, &run.release) || self.worker.group().is_none();
+        self.incarnation == run.incarnation.number && is_of_generation && is_kept
     }
 
     fn is_stuck(&self) -> bool {
@@ -182,6 +179,10 @@ struct Pool {
     /// The oldest first.
     members: Vec<Member>,
     processes: FuturesUnordered<BoxFuture<'static, (u64, Ended)>>,
+    /// Set if the copies are containers.
+    containers: Option<Containers>,
+    /// What their engine has been asked to do.
+    errands: FuturesUnordered<BoxFuture<'static, Outcome>>,
     /// Processes that have not ended even after SIGKILL.
     leftovers: FuturesUnordered<BoxFuture<'static, ()>>,
     /// Applies the supervisor's limits to the route.
@@ -210,8 +211,12 @@ struct Pool {
 impl Pool {
     async fn run(mut self, mut orders: mpsc::UnboundedReceiver<Order>) {
         let mut is_hosted = true;
+        let mut service = self.run.program.engine.as_ref().map(|engine| engine.service());
         while is_hosted || !self.members.is_empty() {
+            let pause = self.containers.as_ref().map_or(LOOK_INTERVAL, Containers::look_interval);
             tokio::select! {
+                Some(()) = async { service.as_mut()?.changed().await.ok() } => {}
+                Some(outcome) = self.errands.next() => self.errand_ended(outcome),
                 order = orders.recv(), if is_hosted => {
                     is_hosted = order.is_some();
                     self.obey(order.unwrap_or(Order::Stop(self.run.spec.grace)));
@@ -219,7 +224,7 @@ impl Pool {
                 Some((number, ended)) = self.processes.next() => self.copy_ended(number, ended),
                 Some(()) = self.leftovers.next() => {}
                 () = self.changed.notified() => {}
-                () = sleep(LOOK_INTERVAL), if self.phase != Phase::Down => {}
+                () = sleep(pause), if self.phase != Phase::Down => {}
                 never = &mut self.limits => match never {},
             }
             self.settle();
@@ -228,6 +233,11 @@ impl Pool {
 
     fn is_up(&self) -> bool {
         matches!(self.phase, Phase::Starting | Phase::Running)
+    }
+
+    /// How many copies should run.
+    fn wanted(&self) -> usize {
+        self.containers.as_ref().map_or(self.run.serve.copies, Containers::wanted)
     }
 
     fn ready(&self) -> impl DoubleEndedIterator<Item = &Member> {
@@ -248,8 +258,11 @@ impl Pool {
                 if takes_over {
                     self.open();
                 }
+                self.containers.iter_mut().for_each(|containers| containers.begin(takes_over));
             }
-            Order::HandOver { grace, stuck } if self.is_up() && self.ready().next().is_some() => {
+            Order::HandOver { grace, stuck }
+                if self.is_up() && (self.ready().next().is_some() || self.containers.is_some()) =>
+            {
                 (self.phase, self.end) =
                     (Phase::HandingOver(Instant::now()), Some(Ended::new(ExitKind::Stopped)));
                 for index in 0..self.members.len() {
@@ -270,6 +283,7 @@ impl Pool {
                 self.obey(Order::Stop(self.run.spec.grace))
             }
             Order::NoSuccessor => {}
+            Order::Redescribed => self.containers.iter_mut().for_each(|it| it.is_redescribed = true),
             Order::Replace(copy) => self.allowed = Some(copy),
             Order::Try(run, progress) => self.try_out(run, progress),
             Order::Roll(run, progress) => self.roll(run, progress),
@@ -312,9 +326,10 @@ impl Pool {
     }
 
     fn publish_ready(&self) {
-        self.copies.set(
-            (self.phase != Phase::Down).then(|| self.ready().map(|member| member.worker.clone()).collect()),
-        );
+        let takes_calls = |member: &&Member| !member.worker.state().takes_no_calls;
+        let ready = Vec::from_iter(self.ready().filter(takes_calls).map(|member| member.worker.clone()));
+        let is_hopeless = ready.is_empty() && self.containers.as_ref().is_some_and(|it| !it.holds_calls());
+        self.copies.set((self.phase != Phase::Down && !is_hopeless).then_some(ready));
     }
 
     /// Tells the node what the ready copies offer together.
@@ -336,13 +351,15 @@ impl Pool {
         if self.is_up() {
             self.look_at_copies();
             self.judge_copies();
-            self.follow_plan();
+            if self.containers.is_some() { self.follow_containers() } else { self.follow_plan() }
         }
         self.look_at_trial();
         self.report(None);
-        if self.phase == Phase::Starting
-            && self.ready().next().is_some_and(|oldest| oldest.incarnation == incarnation.number)
-        {
+        let has_started = match &self.containers {
+            Some(containers) => !containers.is_restarting(),
+            None => self.ready().next().is_some_and(|oldest| oldest.incarnation == incarnation.number),
+        };
+        if self.phase == Phase::Starting && has_started {
             self.phase = Phase::Running;
             incarnation.report_ready();
         }
@@ -412,7 +429,10 @@ impl Pool {
         self.members.iter_mut().for_each(|member| member.is_convicted |= member.worker.number == copy);
         self.report(Some(v1::CopyExit {
             copy,
-            text: format!("{evidence}; it is replaced"),
+            text: format!(
+                "{evidence}; it is {}",
+                if self.containers.is_some() { "restarted" } else { "replaced" }
+            ),
             ..Default::default()
         }));
     }
@@ -442,19 +462,20 @@ impl Pool {
     }
 
     fn start_copy(&mut self) {
-        match self.launch(&self.run.clone()) {
+        match self.launch(&self.run.clone(), Launch::Process) {
             Ok(member) => self.members.push(member),
             Err(ended) => {
                 self.ended_in_trial(self.started, &ended);
-                self.copy_failed(v1::CopyExit { copy: self.started, ..Default::default() }, None, ended);
+                let exit = v1::CopyExit { copy: self.started, ..Default::default() };
+                self.copy_failed(&format!("copy {}", self.started), exit, None, ended);
             }
         }
     }
 
-    fn launch(&mut self, run: &Arc<Run>) -> Result<Member, Ended> {
+    fn launch(&mut self, run: &Arc<Run>, what: Launch) -> Result<Member, Ended> {
         self.started += 1;
         let (number, (orders, received)) = (self.started, watch::channel(None));
-        let (worker, process) = run.clone().start(number, received, self.changed.clone())?;
+        let (worker, process) = run.clone().start(what, number, received, self.changed.clone())?;
         self.copies.add(&worker);
         self.processes.push(process.map(move |ended| (number, ended)).boxed());
         Ok(Member {
@@ -477,8 +498,10 @@ impl Pool {
         let member = self.members.remove(index);
         self.publish_ready();
         let mut exit = v1::CopyExit { copy: number, ..Default::default() };
-        if member.stage == Stage::Leaving && ended.error.is_none() {
-            let recycled = |why| v1::CopyExit { text: format!("copy {number} was recycled: {why}"), ..exit };
+        // A container that ends without an error has been stopped.
+        if (member.stage == Stage::Leaving || self.containers.is_some()) && ended.error.is_none() {
+            let recycled =
+                |why| v1::CopyExit { text: format!("{} was recycled: {why}", member.worker), ..exit };
             return self.report(member.worn_out.map(recycled));
         }
         if member.worker.state().has_just_failed() {
@@ -491,13 +514,24 @@ impl Pool {
                 self.report(Some(exit));
             }
             _ if self.phase == Phase::Down => {}
-            _ => self.copy_failed(exit, member.ready.map(|(since, _)| since), ended),
+            _ => self.copy_failed(
+                &member.worker.to_string(),
+                exit,
+                member.ready.map(|(since, _)| since),
+                ended,
+            ),
         }
     }
 
-    /// A copy has ended on its own. If no other is ready, the incarnation ends with it, and the steward decides.
-    fn copy_failed(&mut self, mut exit: v1::CopyExit, ready_since: Option<Instant>, ended: Ended) {
-        if self.is_up() && self.ready().next().is_none() {
+    /// A copy has ended on its own. If it was the last ready process, the incarnation ends with it, and the steward decides.
+    fn copy_failed(
+        &mut self,
+        name: &str,
+        mut exit: v1::CopyExit,
+        ready_since: Option<Instant>,
+        ended: Ended,
+    ) {
+        if self.is_up() && self.ready().next().is_none() && self.containers.is_none() {
             self.stop(self.run.spec.grace, ended);
             return self.report(Some(exit));
         }
@@ -505,7 +539,8 @@ impl Pool {
         let error = ended.error.map(|error| error.at(&of.home.node, &of.ward, of.number));
         error.iter().for_each(|error| of.home.error_buffer.write(error));
         let what = why_ended(error.as_ref());
-        exit.text = format!("copy {} has failed, and is replaced: {what:.400}", exit.copy);
+        let then = if self.containers.is_some() { "" } else { ", and is replaced" };
+        exit.text = format!("{name} has failed{then}: {what:.400}");
         if ready_since.is_none() {
             self.failed_start = Some(format!("new copies fail to start: {what:.400}"));
         } else {
@@ -531,41 +566,33 @@ impl Pool {
 
     /// Tells the table of wards about the copies, if there is news.
     fn report(&mut self, exit: Option<v1::CopyExit>) {
-        let is_out =
-            |(fault, since): &(Fault, Instant)| *fault != Fault::Silent && since.elapsed() > SHOWN_AFTER;
-        let ready =
-            self.ready().filter(|it| !it.worker.state().unhealthy.as_ref().is_some_and(is_out)).count();
-        let (wanted, slow) = (self.run.serve.copies, self.run.spec.start_timeout.unwrap_or(SLOW_START));
-        let of = |stage| self.members.iter().filter(move |member| member.stage == stage);
-        let failed = self.failed_start.clone().map(|why| (why, true));
-        let at_start = failed.or_else(|| of(Stage::Starting).find_map(|it| wrong_at_start(&it.worker, slow)));
-        let (problem, is_hopeless) = at_start.unzip();
-        let problem = problem.or_else(|| of(Stage::Ready).find_map(|it| wrong_in_service(&it.worker)));
-        let problem = problem.or_else(|| self.worse.clone());
-        let incident = || Some(self.incident.clone().filter(|(_, at)| at.elapsed() < SHOWN_FOR)?.0);
-        let problem = problem.or_else(incident).filter(|_| self.is_up()).unwrap_or_default();
-        let cannot_start = is_hopeless == Some(true) && self.is_up();
+        let of =
+            |stage| Vec::from_iter(self.members.iter().filter(|it| it.stage == stage).map(|it| &*it.worker));
+        let facts = Facts {
+            wanted: self.wanted(),
+            starting: of(Stage::Starting),
+            ready: of(Stage::Ready),
+            slow_start: self.run.spec.start_timeout.unwrap_or(SLOW_START),
+            of_containers: self.containers.as_ref().and_then(Containers::problem),
+            failed_start: self.failed_start.as_deref(),
+            worse: self.worse.as_deref(),
+            incident: self.incident.as_ref(),
+        };
+        let Wording { ready, problem, is_hopeless, status } = problems::describe(&facts);
         let to_replace = self.to_replace.filter(|_| self.is_up()).map_or(0, |(copy, _)| copy);
         let copies = v1::Copies {
-            wanted: wanted as u32,
+            wanted: facts.wanted as u32,
             ready: ready as u32,
-            problem,
-            cannot_start,
+            problem: problem.filter(|_| self.is_up()).unwrap_or_default(),
+            cannot_start: is_hopeless && self.is_up(),
             to_replace,
             release: None,
             releases: None,
             keep_failing: self.copies_keep_failing(),
+            containers: self.containers.as_ref().map(Containers::message),
         };
         if self.is_up() {
-            let waits_for = of(Stage::Starting).find_map(|it| Some(it.worker.state().unhealthy.clone()?.0));
-            self.run.incarnation.set_status(match waits_for.filter(|_| copies.problem.is_empty()) {
-                Some(Fault::NotListening(_)) => {
-                    format!("{ready} of {wanted} copies ready; a new one does not listen yet")
-                }
-                Some(fault) => format!("{ready} of {wanted} copies ready; a new one {fault}"),
-                None if wanted == 1 => String::new(),
-                None => format!("{ready} of {wanted} copies ready"),
-            });
+            self.run.incarnation.set_status(status);
         }
         if !copies.problem.is_empty() && copies.problem != self.reported.problem {
             tracing::warn!(ward = %self.run.incarnation.ward, "{}", wardkeep_proto::text::clean(&copies.problem));
@@ -579,39 +606,4 @@ impl Pool {
             });
         }
     }
-}
-
-/// Why a copy has ended without being stopped.
-fn why_ended(error: Option<&Error>) -> &str {
-    error.map_or("it exited with code 0", Error::what)
-}
-
-/// What is wrong with a copy that starts, and whether it is hopeless to wait for it.
-fn wrong_at_start(worker: &Worker, slow: Duration) -> Option<(String, bool)> {
-    let (fault, since) = worker.state().unhealthy.clone()?;
-    let (shown_after, hopeless_after) = match fault {
-        Fault::NotListening(_) | Fault::Silent | Fault::NotReady(_) | Fault::Closed => (slow, slow),
-        Fault::WrongPort { .. } => (SHOWN_AFTER, slow / 3),
-        _ => (SHOWN_AFTER, SHOWN_AFTER),
-    };
-    (since.elapsed() > shown_after)
-        .then(|| (format!("copy {} {fault}", worker.number), since.elapsed() > hopeless_after))
-}
-
-/// What is wrong with a copy that has been ready.
-fn wrong_in_service(worker: &Worker) -> Option<String> {
-    let state = worker.state();
-    if state.is_frozen {
-        return Some(format!("copy {} is frozen: it neither answers nor uses the processor", worker.number));
-    }
-    // All its threads may be busy with calls.
-    let is_excused = |fault: &Fault, since: &Instant| {
-        *fault == Fault::Silent && !state.calls.is_empty() && since.elapsed() < BUSY_FOR
-    };
-    let unhealthy = state
-        .unhealthy
-        .as_ref()
-        .filter(|(fault, since)| since.elapsed() > SHOWN_AFTER && !is_excused(fault, since));
-    let (fault, _) = unhealthy.or(state.fault.as_ref().filter(|(_, at)| at.elapsed() < SHOWN_FOR))?;
-    Some(format!("copy {} {fault}", worker.number))
 }

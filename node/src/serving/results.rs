@@ -46,7 +46,7 @@ pub(super) fn judge(copies: &Copies, ready: &[&Worker], rules: &Rules) -> Verdic
                 (evidence, "it is avoided, and not replaced because replace_failing is off")
             }
             Standing::Convicted(evidence) => {
-                verdict.convict.get_or_insert_with(|| (number, format!("copy {number} {evidence}")));
+                verdict.convict.get_or_insert_with(|| (number, format!("{worker} {evidence}")));
                 (evidence, "it is being replaced")
             }
             Standing::Hopeless(evidence) => {
@@ -54,7 +54,7 @@ pub(super) fn judge(copies: &Copies, ready: &[&Worker], rules: &Rules) -> Verdic
             }
             _ => continue,
         };
-        verdict.problem = Some(format!("copy {number} {evidence}; {then}"));
+        verdict.problem = Some(format!("{worker} {evidence}; {then}"));
     }
     verdict
 }

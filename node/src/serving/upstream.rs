@@ -31,6 +31,8 @@ use wardkeep_proto::{
 };
 use wardkeep_server::upstream::{self as http_upstream, Failure};
 
+use super::copies::Known;
+
 /// Most connections. Another one is opened while all streams of the others are in use.
 const MAX_CONNECTIONS: usize = 64;
 
@@ -40,11 +42,16 @@ const RENEW_AFTER: u32 = 1_000_000;
 /// How long a process may take to accept a connection and answer on it.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// Nothing answers at the address of a container that has just ended. This leaves time to send the first packet twice.
+const CONTAINER_CONNECT_TIMEOUT: Duration = Duration::from_millis(1_200);
+
 /// Where a process listens. It is shown as gRPC libraries write it.
 #[derive(Clone, Debug)]
 pub(super) enum Address {
     Unix(PathBuf),
     Tcp(SocketAddr),
+    /// That of a container, which has one when it runs.
+    Container(Known),
 }
 
 impl fmt::Display for Address {
@@ -52,6 +59,10 @@ impl fmt::Display for Address {
         match self {
             Self::Unix(path) => write!(f, "unix:{}", path.display()),
             Self::Tcp(address) => address.fmt(f),
+            Self::Container(container) => match container.get().and_then(|it| it.address) {
+                Some(address) => write!(f, "port {}", address.port()),
+                None => f.write_str("any address"),
+            },
         }
     }
 }
@@ -65,6 +76,10 @@ pub(super) enum Fault {
         "listens on port {port}, not on {expected}; make it listen on $WARDKEEP_ADDRESS, or set serve = {{ address = \"http://127.0.0.1:{port}\" }}"
     )]
     WrongPort { port: u16, expected: String },
+    #[error("does not listen on {0}; check its label, and let it listen on 0.0.0.0, not only on 127.0.0.1")]
+    ClosedPort(String),
+    #[error("is unhealthy: {0}")]
+    Unhealthy(String),
     #[error("cannot be reached: {0}")]
     Unreachable(String),
     #[error("does not answer")]
@@ -280,7 +295,13 @@ fn spawn(task: impl Future<Output = ()> + Send + 'static) -> AbortOnDropHandle<(
 }
 
 async fn connect(address: &Address) -> Result<Box<dyn Io>, Fault> {
-    open_stream(address).await.map_err(|error| match error.kind() {
+    let opened = match address {
+        Address::Container(_) => {
+            timeout(CONTAINER_CONNECT_TIMEOUT, open_stream(address)).await.map_err(|_| Fault::Silent)?
+        }
+        _ => open_stream(address).await,
+    };
+    opened.map_err(|error| match error.kind() {
         io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused => {
             Fault::NotListening(address.to_string())
         }
@@ -289,12 +310,14 @@ async fn connect(address: &Address) -> Result<Box<dyn Io>, Fault> {
 }
 
 async fn open_stream(address: &Address) -> io::Result<Box<dyn Io>> {
-    Ok(match address {
-        Address::Unix(path) => Box::new(UnixStream::connect(path).await?),
-        Address::Tcp(address) => {
-            let stream = TcpStream::connect(address).await?;
-            stream.set_nodelay(true)?;
-            Box::new(stream)
+    let address = match address {
+        Address::Unix(path) => return Ok(Box::new(UnixStream::connect(path).await?)),
+        Address::Tcp(address) => *address,
+        Address::Container(container) => {
+            container.get().and_then(|it| it.address).ok_or(io::ErrorKind::NotFound)?
         }
-    })
+    };
+    let stream = TcpStream::connect(address).await?;
+    stream.set_nodelay(true)?;
+    Ok(Box::new(stream))
 }

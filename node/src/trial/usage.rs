@@ -29,8 +29,8 @@ const FEWEST_CALLS: u64 = 20;
 /// The processor time and the calls of one release.
 #[derive(Default)]
 struct Meter {
-    /// What each process group had at the last measurement.
-    last: BTreeMap<i32, (Duration, Totals)>,
+    /// What each copy had at the last measurement.
+    last: BTreeMap<u64, Totals>,
     cpu: Duration,
     calls: u64,
     /// The calls that it has made itself, by service.
@@ -39,12 +39,12 @@ struct Meter {
 
 impl Meter {
     /// Returns the memory of the largest copy.
-    fn measure(&mut self, copies: Vec<Totals>, stats: &ProcessStats, is_warm: bool) -> u64 {
+    fn measure(&mut self, copies: Vec<Totals>, is_warm: bool) -> u64 {
         let (before, mut largest) = (std::mem::take(&mut self.last), 0);
         for totals in copies {
-            let usage = stats.usage(totals.group);
-            if is_warm && let Some((cpu_before, earlier)) = before.get(&totals.group) {
-                self.cpu += usage.cpu.saturating_sub(*cpu_before);
+            let usage = totals.usage;
+            if is_warm && let Some(earlier) = before.get(&totals.number) {
+                self.cpu += usage.cpu.saturating_sub(earlier.usage.cpu);
                 self.calls += totals.calls.saturating_sub(earlier.calls);
                 for (service, calls) in &totals.outgoing {
                     let new =
@@ -52,7 +52,7 @@ impl Meter {
                     *self.outgoing.entry(service.clone()).or_default() += new;
                 }
             }
-            self.last.insert(totals.group, (usage.cpu, totals));
+            self.last.insert(totals.number, totals);
             largest = largest.max(usage.resident);
         }
         largest
@@ -91,11 +91,11 @@ pub(crate) async fn measure(tap: Arc<Tap>, old: Arc<Copies>, new: Arc<Copies>) {
         // In the canary it has few calls, and what it uses while it is idle would count for them.
         let counts =
             is_warm && (mode == Mode::Shadow || mode == Mode::Canary && new_meter.calls < FEWEST_CALLS);
-        let old_bytes = (mode != Mode::Rolled).then(|| old_meter.measure(old.totals(), &stats, counts));
+        let old_bytes = (mode != Mode::Rolled).then(|| old_meter.measure(old.totals(&stats), counts));
         let shadowed = tap.state().sent_to_candidate;
         let candidate =
-            new.totals().into_iter().map(|it| Totals { calls: it.calls + shadowed, ..it }).collect();
-        let new_bytes = new_meter.measure(candidate, &stats, counts);
+            new.totals(&stats).into_iter().map(|it| Totals { calls: it.calls + shadowed, ..it }).collect();
+        let new_bytes = new_meter.measure(candidate, counts);
         let mut state = tap.state();
         let usage = state.usage.get_or_insert_default();
         usage.old_bytes = usage.old_bytes.max(old_bytes.unwrap_or_default());

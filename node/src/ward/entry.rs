@@ -164,10 +164,10 @@ impl HostedWard {
         self.more.get_or_insert_default()
     }
 
-    /// The process group of the ward's program, while it runs.
+    /// The process group of the ward's program, while it runs. For containers, it is only for display.
     pub(crate) fn process_group(&self) -> Option<i32> {
         match self.control.as_ref()? {
-            Control::Pool => self.pool()?.copies.first_group(),
+            Control::Pool => self.pool()?.copies.first_pid(),
             _ => self.incarnation.as_ref()?.program_group(),
         }
     }

@@ -47,7 +47,7 @@ impl WardTable {
         let mut find = || {
             let slot = self.slot(ward.name())?;
             let (program, copies) = self.program_and_copies(slot)?;
-            let releases = self.releases(slot).filter(|it| it.has_history())?;
+            let releases = self.releases(slot).filter(|it| it.has_history() && program.engine.is_none())?;
             if !is_new_release {
                 return Some(releases.would_start_rejected(&program, &copies));
             }

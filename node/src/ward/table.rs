@@ -18,7 +18,7 @@ use crate::{
     error::NodeError,
     overload::ConfiguredLimits,
     process::Tail,
-    serving::Offer,
+    serving::{Offer, Order},
     state_dir::StateDir,
     ward::{Ended, Home, HostedWard, Incarnation, Route, Ward, WardEvent, Work, rules},
 };
@@ -128,6 +128,9 @@ impl WardTable {
             tail.limit(program.output);
         }
         hosted.outdated |= outdated && hosted.control.is_some();
+        if let Some(pool) = hosted.pool().filter(|_| hosted.outdated) {
+            pool.order(Order::Redescribed);
+        }
         if let Some(route) = route {
             hosted.more().route.get_or_insert(route).record.rules.store(ward.rules.clone());
             if let (Work::Process(_, known), Work::Process(_, offer)) = (&hosted.ward.work, &mut ward.work) {

@@ -90,6 +90,7 @@ pub(crate) fn ward(ward: &v1::Ward) -> Json {
             "wanted": copies.wanted,
             "ready": copies.ready,
             "problem": some(&copies.problem),
+            "containers": copies.containers.as_ref().map(|it| json!({ "tag": it.tag, "stopped": it.stopped })),
             "releases": releases::running(ward).map(release).collect::<Json>(),
         })),
         "blocked_requests": ward.blocked_requests.iter().map(|blocked| json!({

@@ -122,7 +122,7 @@ fn show_service(session: &Session, service: &Service<'_>, now: DateTime<Utc>) ->
     let spec =
         service.wards.first().and_then(|ward| ward.spec.as_ref()).filter(|spec| !spec.methods.is_empty());
     let sent_once = spec
-        .and_then(|spec| repeats::sent_once(spec, Declaring::InFile))
+        .and_then(|spec| repeats::sent_once(spec, Declaring::of(service.wards.first()?)))
         .map(|it| format!("sent once: {it}"));
     let lines = [head]
         .into_iter()

@@ -537,8 +537,10 @@ impl WardEntry {
             (true, true) => program.speaks(Protocol::Http2),
             (true, false) => program.speaks(Protocol::Http1),
             (false, true) => return Err("serve has `http2`, which needs protocol = \"http\"".to_owned()),
+            (false, false) if self.is_only_watched() => program.speaks(Protocol::None),
             (false, false) => program,
         };
+        program = with(program, self.engine.clone(), Program::in_containers);
         if let Some(serve) = self.serve.as_ref().filter(|serve| !serve.proto.is_empty()) {
             if serve.descriptors.is_some() {
                 return Err("serve has `proto` and `descriptors`; use one of the two".to_owned());

@@ -461,9 +461,17 @@ pub struct WardEntry {
     #[serde(default, deserialize_with = "patterns")]
     #[schemars(schema_with = "schema::list")]
     pub(crate) hosts: Vec<String>,
+    /// Set if its copies are the containers of a compose service.
+    #[serde(skip)]
+    pub(crate) engine: Option<std::sync::Arc<dyn wardkeep_node::containers::Engine>>,
 }
 
 impl WardEntry {
+    /// Whether it has containers that get no calls from us.
+    pub(crate) fn is_only_watched(&self) -> bool {
+        self.engine.is_some() && self.serve.as_ref().is_none_or(|serve| serve.protocol.is_none())
+    }
+
     pub(crate) fn is_http(&self) -> bool {
         self.serve.as_ref().is_some_and(|serve| serve.protocol == Some(Protocol::Http))
     }

@@ -1,6 +1,7 @@
 //! Reads the configuration files of nodes and supervisors. Errors have one line: file, line number, what is
 //! wrong and, where possible, what to write instead.
 
+pub(crate) mod containers;
 pub mod convert;
 pub(crate) mod entries;
 pub mod file;

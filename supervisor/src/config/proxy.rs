@@ -112,6 +112,9 @@ pub struct ProxyFile {
     /// For `up`: the HTTP wards of its own file that its entrance serves.
     #[serde(skip)]
     pub(crate) own_http_wards: Vec<String>,
+    /// It also listens on the ports of compose services, which may speak HTTP.
+    #[serde(skip)]
+    pub(crate) has_labelled_ports: bool,
 }
 
 /// A `[[method]]`.
@@ -188,7 +191,10 @@ impl ProxyFile {
     pub(crate) fn check_protocol(&self) -> Result<(), String> {
         let of_http = [
             ("once", !self.once.is_empty() && !self.takes_http()),
-            ("trusted_proxies", !self.trusted_proxies.is_empty() && !self.takes_http()),
+            (
+                "trusted_proxies",
+                !self.trusted_proxies.is_empty() && !self.takes_http() && !self.has_labelled_ports,
+            ),
             (
                 "affinity by a cookie",
                 self.affinity.iter().any(|it| it.starts_with(COOKIE)) && !self.takes_http(),

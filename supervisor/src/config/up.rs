@@ -13,7 +13,9 @@ use wardkeep_server::config_diff::Entry;
 
 use crate::{
     config::{
-        NodeFile, SupervisorFile, explain,
+        NodeFile, SupervisorFile,
+        containers::{self, Labelled, Services},
+        explain,
         file::{Given, SupervisorConfig, WardEntry},
         interpolate, line, located,
         proxy::{Protocol, ProxyFile},
@@ -31,6 +33,8 @@ pub(crate) struct Source {
     pub(crate) file: Option<PathBuf>,
     /// The keys of a ward that takes the place of those in the file.
     pub(crate) ward: Option<toml::Table>,
+    /// Further wards, with `--docker`.
+    pub(crate) services: Option<Services>,
     /// Patterns for all wards that serve.
     pub(crate) safe: Vec<String>,
     pub(crate) idempotent: Vec<String>,
@@ -65,9 +69,19 @@ impl Source {
                 path.display()
             ));
         }
+        if self.services.is_some() {
+            containers::allow_no_command(table.get_mut());
+        }
         let mut node =
             interpolate::node_table(&text, table, &|name| std::env::var(name).ok()).map_err(at_line)?;
-        self.add_flags(&mut node)?;
+        self.add_flags(&mut node, &self.services.as_ref().map(|list| (list.0)()).unwrap_or_default())?;
+        if self.services.is_some() {
+            if node.insecure || supervisor.insecure || proxy.insecure {
+                let why = "whoever can change wardkeep could use the engine's socket, and is root";
+                return Err(format!("{}: remove `insecure`: {why}", path.display()));
+            }
+            proxy.has_labelled_ports = true;
+        }
         let of_node = node.configuration(Given::default()).map_err(|wrong| match self.ward {
             Some(_) if wrong.entry.is_some_and(|(kind, _)| kind == "ward") => wrong.to_string(),
             _ => located(path, &text, None, &wrong),
@@ -87,12 +101,15 @@ impl Source {
         Ok(Settings { node: (node, of_node), supervisor: (supervisor, of_supervisor), proxy })
     }
 
-    fn add_flags(&self, file: &mut NodeFile) -> Result<(), String> {
+    fn add_flags(&self, file: &mut NodeFile, services: &[Labelled]) -> Result<(), String> {
         if let Some(keys) = &self.ward {
             let ward: WardEntry = keys.clone().try_into().map_err(|error| error.message().to_owned())?;
             file.ward = vec![ward];
         }
-        let serving = file.ward.iter_mut().filter(|ward| ward.serve.is_some());
+        if self.services.is_some() {
+            containers::add(&mut file.ward, services)?;
+        }
+        let serving = file.ward.iter_mut().filter(|ward| ward.serve.is_some() && !ward.is_only_watched());
         let (mut of_http, mut serving): (Vec<_>, Vec<_>) = serving.partition(|ward| ward.is_http());
         if of_http.is_empty() && !self.once.is_empty() {
             return Err("--once is for HTTP; add --protocol http, or remove it".to_owned());
@@ -116,13 +133,13 @@ impl Source {
         {
             serve.services.push(ANY_SERVICE.to_owned());
         }
-        file.shown.as_deref_mut().map_or(Ok(()), |shown| self.add_flags(shown))
+        file.shown.as_deref_mut().map_or(Ok(()), |shown| self.add_flags(shown, services))
     }
 }
 
 /// Chooses the HTTP wards that the entrance serves: those in `services`, or else those with `hosts`, or else the only one.
 fn assign_http_wards(wards: &[WardEntry], proxy: &mut ProxyFile) -> Result<(), String> {
-    let of_http = Vec::from_iter(wards.iter().filter(|ward| ward.is_http()));
+    let of_http = Vec::from_iter(wards.iter().filter(|ward| ward.is_http() && ward.engine.is_none()));
     if of_http.is_empty() || proxy.protocol == Some(Protocol::Grpc) {
         return Ok(());
     }

@@ -20,7 +20,7 @@ use crate::operator::{
     session::Session,
 };
 
-pub(crate) use self::web::read_only;
+pub(crate) use self::web::{published, read_only};
 
 /// Runs `wardkeep top`, and reports its error on stderr.
 pub fn top(global: Global) -> LocalBoxFuture<'static, Exit> {

@@ -404,7 +404,7 @@ fn note_copies_outside(deploy: &mut Deploy, fleet: &Fleet) {
 }
 
 fn order_for(deploy: &Deploy, target: &DeployTarget, fleet: &Fleet) -> TrialOrder {
-    let DeployRequest { candidate, undo, shadowed_methods, warm_up, .. } =
+    let DeployRequest { candidate, undo, shadowed_methods, warm_up, share_volumes, .. } =
         deploy.request.clone().unwrap_or_default();
     let on_trial = fleet.nodes.iter().filter_map(|it| it.info.as_ref()).find(|it| it.name == candidate);
     let sources = if target.node == candidate { &deploy.targets[1..] } else { &[] };
@@ -417,6 +417,7 @@ fn order_for(deploy: &Deploy, target: &DeployTarget, fleet: &Fleet) -> TrialOrde
         undo,
         shadowed_methods,
         warm_up,
+        share_volumes,
         candidate_uri: on_trial.map(|it| it.uri.clone()).unwrap_or_default(),
         candidate,
         release: deploy.release.clone(),

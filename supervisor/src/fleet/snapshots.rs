@@ -130,7 +130,9 @@ fn directory_members(fleet: &v1::Fleet, before: &v1::DirectoryView) -> Vec<v1::M
 fn offers(ward: &v1::Ward, takes_calls: bool, methods: &BTreeSet<&str>) -> impl Iterator<Item = v1::Offer> {
     let up = ward.state() == v1::WardState::Running && ward.verdict() == v1::Verdict::Healthy;
     // Copies go on while their ward restarts.
-    let up = ward.copies.as_ref().map_or(up, |copies| copies.ready > 0);
+    let up = ward.copies.as_ref().map_or(up, |copies| {
+        copies.ready > 0 || copies.containers.as_ref().is_some_and(|containers| containers.hold_calls)
+    });
     ward.spec.iter().flat_map(move |spec| {
         spec.services.iter().map(move |service| v1::Offer {
             service: service.clone(),

@@ -138,6 +138,12 @@ pub(crate) fn details(ward: &Ward, now: DateTime<Utc>) -> Table {
     if let Some(copies) = &ward.copies {
         let problem = some(&copies.problem).map(|problem| format!("; {problem}")).unwrap_or_default();
         table.fact("copies", format!("{} of {} ready{problem}", copies.ready, copies.wanted));
+        if let Some(containers) = &copies.containers {
+            table.fact(
+                "containers",
+                format!("of the image {}; {} stopped", containers.tag, containers.stopped),
+            );
+        }
     }
     table.fact("release", releases::details(ward));
     for blocked in &ward.blocked_requests {
@@ -164,7 +170,7 @@ pub(crate) fn details(ward: &Ward, now: DateTime<Utc>) -> Table {
     table.fact("idempotent", repeats::patterns(&spec, &spec.idempotent));
     table.fact(
         "sent once",
-        repeats::sent_once(&spec, Declaring::InFile)
+        repeats::sent_once(&spec, Declaring::of(ward))
             .filter(|_| ward.copies.is_some() || !spec.methods.is_empty())
             .unwrap_or_default(),
     );

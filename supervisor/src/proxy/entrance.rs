@@ -10,6 +10,7 @@ use wardkeep_proto::{headers, protocol::http::is_http, tls::Caller};
 use wardkeep_server::{boxed_service::BoxedService, peer::Peer};
 
 use super::Threads;
+use crate::compose::Compose;
 
 /// In place of an identity. Nodes of earlier releases refuse such a call.
 const STRANGER: HeaderValue = HeaderValue::from_static("stranger");
@@ -21,6 +22,8 @@ pub(crate) struct Entrance {
     pub(crate) threads: Arc<Threads>,
     /// The node in the same process.
     pub(crate) node: (Member, BoxedService),
+    /// The project whose labelled ports it serves, too.
+    pub(crate) compose: Option<Arc<Compose>>,
 }
 
 /// Hands the calls to this node over without a connection.

@@ -3,11 +3,12 @@
 //! [`route`] decides what happens to a call. [`members`] reads the servers that the user names. [`learn`] asks them and the
 //! nodes which methods may be repeated. [`health`] and [`reflection`] answer for all of them.
 //! [`threads`] serve the calls, [`http`] translates plain HTTP, [`web`] translates for browsers, and [`metrics`] counts. [`way_out`] is the same proxy in a node, and
-//! [`entrance`] in `wardkeep up`.
+//! [`entrance`] in `wardkeep up`, where compose services have [`labelled`] ports.
 
 mod entrance;
 mod health;
 mod http;
+mod labelled;
 mod learn;
 mod members;
 mod metrics;
@@ -191,13 +192,13 @@ pub(crate) async fn run(
     let is_shared = guard.as_ref().is_some_and(|tls| tls.identity().role() == Role::Proxy);
     let address = file.listen.as_deref().unwrap_or(PROXY_ADDRESS);
     let cannot_listen = |source| ServerError::CannotListen { address: address.to_owned(), source };
-    let (listener, threads, own_node) = match entrance {
-        Some(Entrance { listener, threads, node }) => (listener, threads, Some(node)),
+    let (listener, threads, own_node, compose) = match entrance {
+        Some(Entrance { listener, threads, node, compose }) => (listener, threads, Some(node), compose),
         None => {
             // Callers of HTTP reach only what the user has named for them.
             let what = if file.is_http() { "HTTP" } else { "gRPC" };
             let listener = listen(what, address, file.insecure || is_shared || file.is_http()).await?;
-            (listener, Arc::new(Threads::start().map_err(cannot_listen)?), None)
+            (listener, Arc::new(Threads::start().map_err(cannot_listen)?), None, None)
         }
     };
     let bound = listener.local_addr().map_err(cannot_listen)?;
@@ -246,6 +247,13 @@ pub(crate) async fn run(
         servers.spawn(http1::serve(listener, service, access(None), limits, NEVER, stop.clone()));
     }
     let settings = http::Settings::read(&file).map_err(NodeError::Misconfigured)?;
+    if let Some(compose) = compose {
+        let (router, channel, threads, settings) =
+            (router.clone(), channel.clone(), threads.clone(), settings.clone());
+        servers.spawn(
+            labelled::Ports { compose, router, channel, threads, settings }.serve(limits, stop.clone()),
+        );
+    }
     let front = file.takes_http().then(|| Front::new(router.clone(), &channel, assignment, settings));
     let port = Port {
         router: (!file.is_http()).then_some(router),

@@ -12,7 +12,7 @@ use wardkeep_server::http2::{self, Limits, Protocols, Strangers};
 use super::{http::Front, route::Router, threads::SpreadListener};
 
 /// Each browser has several connections, and each WebSocket one. The limit of open files usually comes first.
-const MAX_HTTP_CONNECTIONS: usize = 100_000;
+pub(super) const MAX_HTTP_CONNECTIONS: usize = 100_000;
 
 pub(super) struct Port {
     /// Set if it takes gRPC.

@@ -117,8 +117,17 @@ impl Router {
     }
 
     pub(super) fn call(self: &Arc<Self>, request: Request<Body>) -> BoxFuture<'static, Response<Body>> {
+        self.call_from(request, None)
+    }
+
+    /// `calls` are those of the container that calls, if that is a copy of a ward.
+    pub(super) fn call_from(
+        self: &Arc<Self>,
+        request: Request<Body>,
+        calls: Option<&Arc<CopyCalls>>,
+    ) -> BoxFuture<'static, Response<Body>> {
         let hides_details = self.standalone.is_entrance && entrance::is_stranger(&request);
-        let reply = self.call_with_details(request);
+        let reply = self.route(request, calls.or(self.standalone.calls.as_ref()));
         if hides_details { reply.map(hide_details_of_nodes).boxed() } else { reply }
     }
 

@@ -17,6 +17,7 @@ use crate::report::{
     causes::{
         Cause, Harm, Trail, Trouble, has_become_slow, has_stalled, is_missing, keeps_crashing, symptom,
     },
+    containers,
     format::{count, id_prefix, list, now, one_line, short_duration, some},
     graph::{Edge, Graph, Slowness, Vertex, VertexKind, without_node},
     names::{name_of, short_name},
@@ -123,6 +124,22 @@ impl<'a> Diagnosis<'a> {
             }
         }
         let mut alarms = Vec::from_iter(alarms.into_values());
+        // Whoever stops containers knows that their callers fail.
+        let is_meant = |alarm: &mut Alarm| {
+            let vertex =
+                alarm.service.as_ref().and_then(|name| graph.find(name)).map(|it| &graph.vertices[it]);
+            vertex.is_some_and(|it| {
+                !it.wards.is_empty() && it.wards.iter().all(|ward| containers::are_stopped(ward))
+            })
+        };
+        for Alarm { finding, follows, .. } in Vec::from_iter(alarms.extract_if(.., is_meant)) {
+            let is_elsewhere =
+                |it: &Finding| alarms.iter().any(|other| other.finding == *it || other.follows.contains(it));
+            let moved = findings
+                .problems
+                .extract_if(.., |it| (*it == finding || follows.contains(it)) && !is_elsewhere(it));
+            findings.notices.extend(moved.filter(|it| *it != finding));
+        }
         alarms.sort_by_key(|alarm| alarm.affected.is_empty());
         Self { graph, trail, findings, alarms, reasons }
     }
@@ -259,15 +276,21 @@ fn is_slow(vertex: &Vertex<'_>, Slowness { method, takes, usual, .. }: &Slowness
 
 /// "cart and front fail, too". `None` without services.
 fn consequence(graph: &Graph<'_>, trail: &Trail, affected: &[usize]) -> Option<String> {
-    let verbs = |trouble: &Trouble| match trouble {
+    let verbs = |trouble: &Trouble, vertex: &Vertex<'_>| match trouble {
         Trouble { is_down: true, .. } => ["is down", "are down"],
         Trouble { failures: Some(_), .. } => ["fails", "fail"],
+        Trouble { is_busy: true, .. } if vertex.wards.iter().any(|it| containers::of(it).is_some()) => {
+            ["is unwell", "are unwell"]
+        }
         Trouble { is_busy: true, .. } => ["is overloaded", "are overloaded"],
         _ => ["is slow", "are slow"],
     };
     let mut alike = Vec::<(_, Vec<&str>)>::new();
     for vertex in affected {
-        let Some(verbs) = trail.troubles[*vertex].as_ref().map(verbs) else { continue };
+        let Some(verbs) = trail.troubles[*vertex].as_ref().map(|it| verbs(it, &graph.vertices[*vertex]))
+        else {
+            continue;
+        };
         let name = graph.vertices[*vertex].name.as_str();
         match alike.iter_mut().find(|(known, _)| *known == verbs) {
             Some((_, names)) => names.push(name),

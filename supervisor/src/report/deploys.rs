@@ -138,7 +138,7 @@ pub(crate) fn warnings(deploy: &Deploy) -> Vec<String> {
         some(&nodes).map(str::to_owned)
     };
     let unchanged = on(|it| it.unchanged).map(|nodes| {
-        format!("No new release is seen on {nodes}: its command, links and source files are the same. An undo cannot take back what else has changed.")
+        format!("No new release is seen on {nodes}: its image, or its command, links and source files, are the same. An undo cannot take back what else has changed.")
     });
     let in_place = on(|it| it.in_place && !it.unchanged)
         .map(|nodes| format!("The old release was overwritten or removed on {nodes}, so there is no undo once its copies are replaced."));

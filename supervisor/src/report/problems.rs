@@ -11,7 +11,7 @@ use wardkeep_proto::{
 use wardkeep_steward::{INTENSITY, PERIOD};
 
 use crate::report::{
-    deploys,
+    containers, deploys,
     format::{
         age, blocked_request, bytes, count, job_rate, list, millis, next_try, now, one_line, quoted, refusal,
         rfc3339, short_duration, some,
@@ -125,7 +125,7 @@ pub(crate) fn findings(fleet: &Fleet) -> Findings {
         }
     }
     let wards = || fleet.wards.iter().filter(|ward| !down.contains(&ward.node.as_str()));
-    for service in services(wards()) {
+    for service in services(wards().filter(|ward| !containers::are_stopped(ward))) {
         let it = About::Service(service.name.to_owned());
         found.problems.extend(service.failure(now(fleet)).map(|text| it.is("failing", text)));
         found.notices.extend(service.slowness().map(|text| it.is("slow", text)));
@@ -412,6 +412,11 @@ impl Findings {
         }
         if !ward.waits_for.is_empty() {
             return self.waiting(ward, fleet);
+        }
+        if containers::are_stopped(ward) {
+            return self
+                .notices
+                .push(it.is("stopped", format!("{path} is stopped: none of its containers runs")));
         }
         // Failures of calls are reported for all nodes together.
         if tone == Tone::Bad && state != "failing" {

@@ -16,7 +16,7 @@ use wardkeep_server::deploys::{
 };
 
 use crate::report::{
-    deploys,
+    containers, deploys,
     format::{list, now, quoted, short_duration, some},
     names::{name_of, path, short_name},
     services::Service,
@@ -124,7 +124,8 @@ pub(crate) fn details(ward: &Ward) -> String {
         in_files(ward).filter(|it| !text.is_empty() && running(ward).all(|runs| runs.marks != it.marks))
     {
         text += &format!(
-            "; its files have {}",
+            "; {} {}",
+            if containers::of(ward).is_some() { "its tag names" } else { "its files have" },
             if other.number > 0 { label(other) } else { "another".to_owned() }
         );
     }
@@ -172,6 +173,10 @@ pub(crate) fn restart_refusal(ward: &Ward) -> Option<String> {
 
 /// What a restart has done with the release. `None` if it is the current one, and nothing was held back.
 pub(crate) fn after_restart(before: &Ward, after: &Ward) -> Option<String> {
+    // A container keeps its image.
+    if containers::of(after).is_some() {
+        return None;
+    }
     if let Some(rejected) = rejected_in_files(after) {
         let is_kept =
             of_ward(after)?.kept.as_ref().is_some_and(|it| !is_withheld(it)) && !of_ward(after)?.kept_is_lost;
@@ -253,6 +258,11 @@ fn about_copies(
     };
     let (kind, is_problem, text) = match standing {
         Standing::Unspecified | Standing::Current | Standing::Rolling => return None,
+        Standing::Rejected if containers::of(wards[0]).is_some() => {
+            let retag = containers::retag(wards[0]).unwrap_or_else(|| "build a good image".to_owned());
+            let text = format!("{runs}, which was rejected; to go back: {retag}, then: docker compose up -d");
+            ("release_rejected", true, text)
+        }
         Standing::Rejected => (
             "release_rejected",
             true,
@@ -311,7 +321,10 @@ fn about_files(name: &str, wards: &[&Ward]) -> Vec<Remark> {
             continue;
         }
         let (is_lost, rejected) = (of_ward(ward).is_some_and(|it| it.kept_is_lost), rejected_in_files(ward));
-        let (kind, rest) = if kept.overwritten || is_lost && rejected.is_some() {
+        let (kind, rest) = if containers::of(ward).is_some() {
+            let Some((what, command)) = containers::other_image(ward) else { continue };
+            ("release", format!("keeps its image, but {what}: {command}"))
+        } else if kept.overwritten || is_lost && rejected.is_some() {
             let rest = "has files that were overwritten or removed: the old release exists only in copies that still run, and each new copy has the one that did not pass";
             ("release_overwritten", format!("{rest}; put good files there, then: {deploy}"))
         } else if let Some(rejected) = rejected {

@@ -1,8 +1,13 @@
 //! Which methods of a ward are sent only once, and what would change that.
 
-use wardkeep_proto::{patterns::matches, protocol::http::ward_of, v1::WardSpec};
+use wardkeep_proto::{
+    patterns::matches,
+    protocol::http::ward_of,
+    v1::{Ward, WardSpec},
+};
 
 use crate::report::{
+    containers,
     format::{list, one_line, some},
     services::short_method,
 };
@@ -11,16 +16,24 @@ use crate::report::{
 const MAX_NAMED: usize = 12;
 
 /// Where a user declares methods.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Declaring {
     InFile,
     WithFlag,
+    WithLabel,
+}
+
+impl Declaring {
+    pub(crate) fn of(ward: &Ward) -> Self {
+        if containers::of(ward).is_some() { Self::WithLabel } else { Self::InFile }
+    }
 }
 
 fn declaration(patterns: &[&str], how: Declaring) -> String {
     match how {
         Declaring::InFile => format!("safe = {patterns:?}"),
         Declaring::WithFlag => format!("--safe '{}'", patterns.join(",")),
+        Declaring::WithLabel => format!("wardkeep.safe: \"{}\"", patterns.join(",")),
     }
 }
 
@@ -64,6 +77,7 @@ fn sent_once_in_http(spec: &WardSpec, how: Declaring) -> String {
     let line = match how {
         Declaring::InFile => "once = [\"/login/*\"]",
         Declaring::WithFlag => "--once '/login/*'",
+        Declaring::WithLabel => "wardkeep.once: \"/login/*\"",
     };
     format!("{unsafe_ones}. If a link works only once, name its path, as in {line}")
 }

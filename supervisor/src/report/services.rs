@@ -12,6 +12,7 @@ use wardkeep_server::{
     wire::{MAX_FAILURE_RATE, to_duration},
 };
 
+use crate::report::containers;
 use crate::report::{
     format::{count, id_prefix, list, rough, some},
     names::short_name,
@@ -52,7 +53,8 @@ pub(crate) fn services<'a>(wards: impl IntoIterator<Item = &'a Ward>) -> Vec<Ser
 /// Whether a ward takes calls. Otherwise its results are of the past.
 pub(super) fn is_up(ward: &Ward) -> bool {
     let has_copies = ward.copies.as_ref().is_some_and(|copies| copies.ready > 0);
-    ward.state() == WardState::Running || has_copies && ward.state() != WardState::Unknown
+    ward.state() == WardState::Running && !containers::are_stopped(ward)
+        || has_copies && ward.state() != WardState::Unknown
 }
 
 /// The results of all calls of a ward.

@@ -7,6 +7,7 @@ use wardkeep_proto::{
     v1::{self, Node, Verdict, Ward, WardState},
 };
 
+use crate::report::containers;
 use crate::report::services::is_failing;
 
 /// How good a state is. It decides the colour. Later variants are worse.
@@ -58,6 +59,7 @@ pub(crate) fn ward_state(ward: &Ward) -> (String, Tone) {
     let is_unhealthy = !matches!(ward.verdict(), Verdict::Healthy | Verdict::Unspecified);
     let tone = match ward.state() {
         WardState::Running if is_unhealthy => return (word(ward.verdict()), Tone::Bad),
+        WardState::Running if containers::are_stopped(ward) => return ("stopped".to_owned(), Tone::Plain),
         WardState::Running if is_failing(ward) => return ("failing".to_owned(), Tone::Bad),
         WardState::Running => Tone::Good,
         WardState::Starting if !ward.waits_for.is_empty() => return ("waiting".to_owned(), Tone::Warn),

@@ -9,7 +9,7 @@
 # (configuration, proxies, certificate authorities), but no credentials.
 #
 # Needs Linux. To build a replacement, it also needs root and debootstrap, which it installs. Replacements
-# have the label `wardkeep.stand-in`. Remove them with `docker rmi`.
+# have the label `wardkeep-stand-in`. Remove them with `docker rmi`.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../../.."
 exec </dev/null
@@ -73,7 +73,7 @@ rust() {
 
 # Builds a replacement for an image of Rust.
 stand_in() {
-  local changes=(--change "LABEL wardkeep.stand-in=1" --change "ENV CARGO_HOME=/usr/local/cargo") setting
+  local changes=(--change "LABEL wardkeep-stand-in=1" --change "ENV CARGO_HOME=/usr/local/cargo") setting
   root=$work/root
   install_debootstrap
   debian

@@ -4,7 +4,7 @@
 #     testing/interop/docker/postgres-image.sh
 #
 # If it cannot be pulled, the script builds a replacement with the same name from Debian's PostgreSQL on this machine.
-# That understands only the variables that our compose files use. It has the label `wardkeep.stand-in`.
+# That understands only the variables that our compose files use. It has the label `wardkeep-stand-in`.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../../.."
 exec </dev/null
@@ -40,6 +40,6 @@ fi
 exec postgres -c 'listen_addresses=*'
 EOF
 chmod 755 "$root" "$root/entrypoint"
-tar -C "$root" -c . | docker import --change "LABEL wardkeep.stand-in=1" --change 'ENTRYPOINT ["/entrypoint"]' \
+tar -C "$root" -c . | docker import --change "LABEL wardkeep-stand-in=1" --change 'ENTRYPOINT ["/entrypoint"]' \
   --change "ENV PATH=$own/bin:/bin PGDATA=/var/lib/postgresql/data" - "$image" >/dev/null
 echo "$image: cannot be pulled, built a replacement"

@@ -4,7 +4,7 @@
 #     testing/interop/docker/python-image.sh
 #
 # If it cannot be pulled, the script builds a replacement with the same name from Debian's Python on this machine. That
-# has the example's packages already, because containers may not reach a registry. It has the label `wardkeep.stand-in`.
+# has the example's packages already, because containers may not reach a registry. It has the label `wardkeep-stand-in`.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../../.."
 exec </dev/null
@@ -32,5 +32,5 @@ ln -s "$python" "$root/usr/local/bin/python"
 printf '#!/bin/sh\nexec python -m pip --disable-pip-version-check "$@"\n' >"$root/usr/local/bin/pip"
 chmod 755 "$root" "$root/usr/local/bin/pip"
 chmod 1777 "$root/tmp"
-tar -C "$root" -c . | docker import --change "LABEL wardkeep.stand-in=1" --change "ENV PATH=/usr/local/bin:/bin" - "$image" >/dev/null
+tar -C "$root" -c . | docker import --change "LABEL wardkeep-stand-in=1" --change "ENV PATH=/usr/local/bin:/bin" - "$image" >/dev/null
 echo "$image: cannot be pulled, built a replacement"

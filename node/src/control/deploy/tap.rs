@@ -90,7 +90,7 @@ impl ControlLoop {
             methods: Methods::clone(&route.record.methods.load()),
             deploy: part.order.deploy.clone(),
             old: route,
-            copies: hosted.ward.serve().map_or(1, |serve| serve.copies),
+            copies: hosted.copies().map_or(1, |copies| copies.wanted as usize),
             attempts,
             new,
             control: None,

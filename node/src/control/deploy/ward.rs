@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use tokio::{sync::watch, time::Instant};
-use wardkeep_proto::v1::{DeployOutcome, DeployStage as Stage};
+use wardkeep_proto::v1::{DeployOutcome, DeployStage as Stage, TrialOrder};
 use wardkeep_server::{
     config_diff::{self, Entry},
     deploys::releases::is_same,
@@ -13,10 +13,10 @@ use super::Part;
 use crate::{
     config::NodeConfig,
     control::{ControlLoop, check_ward},
-    process::{Listen, OwnReleases, Release, kept},
+    process::{Listen, OwnReleases, Program, Protocol, Release, kept},
     serving::{Order, Progress, Run},
     trial::Mode,
-    ward::Ward,
+    ward::{HostedWard, Ward},
 };
 
 /// A copy of the earlier release may fail so often before going back has failed.
@@ -103,6 +103,7 @@ impl ControlLoop {
     /// Keeps the release that runs, and finds the new one. `file` is what the node's file says now.
     fn prepare(&mut self, part: &mut Part, file: Option<NodeConfig>) -> Result<(), String> {
         let name = &part.order.ward;
+        self.prepare_containers(&part.order)?;
         let mut new = self.version(name)?;
         if let Some(file) = file {
             let ward = file
@@ -129,7 +130,7 @@ impl ControlLoop {
             Some(program) if !part.order.undo => {
                 Arc::new(Release::of(&program.resolved().map_err(|error| error.to_string())?))
             }
-            _ => to_undo(&new.releases, &old)?,
+            program => to_undo(&new.releases, &old, program)?,
         };
         // If the old release is lost, all copies may run something else.
         let (old_marks, new_marks) = (old.marks(), release.marks());
@@ -156,6 +157,22 @@ impl ControlLoop {
         part.report.reached = !is_mixed;
         // Copies that were started since the files have changed must not count as old ones.
         if is_mixed { self.replace_others(part) } else { Ok(()) }
+    }
+
+    /// Checks that the containers of a ward can be replaced. If compose has given them another image, that is now the old release.
+    fn prepare_containers(&mut self, order: &TrialOrder) -> Result<(), String> {
+        let hosted = self.hosted(&order.ward)?;
+        let Some(engine) = hosted.ward.program().and_then(|program| program.engine.as_ref()) else {
+            return Ok(());
+        };
+        let (service, slot) = (engine.service().borrow().clone(), hosted.slot);
+        service.check_deploy(order.undo, order.share_volumes)?;
+        if let Some(releases) = self.setup.host.releases(slot)
+            && releases.own.good.get().and_then(|good| good.image()).is_some_and(|image| !service.runs(image))
+        {
+            releases.own = OwnReleases::default();
+        }
+        Ok(())
     }
 
     /// Replaces the copies that do not have the last good release.
@@ -204,6 +221,9 @@ impl ControlLoop {
         let Some(progress) = part.progress.as_ref().map(|it| it.borrow().clone()) else { return Ok(()) };
         let stage = part.order.stage();
         let is_earlier = part.order.undo || stage == Stage::Back;
+        // No start of their ward gives containers another image.
+        let has_containers =
+            |it: &mut HostedWard| !it.held && it.ward.program().is_some_and(|it| it.engine.is_some());
         match progress {
             Progress::Ready(candidate) if part.tapped.is_none() => {
                 self.tap_for_process(part, &candidate)?;
@@ -219,6 +239,9 @@ impl ControlLoop {
                 return Err(format!("its old release fails: {why}"));
             }
             Progress::Failed(why) => part.report.failure = why,
+            Progress::Down if is_earlier && self.hosted(&part.order.ward).is_ok_and(has_containers) => {
+                self.replace_others(part)?;
+            }
             // Its next start has the release.
             Progress::Down if is_earlier => part.report.reached = true,
             Progress::Down => return Err("its ward was stopped or restarted".to_owned()),
@@ -242,7 +265,8 @@ impl ControlLoop {
         // A worse release in the same place has overwritten some file, whichever that is.
         let tried =
             part.new.as_ref().filter(|_| part.tried_at.is_some()).and_then(|new| new.releases.good.get());
-        let is_in_place = outcome == DeployOutcome::Worse && tried.is_some_and(|new| new.has_place_of(&good));
+        let has_its_place = |new: &Arc<Release>| new.has_place_of(&good) && new.image().is_none();
+        let is_in_place = outcome == DeployOutcome::Worse && tried.is_some_and(has_its_place);
         if outcome != DeployOutcome::Passed && (is_in_place || !good.is_intact()) {
             releases.own.overwritten_at.get_or_insert(part.tried_at.unwrap_or_else(Instant::now));
         }
@@ -258,6 +282,9 @@ fn entry_of(file: &NodeConfig, ward: &str) -> Option<Entry> {
 /// Whether two releases of a ward can run side by side.
 fn check(ward: &Ward) -> Result<(), String> {
     check_ward(ward)?;
+    if ward.program().is_some_and(|program| program.protocol == Protocol::None) {
+        return Err("its containers get no calls through wardkeep, so there is nothing to compare".to_owned());
+    }
     match ward.serve().map(|serve| serve.listen) {
         None => Err("its ward needs `serve`".to_owned()),
         Some(Listen::Fixed(address)) => {
@@ -268,8 +295,16 @@ fn check(ward: &Ward) -> Result<(), String> {
 }
 
 /// The release before the last deploy.
-fn to_undo(releases: &OwnReleases, now: &Release) -> Result<Arc<Release>, String> {
+fn to_undo(
+    releases: &OwnReleases,
+    now: &Release,
+    program: Option<&Arc<Program>>,
+) -> Result<Arc<Release>, String> {
     let previous = releases.previous.clone().ok_or("it knows no earlier release")?;
+    if program.is_some_and(|program| previous.is_pruned(program)) {
+        let image = previous.marks().name;
+        return Err(format!("the earlier image {image} has been pruned; build or pull it again, and deploy"));
+    }
     if !previous.is_intact() || previous.has_place_of(now) {
         return Err(
             "the files of the earlier release were overwritten or removed; put them back, and deploy"

@@ -8,9 +8,12 @@ use std::{sync::Arc, time::Duration};
 use tokio::{sync::watch, time::Instant};
 use wardkeep_server::boxed_service::BoxedService;
 
-use super::{FIRST_PAUSE, Member, Phase, Pool, SLOW_START, why_ended, wrong_at_start};
+use super::{
+    FIRST_PAUSE, Member, Phase, Pool,
+    problems::{SLOW_START, why_ended, wrong_at_start},
+};
 use crate::{
-    serving::{Offer, Run, copies::Copies, forward::Forward, plan::Stage},
+    serving::{Offer, Run, copies::Copies, forward::Forward, plan::Stage, run::Launch},
     ward::Ended,
 };
 
@@ -55,7 +58,8 @@ impl Pool {
     /// Starts a candidate. It gets no calls of the ward.
     pub(super) fn try_out(&mut self, run: Arc<Run>, progress: watch::Sender<Progress>) {
         self.end_trial(Progress::Down);
-        match self.launch(&run) {
+        let image = run.release.get().and_then(|release| release.image());
+        match self.launch(&run, image.map_or(Launch::Process, |image| Launch::Candidate(image.to_owned()))) {
             Ok(member) => {
                 let control = self.start_control(&member);
                 for member in control.iter().map(|(member, _)| member).chain([&member]) {
@@ -70,14 +74,23 @@ impl Pool {
 
     /// `None` if there are several copies, or if a new process might have the candidate's files.
     fn start_control(&mut self, candidate: &Member) -> Option<(Member, Arc<Copies>)> {
-        let old = self.run.release.get()?;
-        if self.run.serve.copies > 1
-            || old.has_place_of(&candidate.worker.started.release)
-            || !old.is_intact()
-        {
+        let (old, what) = match self.ready().next().map(|it| &it.worker.started.release) {
+            Some(running) if self.containers.is_some() => {
+                (running, Launch::Candidate(running.image()?.to_owned()))
+            }
+            _ => (self.run.release.get()?, Launch::Process),
+        };
+        if self.wanted() > 1 || old.has_place_of(&candidate.worker.started.release) || !old.is_intact() {
             return None;
         }
-        Some((self.launch(&self.run.clone()).ok()?, Arc::default()))
+        Some((self.launch(&self.run.clone(), what).ok()?, Arc::default()))
+    }
+
+    /// The image that the containers have to get. At all other times, compose decides that.
+    pub(super) fn image_to_roll(&self) -> Option<&str> {
+        let is_rolling =
+            |it: &&Trial| it.candidate.is_none() && matches!(*it.progress.borrow(), Progress::Begun);
+        self.trial.as_ref().filter(is_rolling)?.run.release.get()?.image()
     }
 
     pub(super) fn begin_canary(&mut self) {
@@ -96,14 +109,16 @@ impl Pool {
         self.retire(self.members.len() - 1, self.run.spec.grace, self.run.spec.grace, false);
     }
 
-    /// Replaces the copies that have another release, one by one. A candidate of this one is the first new copy.
+    /// Replaces the copies that have another release, one by one. A candidate of this one is the first new copy, unless
+    /// it is a container: that lacks the names of its service.
     pub(super) fn roll(&mut self, run: Arc<Run>, progress: watch::Sender<Progress>) {
         if !self.is_up() || run.incarnation.number != self.run.incarnation.number {
             progress.send_replace(Progress::Down);
             return;
         }
         self.end_control();
-        let fits = |trial: &mut Trial| Arc::ptr_eq(&trial.run.release, &run.release);
+        let fits =
+            |trial: &mut Trial| Arc::ptr_eq(&trial.run.release, &run.release) && self.containers.is_none();
         let candidate = self.trial.take_if(fits).and_then(|trial| trial.candidate);
         self.end_trial(Progress::Down);
         candidate.iter().for_each(|(member, _)| member.worker.outgoing.set_shadowed(false));
@@ -142,13 +157,19 @@ impl Pool {
         let is_new = |it: &Member| it.stage != Stage::Leaving && it.is_of(&trial.run);
         // A copy that could not be started is no member.
         let member = self.members.iter().find(|member| member.worker.number == number);
-        if candidate.is_some() || trial.candidate.is_none() && member.is_none_or(is_new) {
+        let was_stopped = self.containers.is_some() && ended.error.is_none();
+        if candidate.is_some() || trial.candidate.is_none() && member.is_none_or(is_new) && !was_stopped {
             self.end_trial(failed(ended));
         }
     }
 
     pub(super) fn look_at_trial(&mut self) {
-        let is_up = self.is_up();
+        let (is_up, wanted) = (self.is_up(), self.wanted());
+        let has_more_to_roll =
+            self.containers.as_ref().zip(self.image_to_roll()).map(|(it, image)| !it.all_have(image));
+        if has_more_to_roll.is_some() && wanted == 0 {
+            return self.end_trial(Progress::Failed("its containers have been stopped".to_owned()));
+        }
         let Some(Trial { run, progress, candidate, control }) = &mut self.trial else { return };
         if !is_up || run.incarnation.number != self.run.incarnation.number {
             return self.end_trial(Progress::Down);
@@ -184,7 +205,8 @@ impl Pool {
                 progress.send_replace(Progress::Ready(Arc::new(candidate)));
             }
             None if members().all(|it| it.is_of(run))
-                && members().filter(|it| it.stage == Stage::Ready).count() >= run.serve.copies =>
+                && members().filter(|it| it.stage == Stage::Ready).count() >= wanted
+                && has_more_to_roll != Some(true) =>
             {
                 progress.send_replace(Progress::Rolled);
             }

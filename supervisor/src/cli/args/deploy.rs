@@ -42,6 +42,9 @@ pub struct DeployArgs {
     /// Go on if there are too few calls. A release that is seen to be worse is still stopped
     #[arg(long)]
     pub allow_unproven: bool,
+    /// Let old and new containers write to the service's volumes at the same time
+    #[arg(long, requires = "ward")]
+    pub share_volumes: bool,
     /// Keep the deploy open for so long after its roll, and go back if the service begins to fail
     #[arg(long, value_name = "DURATION", value_parser = time, requires = "ward")]
     pub watch: Option<Duration>,

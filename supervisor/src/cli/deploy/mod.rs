@@ -31,7 +31,7 @@ use crate::{
         session::{Session, actor},
     },
     report::{
-        deploys,
+        containers, deploys,
         format::{count, list, now, one_line, quoted},
         names::{name_of, short_name},
         proof, repeats,
@@ -76,7 +76,14 @@ pub(crate) async fn run(session: &Session, args: &DeployArgs) -> Result<Exit, Fa
             never = supply => match never {},
         };
     }
-    let text = report(&deploy, supplied.as_ref().map(Supplied::summary), &session.out);
+    let mut text = report(&deploy, supplied.as_ref().map(Supplied::summary), &session.out);
+    if deploy.stage() == DeployStage::End && fleet.wards.iter().any(|ward| containers::of(ward).is_some()) {
+        text += &about_compose(
+            &deploy,
+            &session.fleet().await.map(|(_, now)| now).unwrap_or_default(),
+            &session.out,
+        );
+    }
     let mut document = document(&deploy);
     document["schema"] = "wardkeep.deploy/v1".into();
     session.out.result(&document, [&deploy.id], &text)?;
@@ -112,6 +119,27 @@ pub(crate) async fn ward(
     }
 }
 
+/// What the next `docker compose up -d` will do with the containers of a deploy.
+fn about_compose(deploy: &Deploy, fleet: &Fleet, out: &Out) -> String {
+    let Some(ward) = fleet.wards.iter().find(|it| short_name(it) == deploys::subject(deploy)) else {
+        return String::new();
+    };
+    match (containers::other_image(ward), containers::of(ward)) {
+        (Some((what, command)), _) if deploy.to_release > 0 || is_undo(deploy) => {
+            format!("{}  {}\n", out.paragraph(&one_line(&format!("Note: {what}:")), 0), one_line(&command))
+        }
+        (None, Some(it))
+            if it.of_compose_v1 && deploy.outcome() == DeployOutcome::Passed && !is_undo(deploy) =>
+        {
+            out.paragraph(
+                "Note: Compose 1 recreates these containers once at its next `up`, with the same image.",
+                0,
+            )
+        }
+        _ => String::new(),
+    }
+}
+
 fn exit(deploy: &Deploy) -> Exit {
     match deploy.outcome() {
         _ if !deploy.not_back.is_empty() => Exit::Partial,
@@ -138,6 +166,7 @@ fn request(fleet: &Fleet, args: &DeployArgs) -> Result<(DeployRequest, String), 
         within: args.within.map(duration),
         warm_up: args.warm_up.map(duration),
         allow_unproven: args.allow_unproven,
+        share_volumes: args.share_volumes,
         watch: args.watch.map(duration),
         release_name: args.release.clone().unwrap_or_default(),
         reason: args.change.reason.clone(),

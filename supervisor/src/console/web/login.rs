@@ -1,11 +1,16 @@
 //! Lets only the user who runs `wardkeep web` use it.
 //!
-//! A link with a secret works once, and sets a cookie. Browsers send cookies to all ports of a host, so the site and its
+//! A link with a secret works once, and sets a cookie. For the web UI of `up --docker`, the secret is the name of a file that
+//! only the user of that can make.
+//!
+//! Browsers send cookies to all ports of a host, so the site and its
 //! cookie have a random path. Other servers on this machine do not know it, and never get the cookie.
 
 use std::{
     net::SocketAddr,
+    path::{Path, PathBuf},
     sync::{Mutex, PoisonError},
+    time::Duration,
 };
 
 use http::{Request, Response, StatusCode, header};
@@ -15,7 +20,10 @@ use tonic::body::Body;
 
 use crate::{
     http1::{Origin, plain},
-    operator::{exit::Failure, out::Out},
+    operator::{
+        exit::{Exit, Failure},
+        out::Out,
+    },
 };
 
 pub(super) fn secret() -> String {
@@ -32,35 +40,66 @@ pub(super) fn redirect(to: &str) -> Response<Body> {
     response
 }
 
+/// How long a link in a folder works.
+const LINK_WORKS_FOR: Duration = Duration::from_secs(600);
+
+/// Where the secrets of links are.
+enum Links {
+    /// That of the link that has not been used yet. The next one is printed when it is.
+    Printed {
+        address: SocketAddr,
+        out: Out,
+        secret: Mutex<String>,
+    },
+    Folder(PathBuf),
+}
+
 pub(super) struct Login {
-    address: SocketAddr,
-    out: Out,
+    links: Links,
     /// The link is in the command line of a browser, where other users can read it.
     own_user_only: bool,
-    /// The path of the link that has not been used yet.
-    link: Mutex<String>,
     root: String,
     cookie: String,
 }
 
+fn print(out: &Out, address: &str, secret: &str) -> Result<String, Failure> {
+    let link = format!("http://{address}/login/{secret}");
+    out.result(&json!({ "schema": "wardkeep.web/v1", "link": link }), [&link], &format!("{link}\n"))?;
+    Ok(link)
+}
+
+/// Makes and prints a link to the web UI that looks for its links in this folder.
+pub(super) fn print_link_in(folder: &Path, address: &str, out: &Out) -> Result<(), Failure> {
+    let secret = secret();
+    let written = std::fs::write(folder.join(&secret), "");
+    written.map_err(|error| {
+        Failure::new(Exit::Failed, format!("cannot write to {}: {error}", folder.display()))
+    })?;
+    print(out, address, &secret).map(drop)
+}
+
 impl Login {
     pub(super) fn new(address: SocketAddr, out: Out, own_user_only: bool) -> Self {
-        let (root, cookie) = (format!("/{}/", secret()), format!("wardkeep={}", secret()));
-        Self { address, out, own_user_only, link: Mutex::new(secret()), root, cookie }
+        Self { own_user_only, ..Self::with(Links::Printed { address, out, secret: Mutex::new(secret()) }) }
     }
 
-    pub(super) fn print_link(&self) -> Result<String, Failure> {
-        let link = format!(
-            "http://{}/login/{}",
-            self.address,
-            self.link.lock().unwrap_or_else(PoisonError::into_inner)
-        );
-        self.out.result(
-            &json!({ "schema": "wardkeep.web/v1", "link": link }),
-            [&link],
-            &format!("{link}\n"),
-        )?;
-        Ok(link)
+    pub(super) fn in_folder(folder: PathBuf) -> Self {
+        Self::with(Links::Folder(folder))
+    }
+
+    fn with(links: Links) -> Self {
+        Self {
+            links,
+            own_user_only: false,
+            root: format!("/{}/", secret()),
+            cookie: format!("wardkeep={}", secret()),
+        }
+    }
+
+    /// `None` if links are made elsewhere.
+    pub(super) fn print_link(&self) -> Result<Option<String>, Failure> {
+        let Links::Printed { address, out, secret } = &self.links else { return Ok(None) };
+        print(out, &address.to_string(), &secret.lock().unwrap_or_else(PoisonError::into_inner)).map(Some)
     }
 
     /// Returns the path within the site, or else the answer.
@@ -77,7 +116,9 @@ impl Login {
             let line = "Each link works once. Open the last one that `wardkeep web` has printed.\n";
             return Err(plain(StatusCode::FORBIDDEN, line).into());
         }
-        self.out.progress("The link has been used. Here is one for another browser:");
+        if let Links::Printed { out, .. } = &self.links {
+            out.progress("The link has been used. Here is one for another browser:");
+        }
         // The page works even if nobody reads our output any more.
         let _ = self.print_link();
         let (mut response, cookie) =
@@ -87,7 +128,20 @@ impl Login {
     }
 
     fn use_link(&self, given: &str) -> bool {
-        let mut link = self.link.lock().unwrap_or_else(PoisonError::into_inner);
-        is_same(&link, given).then(|| *link = secret()).is_some()
+        match &self.links {
+            Links::Printed { secret: link, .. } => {
+                let mut link = link.lock().unwrap_or_else(PoisonError::into_inner);
+                is_same(&link, given).then(|| *link = secret()).is_some()
+            }
+            Links::Folder(_) if given.len() != 32 || !given.bytes().all(|byte| byte.is_ascii_hexdigit()) => {
+                false
+            }
+            Links::Folder(folder) => {
+                let file = folder.join(given);
+                let age =
+                    file.metadata().and_then(|it| it.modified()).map(|at| at.elapsed().unwrap_or_default());
+                std::fs::remove_file(file).is_ok() && age.is_ok_and(|age| age < LINK_WORKS_FOR)
+            }
+        }
     }
 }

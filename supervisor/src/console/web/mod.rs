@@ -17,6 +17,7 @@ mod subject;
 use std::{
     convert::Infallible,
     net::{IpAddr, Ipv4Addr},
+    path::PathBuf,
     process::Stdio,
     sync::Arc,
     time::Duration,
@@ -38,6 +39,7 @@ use crate::{
         exit::{Exit, Failure},
         session::Session,
     },
+    project,
 };
 
 /// The page at the supervisor's own HTTP port. `services` are its gRPC services. `may_look` says who needs no
@@ -91,6 +93,15 @@ fn service(
 pub(super) async fn run(session: Session, port: Option<u16>, open: bool) -> Result<(), Failure> {
     let source = Source::new(Supervisor::At(session.clone()));
     source.fleet().await?;
+    if let Some((address, links)) = project::published_web().filter(|_| port.is_none()) {
+        if address.is_empty() {
+            return Err(Failure::usage(
+                "the web UI is not published; add \"127.0.0.1:7480:7480\" to the `ports` of this service",
+            ));
+        }
+        session.out.progress("Open this link within 10 minutes. It works once.");
+        return login::print_link_in(&links, &address, &session.out);
+    }
     let port = port.unwrap_or(0);
     let cannot = |error| {
         Failure::new(
@@ -106,17 +117,31 @@ pub(super) async fn run(session: Session, port: Option<u16>, open: bool) -> Resu
     ));
     let link = login.print_link()?;
     if open
+        && let Some(link) = link
         && let Err(error) = Command::new("xdg-open").arg(link).stdin(Stdio::null()).process_group(0).spawn()
     {
         session.out.progress(&format!("(cannot open a browser with xdg-open: {error})"));
     }
     let stop = CancellationToken::new();
-    let site = Site::new(source, Some(session), stop.clone());
+    tokio::join!(serve(listener, session, login, stop.clone()), shutdown_signal().map(|()| stop.cancel()));
+    Ok(())
+}
+
+/// The page of `up --docker`, with actions. `links` is the folder in which `wardkeep web` makes links to it.
+pub(crate) async fn published(
+    listener: TcpListener,
+    session: Session,
+    links: PathBuf,
+    stop: CancellationToken,
+) {
+    serve(listener, session, Arc::new(Login::in_folder(links)), stop).await;
+}
+
+async fn serve(listener: TcpListener, session: Session, login: Arc<Login>, stop: CancellationToken) {
+    let site = Site::new(Source::new(Supervisor::At(session.clone())), Some(session), stop.clone());
     let access = Access { tls: None, public_metrics: false, error_buffer: ErrorBuffer::log_only() };
     let (service, max_age) = (service(site, move |request| login.admit(request)), Duration::from_secs(3_600));
-    let serving = http1::serve(listener, service, access, Limits::default(), max_age, stop.clone());
-    tokio::join!(serving, shutdown_signal().map(|()| stop.cancel()));
-    Ok(())
+    http1::serve(listener, service, access, Limits::default(), max_age, stop).await;
 }
 
 #[cfg(test)]

@@ -35,7 +35,7 @@ use crate::launcher::spec::Launch;
 pub const SOCKET: &str = "/var/run/docker.sock";
 
 /// How long the engine may take to answer one request.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Interval at which a killed container is checked until it has ended.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -44,7 +44,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const SHORT_ID: usize = 12;
 
 /// Exit codes of a container that has ended in order, or by the SIGTERM that asked it to.
-const ORDERLY_EXITS: [i64; 2] = [0, 143];
+pub(crate) const ORDERLY_EXITS: [i64; 2] = [0, 143];
 
 /// Something about a node's container that is no failure.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -261,7 +261,7 @@ impl Engine {
 }
 
 /// Describes an engine's error and its causes on one line.
-fn describe(error: &Error) -> String {
+pub(crate) fn describe(error: &Error) -> String {
     let text = match error {
         Error::DockerResponseServerError { message, .. } => message.clone(),
         Error::RequestTimeoutError => {

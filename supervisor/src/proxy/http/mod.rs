@@ -22,7 +22,7 @@ use ipnet::IpNet;
 use tokio::{io::AsyncReadExt as _, sync::oneshot, time::sleep};
 use tonic::{Status, body::Body};
 use wardkeep_client::Replicated;
-use wardkeep_node::outgoing::way_out::Owner;
+use wardkeep_node::outgoing::{CopyCalls, way_out::Owner};
 use wardkeep_proto::{
     error::ERROR_ID_KEY,
     headers::{self, find_header},
@@ -143,7 +143,26 @@ impl Front {
     ) -> BoxFuture<'static, Response<Body>> {
         let (front, format) = (self.clone(), Format::of(&request));
         Box::pin(async move {
-            front.exchange(request, owner.as_ref()).await.unwrap_or_else(|refusal| refusal.reply(format))
+            let calls = owner.as_ref().map(|owner| &owner.calls);
+            front
+                .exchange(request, owner.as_ref(), calls)
+                .await
+                .unwrap_or_else(|refusal| refusal.reply(format))
+        })
+    }
+
+    /// `calls` are those of the container that calls, if that is a copy of a ward.
+    pub(super) fn call_from(
+        self: &Arc<Self>,
+        request: Request<Body>,
+        calls: Option<Arc<CopyCalls>>,
+    ) -> BoxFuture<'static, Response<Body>> {
+        let (front, format) = (self.clone(), Format::of(&request));
+        Box::pin(async move {
+            front
+                .exchange(request, None, calls.as_ref())
+                .await
+                .unwrap_or_else(|refusal| refusal.reply(format))
         })
     }
 
@@ -151,6 +170,7 @@ impl Front {
         &self,
         request: Request<Body>,
         owner: Option<&Owner>,
+        calls: Option<&Arc<CopyCalls>>,
     ) -> Result<Response<Body>, Refusal> {
         let (mut head, body) = request.into_parts();
         let mut envelope = Request::new(Body::empty());
@@ -178,7 +198,7 @@ impl Front {
         let withheld;
         (*envelope.body_mut(), withheld) = wrap(head, body, &checked).await.map_err(Refusal::unreadable)?;
 
-        let reply = self.router.send_envelope(envelope, owner.map(|owner| &owner.calls)).await;
+        let reply = self.router.send_envelope(envelope, calls).await;
         if status_in(reply.headers()).is_none() {
             return Err(self.router.error_of(reply).into());
         }
@@ -207,6 +227,12 @@ impl Front {
             labels.insert(headers::TRACEPARENT, trace.clone());
         }
     }
+}
+
+/// The reply of a port that has no HTTP service.
+pub(super) fn only_grpc(request: &Request<Body>) -> Response<Body> {
+    Refusal::Request(StatusCode::MISDIRECTED_REQUEST, "This port serves only gRPC.")
+        .reply(Format::of(request))
 }
 
 /// Makes the body of a request's envelope.

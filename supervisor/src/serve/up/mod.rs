@@ -1,5 +1,6 @@
 //! `wardkeep up`: a supervisor, a node and a proxy in one process.
 
+mod docker;
 mod print;
 
 use std::{
@@ -28,6 +29,7 @@ use super::{
 };
 use crate::{
     cli::args::{HttpArgs, LogArgs, LogFormat, MethodArgs, ServeSupervisor, UpArgs},
+    compose::Compose,
     config::{
         NodeFile,
         file::{HTTP_ADDRESS, NODE_ADDRESS, SUPERVISOR_ADDRESS},
@@ -35,7 +37,7 @@ use crate::{
         up::{FILE, Settings, Source},
     },
     operator::{exit::Exit, options::Global, session::Session},
-    project::Project,
+    project::{self, Project},
     protobuf::sources::ProtoFiles,
     proxy::{self, Entrance, Threads, WayOut},
     report::repeats::Declaring,
@@ -57,7 +59,12 @@ const WARNINGS: &str = "warn,ward=off,wardkeep=warn,wardkeep::fleet::sessions=er
 /// See [`ServeError`].
 pub fn up(args: UpArgs, global: Global, log_args: &LogArgs) -> LocalBoxFuture<'_, Result<(), ServeError>> {
     Box::pin(async move {
-        let source = source(&args).map_err(ServeError::Usage)?;
+        let compose =
+            if args.docker { Some(Compose::open().await.map_err(ServeError::Usage)?) } else { None };
+        let source = Source {
+            services: compose.as_ref().map(docker::services),
+            ..source(&args).map_err(ServeError::Usage)?
+        };
         let Settings { node: (node_file, wards), supervisor, proxy: mut proxy_file } =
             source.read().map_err(ServeError::Usage)?;
         proxy_file.trusted_proxies.extend(args.http.trusted_proxies.iter().cloned());
@@ -77,12 +84,17 @@ pub fn up(args: UpArgs, global: Global, log_args: &LogArgs) -> LocalBoxFuture<'_
         let mut first_signal = pin!(shutdown_signal());
 
         // 1. All that can fail comes before a program starts.
-        let folder = source
-            .file
-            .as_deref()
-            .and_then(Path::parent)
-            .map_or_else(|| absolute(".".as_ref()), Path::to_owned);
-        let project = Project::open(&folder).await.map_err(ServeError::Usage)?;
+        let folder = if args.docker {
+            Some(project::IN_CONTAINER.as_ref())
+        } else {
+            source.file.as_deref().and_then(Path::parent)
+        };
+        let project =
+            Project::open(&absolute(folder.unwrap_or(".".as_ref()))).await.map_err(ServeError::Usage)?;
+        let published_web = match &compose {
+            Some(compose) => docker::open_web(compose, &project).await.map_err(ServeError::Usage)?,
+            None => None,
+        };
         let listener = open_entrance(args.listen.as_ref().or(proxy_file.listen.as_ref())).await?;
         let threads =
             Threads::start().map_err(|error| ServeError::Usage(format!("cannot start threads: {error}")))?;
@@ -95,9 +107,11 @@ pub fn up(args: UpArgs, global: Global, log_args: &LogArgs) -> LocalBoxFuture<'_
             .configured(&shown, configuration, move || Ok(of_supervisor.read()?.supervisor.1));
         let flags = ServeSupervisor {
             data_dir: (file.data_dir.is_none() && file.store.is_none()).then(|| project.path("data")),
-            http_listen: args
-                .http_listen
-                .or_else(|| file.http_listen.is_none().then(|| if_free(HTTP_ADDRESS).to_owned())),
+            http_listen: args.http_listen.or_else(|| {
+                file.http_listen
+                    .is_none()
+                    .then(|| if args.docker { "off" } else { if_free(HTTP_ADDRESS) }.to_owned())
+            }),
             tls_dir: tls_dir.clone(),
             ..ServeSupervisor::default()
         };
@@ -123,17 +137,33 @@ pub fn up(args: UpArgs, global: Global, log_args: &LogArgs) -> LocalBoxFuture<'_
             let name = node_file.name.as_deref().unwrap_or(NODE).replace("{hostname}", machine_name());
             let own = if has_tls { Some(join(&project, &tls_dir, &name, &address).await?) } else { None };
             let builder = node_builder(&name, &node_file, Some(address.clone()), own.clone());
-            let builder = builder.configured(shown, wards, move || Ok(of_node.read()?.node.1));
+            let builder = builder.configured(shown, wards, docker::reader(of_node, compose.clone()));
             let builder = builder.state_dir(project.releases_of(&args.command));
             let node = bind_node(builder, &node_file, &project, own.as_ref()).await?;
             node.give_way_out(WayOut::new(name.clone(), node.local_addr(), Some(address.clone()), own));
 
-            let how = if args.command.is_empty() { Declaring::InFile } else { Declaring::WithFlag };
+            let how = match args.command[..] {
+                _ if args.docker => Declaring::WithLabel,
+                [] => Declaring::InFile,
+                _ => Declaring::WithFlag,
+            };
             let (handle, (info, service)) = (node.handle(), node.in_process());
             let scheme = if proxy_file.takes_http() { "http://" } else { "" };
             let callers = listener.local_addr().ok().map(|address| format!("{scheme}{address}"));
-            let printing = print::run(&session, (callers, web), &handle, how, &stop_entrance);
-            let entrance = Entrance { listener, threads: threads.clone(), node: (info.into(), service) };
+            let addresses = if args.docker {
+                (None, Some("run `/wardkeep web` in this container".to_owned()))
+            } else {
+                (callers, web)
+            };
+            let printing = print::run(&session, addresses, &handle, how, &stop_entrance);
+            let following =
+                docker::run(compose.as_deref(), &handle, (published_web, &session, &project), &stop_entrance);
+            let entrance = Entrance {
+                listener,
+                threads: threads.clone(),
+                node: (info.into(), service),
+                compose: compose.clone(),
+            };
             let stop_node = CancellationToken::new();
             let entering = proxy::run(
                 proxy_file,
@@ -144,7 +174,12 @@ pub fn up(args: UpArgs, global: Global, log_args: &LogArgs) -> LocalBoxFuture<'_
                 stop_entrance.cancelled(),
             );
             let hosting = node.run_until(stop_node.cancelled()).inspect(|_| stop_entrance.cancel());
-            let both = async { tokio::join!(entering.inspect(|_| stop_node.cancel()), hosting) };
+            let both = async {
+                tokio::select! {
+                    ended = async { tokio::join!(entering.inspect(|_| stop_node.cancel()), hosting) } => ended,
+                    never = Box::pin(following) => match never {},
+                }
+            };
             let reloading = async || {
                 reload.notify_one();
                 handle.reload().await;
@@ -178,16 +213,16 @@ fn source(args: &UpArgs) -> Result<Source, String> {
         (file.as_deref().map(absolute), given(&[("http_listen", args.http_listen.is_some())]));
     if args.command.is_empty() {
         return match file {
-            None => Err(format!(
+            None if !args.docker => Err(format!(
                 "there is no {FILE} here; write one with `wardkeep init`, or name a program: wardkeep up -- python app.py"
             )),
-            Some(_) if !proto.is_empty() => {
+            _ if !proto.is_empty() => {
                 Err(format!("--proto is for a command; in {FILE}, write serve = {{ proto = [...] }}"))
             }
-            Some(_) if probe.is_some() || http2 => Err(format!(
+            _ if probe.is_some() || http2 => Err(format!(
                 "--probe and --http2 are for a command; in {FILE}, write probe = {{ http = \"/healthz\" }}, or `http2` in `serve`"
             )),
-            Some(_) => Ok(Source { file, ward: None, safe, idempotent, once, protocol, given }),
+            _ => Ok(Source { file, ward: None, services: None, safe, idempotent, once, protocol, given }),
         };
     }
     let texts = |paths: &[PathBuf]| Vec::from_iter(paths.iter().map(|path| path.display().to_string()));
@@ -212,7 +247,7 @@ fn source(args: &UpArgs) -> Result<Source, String> {
     if let Some(path) = probe {
         ward.extend(toml::toml! { probe = { http = path } });
     }
-    Ok(Source { file, ward: Some(ward), safe, idempotent, once, protocol, given })
+    Ok(Source { file, ward: Some(ward), services: None, safe, idempotent, once, protocol, given })
 }
 
 /// The usual address of a daemon, unless another project has it.

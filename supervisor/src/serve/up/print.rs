@@ -85,13 +85,16 @@ pub(super) async fn run(
             let now = snapshots.borrow_and_update().clone();
             for ward in now.wards.iter().filter(|_| now.attending) {
                 let before = told.entry(short_name(ward).to_owned()).or_insert_with(|| {
-                    outputs.push(follow(
-                        session,
-                        ward.node.clone(),
-                        short_name(ward).to_owned(),
-                        node,
-                        &texts,
-                    ));
+                    // `docker compose logs` has the output of containers.
+                    if how != Declaring::WithLabel {
+                        outputs.push(follow(
+                            session,
+                            ward.node.clone(),
+                            short_name(ward).to_owned(),
+                            node,
+                            &texts,
+                        ));
+                    }
                     String::new()
                 });
                 let Some(state) = state(ward, how).filter(|state| state != before) else { continue };
@@ -106,7 +109,7 @@ pub(super) async fn run(
         () = write => {}
         () = tell => {}
         // A ward that ends with `up` has not recovered.
-        Some(()) = stopping.run_until_cancelled(tell_alarms(session, &texts)) => {}
+        Some(()) = stopping.run_until_cancelled(tell_alarms(session, how, &texts)) => {}
     }
 }
 
@@ -115,6 +118,7 @@ fn state(ward: &Ward, how: Declaring) -> Option<String> {
     let name = short_name(ward);
     let copies = match (ward.state(), &ward.copies) {
         (WardState::Stopped, _) if ward.held && !ward.failed => return Some(format!("{name} is stopped")),
+        (WardState::Running, Some(copies)) if copies.wanted == 0 => return None,
         (WardState::Running, None) => return Some(format!("{name} is ready")),
         (WardState::Running, Some(copies)) if copies.ready >= copies.wanted => copies.wanted,
         _ => return None,
@@ -126,7 +130,7 @@ fn state(ward: &Ward, how: Declaring) -> Option<String> {
 }
 
 /// Tells each alarm of `status` once, and each notice that a ward does not run what its files say.
-async fn tell_alarms(session: &Session, texts: &mpsc::Sender<String>) {
+async fn tell_alarms(session: &Session, how: Declaring, texts: &mpsc::Sender<String>) {
     let (mut told, mut was_wrong) = (BTreeSet::new(), false);
     loop {
         sleep(LOOK_INTERVAL).await;
@@ -142,10 +146,13 @@ async fn tell_alarms(session: &Session, texts: &mpsc::Sender<String>) {
         let of_releases = findings.notices.iter().filter(|it| it.kind.starts_with("release"));
         now.extend(of_releases.map(|it| (it.text.clone(), format!("worth a look: {}", it.text))));
         if fleet.wards.is_empty() {
-            now.insert(
-                String::new(),
-                "there are no wards; add a [[ward]], and run `wardkeep config apply`".to_owned(),
-            );
+            let remedy = match how {
+                Declaring::WithLabel => {
+                    "give a service the label wardkeep.http, wardkeep.grpc or wardkeep.watch"
+                }
+                _ => "add a [[ward]], and run `wardkeep config apply`",
+            };
+            now.insert(String::new(), format!("there are no wards; {remedy}"));
         }
         let is_over = std::mem::replace(&mut was_wrong, !alarms.is_empty()) && alarms.is_empty();
         let news = now.iter().filter(|(key, _)| !told.contains(*key)).map(|(_, line)| line.as_str());

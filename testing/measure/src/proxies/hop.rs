@@ -78,9 +78,15 @@ pub(super) async fn table(rig: &Rig, all: &[Way]) -> Result<Table> {
         eprintln!("the hop: {}", load.name);
         // The first round is a warm-up.
         for round in 0..=rig.rounds {
-            for (_, (callers, proxies), cells) in &mut ways {
+            for (way, (callers, proxies), cells) in &mut ways {
                 let before = cpu_micros(&proxies[0])?;
-                let calls = closed_loop(&callers[0], load).await?;
+                let (calls, failed) = closed_loop(&callers[0], load).await;
+                // Go's proxies now and then cut off the reply to a large upload.
+                if failed > 0.0 && !matches!(way, Way::Caddy | Way::Traefik) || failed > calls / 10.0 {
+                    return Err(
+                        format!("{failed} of {calls} calls through {} have failed", way.name()).into()
+                    );
+                }
                 cells[column].extend((round > 0).then_some((cpu_micros(&proxies[0])? - before) / calls));
                 cells[LOADS.len()].extend((column == 0).then_some(resident_mib(&proxies[0])?));
             }
@@ -109,21 +115,25 @@ pub(super) async fn table(rig: &Rig, all: &[Way]) -> Result<Table> {
     })
 }
 
-/// Returns the number of calls.
-async fn closed_loop(caller: &Caller, load: &Load) -> Result<f64> {
+/// Returns the number of calls, and how many of them have failed.
+async fn closed_loop(caller: &Caller, load: &Load) -> (f64, f64) {
     let (text, end, mut loops) = (Bytes::from(vec![b'x'; load.bytes]), Instant::now() + TURN, JoinSet::new());
     for _ in 0..load.in_flight {
         let (caller, text) = (caller.clone(), text.clone());
         loops.spawn(async move {
-            let mut calls = 0.0;
+            let (mut calls, mut failed) = (0.0, 0.0);
             while Instant::now() < end {
-                caller((METHOD, text.clone())).await?;
+                failed += f64::from(caller((METHOD, text.clone())).await.is_err());
                 calls += 1.0;
             }
-            Ok::<f64, tonic::Status>(calls)
+            (calls, failed)
         });
     }
-    Ok(loops.join_all().await.into_iter().sum::<std::result::Result<f64, _>>()?)
+    loops
+        .join_all()
+        .await
+        .into_iter()
+        .fold((0.0, 0.0), |sum, (calls, failed)| (sum.0 + calls, sum.1 + failed))
 }
 
 /// The time that the threads of a process have run.

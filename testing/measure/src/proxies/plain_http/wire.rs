@@ -4,7 +4,7 @@ use std::{convert::Infallible, sync::Arc};
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
-use http::{Request, Response, StatusCode, header};
+use http::{HeaderValue, Request, Response, StatusCode, header};
 use http_body_util::{BodyExt as _, Full};
 use hyper::{body::Incoming, server::conn::http1, service::service_fn};
 use hyper_util::{
@@ -78,6 +78,10 @@ async fn answer(
         *reply.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
         reply.headers_mut().insert(header::UPGRADE, protocol.clone());
         reply.headers_mut().insert(header::CONNECTION, header::UPGRADE.into());
+        // For the key that `cost` sends.
+        reply
+            .headers_mut()
+            .insert(header::SEC_WEBSOCKET_ACCEPT, HeaderValue::from_static("ICX+Yqv66kxgM0FcWaLWlFLwTAI="));
         return Ok(reply);
     }
     let text = match request.uri().query() {

@@ -1,0 +1,199 @@
+//! What a copy of either kind needs while it runs: checks, time limits, and time for its last calls.
+
+use std::{sync::Arc, time::Duration};
+
+use futures_util::FutureExt as _;
+use tokio::{
+    sync::Notify,
+    task::spawn_blocking,
+    time::{Instant, sleep, timeout},
+};
+
+use super::{
+    copies::Worker,
+    frozen, offer,
+    run::{Leave, Orders, Run},
+    upstream::{Fault, Upstream},
+};
+use crate::{
+    process::{Protocol, inspect, output},
+    ward::Incarnation,
+};
+
+/// Pause between two checks of a container that is well and has no calls. Its engine says at once when it ends.
+const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Pause between two checks of a ready copy. A check that takes longer counts as failed.
+pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Pause between two looks at a copy that starts, or finishes its calls.
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// A check that has had no answer for this long is given up, and made again.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// A copy that has been ready is replaced if it accepts no connections for this long.
+const UNREACHABLE_FOR: Duration = Duration::from_secs(5);
+
+/// A program may open other ports first, for metrics for example. After this time, they look like a mistake.
+const WRONG_PORT_AFTER: Duration = Duration::from_secs(3);
+
+/// The same for a container, whose ports cannot be seen.
+const CLOSED_PORT_AFTER: Duration = Duration::from_secs(20);
+
+/// Time to exit for a copy whose calls have used up its grace.
+const LAST_MOMENT: Duration = Duration::from_secs(1);
+
+pub(super) struct Checks {
+    pub(super) run: Arc<Run>,
+    pub(super) settings: offer::Settings,
+    pub(super) worker: Arc<Worker>,
+    pub(super) changed: Arc<Notify>,
+}
+
+impl Checks {
+    pub(super) fn source(&self) -> output::Source<'_> {
+        let Incarnation { ward, number, .. } = &*self.run.incarnation;
+        output::Source { ward, incarnation: *number, copy: self.worker.number }
+    }
+
+    /// Returns when its checks have failed for too long: "after 5s, because it ...".
+    pub(super) async fn exceeds_limit(&self) -> String {
+        // Counted in steps, so that time in which the node itself was frozen is left out.
+        let (step, mut lasted) = (CHECK_INTERVAL / 10, Duration::ZERO);
+        loop {
+            sleep(step).await;
+            let state = self.worker.state();
+            let Some((fault, since)) = &state.unhealthy else { continue };
+            lasted = since.elapsed().min(lasted + step);
+            let limit = match fault {
+                _ if state.offer.is_none() => self.run.spec.start_timeout,
+                Fault::NotListening(_) | Fault::NotHttp2 | Fault::ClosesConnections
+                    if state.calls.is_empty() =>
+                {
+                    Some(UNREACHABLE_FOR)
+                }
+                _ => self.run.spec.pulse_timeout,
+            };
+            // A check needs a free handler, and a program may say that it is not serving while a dependency is away.
+            let may_wait = state.offer.is_some() && matches!(fault, Fault::Silent | Fault::NotReady(_));
+            if may_wait
+                && limit.is_some_and(|limit| lasted >= limit / 2 && self.worker.outgoing.excuse(limit))
+            {
+                lasted = Duration::ZERO;
+            }
+            if let Some(limit) = limit.filter(|limit| lasted >= *limit) {
+                return format!("after {limit:?}, because it {fault}");
+            }
+        }
+    }
+
+    /// Returns when it is to be replaced because it is frozen.
+    pub(super) async fn is_frozen(&self) -> String {
+        let lasted = frozen::watch(&self.worker, || self.run.route.record.rules.load().replace_frozen).await;
+        if self.worker.group().is_some() {
+            // Even SIGKILL may not reach it.
+            self.worker.upstream.close();
+        }
+        format!("was frozen: it has neither answered nor used the processor for {lasted:?}")
+    }
+
+    /// Checks the copy again and again, and notes the results in its state.
+    pub(super) async fn repeat(&self) -> std::convert::Infallible {
+        let (started, probe) = (Instant::now(), self.run.program.probe.as_ref());
+        let (interval, patience) =
+            probe.map_or((CHECK_INTERVAL, CHECK_INTERVAL), |it| (it.interval, it.timeout));
+        let unhealthy = |fault| {
+            let mut state = self.worker.state();
+            let since = state.unhealthy.take().map_or_else(Instant::now, |(_, since)| since);
+            state.unhealthy = Some((fault, since));
+        };
+        let mut calls_before = 0;
+        loop {
+            // A new connection, as the next call may need one. It runs on the control loop's runtime: that of the
+            // calls may be stuck.
+            let upstream = Upstream::new(self.worker.upstream.address.clone());
+            let known = self.worker.state().offer.clone();
+            let gate = self.worker.state().gate.clone().filter(|_| known.is_none());
+            let mut asked = match &self.worker.upstream.http {
+                _ if gate.is_some() || self.run.program.protocol == Protocol::None => {
+                    std::future::ready(gate.map_or_else(|| Ok(known.clone().unwrap_or_default()), Err))
+                        .boxed()
+                }
+                Some(http) => offer::ask_http(http, &self.run.route, known.clone()).boxed(),
+                None => offer::ask(&upstream, &self.settings, known.clone()).boxed(),
+            };
+            let mut answer = timeout(patience, &mut asked).await;
+            if answer.is_err() {
+                unhealthy(Fault::Silent);
+                answer = timeout(CHECK_TIMEOUT, &mut asked).await;
+            }
+            match answer.unwrap_or(Err(Fault::Silent)) {
+                Ok(offer) => {
+                    if known.is_none_or(|known| !Arc::ptr_eq(&known, &offer)) {
+                        self.changed.notify_one();
+                    }
+                    let mut state = self.worker.state();
+                    (state.offer, state.unhealthy) = (Some(offer), None);
+                }
+                Err(fault @ Fault::NotListening(_))
+                    if known.is_none() && started.elapsed() > WRONG_PORT_AFTER =>
+                {
+                    unhealthy(self.wrong_port().await.unwrap_or(fault));
+                }
+                Err(fault) => unhealthy(fault),
+            }
+            let (is_ready, is_idle) = {
+                let state = self.worker.state();
+                let had_calls = std::mem::replace(&mut calls_before, state.total_calls) != state.total_calls;
+                (state.offer.is_some(), !had_calls && state.unhealthy.is_none())
+            };
+            sleep(if !is_ready {
+                (started.elapsed() / 10).clamp(POLL_INTERVAL, CHECK_INTERVAL)
+            } else if is_idle && probe.is_none() && self.worker.group().is_none() {
+                IDLE_CHECK_INTERVAL
+            } else {
+                interval
+            })
+            .await;
+        }
+    }
+
+    async fn wrong_port(&self) -> Option<Fault> {
+        let expected = &self.worker.upstream.address;
+        let Some(group) = self.worker.group() else {
+            return (self.worker.started.at.elapsed() >= CLOSED_PORT_AFTER)
+                .then(|| Fault::ClosedPort(expected.to_string()));
+        };
+        let port = *spawn_blocking(move || inspect::ports(group)).await.ok()?.first()?;
+        Some(Fault::WrongPort { port, expected: expected.to_string() })
+    }
+
+    /// Waits for the order to leave, and then for the last calls. Returns how long the process may take to exit, or
+    /// `None` as soon as it is found to be stuck.
+    pub(super) async fn leave(&self, mut orders: Orders) -> Option<Duration> {
+        loop {
+            let Ok(Some(leave)) = orders.wait_for(Option::is_some).await.map(|leave| *leave) else {
+                return Some(Duration::ZERO);
+            };
+            if leave.is_stuck {
+                return None;
+            }
+            if self.is_drained(leave) {
+                return Some(
+                    leave.grace.saturating_sub(leave.since.elapsed()).max(leave.grace.min(LAST_MOMENT)),
+                );
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Whether all calls have ended, or have had their time.
+    pub(super) fn is_drained(&self, Leave { since, grace, patience, .. }: Leave) -> bool {
+        self.worker
+            .state()
+            .calls
+            .values()
+            .all(|call| since.elapsed() >= if call.streams { grace } else { patience })
+    }
+}

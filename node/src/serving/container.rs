@@ -1,0 +1,240 @@
+//! A copy that is one run of a container. It only observes: the pool asks the engine for changes.
+
+use std::{convert::Infallible, future::pending, sync::Arc, time::Duration};
+
+use futures_util::{FutureExt as _, future::join3};
+use tokio::{
+    io::duplex,
+    sync::Notify,
+    time::{Instant, sleep, timeout},
+};
+use wardkeep_proto::v1::{ExitKind, OutputStream};
+
+use super::{
+    checks::{CHECK_INTERVAL, Checks},
+    copies::{Known, Place, Worker},
+    offer,
+    run::{Launched, Orders, Run},
+    upstream::{Address, Fault},
+};
+use crate::{
+    error::NodeError,
+    outgoing::CopyCalls,
+    process::{
+        LastWords, Protocol, Release, Started, Usage,
+        containers::{Change, Container, Engine, Health, Role, Service, short_id},
+        output,
+    },
+    ward::Ended,
+};
+
+/// Time between two measurements of memory and CPU. Each costs the engine some milliseconds. A trial needs one each second.
+const USAGE_INTERVAL: Duration = Duration::from_secs(15);
+
+/// Time for the last output of a container that has ended, and for the news that it was stopped or removed.
+const LAST_NEWS: Duration = Duration::from_millis(400);
+
+const PIPE_BYTES: usize = 16 << 10;
+
+/// Why a container that runs is not ready. `is_new`: a deploy has made it, so it has to pass its `HEALTHCHECK`.
+pub(super) fn gate(container: &Container, protocol: Protocol, is_new: bool) -> Option<Fault> {
+    match &container.health {
+        _ if container.address.is_none() && protocol != Protocol::None && container.state.is_alive() => {
+            let remedy = "shares no network with wardkeep; add one of its networks to the service wardkeep";
+            Some(Fault::Undescribed(remedy.to_owned()))
+        }
+        Health::Starting => Some(Fault::NotReady("has not passed its HEALTHCHECK yet".to_owned())),
+        Health::Failing(how) if is_new => Some(Fault::Unhealthy(how.clone())),
+        _ => None,
+    }
+}
+
+/// The container of a copy, while that run of it lasts.
+pub(super) fn same_run<'a>(service: &'a Service, known: &Container) -> Option<&'a Container> {
+    let now = service.containers.iter().find(|it| it.id == known.id)?;
+    let is_same = now.started_at == known.started_at && now.address == known.address && now.state.is_alive();
+    is_same.then_some(now)
+}
+
+impl Run {
+    fn observer(
+        self: Arc<Self>,
+        engine: Arc<dyn Engine>,
+        (image, container): (&str, &Known),
+        number: u64,
+        changed: Arc<Notify>,
+    ) -> Observer {
+        let release = Arc::new(Release::of_image(image));
+        let origin =
+            Started { generation: self.release.clone(), marks: release.marks(), release, at: Instant::now() };
+        let outgoing = CopyCalls::new(&self.incarnation.home.outgoing, self.incarnation.slot, number);
+        let (place, address) =
+            (Place::Container(engine.clone(), container.clone()), Address::Container(container.clone()));
+        let worker = Worker::new(number, place, self.upstream(address), origin, outgoing);
+        Observer {
+            checks: Checks { settings: offer::Settings::of(&self.program), run: self, worker, changed },
+            engine,
+        }
+    }
+
+    pub(super) fn adopt(
+        self: Arc<Self>,
+        engine: Arc<dyn Engine>,
+        container: Container,
+        number: u64,
+        orders: Orders,
+        changed: Arc<Notify>,
+    ) -> Launched {
+        let observer =
+            self.observer(engine, (&container.image, &Arc::new(container.clone().into())), number, changed);
+        (observer.checks.worker.clone(), async move { observer.run(&container, orders).await }.boxed())
+    }
+
+    pub(super) fn start_candidate(
+        self: Arc<Self>,
+        engine: Arc<dyn Engine>,
+        image: String,
+        number: u64,
+        orders: Orders,
+        changed: Arc<Notify>,
+    ) -> Launched {
+        let known = Known::default();
+        let observer = self.observer(engine, (&image, &known), number, changed);
+        (observer.checks.worker.clone(), observer.run_candidate(image, known, orders).boxed())
+    }
+}
+
+struct Observer {
+    checks: Checks,
+    engine: Arc<dyn Engine>,
+}
+
+impl Observer {
+    async fn run_candidate(self, image: String, known: Known, orders: Orders) -> Ended {
+        let started = self.engine.start_candidate(&image).await.and_then(|id| {
+            let found = self.engine.service().borrow().containers.iter().find(|it| it.id == id).cloned();
+            found.ok_or_else(|| "somebody has removed it".to_owned())
+        });
+        let container = match started {
+            Ok(container) => known.get_or_init(|| container),
+            Err(why) => {
+                let (name, what) =
+                    (format!("a container of {}", short_id(&image)), format!("cannot be started: {why}"));
+                return self.checks.run.not_serving(name, what, LastWords::default());
+            }
+        };
+        let follow_health = async {
+            let mut service = self.engine.service();
+            loop {
+                let now = same_run(&service.borrow_and_update(), container).cloned();
+                self.checks.worker.state().gate =
+                    now.and_then(|it| gate(&it, self.checks.run.program.protocol, true));
+                if service.changed().await.is_err() {
+                    return pending::<Infallible>().await;
+                }
+            }
+        };
+        let ended = tokio::select! {
+            biased;
+            never = follow_health => match never {},
+            ended = self.run(container, orders) => ended,
+        };
+        if let Err(why) = self.engine.change(&container.id, Change::Remove).await {
+            tracing::warn!(ward = %self.checks.run.incarnation.ward, "container {} is left behind: {why}", container.name);
+        }
+        ended
+    }
+
+    /// Returns when this run of the container has ended, or the copy has been told to leave and has finished its calls.
+    async fn run(&self, container: &Container, orders: Orders) -> Ended {
+        let Checks { run, worker, changed, .. } = &self.checks;
+        self.engine.count_calls_in(&container.id, Arc::downgrade(&worker.outgoing));
+        let ((to_stdout, stdout), (to_stderr, stderr)) = (duplex(PIPE_BYTES), duplex(PIPE_BYTES));
+        let read = |from, stream| output::read(Some(from), stream, self.checks.source(), &run.tail);
+        let output = join3(
+            self.engine.output(container, [to_stdout, to_stderr]),
+            read(stdout, OutputStream::Stdout),
+            read(stderr, OutputStream::Stderr),
+        );
+        let mut output = Box::pin(output.then(|_| pending::<Infallible>()));
+        let mut service = self.engine.service();
+        tokio::select! {
+            biased;
+            () = service.wait_for(|service| same_run(service, container).is_none()).map(drop) => {}
+            _ = self.checks.leave(orders) => {
+                worker.upstream.http.iter().for_each(|http| http.close_idle());
+                return Ended::new(ExitKind::Stopped);
+            }
+            never = &mut output => match never {},
+            never = self.checks.repeat() => match never {},
+            never = self.judge() => match never {},
+            never = self.measure(container) => match never {},
+        }
+        changed.notify_one();
+        let _ = timeout(LAST_NEWS, output).await;
+        // Its network has gone, so nothing else may tell the calls that still wait.
+        worker.upstream.close();
+        let now = service.borrow().containers.iter().find(|it| it.id == container.id).cloned();
+        let Some((_, how)) = now.and_then(|it| it.crash).filter(|(at, _)| *at >= container.started_at) else {
+            return Ended::new(ExitKind::Stopped);
+        };
+        let output = run.tail.last_words(self.checks.source());
+        let why = output.reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
+        let error =
+            NodeError::ProgramEnded { program: format!("container {}", container.name), status: how + &why };
+        Ended::new(ExitKind::Failed).with_error(run.failure().with_output(error.into(), output))
+    }
+
+    /// Notes whether its checks call for a restart.
+    async fn judge(&self) -> Infallible {
+        let until_unhealthy_is = async |wanted: bool| {
+            while self.checks.worker.state().unhealthy.is_some() != wanted {
+                sleep(CHECK_INTERVAL).await;
+            }
+        };
+        loop {
+            until_unhealthy_is(true).await;
+            let broken = async {
+                let what = tokio::select! {
+                    what = self.checks.exceeds_limit() => format!("has to be restarted {what}"),
+                    what = self.checks.is_frozen() => what,
+                };
+                self.checks.worker.state().broken = Some(what);
+                pending::<()>().await;
+            };
+            tokio::select! {
+                () = broken => {}
+                () = until_unhealthy_is(false) => {}
+            }
+            let mut state = self.checks.worker.state();
+            (state.broken, state.is_frozen) = (None, false);
+        }
+    }
+
+    async fn measure(&self, container: &Container) -> Infallible {
+        let (mut service, worker) = (self.engine.service(), &self.checks.worker);
+        let has_trial =
+            |service: &Arc<Service>| service.containers.iter().any(|it| it.role == Role::Candidate);
+        let mut is_first = true;
+        while worker.state().offer.is_none() {
+            sleep(CHECK_INTERVAL).await;
+        }
+        loop {
+            if let Some(used) = self.engine.usage(&container.id).await {
+                let mut state = worker.state();
+                state.usage = Usage {
+                    processes: used.tasks,
+                    cpu: used.cpu,
+                    resident: used.memory,
+                    footprint: used.memory,
+                };
+                // It may have run for weeks.
+                if std::mem::take(&mut is_first) {
+                    state.counted_cpu = used.cpu;
+                }
+            }
+            sleep(CHECK_INTERVAL).await;
+            let _ = timeout(USAGE_INTERVAL - CHECK_INTERVAL, service.wait_for(has_trial).map(drop)).await;
+        }
+    }
+}

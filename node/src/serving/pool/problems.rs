@@ -1,0 +1,113 @@
+//! What a pool tells operators about its copies. It changes nothing.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+use wardkeep_proto::Error;
+
+use crate::serving::{copies::Worker, upstream::Fault};
+
+/// How long operators see a problem that was over at once.
+pub(super) const SHOWN_FOR: Duration = Duration::from_secs(60);
+
+/// Failed checks are a problem when they last this long.
+const SHOWN_AFTER: Duration = Duration::from_secs(2);
+
+/// The same for a copy that has calls, and does not answer its checks.
+const BUSY_FOR: Duration = Duration::from_secs(15);
+
+/// How long a start may take before it is a problem, if the ward has no start timeout.
+pub(crate) const SLOW_START: Duration = Duration::from_secs(60);
+
+/// What a pool knows.
+pub(super) struct Facts<'a> {
+    pub(super) wanted: usize,
+    pub(super) starting: Vec<&'a Worker>,
+    pub(super) ready: Vec<&'a Worker>,
+    pub(super) slow_start: Duration,
+    /// What the engine says is wrong.
+    pub(super) of_containers: Option<String>,
+    /// Why the latest copy has not become ready.
+    pub(super) failed_start: Option<&'a str>,
+    /// What the results of the copies say.
+    pub(super) worse: Option<&'a str>,
+    /// See [`SHOWN_FOR`].
+    pub(super) incident: Option<&'a (String, Instant)>,
+}
+
+pub(super) struct Wording {
+    /// How many copies count as ready.
+    pub(super) ready: usize,
+    pub(super) problem: Option<String>,
+    /// The problem keeps new copies from becoming ready.
+    pub(super) is_hopeless: bool,
+    /// The ward's status line.
+    pub(super) status: String,
+}
+
+pub(super) fn describe(facts: &Facts<'_>) -> Wording {
+    let is_well = |worker: &&&Worker| {
+        let is_out =
+            |(fault, since): &(Fault, Instant)| *fault != Fault::Silent && since.elapsed() > SHOWN_AFTER;
+        let state = worker.state();
+        !state.unhealthy.as_ref().is_some_and(is_out) && state.doubt.is_none()
+    };
+    let (ready, wanted) = (facts.ready.iter().filter(is_well).count(), facts.wanted);
+    // What a container does while somebody stops it is no problem.
+    let stays = |worker: &&&Worker| !worker.state().is_stopping;
+    let failed = facts.failed_start.map(|why| (why.to_owned(), true));
+    let at_start = failed
+        .or_else(|| facts.starting.iter().filter(stays).find_map(|it| wrong_at_start(it, facts.slow_start)));
+    let is_hopeless = at_start.as_ref().is_some_and(|(_, is_hopeless)| *is_hopeless);
+    let problem = facts
+        .of_containers
+        .clone()
+        .or(at_start.map(|(why, _)| why))
+        .or_else(|| facts.ready.iter().filter(stays).find_map(|it| wrong_in_service(it)))
+        .or_else(|| facts.worse.map(str::to_owned))
+        .or_else(|| Some(facts.incident.filter(|(_, at)| at.elapsed() < SHOWN_FOR)?.0.clone()));
+    let waits_for = facts.starting.iter().find_map(|it| Some(it.state().unhealthy.clone()?.0));
+    let status = match waits_for.filter(|_| problem.is_none()) {
+        Some(Fault::NotListening(_)) => {
+            format!("{ready} of {wanted} copies ready; a new one does not listen yet")
+        }
+        Some(fault) => format!("{ready} of {wanted} copies ready; a new one {fault}"),
+        None if wanted <= 1 => String::new(),
+        None => format!("{ready} of {wanted} copies ready"),
+    };
+    Wording { ready, problem, is_hopeless, status }
+}
+
+/// Why a copy has ended without being stopped.
+pub(super) fn why_ended(error: Option<&Error>) -> &str {
+    error.map_or("it exited with code 0", Error::what)
+}
+
+/// What is wrong with a copy that starts, and whether it is hopeless to wait for it.
+pub(super) fn wrong_at_start(worker: &Worker, slow: Duration) -> Option<(String, bool)> {
+    let (fault, since) = worker.state().unhealthy.clone()?;
+    let (shown_after, hopeless_after) = match fault {
+        Fault::NotListening(_) | Fault::Silent | Fault::NotReady(_) | Fault::Closed => (slow, slow),
+        Fault::WrongPort { .. } | Fault::ClosedPort(_) => (SHOWN_AFTER, slow / 3),
+        _ => (SHOWN_AFTER, SHOWN_AFTER),
+    };
+    (since.elapsed() > shown_after).then(|| (format!("{worker} {fault}"), since.elapsed() > hopeless_after))
+}
+
+/// What is wrong with a copy that has been ready.
+fn wrong_in_service(worker: &Worker) -> Option<String> {
+    let state = worker.state();
+    if state.is_frozen {
+        return Some(format!("{worker} is frozen: it neither answers nor uses the processor"));
+    }
+    // All its threads may be busy with calls.
+    let is_excused = |fault: &Fault, since: &Instant| {
+        *fault == Fault::Silent && !state.calls.is_empty() && since.elapsed() < BUSY_FOR
+    };
+    let unhealthy = state
+        .unhealthy
+        .as_ref()
+        .filter(|(fault, since)| since.elapsed() > SHOWN_AFTER && !is_excused(fault, since));
+    let (fault, _) = unhealthy.or(state.fault.as_ref().filter(|(_, at)| at.elapsed() < SHOWN_FOR))?;
+    Some(format!("{worker} {fault}"))
+}

@@ -1,0 +1,119 @@
+//! An incarnation of a program that serves, and how its pool starts and ends a copy of either kind.
+
+use std::{sync::Arc, time::Duration};
+
+use futures_util::future::BoxFuture;
+use tokio::{
+    sync::{Notify, watch},
+    time::Instant,
+};
+use wardkeep_proto::v1::ExitKind;
+use wardkeep_server::upstream::Settings as HttpSettings;
+use wardkeep_steward::WardSpec;
+
+use super::{
+    copies::Worker,
+    upstream::{Address, Upstream},
+};
+use crate::{
+    error::NodeError,
+    process::{Kept, LastWords, Probe, Program, Protocol, Serve, Tail, containers::Container},
+    ward::{Ended, Incarnation, Route, process::FailureReport},
+};
+
+/// A copy is not replaced for its `max_memory` before it has been ready for this long.
+const MIN_AGE_AT_LIMIT: Duration = Duration::from_secs(10);
+
+/// An incarnation of a program that serves.
+pub(crate) struct Run {
+    pub(super) incarnation: Arc<Incarnation>,
+    pub(super) program: Arc<Program>,
+    pub(super) release: Kept,
+    pub(super) serve: Serve,
+    pub(super) spec: Arc<WardSpec>,
+    pub(super) route: Arc<Route>,
+    pub(super) tail: Arc<Tail>,
+}
+
+/// Tells a copy to end. All times count from `since`.
+#[derive(Clone, Copy)]
+pub(super) struct Leave {
+    pub(super) since: Instant,
+    /// Time for streams to end, and then for the process.
+    pub(super) grace: Duration,
+    /// Time for other calls.
+    pub(super) patience: Duration,
+    /// One of its calls has exceeded the stall timeout.
+    pub(super) is_stuck: bool,
+}
+
+pub(super) type Orders = watch::Receiver<Option<Leave>>;
+
+/// What a new copy is.
+pub(super) enum Launch {
+    Process,
+    /// A container that runs already.
+    Container(Container),
+    /// A new container of this image, which is removed when the copy ends.
+    Candidate(String),
+}
+
+/// A copy, and the future that runs it to its end.
+pub(super) type Launched = (Arc<Worker>, BoxFuture<'static, Ended>);
+
+impl Run {
+    pub(crate) fn new(
+        incarnation: Arc<Incarnation>,
+        program: Arc<Program>,
+        release: Kept,
+        spec: Arc<WardSpec>,
+        route: Arc<Route>,
+        tail: Arc<Tail>,
+    ) -> Arc<Self> {
+        let serve = program.serve.clone().unwrap_or_default();
+        Arc::new(Self { incarnation, program, release, serve, spec, route, tail })
+    }
+
+    /// Why a copy has to be replaced, if it has to.
+    pub(super) fn worn_out(&self, memory: u64, calls: u64, age: Duration) -> Option<String> {
+        // If the limit is too low for a new copy, that must not keep the machine busy with starts.
+        let limit = self.program.max_memory.filter(|limit| memory > *limit && age >= MIN_AGE_AT_LIMIT);
+        let over = limit
+            .map(|limit| NodeError::OverMemory { program: "it".into(), used: memory, limit }.to_string());
+        over.or_else(|| self.serve.recycle.reason(memory, calls, age))
+    }
+
+    pub(super) fn failure(&self) -> FailureReport<'_> {
+        FailureReport { program: &self.program, incarnation: &self.incarnation }
+    }
+
+    pub(super) fn not_serving(&self, program: String, what: String, output: LastWords) -> Ended {
+        let error = NodeError::NotServing { program, what };
+        Ended::new(ExitKind::Failed).with_error(self.failure().with_output(error.into(), output))
+    }
+
+    pub(super) fn upstream(&self, address: Address) -> Upstream {
+        if !self.program.is_http() {
+            return Upstream::new(address);
+        }
+        let probe = self.program.probe.as_ref().and_then(Probe::http_path).cloned();
+        Upstream::of_http(address, HttpSettings { is_http2: self.program.protocol == Protocol::Http2, probe })
+    }
+
+    /// Starts a copy. It notifies `changed` when it is ready or has other services.
+    pub(super) fn start(
+        self: Arc<Self>,
+        what: Launch,
+        number: u64,
+        orders: Orders,
+        changed: Arc<Notify>,
+    ) -> Result<Launched, Ended> {
+        match (what, self.program.engine.clone()) {
+            (Launch::Container(it), Some(engine)) => Ok(self.adopt(engine, it, number, orders, changed)),
+            (Launch::Candidate(it), Some(engine)) => {
+                Ok(self.start_candidate(engine, it, number, orders, changed))
+            }
+            _ => self.start_process(number, orders, changed),
+        }
+    }
+}

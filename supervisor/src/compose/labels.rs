@@ -1,0 +1,164 @@
+//! What the labels of a service say. Pure.
+
+use std::{
+    collections::{BTreeMap, HashMap},
+    sync::Arc,
+};
+
+use wardkeep_node::containers::Engine;
+
+use super::container::OURS;
+use crate::config::{
+    containers::{Keys, Labelled},
+    proxy::Protocol,
+};
+
+const PREFIX: &str = "wardkeep.";
+const KINDS: [&str; 3] = ["http", "grpc", "watch"];
+const OTHERS: [&str; 7] = ["safe", "idempotent", "services", "once", "hosts", "probe", "http2"];
+
+const DEPENDS_ON: &str = "com.docker.compose.depends_on";
+
+/// A labelled service.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct Description {
+    /// `None` if it gets no calls from us.
+    pub(crate) port: Option<(Protocol, u16)>,
+    /// Its labels cannot work, so its containers are left alone.
+    pub(super) is_ignored: bool,
+    pub(super) problem: Option<String>,
+    pub(super) keys: Keys,
+}
+
+fn truth(name: &str, value: &str) -> Result<bool, String> {
+    value
+        .to_ascii_lowercase()
+        .parse()
+        .map_err(|_| format!("{PREFIX}{name} is {value:.40?}; write \"true\" or \"false\""))
+}
+
+/// The services that a container needs while it runs. Compose 1 does not say.
+pub(super) fn dependencies(labels: &HashMap<String, String>) -> Vec<String> {
+    let items = labels.get(DEPENDS_ON).into_iter().flat_map(|list| list.split(','));
+    let lasting = items.filter(|item| !item.is_empty() && !item.contains(":service_completed_successfully"));
+    let mut names = Vec::from_iter(lasting.filter_map(|item| item.split(':').next()).map(str::to_owned));
+    names.sort();
+    names
+}
+
+impl Description {
+    /// `None` if the service has no label of ours, or says that it is not to be watched.
+    pub(super) fn read(service: &str, labels: &HashMap<String, String>) -> Option<Self> {
+        let ours = labels.iter().filter(|(name, _)| !name.starts_with(OURS));
+        let ours = BTreeMap::from_iter(
+            ours.filter_map(|(name, value)| Some((name.strip_prefix(PREFIX)?, value.trim()))),
+        );
+        if ours.iter().all(|(name, value)| *name == "watch" && truth(name, value) == Ok(false)) {
+            return None;
+        }
+        let unknown = ours.keys().find(|name| !KINDS.contains(name) && !OTHERS.contains(name)).map(|name| {
+            format!(
+                "there is no label {PREFIX}{name:.40}, only {PREFIX}{}, .{}",
+                KINDS.join(", ."),
+                OTHERS.join(", .")
+            )
+        });
+        Some(match Self::parse(service, &ours) {
+            Ok(description) => Self { problem: unknown, ..description },
+            Err(why) => {
+                let problem =
+                    format!("its labels cannot work, so it is left alone: {}", unknown.unwrap_or(why));
+                Self { is_ignored: true, problem: Some(problem), ..Self::default() }
+            }
+        })
+    }
+
+    fn parse(service: &str, labels: &BTreeMap<&str, &str>) -> Result<Self, String> {
+        let is_set = |name| labels.get(name).map_or(Ok(false), |value| truth(name, value));
+        let port = |name: &str, value: &str| {
+            let port = value.parse().ok().filter(|port| *port > 0);
+            port.ok_or_else(|| {
+                format!(
+                    "{PREFIX}{name} is {value:.40?}; write the port inside the container, such as \"8000\""
+                )
+            })
+        };
+        let port = match (labels.get("http"), labels.get("grpc")) {
+            (Some(_), Some(_)) => {
+                return Err(format!("a service has one port here; remove {PREFIX}http or {PREFIX}grpc"));
+            }
+            (Some(value), None) => Some((Protocol::Http, port("http", value)?)),
+            (None, Some(value)) => Some((Protocol::Grpc, port("grpc", value)?)),
+            (None, None) => match OTHERS.iter().find(|name| labels.contains_key(*name)) {
+                None if is_set("watch")? => None,
+                other => {
+                    return Err(format!(
+                        "{PREFIX}{} needs {PREFIX}http or {PREFIX}grpc",
+                        other.unwrap_or(&"watch")
+                    ));
+                }
+            },
+        };
+        let list = |name| {
+            let items = labels.get(name).into_iter().flat_map(|value| value.split([',', ' ', '\n']));
+            Vec::from_iter(items.filter(|item| !item.is_empty()).map(str::to_owned))
+        };
+        let keys = Keys {
+            protocol: port.map(|(protocol, _)| protocol),
+            http2: is_set("http2")?,
+            probe: labels.get("probe").map(|path| (*path).to_owned()),
+            safe: list("safe"),
+            idempotent: list("idempotent"),
+            services: list("services"),
+            once: list("once"),
+            hosts: list("hosts"),
+            after: Vec::new(),
+        };
+        keys.check(service)?;
+        Ok(Self { port, keys, ..Self::default() })
+    }
+
+    pub(super) fn ward(&self, name: &str, engine: Arc<dyn Engine>) -> Labelled {
+        Labelled { name: name.to_owned(), keys: self.keys.clone(), is_ignored: self.is_ignored, engine }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn read(labels: &str) -> Option<Description> {
+        let pairs = labels.split(';').filter_map(|pair| pair.split_once('='));
+        Description::read(
+            "web",
+            &pairs.map(|(name, value)| (format!("{PREFIX}{name}"), value.to_owned())).collect(),
+        )
+    }
+
+    #[test]
+    fn labels_describe_a_ward_or_say_what_to_write() {
+        assert_eq!([read(""), read("watch=false"), read("deploy.tag=shop")], [None, None, None]);
+        assert_eq!(read("watch=True"), Some(Description::default()));
+        let web = read("http= 8000;once=/login/*, /reset/*;probe=/healthz").unwrap();
+        assert_eq!((web.port, web.keys.once.len(), web.problem), (Some((Protocol::Http, 8000)), 2, None));
+        let misspelt = read("grpc=50051;save=*/Get*").unwrap();
+        assert!(!misspelt.is_ignored && misspelt.problem.unwrap().contains("no label wardkeep.save"));
+        for (labels, remedy) in [
+            ("http=80:8000", "write the port inside the container"),
+            ("http=0", "write the port"),
+            ("htp=80", "only wardkeep.http"),
+            ("http=80;grpc=81", "remove wardkeep.http or"),
+            ("watch=yes", "write \"true\""),
+            ("watch=true;probe=/", "wardkeep.probe needs wardkeep.http"),
+            ("http=80;once=login", "\"/login/*\""),
+            ("http=80;probe=healthz", "write a path"),
+            ("grpc=80;hosts=a.test", "HTTP"),
+        ] {
+            let Description { is_ignored, problem, port, .. } = read(labels).unwrap();
+            assert!(
+                is_ignored && port.is_none() && problem.as_ref().unwrap().contains(remedy),
+                "{labels}: {problem:?}"
+            );
+        }
+    }
+}

@@ -1,0 +1,272 @@
+//! The compose project in whose container `wardkeep up --docker` runs. Its labelled services are wards.
+//!
+//! [`connect`] finds the engine and the project. This file follows the engine's events, and [`project`] keeps what they say.
+//! [`container`] and [`labels`] read one container and one service. [`changes`] does what a ward's pool asks for, and
+//! [`settings`] describes the containers that a deploy makes.
+//!
+//! Events only say which container to inspect, and whether it was asked to stop. So a lost one cannot leave a wrong state behind.
+
+mod changes;
+mod connect;
+mod container;
+mod labels;
+mod project;
+mod settings;
+
+use std::{
+    collections::{BTreeMap, BTreeSet, HashMap},
+    convert::Infallible,
+    net::IpAddr,
+    pin::pin,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use bollard::{
+    Docker,
+    errors::Error,
+    models::{EventMessage, EventMessageTypeEnum as Kind},
+    query_parameters::{EventsOptions, ListContainersOptions, ListImagesOptions},
+};
+use chrono::{DateTime, Utc};
+use futures_util::StreamExt as _;
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep, timeout_at},
+};
+use wardkeep_node::outgoing::CopyCalls;
+
+pub(crate) use self::labels::Description;
+use self::{changes::ServiceEngine, container::PROJECT, project::Project};
+use crate::{config::containers::Labelled, launcher::docker::describe};
+
+/// The stream of events is opened anew at this interval, in case it has died silently. All containers are listed then.
+const RENEW_INTERVAL: Duration = Duration::from_secs(30);
+
+const RETRY_PAUSE: Duration = Duration::from_millis(500);
+
+/// An engine that has been away for this long is a problem.
+const SHOWN_AFTER: Duration = Duration::from_secs(3);
+
+/// Not those of `exec`: each health check has three.
+const EVENTS: [&str; 18] = [
+    "create",
+    "start",
+    "kill",
+    "die",
+    "stop",
+    "destroy",
+    "pause",
+    "unpause",
+    "health_status",
+    "rename",
+    "connect",
+    "disconnect",
+    "tag",
+    "untag",
+    "delete",
+    "pull",
+    "load",
+    "import",
+];
+
+/// See the [module](self).
+#[derive(Debug)]
+pub(crate) struct Compose {
+    docker: Docker,
+    name: String,
+    project: Mutex<Project>,
+    /// Held from a question to the engine until its answer is noted, so that no older answer follows a newer one.
+    asking: tokio::sync::Mutex<()>,
+}
+
+fn is_absent(error: &Error) -> bool {
+    matches!(error, Error::DockerResponseServerError { status_code: 404, .. })
+}
+
+impl Compose {
+    /// Reads the project, and cleans up after a deploy that was cut off.
+    ///
+    /// # Errors
+    /// Says in one line why there is no engine or no project, and what to do.
+    pub(crate) async fn open() -> Result<Arc<Self>, String> {
+        let docker = connect::engine().await?;
+        let (own_id, name) = connect::own_container(&docker).await?;
+        let project = Mutex::new(Project::new(own_id));
+        let compose = Arc::new(Self { docker, name, project, asking: Default::default() });
+        let read = async {
+            compose.look_at_all().await?;
+            // The engine remembers its last events. They tell a container that was killed from one that was stopped.
+            let mut past = pin!(compose.docker.events(Some(compose.events_until(Some(Utc::now())))));
+            while let Some(event) = past.next().await {
+                compose.project().note(&event?);
+            }
+            compose.clean_up().await
+        };
+        read.await.map_err(|error| format!("the container engine says: {}", describe(&error)))?;
+        compose.project().publish();
+        Ok(compose)
+    }
+
+    fn project(&self) -> MutexGuard<'_, Project> {
+        self.project.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// What the labels of each service say, by its name.
+    pub(crate) fn descriptions(&self) -> watch::Receiver<BTreeMap<String, Description>> {
+        self.project().descriptions.subscribe()
+    }
+
+    /// The services that are wards now.
+    pub(crate) fn wards(self: &Arc<Self>) -> Vec<Labelled> {
+        let project = self.project();
+        let ward = |(name, description): (&String, &Description)| {
+            let engine = ServiceEngine { compose: self.clone(), service: project.service(name)? };
+            Some(description.ward(name, Arc::new(engine)))
+        };
+        project.descriptions.borrow().iter().filter_map(ward).collect()
+    }
+
+    /// Who counts the calls that come from this address.
+    pub(crate) fn caller(&self, address: IpAddr) -> Option<Arc<CopyCalls>> {
+        self.project().caller(address)
+    }
+
+    /// Sets what is wrong with the ports of services, by their names.
+    pub(crate) fn set_port_problems(&self, problems: BTreeMap<String, String>) {
+        let mut project = self.project();
+        if project.port_problems != problems {
+            project.port_problems = problems;
+            project.publish();
+        }
+    }
+
+    /// The address on the engine's machine that leads to this port of our container.
+    pub(crate) fn published(&self, port: u16) -> Option<String> {
+        self.project().own()?.published(port)
+    }
+
+    /// Keeps the project up to date.
+    pub(crate) async fn follow(&self) -> Infallible {
+        let mut failing_since = None;
+        loop {
+            let Err(error) = self.follow_stream(&mut failing_since).await else { continue };
+            if failing_since.get_or_insert_with(Instant::now).elapsed() >= SHOWN_AFTER {
+                let why = describe(&error);
+                let mut project = self.project();
+                project.engine_problem = Some(format!(
+                    "the container engine cannot be reached, so nothing is healed, and calls go to the containers last seen: {why}"
+                ));
+                project.publish();
+            }
+            sleep(RETRY_PAUSE).await;
+        }
+    }
+
+    fn events_until(&self, until: Option<DateTime<Utc>>) -> EventsOptions {
+        let text = |at: DateTime<Utc>| at.format("%s.%f").to_string();
+        let filters = HashMap::from([("event".to_owned(), EVENTS.map(str::to_owned).into())]);
+        EventsOptions {
+            since: Some(text(self.project().last_event)),
+            until: until.map(text),
+            filters: Some(filters),
+        }
+    }
+
+    async fn follow_stream(&self, failing_since: &mut Option<Instant>) -> Result<(), Error> {
+        // The stream begins with the events that we have missed.
+        self.look_at_all().await?;
+        let (mut events, renewal) =
+            (pin!(self.docker.events(Some(self.events_until(None)))), Instant::now() + RENEW_INTERVAL);
+        loop {
+            let Ok(event) = timeout_at(renewal.min(Instant::now() + SHOWN_AFTER), events.next()).await else {
+                self.note_answer(failing_since);
+                if Instant::now() >= renewal {
+                    return Ok(());
+                }
+                continue;
+            };
+            let ended = || Error::IOError { err: std::io::ErrorKind::UnexpectedEof.into() };
+            self.handle(&event.ok_or_else(ended)??).await?;
+            self.note_answer(failing_since);
+        }
+    }
+
+    fn note_answer(&self, failing_since: &mut Option<Instant>) {
+        if failing_since.take().is_some() {
+            let mut project = self.project();
+            project.engine_problem = None;
+            project.publish();
+        }
+    }
+
+    async fn handle(&self, event: &EventMessage) -> Result<(), Error> {
+        let actor = event.actor.clone().unwrap_or_default();
+        let attributes = actor.attributes.unwrap_or_default();
+        if !self.project().note(event) {
+            return Ok(());
+        }
+        let id = match event.typ {
+            Some(Kind::IMAGE) => return self.look_at_images().await,
+            // The engine may be slow to inspect a container that it stops.
+            Some(Kind::CONTAINER) if event.action.as_deref() == Some("kill") => None,
+            Some(Kind::CONTAINER) if attributes.get(PROJECT) == Some(&self.name) => actor.id,
+            Some(Kind::NETWORK) => attributes.get("container").filter(|id| self.project().has(id)).cloned(),
+            _ => return Ok(()),
+        };
+        match id {
+            Some(id) => self.inspect(&id).await?,
+            None => self.project().publish(),
+        }
+        if self.project().has_new_tag() { self.look_at_images().await } else { Ok(()) }
+    }
+
+    async fn inspect(&self, id: &str) -> Result<(), Error> {
+        let _in_order = self.asking.lock().await;
+        let found = match self.docker.inspect_container(id, None).await {
+            Err(error) if is_absent(&error) => None,
+            answer => Some(answer?),
+        };
+        let mut project = self.project();
+        project.set(id, found);
+        project.publish();
+        Ok(())
+    }
+
+    /// Inspects the containers that are not as we know them.
+    async fn look_at_all(&self) -> Result<(), Error> {
+        let filters = HashMap::from([("label".to_owned(), vec![format!("{PROJECT}={}", self.name)])]);
+        let options = ListContainersOptions { all: true, filters: Some(filters), ..Default::default() };
+        let listed = self.docker.list_containers(Some(options)).await?;
+        let changed = self.project().differing_from(&listed);
+        for id in changed {
+            self.inspect(&id).await?;
+        }
+        if self.project().has_new_tag() {
+            self.look_at_images().await?;
+        }
+        self.project().publish();
+        Ok(())
+    }
+
+    /// Finds out which images there are, and which one the tag of each service names.
+    pub(crate) async fn look_at_images(&self) -> Result<(), Error> {
+        let _in_order = self.asking.lock().await;
+        // An earlier release may have become the parent of another image.
+        let listed =
+            self.docker.list_images(Some(ListImagesOptions { all: true, ..Default::default() })).await?;
+        let (tags, mut tagged) = (self.project().tags(), BTreeMap::new());
+        for tag in tags {
+            let id = match self.docker.inspect_image(&tag).await {
+                Err(error) if is_absent(&error) => None,
+                answer => answer?.id,
+            };
+            tagged.insert(tag, id);
+        }
+        let mut project = self.project();
+        (project.images, project.tagged) =
+            (Arc::new(BTreeSet::from_iter(listed.into_iter().map(|it| it.id))), tagged);
+        project.publish();
+        Ok(())
+    }
+}

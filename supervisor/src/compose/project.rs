@@ -1,0 +1,284 @@
+//! All containers of the project, and the services that they make. It does no I/O.
+
+use std::{
+    collections::{BTreeMap, BTreeSet, HashMap},
+    net::IpAddr,
+    sync::{Arc, Weak},
+    time::Duration,
+};
+
+use bollard::models::{ContainerInspectResponse, ContainerSummary, EventMessage};
+use chrono::{DateTime, Utc};
+use tokio::{sync::watch, time::Instant};
+use wardkeep_node::{
+    containers::{Health, Role, Service, State},
+    outgoing::CopyCalls,
+};
+
+use super::{
+    container::{Known, REPLACES, SERVICE},
+    labels::{Description, dependencies},
+    settings,
+};
+
+/// A service without containers stays a ward for so long. Compose may be about to make new ones.
+const KEPT_FOR: Duration = Duration::from_secs(60);
+
+#[derive(Debug)]
+struct Published {
+    service: watch::Sender<Arc<Service>>,
+    /// What its labels say, and the container that has them.
+    description: (Description, String),
+    seen_at: Instant,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Project {
+    own_id: String,
+    /// By ID.
+    pub(super) containers: BTreeMap<String, Known>,
+    /// The labelled ones, by name.
+    services: BTreeMap<String, Published>,
+    pub(super) descriptions: watch::Sender<BTreeMap<String, Description>>,
+    pub(super) images: Arc<BTreeSet<String>>,
+    /// The image that each tag names.
+    pub(super) tagged: BTreeMap<String, Option<String>>,
+    pub(super) last_event: DateTime<Utc>,
+    pub(super) engine_problem: Option<String>,
+    /// By service.
+    pub(super) port_problems: BTreeMap<String, String>,
+    /// By the ID of the container that makes them.
+    pub(super) calls: HashMap<String, Weak<CopyCalls>>,
+    /// The ID of the container that has each.
+    addresses: HashMap<IpAddr, String>,
+}
+
+impl Project {
+    pub(super) fn new(own_id: String) -> Self {
+        // The engine takes 0 for "from now on".
+        Self { own_id, last_event: DateTime::from_timestamp_nanos(1_000_000_000), ..Self::default() }
+    }
+
+    pub(super) fn own(&self) -> Option<&Known> {
+        self.containers.get(&self.own_id)
+    }
+
+    pub(super) fn has(&self, id: &str) -> bool {
+        self.containers.contains_key(id)
+    }
+
+    pub(super) fn service(&self, name: &str) -> Option<watch::Receiver<Arc<Service>>> {
+        Some(self.services.get(name)?.service.subscribe())
+    }
+
+    pub(super) fn caller(&self, address: IpAddr) -> Option<Arc<CopyCalls>> {
+        self.calls.get(self.addresses.get(&address)?)?.upgrade()
+    }
+
+    pub(super) fn tags(&self) -> BTreeSet<String> {
+        self.services
+            .values()
+            .map(|it| it.service.borrow().tag.clone())
+            .filter(|tag| !tag.is_empty())
+            .collect()
+    }
+
+    pub(super) fn has_new_tag(&self) -> bool {
+        self.tags().iter().any(|tag| !self.tagged.contains_key(tag))
+    }
+
+    /// `None`: it has been removed.
+    pub(super) fn set(&mut self, id: &str, inspected: Option<ContainerInspectResponse>) {
+        if let Some(inspected) = inspected {
+            self.containers.entry(id.to_owned()).or_default().inspected = inspected;
+        } else {
+            self.containers.remove(id);
+            self.calls.remove(id);
+        }
+    }
+
+    /// Returns false if it has been noted before.
+    pub(super) fn note(&mut self, event: &EventMessage) -> bool {
+        let at = DateTime::from_timestamp_nanos(event.time_nano.unwrap_or_default());
+        // A new stream begins with the last event of the one before. Others may be a little out of order.
+        if at == self.last_event {
+            return false;
+        }
+        self.last_event = self.last_event.max(at);
+        let actor = event.actor.clone().unwrap_or_default();
+        if let Some(known) = actor.id.and_then(|id| self.containers.get_mut(&id)) {
+            known.note(
+                event.action.as_deref().unwrap_or_default(),
+                at,
+                &actor.attributes.unwrap_or_default(),
+            );
+        }
+        true
+    }
+
+    /// The IDs of the containers that have come, gone or changed.
+    pub(super) fn differing_from(&self, listed: &[ContainerSummary]) -> BTreeSet<String> {
+        let mut differing = BTreeSet::from_iter(self.containers.keys().cloned());
+        for summary in listed {
+            let (id, text) =
+                (summary.id.clone().unwrap_or_default(), summary.status.as_deref().unwrap_or_default());
+            let is_same = |known: &Known| {
+                let networks =
+                    summary.network_settings.iter().filter_map(|it| it.networks.as_ref()).flatten();
+                let addresses = BTreeSet::from_iter(networks.map(|(_, it)| &it.ip_address));
+                let health = match known.health() {
+                    Health::Fine => !text.contains("(unhealthy)") && !text.contains("starting)"),
+                    Health::Starting => text.contains("starting)"),
+                    Health::Failing(_) => text.contains("(unhealthy)"),
+                };
+                summary.state.map(|it| it.to_string()) == known.status().map(|it| it.to_string())
+                    && (health || !known.state().is_alive())
+                    && addresses == known.networks().map(|(_, it)| &it.ip_address).collect()
+            };
+            if self.containers.get(&id).is_some_and(is_same) {
+                differing.remove(&id);
+            } else {
+                differing.insert(id);
+            }
+        }
+        differing
+    }
+
+    pub(super) fn role(&self, known: &Known) -> Role {
+        match known.label(REPLACES) {
+            _ if known.is_candidate() => Role::Candidate,
+            Some(old) if self.has(old) => Role::Successor(old.to_owned()),
+            _ => Role::Member,
+        }
+    }
+
+    fn containers_of<'a>(&'a self, service: &'a str) -> impl Iterator<Item = &'a Known> {
+        self.containers.values().filter(move |it| it.service() == Some(service))
+    }
+
+    /// The container that has the latest settings of a service.
+    pub(super) fn newest<'a>(&'a self, service: &'a str) -> Option<&'a Known> {
+        let created =
+            |it: &&Known| it.inspected.created.as_ref().and_then(|at| at.parse::<DateTime<Utc>>().ok());
+        self.containers_of(service).filter(|it| self.role(it) == Role::Member).max_by_key(created)
+    }
+
+    /// Tells the wards how their containers are now.
+    pub(super) fn publish(&mut self) {
+        let running = self.containers.values().filter(|it| it.state().is_alive());
+        self.addresses =
+            running.flat_map(|it| it.addresses().map(|(_, ip)| (ip, it.id().to_owned()))).collect();
+        self.read_labels();
+        for (name, published) in &self.services {
+            let now = self.describe(name, &published.description.0);
+            published.service.send_if_modified(|known| {
+                **known != now && {
+                    *known = Arc::new(now);
+                    true
+                }
+            });
+        }
+        let described = |(name, published): (&String, &Published)| {
+            let (mut description, before) = (published.description.0.clone(), self.descriptions.borrow());
+            description.keys.after = match self.newest(name).and_then(Known::labels) {
+                Some(labels) => dependencies(labels),
+                None => before.get(name).map(|it| it.keys.after.clone()).unwrap_or_default(),
+            };
+            description.keys.after.retain(|other| self.services.contains_key(other));
+            (name.clone(), description)
+        };
+        let now = BTreeMap::from_iter(self.services.iter().map(described));
+        self.descriptions.send_if_modified(|known| std::mem::replace(known, now) != *known);
+    }
+
+    fn read_labels(&mut self) {
+        let own = self.own().and_then(|own| own.label(SERVICE));
+        let names = BTreeSet::from_iter(
+            self.containers.values().filter_map(Known::service).filter(|it| Some(*it) != own),
+        );
+        let newest = names.into_iter().filter_map(|name| Some((name, self.newest(name)?)));
+        let read = |(name, newest): (&str, &Known)| {
+            let known = self.services.get(name).map(|it| &it.description).filter(|(_, id)| id == newest.id());
+            let description =
+                known.map(|(it, _)| it.clone()).or_else(|| Description::read(name, newest.labels()?));
+            (name.to_owned(), description.map(|it| (it, newest.id().to_owned())))
+        };
+        let mut seen = BTreeSet::new();
+        for (name, description) in Vec::from_iter(newest.map(read)) {
+            let service = self.services.remove(&name).map(|it| it.service).unwrap_or_default();
+            match description {
+                Some(description) => {
+                    _ = self
+                        .services
+                        .insert(name.clone(), Published { service, description, seen_at: Instant::now() })
+                }
+                // Its label has been removed, so its containers are no longer ours.
+                None => _ = service.send_replace(Arc::default()),
+            }
+            seen.insert(name);
+        }
+        self.services.retain(|name, it| seen.contains(name) || it.seen_at.elapsed() < KEPT_FOR);
+    }
+
+    fn describe(&self, name: &str, description: &Description) -> Service {
+        let problem = description
+            .problem
+            .as_ref()
+            .or(self.port_problems.get(name))
+            .or(self.engine_problem.as_ref())
+            .cloned();
+        let Some(newest) = self.newest(name).filter(|_| !description.is_ignored) else {
+            return Service { problem, ..Service::default() };
+        };
+        let networks =
+            BTreeSet::from_iter(self.own().into_iter().flat_map(Known::networks).map(|(name, _)| name));
+        let port = description.port.map(|(_, port)| port);
+        // While compose replaces them, some may be from before the service had its label.
+        let is_labelled = |it: &&Known| {
+            it.is_candidate() || it.labels().is_some_and(|it| it.keys().any(|it| it.starts_with("wardkeep.")))
+        };
+        let labelled = self.containers_of(name).filter(is_labelled);
+        let mut containers = Vec::from_iter(labelled.map(|it| it.describe(self.role(it), &networks, port)));
+        containers.sort_by(|one, other| one.name.cmp(&other.name));
+        Service {
+            containers,
+            tag: newest.tag().to_owned(),
+            tagged: self.tagged.get(newest.tag()).cloned().flatten(),
+            images: self.images.clone(),
+            problem,
+            waits_for: self
+                .needed_by(newest, description)
+                .into_iter()
+                .find_map(|other| self.trouble_of(&other)),
+            exclusive: settings::exclusive(newest, self.containers.values()),
+            writable: settings::writable(newest),
+            is_of_compose_v1: newest.is_of_compose_v1(),
+        }
+    }
+
+    /// Compose 1 does not note `depends_on`. There, a service that gets calls is taken to need all that are only watched.
+    fn needed_by(&self, container: &Known, description: &Description) -> Vec<String> {
+        if container.is_of_compose_v1() && description.port.is_some() {
+            let watched = self.services.iter().filter(|(_, it)| it.description.0.port.is_none());
+            return watched.map(|(name, _)| name.clone()).collect();
+        }
+        container.labels().map(dependencies).unwrap_or_default()
+    }
+
+    /// "db, which is unhealthy", unless one of its containers is well.
+    fn trouble_of(&self, service: &str) -> Option<String> {
+        let how = |it: &Known| match (it.state(), it.health()) {
+            (State::Running, Health::Fine) => None,
+            (State::Running, Health::Starting) => Some("is starting"),
+            (State::Running, Health::Failing(_)) => Some("is unhealthy"),
+            (State::Paused, _) => Some("is paused"),
+            _ => Some("does not run"),
+        };
+        let all = self
+            .containers_of(service)
+            .filter(|it| !it.is_candidate())
+            .map(how)
+            .collect::<Option<Vec<_>>>()?;
+        Some(format!("{service}, which {}", all.first()?))
+    }
+}

@@ -1,0 +1,133 @@
+//! The wards of `up --docker`: what the labels of a compose service say, together with its entry in the file.
+
+use std::{fmt, sync::Arc};
+
+use toml::{
+    Spanned,
+    de::{DeTable, DeValue},
+};
+use wardkeep_node::containers::Engine;
+use wardkeep_server::wire::check_name;
+
+use super::{file::WardEntry, proxy::Protocol};
+
+/// The command of an entry that has none, because it is about a service.
+const NO_COMMAND: &str = "the-containers-of-a-service";
+
+/// The keys of a ward that labels can set.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct Keys {
+    /// `None`: it is only watched.
+    pub(crate) protocol: Option<Protocol>,
+    pub(crate) http2: bool,
+    pub(crate) probe: Option<String>,
+    pub(crate) safe: Vec<String>,
+    pub(crate) idempotent: Vec<String>,
+    pub(crate) services: Vec<String>,
+    pub(crate) once: Vec<String>,
+    pub(crate) hosts: Vec<String>,
+    pub(crate) after: Vec<String>,
+}
+
+/// A compose service that is a ward.
+pub(crate) struct Labelled {
+    pub(crate) name: String,
+    pub(crate) keys: Keys,
+    /// Its labels cannot work. The ward only shows that.
+    pub(crate) is_ignored: bool,
+    pub(crate) engine: Arc<dyn Engine>,
+}
+
+/// Lists the services that are wards now.
+#[derive(Clone)]
+pub(crate) struct Services(pub(crate) Arc<dyn Fn() -> Vec<Labelled> + Send + Sync>);
+
+impl fmt::Debug for Services {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Services")
+    }
+}
+
+fn parsed<T: serde::de::DeserializeOwned>(table: toml::Table) -> Result<T, String> {
+    table.try_into().map_err(|error| error.message().to_owned())
+}
+
+impl Keys {
+    /// Says in one line what cannot work.
+    pub(crate) fn check(&self, service: &str) -> Result<(), String> {
+        let checked = self.entry(service, None)?.ward();
+        checked.map(drop).map_err(|why| why.trim_start_matches(&format!("ward {service}: ")).to_owned())
+    }
+
+    /// The lists of the labels and of the file are joined. Otherwise the labels count.
+    fn entry(&self, name: &str, of_file: Option<WardEntry>) -> Result<WardEntry, String> {
+        let mut entry =
+            of_file.map_or_else(|| parsed(toml::toml! { name = name command = NO_COMMAND }), Ok)?;
+        // So that `config apply` sees it if a service that was only watched gets calls.
+        entry.command =
+            vec![name.to_owned(), if self.protocol.is_some() { "serves" } else { "is watched" }.to_owned()];
+        let serve = entry.serve.get_or_insert_default();
+        serve.protocol = self.protocol;
+        serve.http2 |= self.http2;
+        if let Some(path) = self.probe.clone() {
+            entry.probe = Some(parsed(toml::toml! { http = path })?);
+        }
+        let lists = [
+            (&mut serve.services, &self.services),
+            (&mut entry.safe, &self.safe),
+            (&mut entry.idempotent, &self.idempotent),
+            (&mut entry.once, &self.once),
+            (&mut entry.hosts, &self.hosts),
+            (&mut entry.after, &self.after),
+        ];
+        for (list, more) in lists {
+            list.retain(|item| !more.contains(item));
+            list.extend(more.iter().cloned());
+        }
+        Ok(entry)
+    }
+}
+
+/// Lets the entries in a file do without a command.
+pub(super) fn allow_no_command(file: &mut DeTable<'_>) {
+    let Some(DeValue::Array(wards)) = file.get_mut("ward").map(Spanned::get_mut) else { return };
+    for ward in wards.iter_mut() {
+        let place = ward.span();
+        if let DeValue::Table(keys) = ward.get_mut()
+            && keys.get("command").is_none()
+        {
+            keys.insert(
+                Spanned::new(place.clone(), "command".into()),
+                Spanned::new(place, DeValue::String(NO_COMMAND.into())),
+            );
+        }
+    }
+}
+
+/// Adds a ward for each service. An entry without a command has no effect while no labelled service has its name.
+pub(super) fn add(entries: &mut Vec<WardEntry>, services: &[Labelled]) -> Result<(), String> {
+    let mut of_services = Vec::from_iter(entries.extract_if(.., |entry| entry.command == [NO_COMMAND]));
+    for Labelled { name, keys, is_ignored, engine } in services {
+        if let Err(why) = check_name("service", name) {
+            tracing::warn!("{why}; it is left alone");
+            continue;
+        }
+        let of_file = of_services.extract_if(.., |entry| entry.name == *name).next();
+        let mut entry = keys.entry(name, of_file.filter(|_| !is_ignored))?;
+        if entry.copies.is_some()
+            || !entry.env.is_empty()
+            || !entry.env_file.is_empty()
+            || entry.user.is_some()
+        {
+            return Err(format!(
+                "ward {name}: `copies`, `env`, `env_file` and `user` of a service belong in the compose file"
+            ));
+        }
+        entry.after.retain(|other| {
+            services.iter().any(|it| it.name == *other) || entries.iter().any(|it| it.name == *other)
+        });
+        entry.engine = Some(engine.clone());
+        entries.push(entry);
+    }
+    Ok(())
+}
