@@ -26,7 +26,7 @@ use wardkeep_proto::{Error, duration, v1};
 use wardkeep_server::wire::{MAX_FAILURE_RATE, MOST_DEPENDENCIES};
 
 pub use self::copy::CopyCalls;
-use crate::results::{MAX_NAME, Outcome, Window};
+use crate::results::{MAX_NAME, Outcome, Window, named};
 
 /// Calls hang if at least [`HANGING_CALLS`] have waited this long. One call may just be a hard one.
 const HANGS_AFTER: Duration = Duration::from_secs(2);
@@ -172,10 +172,7 @@ impl OutgoingCalls {
         methods.retain(|name, method| method.window.is_active() || ages.contains_key(&**name));
         let mut dependencies = Vec::new();
         for (name, method) in methods {
-            let results = v1::CallResults {
-                name: name.to_string(),
-                ..method.window.close(now, today, MAX_FAILURE_RATE)
-            };
+            let results = named(name, method.window.close(now, today, MAX_FAILURE_RATE));
             let began = ages.get(&**name).map_or(&[][..], Vec::as_slice);
             let limit = method.window.baseline.limit().map_or(Duration::MAX, |limit| limit.max(HANGS_AFTER));
             let hanging =

@@ -120,6 +120,8 @@ pub struct Container {
     pub state: State,
     /// What its `HEALTHCHECK` says.
     pub health: Health,
+    /// The time between two runs of that. Zero if it has none.
+    pub check_interval: Duration,
     /// Who has made it.
     pub role: Role,
     /// When it last ended without being stopped, and how: "exit status 1".

@@ -88,6 +88,17 @@ impl Outcome {
     }
 }
 
+/// The results of one method. HTTP requests without a name move to their own route, where their successes count. So
+/// old failures among them say nothing.
+pub(crate) fn named(name: &str, results: v1::CallResults) -> v1::CallResults {
+    let is_over = results.per_second == 0.0 && wardkeep_proto::protocol::http::is_unnamed(name);
+    v1::CallResults {
+        name: name.to_owned(),
+        failing_since: results.failing_since.filter(|_| !is_over),
+        ..results
+    }
+}
+
 #[derive(Clone, Debug, Default)]
 struct Slice {
     calls: u64,
@@ -370,10 +381,7 @@ impl Results {
         if self.methods.len() >= MOST_METHODS {
             self.methods.retain(|(_, window)| window.is_active());
         }
-        let close = |(name, window): &mut (Arc<str>, Window)| v1::CallResults {
-            name: name.to_string(),
-            ..window.close(now, today, max_rate)
-        };
+        let close = |(name, window): &mut (Arc<str>, Window)| named(name, window.close(now, today, max_rate));
         let mut methods: Vec<_> = self.methods.iter_mut().map(close).collect();
         methods.sort_by(|a, b| a.name.cmp(&b.name));
         let all = self.all.close(now, today, max_rate);

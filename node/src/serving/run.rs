@@ -53,7 +53,7 @@ pub(super) type Orders = watch::Receiver<Option<Leave>>;
 pub(super) enum Launch {
     Process,
     /// A container that runs already.
-    Container(Container),
+    Container(Box<Container>),
     /// A new container of this image, which is removed when the copy ends.
     Candidate(String),
 }
@@ -109,7 +109,7 @@ impl Run {
         changed: Arc<Notify>,
     ) -> Result<Launched, Ended> {
         match (what, self.program.engine.clone()) {
-            (Launch::Container(it), Some(engine)) => Ok(self.adopt(engine, it, number, orders, changed)),
+            (Launch::Container(it), Some(engine)) => Ok(self.adopt(engine, *it, number, orders, changed)),
             (Launch::Candidate(it), Some(engine)) => {
                 Ok(self.start_candidate(engine, it, number, orders, changed))
             }

@@ -59,7 +59,10 @@ impl From<hyper::Error> for Failure {
     fn from(error: hyper::Error) -> Self {
         if error.is_parse() {
             Self::BadReply(error.to_string())
-        } else if error.is_user() {
+        } else if error.is_user()
+            && std::error::Error::source(&error).is_some_and(|cause| cause.is::<Status>())
+        {
+            // hyper also blames its user if we have closed the connection.
             Self::BadRequest(Status::cancelled("the request has broken off"))
         } else {
             // Clients take a cancelled request of hyper for one that was never sent. Here it may have been.

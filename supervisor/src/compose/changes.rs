@@ -42,6 +42,9 @@ const CANDIDATE_STOP_SECONDS: i32 = 2;
 /// How many lines are read of what a container has written before we looked.
 const EARLIER_LINES: &str = "200";
 
+/// Time for the events of a restart to arrive.
+const EVENTS_DELAY: Duration = Duration::from_millis(500);
+
 const REOPEN_PAUSE: Duration = Duration::from_secs(2);
 
 /// The engine, for one service.
@@ -84,12 +87,20 @@ impl Compose {
         if container.state() == State::Paused {
             docker.unpause_container(id).await?;
         }
-        docker.restart_container(id, None).await?;
-        // One stop signal was ours. Whoever has sent another wants it stopped.
-        if self.known(id).is_some_and(|now| now.stops > container.stops + 1) {
-            docker.stop_container(id, None).await?;
+        let restarted = docker.restart_container(id, None).await;
+        let further_stops = || self.known(id).map_or(0, |now| now.stops.saturating_sub(container.stops));
+        if restarted.is_err() || further_stops() > 0 {
+            sleep(EVENTS_DELAY).await;
         }
-        Ok(())
+        match (&restarted, further_stops()) {
+            // Somebody has sent a stop signal, too, and not for a restart.
+            (Ok(()), 1..) => docker.stop_container(id, None).await?,
+            (Err(_), 1) => {
+                self.project().containers.get_mut(id).into_iter().for_each(Known::note_failed_start)
+            }
+            _ => {}
+        }
+        restarted
     }
 
     async fn remove(&self, container: &Known) -> Result<(), Error> {

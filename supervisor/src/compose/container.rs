@@ -31,8 +31,9 @@ pub(super) const REPLACES: &str = "wardkeep.deploy.replaces";
 /// The name of the image in the compose file. After an undo, that names another image than the container's.
 pub(super) const TAG: &str = "wardkeep.deploy.tag";
 
-/// The engine's default.
+/// The engine's defaults.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
+const CHECK_INTERVAL: Duration = Duration::from_secs(30);
 
 /// A container that still runs so long after it should have been killed has only got a signal.
 const STOP_FORGOTTEN_AFTER: Duration = Duration::from_secs(120);
@@ -40,9 +41,11 @@ const STOP_FORGOTTEN_AFTER: Duration = Duration::from_secs(120);
 #[derive(Clone, Debug, Default)]
 pub(super) struct Known {
     pub(super) inspected: ContainerInspectResponse,
+    /// The time of its last event `start`.
+    start: DateTime<Utc>,
     /// When it last got its stop signal, by both clocks.
     stop: Option<(DateTime<Utc>, Instant)>,
-    /// How often it has got that.
+    /// How often it has got that, other than for a restart.
     pub(super) stops: u32,
     /// When it last ended without that, and its exit code.
     crash: Option<(DateTime<Utc>, i64)>,
@@ -157,13 +160,51 @@ impl Known {
             "kill" if self.stops_at(attribute("signal")) => {
                 (self.stop, self.stops) = (Some((at, Instant::now())), self.stops + 1);
             }
-            "die" if self.stop.is_none() => {
+            "die" if !self.is_asked_to_stop() => {
                 self.crash = Some((at, attribute("exitCode").parse().unwrap_or(-1)))
             }
             "stop" => self.crash = None,
-            "start" => self.stop = None,
+            "restart" => self.stops = self.stops.saturating_sub(1),
+            "start" => self.start = at,
             _ => {}
         }
+    }
+
+    fn is_asked_to_stop(&self) -> bool {
+        let longest = self.stop_timeout() + STOP_FORGOTTEN_AFTER;
+        self.stop.is_some_and(|(time, at)| time > self.start && at.elapsed() < longest)
+    }
+
+    /// We have stopped it, and could not start it. So nobody wants it stopped.
+    pub(super) fn note_failed_start(&mut self) {
+        self.crash = Some((
+            Utc::now(),
+            self.of_state(|it| it.exit_code).filter(|it| !ORDERLY_EXITS.contains(it)).unwrap_or(128),
+        ));
+    }
+
+    /// Whether it looks like a task that is done, such as a migration.
+    pub(super) fn has_finished(&self) -> bool {
+        let policy = self.inspected.host_config.as_ref().and_then(|it| it.restart_policy.as_ref()?.name);
+        let runs_on =
+            matches!(policy, Some(RestartPolicyNameEnum::ALWAYS | RestartPolicyNameEnum::UNLESS_STOPPED));
+        let has_ended_well =
+            self.status() == Some(Status::EXITED) && self.of_state(|it| it.exit_code) == Some(0);
+        has_ended_well
+            && self.stop.is_none_or(|(at, _)| at < self.start)
+            && !runs_on
+            && self.check_interval().is_zero()
+    }
+
+    fn check_interval(&self) -> Duration {
+        let nanos = self
+            .inspected
+            .config
+            .as_ref()
+            .and_then(|it| it.healthcheck.as_ref()?.interval)
+            .filter(|it| *it > 0);
+        let interval = nanos.map_or(CHECK_INTERVAL, |it| Duration::from_nanos(it.unsigned_abs()));
+        self.of_state(|it| it.health.as_ref().map(|_| interval)).unwrap_or_default()
     }
 
     pub(super) fn state(&self) -> State {
@@ -233,6 +274,7 @@ impl Known {
             address: shared.zip(port).map(SocketAddr::from),
             state: self.state(),
             health: self.health(),
+            check_interval: self.check_interval(),
             role,
             crash: self.crash.filter(|_| !is_removed).map(|(at, code)| (at, how(code))),
         }

@@ -31,7 +31,7 @@ use bollard::{
 use chrono::{DateTime, Utc};
 use futures_util::StreamExt as _;
 use tokio::{
-    sync::watch,
+    sync::{Notify, watch},
     time::{Instant, sleep, timeout_at},
 };
 use wardkeep_node::outgoing::CopyCalls;
@@ -49,12 +49,13 @@ const RETRY_PAUSE: Duration = Duration::from_millis(500);
 const SHOWN_AFTER: Duration = Duration::from_secs(3);
 
 /// Not those of `exec`: each health check has three.
-const EVENTS: [&str; 18] = [
+const EVENTS: [&str; 19] = [
     "create",
     "start",
     "kill",
     "die",
     "stop",
+    "restart",
     "destroy",
     "pause",
     "unpause",
@@ -78,6 +79,7 @@ pub(crate) struct Compose {
     project: Mutex<Project>,
     /// Held from a question to the engine until its answer is noted, so that no older answer follows a newer one.
     asking: tokio::sync::Mutex<()>,
+    has_stale: Notify,
 }
 
 fn is_absent(error: &Error) -> bool {
@@ -93,7 +95,8 @@ impl Compose {
         let docker = connect::engine().await?;
         let (own_id, name) = connect::own_container(&docker).await?;
         let project = Mutex::new(Project::new(own_id));
-        let compose = Arc::new(Self { docker, name, project, asking: Default::default() });
+        let compose =
+            Arc::new(Self { docker, name, project, asking: Default::default(), has_stale: Notify::new() });
         let read = async {
             compose.look_at_all().await?;
             // The engine remembers its last events. They tell a container that was killed from one that was stopped.
@@ -148,9 +151,15 @@ impl Compose {
 
     /// Keeps the project up to date.
     pub(crate) async fn follow(&self) -> Infallible {
+        tokio::join!(self.follow_events(), self.refresh()).0
+    }
+
+    async fn follow_events(&self) -> Infallible {
         let mut failing_since = None;
         loop {
             let Err(error) = self.follow_stream(&mut failing_since).await else { continue };
+            self.project().are_images_stale = true;
+            self.has_stale.notify_one();
             if failing_since.get_or_insert_with(Instant::now).elapsed() >= SHOWN_AFTER {
                 let why = describe(&error);
                 let mut project = self.project();
@@ -187,7 +196,7 @@ impl Compose {
                 continue;
             };
             let ended = || Error::IOError { err: std::io::ErrorKind::UnexpectedEof.into() };
-            self.handle(&event.ok_or_else(ended)??).await?;
+            self.handle(&event.ok_or_else(ended)??);
             self.note_answer(failing_since);
         }
     }
@@ -200,25 +209,56 @@ impl Compose {
         }
     }
 
-    async fn handle(&self, event: &EventMessage) -> Result<(), Error> {
+    /// Takes an event in at once. Whatever it asks to be inspected must not hold up the news that a container is being stopped.
+    fn handle(&self, event: &EventMessage) {
         let actor = event.actor.clone().unwrap_or_default();
-        let attributes = actor.attributes.unwrap_or_default();
-        if !self.project().note(event) {
-            return Ok(());
-        }
+        let (attributes, mut project) = (actor.attributes.unwrap_or_default(), self.project());
         let id = match event.typ {
-            Some(Kind::IMAGE) => return self.look_at_images().await,
-            // The engine may be slow to inspect a container that it stops.
-            Some(Kind::CONTAINER) if event.action.as_deref() == Some("kill") => None,
+            Some(Kind::IMAGE) => None,
             Some(Kind::CONTAINER) if attributes.get(PROJECT) == Some(&self.name) => actor.id,
-            Some(Kind::NETWORK) => attributes.get("container").filter(|id| self.project().has(id)).cloned(),
-            _ => return Ok(()),
+            Some(Kind::NETWORK) => attributes.get("container").filter(|id| project.has(id)).cloned(),
+            _ => None,
         };
-        match id {
-            Some(id) => self.inspect(&id).await?,
-            None => self.project().publish(),
+        if let Some(id) = &id {
+            project.containers.entry(id.clone()).or_default();
         }
-        if self.project().has_new_tag() { self.look_at_images().await } else { Ok(()) }
+        if !project.note(event) {
+            return;
+        }
+        project.are_images_stale |= event.typ == Some(Kind::IMAGE);
+        match event.action.as_deref() {
+            // The engine may be slow to inspect a container that it stops.
+            Some("kill") => project.publish(),
+            _ => project.stale.extend(id),
+        }
+        self.has_stale.notify_one();
+    }
+
+    /// Inspects what events have named.
+    async fn refresh(&self) -> Infallible {
+        loop {
+            let (id, images) = {
+                let mut project = self.project();
+                let id = project.stale.pop_first();
+                let images =
+                    id.is_none() && (std::mem::take(&mut project.are_images_stale) || project.has_new_tag());
+                (id, images)
+            };
+            let asked = match &id {
+                Some(id) => self.inspect(id).await,
+                None if images => self.look_at_images().await,
+                None => {
+                    self.has_stale.notified().await;
+                    continue;
+                }
+            };
+            if asked.is_err() {
+                sleep(RETRY_PAUSE).await;
+                let mut project = self.project();
+                project.stale.extend(id);
+                project.are_images_stale |= images;
+            }
+        }
     }
 
     async fn inspect(&self, id: &str) -> Result<(), Error> {

@@ -26,7 +26,6 @@ const KEPT_FOR: Duration = Duration::from_secs(60);
 
 #[derive(Debug)]
 struct Published {
-    service: watch::Sender<Arc<Service>>,
     /// What its labels say, and the container that has them.
     description: (Description, String),
     seen_at: Instant,
@@ -39,10 +38,15 @@ pub(super) struct Project {
     pub(super) containers: BTreeMap<String, Known>,
     /// The labelled ones, by name.
     services: BTreeMap<String, Published>,
+    /// Of all that have ever been labelled. A ward may outlive its service, and see it come back.
+    senders: BTreeMap<String, watch::Sender<Arc<Service>>>,
     pub(super) descriptions: watch::Sender<BTreeMap<String, Description>>,
     pub(super) images: Arc<BTreeSet<String>>,
     /// The image that each tag names.
     pub(super) tagged: BTreeMap<String, Option<String>>,
+    /// The IDs of the containers that have to be inspected.
+    pub(super) stale: BTreeSet<String>,
+    pub(super) are_images_stale: bool,
     pub(super) last_event: DateTime<Utc>,
     pub(super) engine_problem: Option<String>,
     /// By service.
@@ -68,7 +72,7 @@ impl Project {
     }
 
     pub(super) fn service(&self, name: &str) -> Option<watch::Receiver<Arc<Service>>> {
-        Some(self.services.get(name)?.service.subscribe())
+        Some(self.senders.get(name)?.subscribe())
     }
 
     pub(super) fn caller(&self, address: IpAddr) -> Option<Arc<CopyCalls>> {
@@ -76,11 +80,7 @@ impl Project {
     }
 
     pub(super) fn tags(&self) -> BTreeSet<String> {
-        self.services
-            .values()
-            .map(|it| it.service.borrow().tag.clone())
-            .filter(|tag| !tag.is_empty())
-            .collect()
+        self.senders.values().map(|it| it.borrow().tag.clone()).filter(|tag| !tag.is_empty()).collect()
     }
 
     pub(super) fn has_new_tag(&self) -> bool {
@@ -169,9 +169,10 @@ impl Project {
         self.addresses =
             running.flat_map(|it| it.addresses().map(|(_, ip)| (ip, it.id().to_owned()))).collect();
         self.read_labels();
-        for (name, published) in &self.services {
-            let now = self.describe(name, &published.description.0);
-            published.service.send_if_modified(|known| {
+        for (name, sender) in &self.senders {
+            let now =
+                self.services.get(name).map(|it| self.describe(name, &it.description.0)).unwrap_or_default();
+            sender.send_if_modified(|known| {
                 **known != now && {
                     *known = Arc::new(now);
                     true
@@ -203,21 +204,12 @@ impl Project {
                 known.map(|(it, _)| it.clone()).or_else(|| Description::read(name, newest.labels()?));
             (name.to_owned(), description.map(|it| (it, newest.id().to_owned())))
         };
-        let mut seen = BTreeSet::new();
-        for (name, description) in Vec::from_iter(newest.map(read)) {
-            let service = self.services.remove(&name).map(|it| it.service).unwrap_or_default();
-            match description {
-                Some(description) => {
-                    _ = self
-                        .services
-                        .insert(name.clone(), Published { service, description, seen_at: Instant::now() })
-                }
-                // Its label has been removed, so its containers are no longer ours.
-                None => _ = service.send_replace(Arc::default()),
-            }
-            seen.insert(name);
+        let read = BTreeMap::from_iter(newest.map(read));
+        self.services.retain(|name, it| !read.contains_key(name) && it.seen_at.elapsed() < KEPT_FOR);
+        for (name, description) in read.into_iter().filter_map(|(name, it)| Some((name, it?))) {
+            self.senders.entry(name.clone()).or_default();
+            self.services.insert(name, Published { description, seen_at: Instant::now() });
         }
-        self.services.retain(|name, it| seen.contains(name) || it.seen_at.elapsed() < KEPT_FOR);
     }
 
     fn describe(&self, name: &str, description: &Description) -> Service {
@@ -276,7 +268,7 @@ impl Project {
         };
         let all = self
             .containers_of(service)
-            .filter(|it| !it.is_candidate())
+            .filter(|it| !it.is_candidate() && !it.has_finished())
             .map(how)
             .collect::<Option<Vec<_>>>()?;
         Some(format!("{service}, which {}", all.first()?))

@@ -46,7 +46,7 @@ pub(super) fn env_files<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Ve
 
 /// The key `probe`. Exactly one of the first four keys is set.
 #[derive(Debug, Default, Deserialize, JsonSchema, Serialize)]
-#[serde(deny_unknown_fields, default)]
+#[serde(deny_unknown_fields, default, expecting = "a table, such as { http = \"/healthz\" }")]
 pub(crate) struct ProbeEntry {
     /// The address of a gRPC server, as `http://host:port`.
     address: Option<String>,

@@ -160,8 +160,26 @@ fn assign_http_wards(wards: &[WardEntry], proxy: &mut ProxyFile) -> Result<(), S
             one.name, other.name
         ));
     }
-    proxy.own_http_wards = assigned.iter().map(|ward| ward.name.clone()).collect();
+    let is_unknown = |name: &&String| !name.contains('.') && !of_http.iter().any(|ward| ward.name == **name);
     let has_grpc = wards.iter().any(|ward| ward.serve.is_some() && !ward.is_http());
+    if let Some(name) = proxy.services.iter().find(is_unknown).filter(|_| assigned.is_empty() && !has_grpc) {
+        return Err(format!(
+            "[proxy] services has {name:?}, but no ward has that name; write services = [{:?}]",
+            of_http[0].name
+        ));
+    }
+    for (at, one) in assigned.iter().enumerate() {
+        let shared = |other: &WardEntry| {
+            one.hosts.iter().find(|host| other.hosts.iter().any(|it| it.eq_ignore_ascii_case(host)))
+        };
+        if let Some((other, host)) = assigned[..at].iter().find_map(|other| Some((other, shared(other)?))) {
+            return Err(format!(
+                "{} and {} both have the host {host}; remove it from one",
+                other.name, one.name
+            ));
+        }
+    }
+    proxy.own_http_wards = assigned.iter().map(|ward| ward.name.clone()).collect();
     if !has_grpc && proxy.members.is_empty() && proxy.services.len() <= assigned.len() {
         proxy.protocol = Some(Protocol::Http);
     }

@@ -101,7 +101,7 @@ fn parse(texts: &[String], has_tls: bool) -> Result<Vec<Member>, String> {
         };
         if service.is_some_and(|name| name.is_empty() || name.contains(['/', ' '])) {
             return Err(format!(
-                "the member {text:?} does not begin with a service; write package.Service=HOST:PORT"
+                "the member {text:?} does not begin with a service; write package.Service=HOST:PORT, or for HTTP example.com=HOST:PORT"
             ));
         }
         for new in list(addresses.trim(), has_tls)? {

@@ -49,6 +49,8 @@ pub(crate) struct Part {
     /// Set when the copies are replaced.
     old: Option<Version>,
     progress: Option<watch::Receiver<Progress>>,
+    /// For containers: the images that they had when it began, and the new one.
+    images: Vec<String>,
     tapped: Option<Tapped>,
     /// When a process of the new release was started here.
     tried_at: Option<Instant>,

@@ -153,6 +153,11 @@ impl ControlLoop {
             new.releases.previous = Some(old);
             new.releases.deploy.clone_from(&part.order.deploy);
         }
+        part.images = self
+            .images(name)
+            .into_iter()
+            .chain(new.releases.good.get().and_then(|it| it.image()).map(str::to_owned))
+            .collect();
         part.new = Some(new);
         part.report.reached = !is_mixed;
         // Copies that were started since the files have changed must not count as old ones.
@@ -175,6 +180,18 @@ impl ControlLoop {
         Ok(())
     }
 
+    /// The images of a ward's containers.
+    fn images(&mut self, name: &str) -> Vec<String> {
+        let engine = self.hosted(name).ok().and_then(|hosted| hosted.ward.program()?.engine.clone());
+        engine.iter().flat_map(|it| it.service().borrow().containers.clone()).map(|it| it.image).collect()
+    }
+
+    /// Whether compose has brought a third image since the deploy began. That must not be undone.
+    fn is_overtaken(&mut self, part: &Part) -> bool {
+        !part.images.is_empty()
+            && self.images(&part.order.ward).iter().any(|image| !part.images.contains(image))
+    }
+
     /// Replaces the copies that do not have the last good release.
     fn replace_others(&mut self, part: &mut Part) -> Result<(), String> {
         let version = self.version(&part.order.ward)?;
@@ -188,6 +205,10 @@ impl ControlLoop {
         version: &Version,
         order: fn(Arc<Run>, watch::Sender<Progress>) -> Order,
     ) -> Result<(), String> {
+        if self.is_overtaken(part) {
+            part.progress = Some(watch::channel(Progress::Down).1);
+            return Ok(());
+        }
         let (hosted, (progress, seen)) = (self.hosted(&part.order.ward)?, watch::channel(Progress::Begun));
         match hosted.pool().zip(hosted.run(&version.ward, version.releases.good.clone())) {
             Some((pool, run)) if hosted.control.is_some() => pool.order(order(run, progress)),
@@ -220,6 +241,15 @@ impl ControlLoop {
         }
         let Some(progress) = part.progress.as_ref().map(|it| it.borrow().clone()) else { return Ok(()) };
         let stage = part.order.stage();
+        if self.is_overtaken(part) {
+            self.dismiss(part);
+            part.report.reached = stage == Stage::Back;
+            return if stage == Stage::Back {
+                Ok(())
+            } else {
+                Err("compose has given it another image".to_owned())
+            };
+        }
         let is_earlier = part.order.undo || stage == Stage::Back;
         // No start of their ward gives containers another image.
         let has_containers =
@@ -231,7 +261,7 @@ impl ControlLoop {
             }
             Progress::Begun | Progress::Ready(..) => {}
             Progress::Rolled => part.report.reached = true,
-            Progress::Failed(_) if is_earlier && part.setbacks < MAX_SETBACKS => {
+            Progress::Failed(_) | Progress::Hindered(_) if is_earlier && part.setbacks < MAX_SETBACKS => {
                 part.setbacks += 1;
                 self.replace_others(part)?;
             }
@@ -239,6 +269,7 @@ impl ControlLoop {
                 return Err(format!("its old release fails: {why}"));
             }
             Progress::Failed(why) => part.report.failure = why,
+            Progress::Hindered(why) => return Err(why),
             Progress::Down if is_earlier && self.hosted(&part.order.ward).is_ok_and(has_containers) => {
                 self.replace_others(part)?;
             }

@@ -45,6 +45,12 @@ const FIRST_PAUSE: Duration = Duration::from_secs(2);
 const LONGEST_PAUSE: Duration = Duration::from_secs(600);
 const WELL_FOR: Duration = Duration::from_secs(60);
 
+/// A container that keeps crashing is started so often. No more, because a `stop` between two runs cannot be seen.
+const MAX_STARTS: u32 = 4;
+
+/// When a dependency is back, a container has two health checks to recover, and at least this long.
+const TIME_TO_RECOVER: Duration = Duration::from_secs(10);
+
 /// How a change of the container with this ID has ended.
 pub(super) type Outcome = (String, Result<(), String>);
 
@@ -65,6 +71,8 @@ struct Record {
     not_before: Option<Instant>,
     /// Counted in steps, because the node may be paused with it.
     paused_for: Duration,
+    /// When it last had a dependency that was unwell.
+    excused_at: Option<Instant>,
     /// What is wrong with it. The text follows its name.
     trouble: Option<String>,
 }
@@ -115,6 +123,11 @@ impl Containers {
     pub(super) fn wanted(&self) -> usize {
         let is_changing = |it: &Container| self.records.get(&it.id).is_some_and(|it| it.change.is_some());
         self.own().filter(|it| it.role == Role::Member && (it.state.is_wanted() || is_changing(it))).count()
+    }
+
+    /// How many of the service's own have processes.
+    pub(super) fn alive(&self) -> usize {
+        self.own().filter(|it| matches!(it.state, State::Running | State::Paused)).count()
     }
 
     /// Whether a roll to this image is complete.
@@ -202,7 +215,7 @@ struct Diagnosis {
 impl Pool {
     pub(super) fn follow_containers(&mut self) {
         let Some(mut all) = self.containers.take() else { return };
-        let before = (all.holds_calls(), self.members.len());
+        let (before, was_off) = ((all.holds_calls(), self.members.len()), all.wanted() == 0);
         all.service = all.engine.service().borrow().clone();
         let service = all.service.clone();
         all.records
@@ -224,6 +237,9 @@ impl Pool {
         let takes_calls = self.ready().any(|it| !it.worker.state().takes_no_calls);
         all.unready_since = if takes_calls { None } else { all.unready_since.or(Some(Instant::now())) };
         let is_off = all.wanted() == 0;
+        if was_off && !is_off {
+            all.unready_since = all.unready_since.map(|_| Instant::now());
+        }
         let is_quiet =
             |it: &Seen<'_>| !it.is_changing && (it.is_ready || it.container.state == State::Stopped);
         all.is_calm =
@@ -238,6 +254,8 @@ impl Pool {
         self.copies.are_stopped.store(is_off, Relaxed);
         if is_off && !all.holds_calls() {
             self.run.route.current.store(None);
+        } else if was_off && !is_off && self.run.route.current.load().is_none() {
+            self.open();
         }
         self.containers = Some(all);
         if let Some((id, change)) = next {
@@ -267,7 +285,7 @@ impl Pool {
         {
             self.retire(index, self.run.spec.grace, LAST_CALLS, false);
         }
-        if let Ok(member) = self.launch(&self.run.clone(), Launch::Container(container.clone())) {
+        if let Ok(member) = self.launch(&self.run.clone(), Launch::Container(container.clone().into())) {
             self.members.push(member);
         }
     }
@@ -302,16 +320,22 @@ impl Pool {
         let slow = self.run.spec.start_timeout.unwrap_or(SLOW_START);
         record.restarted_at = record.restarted_at.filter(|at| !is_settled && at.elapsed() < slow);
         record.is_asked &= container.state.is_alive();
+        if service.waits_for.is_some()
+            || copy.is_some_and(|it| it.worker.outgoing.is_held_up(TIME_TO_RECOVER))
+        {
+            record.excused_at = Some(Instant::now());
+        }
         let Diagnosis { what, restart } = self.diagnose(container, copy, record, service);
         record.trouble = what;
         // The copy of a run that has crashed is about to say why.
         let is_ending = copy.is_some() && !container.state.is_alive();
+        let is_given_up = container.state == State::Crashed && record.restarts >= MAX_STARTS;
         Seen {
             container,
             is_ready,
             is_changing: record.change.is_some(),
             is_coming_back: record.restarted_at.is_some(),
-            is_due: record.not_before.is_none_or(|at| Instant::now() >= at) && !is_ending,
+            is_due: record.not_before.is_none_or(|at| Instant::now() >= at) && !is_ending && !is_given_up,
             restart,
         }
     }
@@ -335,11 +359,8 @@ impl Pool {
                 let what = "has crashed, and its restart policy has given up; start it with compose";
                 return Diagnosis { what: Some(what.to_owned()), restart: None };
             }
-            (State::Crashed, ..) if record.restarts > 1 => {
-                let what = format!(
-                    "has crashed {} times in a row, and is tried less and less often",
-                    record.restarts + 1
-                );
+            (State::Crashed, ..) if record.restarts >= MAX_STARTS => {
+                let what = "keeps crashing, and is not started again; start it with compose, or give it a restart policy".to_owned();
                 return Diagnosis { what: Some(what), restart: None };
             }
             (State::Paused, ..) => {
@@ -359,8 +380,11 @@ impl Pool {
         let excuse = match &service.waits_for {
             _ if !rules.replace_failing => "replace_failing is off".to_owned(),
             Some(other) => format!("it depends on {other}"),
-            None if copy.is_some_and(|it| it.worker.outgoing.is_held_up(PAUSED_FOR)) => {
-                "it waits for another service".to_owned()
+            None if record
+                .excused_at
+                .is_some_and(|at| at.elapsed() < TIME_TO_RECOVER.max(2 * container.check_interval)) =>
+            {
+                "a service that it needs has just been unwell".to_owned()
             }
             None if record.restarts > 1 => {
                 let what =
@@ -407,13 +431,20 @@ impl Pool {
         let Some(all) = &mut self.containers else { return };
         for (id, record) in all.records.iter_mut().filter(|(_, it)| !it.is_being_changed) {
             let Some(change) = record.change.clone() else { continue };
-            let is_wanted = all.service.containers.iter().any(|it| it.id == *id && it.state.is_wanted());
+            let container = all.service.containers.iter().find(|it| it.id == *id && it.state.is_wanted());
+            let is_successor =
+                |it: &Container| it.role == Role::Successor(id.clone()) && it.state == State::Running;
+            let is_needed = container.is_some_and(|it| it.role == Role::Member)
+                && !all.service.containers.iter().any(is_successor);
             let is_drained = !self.members.iter().any(|it| it.has_container(id));
             let is_due = change != Change::Remove
                 || all.refusal.as_ref().is_none_or(|(_, at)| at.elapsed() > FIRST_PAUSE);
-            if !is_wanted && change != Change::Remove {
+            if container.is_none() && change != Change::Remove {
                 // Somebody has stopped it meanwhile.
                 record.change = None;
+            } else if is_needed && change == Change::Remove {
+                // Its successor has ended while it finished its calls.
+                (record.change, record.adopted) = (None, None);
             } else if is_due && (is_drained || matches!(change, Change::Replace(_))) {
                 record.is_being_changed = true;
                 let id = id.clone();
@@ -427,7 +458,7 @@ impl Pool {
         let Some(record) = all.records.get_mut(&id) else { return };
         record.is_being_changed = false;
         match (record.change.take(), ended) {
-            (Some(Change::Replace(_)), Err(why)) => self.end_trial(Progress::Failed(why)),
+            (Some(Change::Replace(_)), Err(why)) => self.end_trial(Progress::Hindered(why)),
             (change, Err(why)) => {
                 all.refusal = Some((why, Instant::now()));
                 // Its successor stays, so it has to go. Any other is taken as it is.

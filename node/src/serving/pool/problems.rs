@@ -108,6 +108,8 @@ fn wrong_in_service(worker: &Worker) -> Option<String> {
         .unhealthy
         .as_ref()
         .filter(|(fault, since)| since.elapsed() > SHOWN_AFTER && !is_excused(fault, since));
-    let (fault, _) = unhealthy.or(state.fault.as_ref().filter(|(_, at)| at.elapsed() < SHOWN_FOR))?;
+    // Calls may find out before we do that somebody stops a container.
+    let shown = if worker.container().is_some() { SHOWN_AFTER..SHOWN_FOR } else { Duration::ZERO..SHOWN_FOR };
+    let (fault, _) = unhealthy.or(state.fault.as_ref().filter(|(_, at)| shown.contains(&at.elapsed())))?;
     Some(format!("{worker} {fault}"))
 }

@@ -10,6 +10,7 @@ use wardkeep_server::boxed_service::BoxedService;
 
 use super::{
     FIRST_PAUSE, Member, Phase, Pool,
+    containers::Containers,
     problems::{SLOW_START, why_ended, wrong_at_start},
 };
 use crate::{
@@ -42,6 +43,8 @@ pub(crate) enum Progress {
     Rolled,
     /// A process of the release has failed like this.
     Failed(String),
+    /// It cannot go on for this reason, which says nothing about the release.
+    Hindered(String),
     /// The ward is down, or has another incarnation.
     Down,
 }
@@ -168,7 +171,7 @@ impl Pool {
         let has_more_to_roll =
             self.containers.as_ref().zip(self.image_to_roll()).map(|(it, image)| !it.all_have(image));
         if has_more_to_roll.is_some() && wanted == 0 {
-            return self.end_trial(Progress::Failed("its containers have been stopped".to_owned()));
+            return self.end_trial(Progress::Hindered("its containers have been stopped".to_owned()));
         }
         let Some(Trial { run, progress, candidate, control }) = &mut self.trial else { return };
         if !is_up || run.incarnation.number != self.run.incarnation.number {
@@ -186,6 +189,7 @@ impl Pool {
         {
             return self.end_trial(Progress::Failed(why));
         }
+        let wanted = self.containers.as_ref().map_or(wanted, Containers::alive);
         let is_announced = !matches!(*progress.borrow(), Progress::Begun);
         match candidate {
             Some((member, copies)) if !is_announced => {

@@ -43,6 +43,11 @@ pub fn is_http(path: &str) -> bool {
     path.starts_with("/http+")
 }
 
+/// Whether this is the path of the requests whose routes have no name.
+pub fn is_unnamed(path: &str) -> bool {
+    is_http(path) && path.splitn(3, '/').nth(2) == Some("")
+}
+
 pub(super) fn service_of(path: &str) -> &str {
     path.split('/').nth(1).unwrap_or_default()
 }

@@ -77,6 +77,9 @@ fn error_for_channel(failure: Failure) -> BoxError {
     match failure {
         Failure::Unsent(error) => error,
         Failure::BadRequest(status) => status.into(),
+        bad @ Failure::BadReply(_) => {
+            Status::unknown(format!("{bad}; if it speaks HTTP/2, pass --http2")).into()
+        }
         other => other.into(),
     }
 }

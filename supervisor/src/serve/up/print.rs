@@ -99,6 +99,7 @@ pub(super) async fn run(
                 });
                 let Some(state) = state(ward, how).filter(|state| state != before) else { continue };
                 let (first, more) = state.split_once('\n').unwrap_or((&state, ""));
+                let more = if before.ends_with(more) { "" } else { more };
                 let more = String::from_iter(more.lines().map(|line| session.out.paragraph(line, 2)));
                 _ = texts.send(session.out.paragraph(first, 0) + &more).await;
                 *before = state;

@@ -163,6 +163,37 @@ def deploys():
     assert "nothing to compare" in project.wardkeep("deploy db -y", check=False).stdout
 
 
+def overtaken():
+    project.build()
+    with trouble("up -d with a third image in a deploy"):
+        project.wardkeep("deploy web -y --detach --calls 5000")
+        says("shadowing")
+        project.build()
+        project.compose("up -d")
+        third = set(project.inspect([name for name in project.containers("web") if "trial" not in name], ".Image"))
+        until(lambda: "deploy of web" not in project.status()[1] and tolerant(project.images) == third, "its end")
+
+
+def labels():
+    """Also tries a service with a volume."""
+    for old, new, expected in [
+        ('wardkeep.http: "8000"', 'wardkeep.http: "80:8000"', "write the port inside the container"),
+        ('wardkeep.http: "80:8000"}', 'wardkeep.http: "8000", wardkeep.probe: /healthz}\n    volumes: [/cache]', "all well"),
+    ]:
+        project.edit("docker-compose.override.yml", old, new)
+        project.compose("up -d")
+        until(lambda expected=expected: expected in project.status()[1] or "nothing is wrong" in project.status()[1] and expected == "all well", expected)
+    project.until_ready()
+    project.build()
+    names = project.containers("web")
+    volumes = project.inspect(names, "range .Mounts}}{{.Name}}{{end")
+    with trouble("a deploy of a service with a volume"):
+        assert "--share-volumes" in deploy()[1]
+        code, report = deploy("--share-volumes")
+        assert code == 0 and is_tidy(names), report
+    assert volumes == project.inspect(names, "range .Mounts}}{{.Name}}{{end")
+
+
 def in_a_row():
     names = project.containers("web")
     with trouble(f"{given.deploys} good deploys"):
@@ -208,7 +239,7 @@ def one_replica():
     assert is_tidy(names) and project.images() != before
 
 
-PARTS = {part.__name__: part for part in (looks, healing, compose, deploys, in_a_row, killed, one_replica)}
+PARTS = {part.__name__: part for part in (looks, healing, compose, deploys, overtaken, in_a_row, killed, labels, one_replica)}
 parser = argparse.ArgumentParser()
 parser.add_argument("--later", type=int, default=60)
 parser.add_argument("--deploys", type=int, default=20)

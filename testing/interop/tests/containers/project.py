@@ -106,7 +106,7 @@ class Project(contextlib.ExitStack):
 
 
 class Load(contextlib.AbstractContextManager):
-    """About 40 requests a second. One in ten adds a note."""
+    """About 20 requests a second. One in ten adds a note."""
 
     def __init__(self):
         self.notes, self.ends, self.stop = [], collections.Counter(), threading.Event()
@@ -127,7 +127,7 @@ class Load(contextlib.AbstractContextManager):
         return f"GET {status}" if status != 200 else "ok" if json.loads(body) == note else "wrong"
 
     def run(self, dice):
-        while not self.stop.wait(dice.uniform(0, 0.16)):
+        while not self.stop.wait(dice.uniform(0, 0.36)):
             end = self.add() if dice.random() < 0.1 else self.get(dice.choice(self.notes))
             self.ends[end] += 1
 

@@ -128,3 +128,17 @@ async fn the_proxy_serves_servers_that_are_no_wards() {
     })
     .await;
 }
+
+#[tokio::test]
+async fn a_frozen_copy_is_replaced_and_its_callers_are_not_blamed() {
+    with_folder(async |folder| {
+        folder.write(&folder.web_ward("web", ""));
+        let (_up, web) = folder.up_web("", 1).await;
+        let frozen = web.ok("GET /pid").await;
+        signal(frozen.parse().unwrap(), Signal::SIGSTOP);
+        assert_eq!(web.ask("POST /pid").await.status, 502);
+        while web.ask("GET /pid").await.status != 200 {}
+        assert!(!lives(frozen.parse().unwrap()));
+    })
+    .await;
+}

@@ -59,6 +59,16 @@ async fn bodies_stream_both_ways_and_unclear_requests_are_refused() {
 #[tokio::test]
 async fn the_entrance_leads_to_its_own_wards_and_the_way_out_to_all() {
     with_folder(async |folder| {
+        for (keys, proxy, remedy) in [
+            (["hosts = ['a.test']"; 2], "", "both have the host a.test"),
+            (["", ""], "", "name the public one"),
+            (["", ""], "[proxy]\nservices = ['shpo']", "no ward has that name"),
+            (["probe = '/healthz'", ""], "", "such as { http = "),
+        ] {
+            folder.write(&[&folder.web_ward("shop", keys[0]), &folder.web_ward("docs", keys[1]), proxy].concat());
+            let (code, text) = folder.run("up --check").await;
+            assert!(code == 2 && text.contains(remedy) && text.lines().count() == 1, "{text}");
+        }
         let wards = [("shop", "hosts = ['shop.test']"), ("docs", "hosts = ['*.docs.test']"), ("stock", "")];
         folder.write(&wards.map(|(name, keys)| folder.web_ward(name, keys)).concat());
         let (_up, web) = folder.up_web("", 3).await;
