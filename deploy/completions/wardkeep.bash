@@ -964,7 +964,7 @@ _wardkeep() {
             return 0
             ;;
         wardkeep__subcmd__deploy)
-            opts="-l -y -o -v -h --node --label --undo --further --expect-change --shadow --requests --calls --within --warm-up --allow-unproven --watch --release --reason --detach --yes --supervisor --output --tls-dir --timeout --log-format --verbose --help"
+            opts="-l -y -o -v -h --node --label --undo --further --expect-change --shadow --requests --calls --within --warm-up --allow-unproven --share-volumes --watch --release --reason --detach --yes --supervisor --output --tls-dir --timeout --log-format --verbose --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -4014,7 +4014,7 @@ _wardkeep() {
             return 0
             ;;
         wardkeep__subcmd__proxy)
-            opts="-I -n -v -o -h --config --listen --directory --member --member-tls --member-ca --member-cert --member-key --member-server-name --affinity --service --safe --idempotent --proto --proto-path --policy --attempts --service-config --http-listen --web-listen --allow-origin --allow-credentials --token-file --insecure --check --log-format --verbose --supervisor --output --tls-dir --timeout --help"
+            opts="-I -n -v -o -h --config --listen --directory --member --member-tls --member-ca --member-cert --member-key --member-server-name --affinity --service --safe --idempotent --proto --proto-path --policy --attempts --service-config --http-listen --web-listen --allow-origin --allow-credentials --token-file --insecure --check --protocol --once --trusted-proxy --probe --http2 --log-format --verbose --supervisor --output --tls-dir --timeout --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -4109,6 +4109,22 @@ _wardkeep() {
                     return 0
                     ;;
                 --token-file)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --protocol)
+                    COMPREPLY=($(compgen -W "grpc http" -- "${cur}"))
+                    return 0
+                    ;;
+                --once)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --trusted-proxy)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --probe)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
@@ -5362,7 +5378,7 @@ _wardkeep() {
             return 0
             ;;
         wardkeep__subcmd__up)
-            opts="-I -v -o -h --listen --copies --name --safe --idempotent --proto --proto-path --http-listen --config --check --log-format --verbose --supervisor --output --tls-dir --timeout --help"
+            opts="-I -v -o -h --docker --listen --copies --name --safe --idempotent --proto --proto-path --http-listen --config --check --protocol --once --trusted-proxy --probe --http2 --affinity --log-format --verbose --supervisor --output --tls-dir --timeout --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -5405,6 +5421,26 @@ _wardkeep() {
                     return 0
                     ;;
                 --config)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --protocol)
+                    COMPREPLY=($(compgen -W "grpc http" -- "${cur}"))
+                    return 0
+                    ;;
+                --once)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --trusted-proxy)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --probe)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --affinity)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;

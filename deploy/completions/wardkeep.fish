@@ -74,6 +74,12 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand up" -l proto -d 'A .pr
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand up" -s I -l proto-path -d 'A folder with files that those import. Can be repeated' -r -F
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand up" -l http-listen -d 'Address for the web UI and metrics, or "off" [default: 127.0.0.1:7480, or a free port]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand up" -l config -d 'Configuration file [default: wardkeep.toml]' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand up" -l protocol -d 'What callers and servers speak [default: grpc]' -r -f -a "grpc\t'gRPC'
+http\t'HTTP, with WebSockets'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand up" -l once -d 'Paths whose GET changes something, such as \'/login/*\'. They are never hedged, repeated or shadowed' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand up" -l trusted-proxy -d 'Believe the X-Forwarded-* headers of this address or network, such as 10.0.0.0/8. Can be repeated' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand up" -l probe -d 'A server is ready when a GET of this path succeeds [default: when it accepts connections]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand up" -l affinity -d 'Send requests with the same value of this header, or of cookie:NAME, to the same copy' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand up" -l log-format -d 'Format of log lines' -r -f -a "text\t'Plain text'
 json\t'One JSON object per line'"
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand up" -l supervisor -d 'Address of the supervisor, or several with commas [default: that of `wardkeep up` in this folder, the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
@@ -84,7 +90,9 @@ jsonl\t'One JSON document per line'
 name\t'Only names, one per line'"
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand up" -l tls-dir -d 'Directory with your certificate [default: ~/.config/wardkeep/tls; for root /etc/wardkeep/tls]' -r -F
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand up" -l timeout -d 'How long to wait for an answer, or for a change to take effect (500ms, 30s, 2m)' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand up" -l docker -d 'Run in a compose project, and make wards of its services that have a label such as wardkeep.http'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand up" -l check -d 'Check the configuration, then exit'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand up" -l http2 -d 'The servers speak HTTP/2, and not HTTP/1.1'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand up" -s v -l verbose -d 'Log more; -vv logs everything'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand up" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand init" -l supervisor -d 'Address of the supervisor, or several with commas [default: that of `wardkeep up` in this folder, the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
@@ -161,13 +169,13 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand serve; and __fish_seen
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l config -d 'Configuration file (TOML), with policies for single methods' -r -F
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l listen -d 'Address to listen on [default: 127.0.0.1:7600]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l directory -d 'Address of the supervisor that knows the nodes [default: as --supervisor; with --member none]' -r
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l member -d 'A gRPC server: HOST:PORT, `unix:PATH`, or `dns:///HOST:PORT` for all addresses of a name. With `SERVICE=` in front, it is for that service only. Can be repeated' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l member -d 'A server: HOST:PORT, `unix:PATH`, or `dns:///HOST:PORT` for all addresses of a name. With `SERVICE=` in front, it is for that gRPC service or HTTP host only. Can be repeated' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l member-ca -d 'Use TLS for members, and trust the authority in this file (PEM)' -r -F
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l member-cert -d 'Certificate to show to members (PEM)' -r -F
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l member-key -d 'Key of that certificate (PEM)' -r -F
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l member-server-name -d 'Name in the certificates of members [default: the host of each]' -r
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l affinity -d 'Send calls with the same value of this header to the same member' -r
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l service -d 'Pass on calls to this service only. Can be repeated [default: all]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l affinity -d 'Send calls with the same value of this header to the same member. For HTTP, also cookie:NAME' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l service -d 'Pass on calls to this gRPC service or HTTP ward only. Can be repeated [default: all gRPC services]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l safe -d 'Methods without side effects, such as \'*/Get*,*/List*\'. They are hedged and repeated' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l idempotent -d 'Methods that change something, but may run more than once' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l proto -d 'A .proto file with services, for servers without reflection. Can be repeated' -r -F
@@ -183,6 +191,11 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l http-listen 
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l web-listen -d 'Address for browsers, which speak gRPC-Web [default: none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l allow-origin -d 'Let pages of this origin make calls, such as `https://app.example.com`. Can be repeated' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l token-file -d 'Join with the token in this file, unless there is a valid certificate' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l protocol -d 'What callers and servers speak [default: grpc]' -r -f -a "grpc\t'gRPC'
+http\t'HTTP, with WebSockets'"
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l once -d 'Paths whose GET changes something, such as \'/login/*\'. They are never hedged, repeated or shadowed' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l trusted-proxy -d 'Believe the X-Forwarded-* headers of this address or network, such as 10.0.0.0/8. Can be repeated' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l probe -d 'A server is ready when a GET of this path succeeds [default: when it accepts connections]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l log-format -d 'Format of log lines' -r -f -a "text\t'Plain text'
 json\t'One JSON object per line'"
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l supervisor -d 'Address of the supervisor, or several with commas [default: that of `wardkeep up` in this folder, the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
@@ -197,6 +210,7 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l member-tls -
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l allow-credentials -d 'Let those pages send cookies and other credentials'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l insecure -d 'Let everyone who reaches the proxy make calls with its rights, without TLS'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l check -d 'Check the configuration, then exit'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l http2 -d 'The servers speak HTTP/2, and not HTTP/1.1'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -s v -l verbose -d 'Log more; -vv logs everything'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand status" -l supervisor -d 'Address of the supervisor, or several with commas [default: that of `wardkeep up` in this folder, the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
@@ -667,6 +681,7 @@ json\t'One JSON object per line'"
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand deploy" -l undo -d 'Stop the deploy in progress, or else go back to the release before the last deploy'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand deploy" -l further -d 'Undo the last deploy that has passed, even if a later one was stopped'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand deploy" -l allow-unproven -d 'Go on if there are too few calls. A release that is seen to be worse is still stopped'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand deploy" -l share-volumes -d 'Let old and new containers write to the service\'s volumes at the same time'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand deploy" -l detach -d 'Return at once, without waiting for the change to take effect'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand deploy" -s y -l yes -d 'Skip the confirmation prompt'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand deploy" -s v -l verbose -d 'Log more; -vv logs everything'

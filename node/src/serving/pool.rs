@@ -36,7 +36,7 @@ use super::{
     run::{Launch, Leave, Run},
 };
 use crate::{
-    process::Listen,
+    process::{Listen, Protocol},
     ward::{Ended, Handler, ServiceDescription, WardEvent, open_route},
 };
 
@@ -549,6 +549,10 @@ impl Pool {
                 self.incident =
                     Some((format!("several copies have failed within a minute: {what:.400}"), now));
             }
+        }
+        // Its callers' failures count for some time. They are not seen to be calls to it, so only this explains them.
+        if self.run.program.protocol == Protocol::None {
+            self.incident = Some((format!("it has failed within the last minute: {what:.400}"), now));
         }
         if ready_since.is_some_and(|since| now - since > STABLE_AFTER) {
             self.pause = FIRST_PAUSE;

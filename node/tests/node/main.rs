@@ -4,6 +4,7 @@
 mod attend;
 mod audience;
 mod clean_stop;
+mod containers;
 mod hosting;
 mod logs;
 mod members;

@@ -475,6 +475,10 @@ impl NodeRecord {
         // beginning.
         let begins = change.state() == v1::WardState::Starting && before.0 != change.incarnation;
         ward.status.clone_from(&change.status);
+        // More containers need more memory.
+        if ward.copies.as_ref().map(|it| it.wanted) != change.copies.as_ref().map(|it| it.wanted) {
+            (ward.memory_growth, known.memory) = (None, None);
+        }
         ward.copies.clone_from(&change.copies);
         ward.fenced_replies = change.fenced_replies;
         if begins || change.state() == v1::WardState::Stopped {

@@ -1,5 +1,7 @@
 //! The pool's part for copies that are containers: it follows what compose does, and carries out the [plan](container_plan).
 
+mod diagnosis;
+
 use std::{
     collections::BTreeMap,
     net::SocketAddr,
@@ -12,6 +14,7 @@ use futures_util::FutureExt as _;
 use tokio::time::Instant;
 use wardkeep_proto::v1;
 
+use self::diagnosis::{Diagnosis, MAX_STARTS, TIME_TO_RECOVER, diagnose};
 use super::{LAST_CALLS, LOOK_INTERVAL, Member, Pool, Progress, SLOW_START, problems::SHOWN_FOR};
 use crate::{
     process::{
@@ -20,7 +23,7 @@ use crate::{
     },
     serving::{
         container::{gate, same_run},
-        container_plan::{self, Seen, Urgency},
+        container_plan::{self, Seen},
         plan::Stage,
         run::Launch,
         upstream::Fault,
@@ -29,9 +32,6 @@ use crate::{
 
 /// Time between two looks while all is well. The engine's news wake the pool at once.
 const CALM_LOOK_INTERVAL: Duration = Duration::from_secs(1);
-
-/// As for a frozen process.
-const PAUSED_FOR: Duration = Duration::from_secs(10);
 
 /// How long calls wait for a container that is on its way, and how long if none is.
 const HOLD_IF_EXPECTED: Duration = Duration::from_secs(30);
@@ -44,12 +44,6 @@ const LAST_MOMENTS: Duration = Duration::from_secs(2);
 const FIRST_PAUSE: Duration = Duration::from_secs(2);
 const LONGEST_PAUSE: Duration = Duration::from_secs(600);
 const WELL_FOR: Duration = Duration::from_secs(60);
-
-/// A container that keeps crashing is started so often. No more, because a `stop` between two runs cannot be seen.
-const MAX_STARTS: u32 = 4;
-
-/// When a dependency is back, a container has two health checks to recover, and at least this long.
-const TIME_TO_RECOVER: Duration = Duration::from_secs(10);
 
 /// How a change of the container with this ID has ended.
 pub(super) type Outcome = (String, Result<(), String>);
@@ -204,14 +198,6 @@ impl Member {
     }
 }
 
-/// What is wrong with a container.
-#[derive(Default)]
-struct Diagnosis {
-    /// The text follows its name.
-    what: Option<String>,
-    restart: Option<Urgency>,
-}
-
 impl Pool {
     pub(super) fn follow_containers(&mut self) {
         let Some(mut all) = self.containers.take() else { return };
@@ -325,7 +311,8 @@ impl Pool {
         {
             record.excused_at = Some(Instant::now());
         }
-        let Diagnosis { what, restart } = self.diagnose(container, copy, record, service);
+        let Diagnosis { what, restart } =
+            diagnose(container, copy, record, service, &self.run.route.record.rules.load());
         record.trouble = what;
         // The copy of a run that has crashed is about to say why.
         let is_ending = copy.is_some() && !container.state.is_alive();
@@ -338,62 +325,6 @@ impl Pool {
             is_due: record.not_before.is_none_or(|at| Instant::now() >= at) && !is_ending && !is_given_up,
             restart,
         }
-    }
-
-    fn diagnose(
-        &self,
-        container: &Container,
-        copy: Option<&Member>,
-        record: &Record,
-        service: &Service,
-    ) -> Diagnosis {
-        let rules = self.run.route.record.rules.load();
-        let (broken, is_frozen) = copy.map_or((None, false), |copy| {
-            let state = copy.worker.state();
-            (state.broken.clone(), state.is_frozen)
-        });
-        let is_worn = record.is_asked || copy.is_some_and(|it| it.is_convicted || it.worn_out.is_some());
-        let otherwise = is_worn.then_some(Urgency::InTurn);
-        let what = match (container.state, &container.health, broken) {
-            (State::GivenUp, ..) => {
-                let what = "has crashed, and its restart policy has given up; start it with compose";
-                return Diagnosis { what: Some(what.to_owned()), restart: None };
-            }
-            (State::Crashed, ..) if record.restarts >= MAX_STARTS => {
-                let what = "keeps crashing, and is not started again; start it with compose, or give it a restart policy".to_owned();
-                return Diagnosis { what: Some(what), restart: None };
-            }
-            (State::Paused, ..) => {
-                let is_frozen = record.paused_for >= PAUSED_FOR && rules.replace_frozen;
-                return Diagnosis {
-                    what: Some("is paused".to_owned()),
-                    restart: is_frozen.then_some(Urgency::Now).or(otherwise),
-                };
-            }
-            (State::Running, _, Some(what)) if is_frozen => {
-                return Diagnosis { what: Some(what), restart: Some(Urgency::Now) };
-            }
-            (State::Running, Health::Failing(how), _) => format!("is unhealthy: {how}"),
-            (State::Running, _, Some(what)) => what,
-            _ => return Diagnosis { what: None, restart: otherwise },
-        };
-        let excuse = match &service.waits_for {
-            _ if !rules.replace_failing => "replace_failing is off".to_owned(),
-            Some(other) => format!("it depends on {other}"),
-            None if record
-                .excused_at
-                .is_some_and(|at| at.elapsed() < TIME_TO_RECOVER.max(2 * container.check_interval)) =>
-            {
-                "a service that it needs has just been unwell".to_owned()
-            }
-            None if record.restarts > 1 => {
-                let what =
-                    format!("{what}; {} restarts have not helped, so they become rarer", record.restarts);
-                return Diagnosis { what: Some(what), restart: Some(Urgency::InTurn) };
-            }
-            None => return Diagnosis { what: Some(what), restart: Some(Urgency::InTurn) },
-        };
-        Diagnosis { what: Some(format!("{what}; it is not restarted, because {excuse}")), restart: otherwise }
     }
 
     /// Notes a change, and lets the copy of its container finish its calls if the change ends that.

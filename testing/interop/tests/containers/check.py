@@ -9,11 +9,12 @@ It needs the images `wardkeep`, `python` and `postgres`, and the ports 8000 and 
 import argparse
 import concurrent.futures
 import contextlib
+import pathlib
 import re
 import time
 import urllib.parse
 
-from project import Load, Project, ask, until
+from project import SHIFT, Load, Project, ask, until
 
 DEPLOY = "deploy web -y --calls 60"
 
@@ -58,7 +59,7 @@ def looks():
     until(lambda: "done" in project.wardkeep(f"job show {job}").stdout, "the job")
     assert {ask("GET", path, port=7480)[0] for path in ["/", "/metrics", "/login/..%2Fup"]} == {403}
     link = urllib.parse.urlsplit(project.wardkeep("web").stdout.strip())
-    assert link.netloc == "127.0.0.1:7480"
+    assert link.netloc == f"127.0.0.1:{7480 + SHIFT}"
     headers = ask("GET", link.path, port=7480)[2]
     assert b"app" in ask("GET", headers["Location"], port=7480, headers={"Cookie": headers["Set-Cookie"]})[1]
     assert ask("GET", link.path, port=7480)[0] == 403 and ask("GET", "/metrics")[0] == 404
@@ -126,7 +127,9 @@ def deploys():
     with trouble("a bad deploy"), concurrent.futures.ThreadPoolExecutor() as pool:
         running = pool.submit(deploy)
         candidate = until(lambda: set(project.containers("web")) - set(names), "a candidate").pop()
-        assert "web" not in project.inspect([candidate], "range .NetworkSettings.Networks}}{{range .Aliases}}{{.}} {{end}}{{end")
+        assert "web" not in project.inspect(
+            [candidate], "range .NetworkSettings.Networks}}{{range .Aliases}}{{.}} {{end}}{{end"
+        )
         code, report = running.result()
         assert code == 1 and "answers differently" in report and "docker tag" in report, report
     assert is_tidy(names) and project.images() == first
@@ -139,7 +142,11 @@ def deploys():
     assert project.images() == first
 
     # The old command does not exist in the new image.
-    project.edit("web.Dockerfile", 'CMD ["python", "web.py"]', 'RUN ["python", "-c", "import os; os.rename(\'web.py\', \'new.py\')"]\nCMD ["python", "new.py"]')
+    project.edit(
+        "web.Dockerfile",
+        'CMD ["python", "web.py"]',
+        'RUN ["python", "-c", "import os; os.rename(\'web.py\', \'new.py\')"]\nCMD ["python", "new.py"]',
+    )
     project.build()
     with trouble("a good deploy"):
         code, report = deploy()
@@ -178,11 +185,20 @@ def labels():
     """Also tries a service with a volume."""
     for old, new, expected in [
         ('wardkeep.http: "8000"', 'wardkeep.http: "80:8000"', "write the port inside the container"),
-        ('wardkeep.http: "80:8000"}', 'wardkeep.http: "8000", wardkeep.probe: /healthz}\n    volumes: [/cache]', "all well"),
+        (
+            'wardkeep.http: "80:8000"}',
+            'wardkeep.http: "8000", wardkeep.probe: /healthz}\n    volumes: [/cache]',
+            "all well",
+        ),
     ]:
         project.edit("docker-compose.override.yml", old, new)
         project.compose("up -d")
-        until(lambda expected=expected: expected in project.status()[1] or "nothing is wrong" in project.status()[1] and expected == "all well", expected)
+        until(
+            lambda expected=expected: (
+                expected in project.status()[1] or "nothing is wrong" in project.status()[1] and expected == "all well"
+            ),
+            expected,
+        )
     project.until_ready()
     project.build()
     names = project.containers("web")
@@ -192,6 +208,34 @@ def labels():
         code, report = deploy("--share-volumes")
         assert code == 0 and is_tidy(names), report
     assert volumes == project.inspect(names, "range .Mounts}}{{.Name}}{{end")
+
+
+def socket_proxy():
+    project.edit("docker-compose.override.yml", '"/var/run/docker.sock:/var/run/docker.sock", ', "")
+    lines = project.compose("run --rm --no-deps -T wardkeep up --docker", check=False)
+    assert "proxy --member" in lines.stdout + lines.stderr
+    script = pathlib.Path(__file__).with_name("socket_proxy.py").resolve()
+    more = f"""    environment: {{DOCKER_HOST: "tcp://filter:2375"}}
+  filter:
+    image: python:3.11-slim-bookworm
+    command: python /proxy.py
+    volumes: ["{script}:/proxy.py:ro", "/var/run/docker.sock:/var/run/docker.sock"]
+
+volumes:"""
+    project.edit("docker-compose.override.yml", "\nvolumes:", more)
+    with trouble("wardkeep moves behind a socket proxy", ".*", well=False):
+        project.compose("up -d --no-deps filter wardkeep")
+    (proxy,), app = project.containers("filter"), project.containers("app")
+    with trouble("a kill and a stop while the stream of events is broken", "POST", well=False, app=2):
+        project.shell(f"docker kill -s USR1 {proxy} && docker kill {app[0]} && docker stop {app[1]}")
+        print(f"    {says('cannot be reached')}")
+        until(lambda: project.containers("app") == [app[0], app[2]], "the killed one to run")
+    project.shell(f"docker start {app[1]}")
+    project.build()
+    with trouble("a deploy through the socket proxy"):
+        code, report = deploy()
+        assert code == 0, report
+    assert "refused" not in project.compose("logs filter").stdout
 
 
 def in_a_row():
@@ -239,7 +283,10 @@ def one_replica():
     assert is_tidy(names) and project.images() != before
 
 
-PARTS = {part.__name__: part for part in (looks, healing, compose, deploys, overtaken, in_a_row, killed, labels, one_replica)}
+PARTS = {
+    part.__name__: part
+    for part in (looks, healing, compose, deploys, overtaken, in_a_row, killed, socket_proxy, labels, one_replica)
+}
 parser = argparse.ArgumentParser()
 parser.add_argument("--later", type=int, default=60)
 parser.add_argument("--deploys", type=int, default=20)
@@ -247,7 +294,11 @@ parser.add_argument("parts", nargs="*")
 given = parser.parse_args()
 
 with Project("notes") as project, Project("other") as other:
-    other.edit("docker-compose.override.yml", "    deploy: {replicas: 3}\n", "    healthcheck: {test: [CMD, none], retries: 1}\n")
+    other.edit(
+        "docker-compose.override.yml",
+        "    deploy: {replicas: 3}\n",
+        "    healthcheck: {test: [CMD, none], retries: 1}\n",
+    )
     other.compose("up -d --build web")
     untouched = other.inspect(other.containers("web"), ".State.StartedAt")
     started = time.monotonic()

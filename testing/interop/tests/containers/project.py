@@ -15,6 +15,8 @@ import time
 
 EXAMPLE = pathlib.Path(__file__).resolve().parents[4] / "examples/own-project"
 COMPOSE = os.environ.get("COMPOSE", "docker-compose")
+# Runs with different values can share a machine.
+SHIFT = int(os.environ.get("SHIFT", "0"))
 
 # SIGUSR1 makes it fail its notes, and SIGUSR2 its health check, too.
 BREAKABLE = """
@@ -39,7 +41,7 @@ def until(find, what, seconds=120):
 
 def ask(verb, path, body=None, port=8000, headers=None):
     """Returns the status, the body and the headers. A failure has its name as the status."""
-    with contextlib.closing(http.client.HTTPConnection("127.0.0.1", port, timeout=40)) as connection:
+    with contextlib.closing(http.client.HTTPConnection("127.0.0.1", port + SHIFT, timeout=40)) as connection:
         try:
             connection.request(verb, path, body, headers or {})
             reply = connection.getresponse()
@@ -51,9 +53,12 @@ def ask(verb, path, body=None, port=8000, headers=None):
 class Project(contextlib.ExitStack):
     def __init__(self, name):
         super().__init__()
+        name += str(SHIFT or "")
         self.name, self.dir = name, pathlib.Path(self.enter_context(tempfile.TemporaryDirectory()), name)
         shutil.copytree(EXAMPLE, self.dir)
         shutil.copy(self.dir / "labels.yml", self.dir / "docker-compose.override.yml")
+        for port in (8000, 7480):
+            self.edit("docker-compose.override.yml", f"{port}:{port}", f"{port + SHIFT}:{port}")
         self.edit("web.py", "with Server(", f"{BREAKABLE}with Server(")
         self.callback(self.compose, "down --volumes --remove-orphans --rmi local --timeout 1", check=False)
 

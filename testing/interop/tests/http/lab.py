@@ -78,7 +78,7 @@ class Lab(contextlib.ExitStack):
         return self.run(WARDKEEP, *args, check=check)
 
     def start(self, name, *command):
-        log = self.enter_context(open(self.dir / f"{name}.log", "w"))
+        log = self.enter_context((self.dir / f"{name}.log").open("w"))
         process = self.enter_context(subprocess.Popen(command, cwd=self.dir, env=self.env, stdout=log, stderr=log))
         self.callback(process.terminate)
         return process

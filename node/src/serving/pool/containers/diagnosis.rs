@@ -1,0 +1,79 @@
+//! What is wrong with a container, and whether a restart may help. It changes nothing.
+
+use std::time::Duration;
+
+use super::{Member, Record};
+use crate::{
+    process::containers::{Container, Health, Service, State},
+    serving::container_plan::Urgency,
+    ward::rules::Rules,
+};
+
+/// As for a frozen process.
+const PAUSED_FOR: Duration = Duration::from_secs(10);
+
+/// A container that keeps crashing is started so often. No more, because a `stop` between two runs cannot be seen.
+pub(super) const MAX_STARTS: u32 = 4;
+
+/// When a dependency is back, a container has two health checks to recover, and at least this long.
+pub(super) const TIME_TO_RECOVER: Duration = Duration::from_secs(10);
+
+pub(super) struct Diagnosis {
+    /// The text follows the container's name.
+    pub(super) what: Option<String>,
+    pub(super) restart: Option<Urgency>,
+}
+
+pub(super) fn diagnose(
+    container: &Container,
+    copy: Option<&Member>,
+    record: &Record,
+    service: &Service,
+    rules: &Rules,
+) -> Diagnosis {
+    let (broken, is_frozen) = copy.map_or((None, false), |copy| {
+        let state = copy.worker.state();
+        (state.broken.clone(), state.is_frozen)
+    });
+    let is_worn = record.is_asked || copy.is_some_and(|it| it.is_convicted || it.worn_out.is_some());
+    let otherwise = is_worn.then_some(Urgency::InTurn);
+    let what = match (container.state, &container.health, broken) {
+        (State::GivenUp, ..) => {
+            let what = "has crashed, and its restart policy has given up; start it with compose";
+            return Diagnosis { what: Some(what.to_owned()), restart: None };
+        }
+        (State::Crashed, ..) if record.restarts >= MAX_STARTS => {
+            let what = "keeps crashing, and is not started again; start it with compose, or give it a restart policy".to_owned();
+            return Diagnosis { what: Some(what), restart: None };
+        }
+        (State::Paused, ..) => {
+            let is_frozen = record.paused_for >= PAUSED_FOR && rules.replace_frozen;
+            return Diagnosis {
+                what: Some("is paused".to_owned()),
+                restart: is_frozen.then_some(Urgency::Now).or(otherwise),
+            };
+        }
+        (State::Running, _, Some(what)) if is_frozen => {
+            return Diagnosis { what: Some(what), restart: Some(Urgency::Now) };
+        }
+        (State::Running, Health::Failing(how), _) => format!("is unhealthy: {how}"),
+        (State::Running, _, Some(what)) => what,
+        _ => return Diagnosis { what: None, restart: otherwise },
+    };
+    let excuse = match &service.waits_for {
+        _ if !rules.replace_failing => "replace_failing is off".to_owned(),
+        Some(other) => format!("it depends on {other}"),
+        None if record
+            .excused_at
+            .is_some_and(|at| at.elapsed() < TIME_TO_RECOVER.max(2 * container.check_interval)) =>
+        {
+            "a service that it needs has just been unwell".to_owned()
+        }
+        None if record.restarts > 1 => {
+            let what = format!("{what}; {} restarts have not helped, so they become rarer", record.restarts);
+            return Diagnosis { what: Some(what), restart: Some(Urgency::InTurn) };
+        }
+        None => return Diagnosis { what: Some(what), restart: Some(Urgency::InTurn) },
+    };
+    Diagnosis { what: Some(format!("{what}; it is not restarted, because {excuse}")), restart: otherwise }
+}

@@ -1,0 +1,107 @@
+//! Wards whose copies are containers, with an engine that only notes what it is asked for.
+
+use std::sync::{Arc, Mutex, Weak};
+
+use chrono::Utc;
+use futures_util::{FutureExt as _, future::BoxFuture};
+use tokio::{io::DuplexStream, sync::watch};
+use wardkeep_kit::{until, within};
+use wardkeep_node::{
+    Node, NodeHandle, Program, Protocol, Serve, Ward,
+    containers::{Change, Container, Engine, Health, Service, State, Usage},
+    outgoing::CopyCalls,
+};
+use wardkeep_proto::v1::Copies;
+
+#[derive(Debug, Default)]
+struct Fake {
+    service: watch::Sender<Arc<Service>>,
+    changes: Mutex<Vec<String>>,
+}
+
+impl Fake {
+    fn edit(&self, change: impl FnOnce(&mut Service)) {
+        self.service.send_modify(|service| change(Arc::make_mut(service)));
+    }
+
+    fn changes(&self) -> String {
+        self.changes.lock().unwrap().join(", ")
+    }
+}
+
+fn running(id: &str) -> Container {
+    Container { id: id.to_owned(), name: id.to_owned(), started_at: Utc::now(), ..Container::default() }
+}
+
+impl Engine for Fake {
+    fn service(&self) -> watch::Receiver<Arc<Service>> {
+        self.service.subscribe()
+    }
+
+    fn change(&self, id: &str, change: Change) -> BoxFuture<'static, Result<(), String>> {
+        self.changes.lock().unwrap().push(format!("{change:?} {id}"));
+        self.edit(|service| *service.containers.iter_mut().find(|it| it.id == id).unwrap() = running(id));
+        async { Ok(()) }.boxed()
+    }
+
+    fn start_candidate(&self, _: &str) -> BoxFuture<'static, Result<String, String>> {
+        unreachable!("nothing is deployed")
+    }
+
+    fn output(&self, _: &Container, _: [DuplexStream; 2]) -> BoxFuture<'static, ()> {
+        async {}.boxed()
+    }
+
+    fn usage(&self, _: &str) -> BoxFuture<'static, Option<Usage>> {
+        async { None }.boxed()
+    }
+
+    fn count_calls_in(&self, _: &str, _: Weak<CopyCalls>) {}
+}
+
+async fn until_copies(node: &NodeHandle, are: impl Fn(&Copies) -> bool) {
+    node.snapshots()
+        .wait_for(|now| now.wards.iter().filter_map(|ward| ward.copies.as_ref()).any(&are))
+        .await
+        .unwrap();
+}
+
+#[tokio::test]
+async fn containers_are_healed_unless_they_were_stopped_or_the_fault_is_elsewhere() {
+    let engine = Arc::new(Fake::default());
+    engine.edit(|service| service.containers = ["a", "b", "c"].map(running).into());
+    let program =
+        Program::new("db").serves(Serve::default()).speaks(Protocol::None).in_containers(engine.clone());
+    let node = Node::builder("main").ward(Ward::process("db", program)).bind("127.0.0.1:0").await.unwrap();
+    let handle = node.handle();
+    let test = async {
+        until_copies(&handle, |it| it.ready == 3).await;
+        engine.edit(|service| service.containers[0].state = State::Stopped);
+        until_copies(&handle, |it| (it.ready, it.wanted, &*it.problem) == (2, 2, "")).await;
+
+        engine.edit(|service| {
+            let crash = Some((Utc::now(), "exit status 1".to_owned()));
+            service.containers[1] =
+                Container { state: State::Crashed, crash, ..service.containers[1].clone() };
+        });
+        until(|| engine.changes() == "Start b").await;
+        until_copies(&handle, |it| it.ready == 2).await;
+        engine.edit(|service| service.containers[2].health = Health::Failing("no pong".to_owned()));
+        until(|| engine.changes() == "Start b, Restart c").await;
+        until_copies(&handle, |it| it.ready == 2).await;
+
+        engine.edit(|service| {
+            service.waits_for = Some("disk, which is unhealthy".to_owned());
+            service.containers[1].health = Health::Failing("no disk".to_owned());
+        });
+        until_copies(&handle, |it| {
+            it.problem.ends_with("not restarted, because it depends on disk, which is unhealthy")
+        })
+        .await;
+        engine.edit(|service| service.waits_for = None);
+        until_copies(&handle, |it| it.problem.ends_with("has just been unwell")).await;
+    };
+    within(node.run_until(test)).await.unwrap();
+    // The end of the node stops none of them.
+    assert_eq!(engine.changes(), "Start b, Restart c");
+}
