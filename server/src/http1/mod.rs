@@ -1,4 +1,4 @@
-//! Serves one HTTP/1 connection of a caller. hyper does the parsing, and [`watched`] keeps the time limits.
+//! Serves one HTTP/1 connection of a caller. hyper does the parsing, and `watched` keeps the time limits.
 
 mod watched;
 

@@ -1,7 +1,7 @@
 //! Sends HTTP requests to one server: a copy of a ward, or a member of a proxy.
 //!
-//! A [`Request`] comes out of its envelope here, and [`reply`] puts the answer into one. [`pool`] has the connections, and
-//! [`health`] checks the server.
+//! A [`Request`] comes out of its envelope here, and `reply` puts the answer into one. `pool` has the connections, and
+//! `health` checks the server.
 
 mod health;
 mod pool;

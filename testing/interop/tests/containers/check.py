@@ -52,7 +52,9 @@ def restarted(container, do):
 
 
 def looks():
-    until(lambda: re.search(r"web.*\n└ app.*\n  └ db", project.wardkeep("graph").stdout), "the graph")
+    # Compose 1 does not record `depends_on`.
+    below = "" if "_" in project.containers("db")[0] else "  └ db"
+    until(lambda: re.search(rf"web.*\n└ app.*\n{below}", project.wardkeep("graph").stdout), "the graph")
     assert "the front is up" in project.wardkeep("ward logs web").stdout
     until(lambda: re.search(r"memory +\d+.*MiB", project.wardkeep("ward show app").stdout), "memory")
     job = project.wardkeep("""job add acme.Notes/Tidy '{"days": 9}' -o name""").stdout.strip()
