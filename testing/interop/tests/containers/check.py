@@ -301,6 +301,7 @@ with Project("notes") as project, Project("other") as other:
         "    deploy: {replicas: 3}\n",
         "    healthcheck: {test: [CMD, none], retries: 1}\n",
     )
+    other.edit("web.py", "the front is up", "another image")
     other.compose("up -d --build web")
     untouched = other.inspect(other.containers("web"), ".State.StartedAt")
     started = time.monotonic()
