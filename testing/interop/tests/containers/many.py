@@ -44,5 +44,7 @@ with Project("many") as project:
     memory = [line for line in pathlib.Path(f"/proc/{pid}/status").read_text().splitlines() if "VmRSS" in line]
     print("of a core, wardkeep uses {} and the engine {}".format(*shares([pid], engine)), *memory, flush=True)
     project.compose("stop wardkeep")
+    # Its own shim has to end first.
+    time.sleep(5)
     engine = subprocess.check_output(["pgrep", "dockerd|containerd"], text=True).split()
     print("without wardkeep, the engine uses {}".format(*shares(engine)))
