@@ -147,6 +147,21 @@ impl NodeHandle {
     }
 }
 
+impl<L> Node<L> {
+    /// How the node describes itself, and a service that takes calls from within this process. They have the rights of
+    /// the node's user.
+    #[doc(hidden)]
+    pub fn in_process(&self) -> (v1::NodeInfo, BoxedService) {
+        let own = Peer::User(nix::unistd::geteuid().as_raw());
+        let service =
+            tower::ServiceExt::map_request(self.router.clone(), move |mut request: Request<Body>| {
+                request.extensions_mut().insert(own);
+                request
+            });
+        (self.setup.info.clone(), Arc::new(service))
+    }
+}
+
 impl Node {
     /// A handle that observes and controls the node while it runs.
     pub fn handle(&self) -> NodeHandle {
@@ -162,19 +177,6 @@ impl Node {
     #[doc(hidden)]
     pub fn give_way_out(&self, proxy: Arc<dyn way_out::Proxy>) {
         let _ = self.setup.host.home.way_out.set(WayOut::new(proxy));
-    }
-
-    /// How the node describes itself, and a service that takes calls from within this process. They have the rights of
-    /// the node's user.
-    #[doc(hidden)]
-    pub fn in_process(&self) -> (v1::NodeInfo, BoxedService) {
-        let own = Peer::User(nix::unistd::geteuid().as_raw());
-        let service =
-            tower::ServiceExt::map_request(self.router.clone(), move |mut request: Request<Body>| {
-                request.extensions_mut().insert(own);
-                request
-            });
-        (self.setup.info.clone(), Arc::new(service))
     }
 
     /// Runs the node until `shutdown` completes. Then the node drains: it refuses new calls, lets calls in

@@ -156,9 +156,20 @@ pub async fn serve<L: Listener>(
     address: SocketAddr,
     shutdown: impl Future<Output = ()>,
 ) -> Result<(), Error> {
+    run(bind(builder, listener, address)?, shutdown).await
+}
+
+/// The first half of [`serve`], for those who need the node before it runs.
+#[doc(hidden)]
+pub fn bind<L: Listener>(builder: NodeBuilder, listener: L, address: SocketAddr) -> Result<Node<L>, Error> {
     panics::install_hook();
-    let Node { mut setup, listener, router, limits, tls, .. } =
-        builder.serve_on(listener, address, reexec::Plan::none())?;
+    builder.serve_on(listener, address, reexec::Plan::none())
+}
+
+/// The second half of [`serve`].
+#[doc(hidden)]
+pub async fn run<L: Listener>(node: Node<L>, shutdown: impl Future<Output = ()>) -> Result<(), Error> {
+    let Node { mut setup, listener, router, limits, tls, .. } = node;
     setup.symbolizer.without_names = true;
     setup.hooks.is_simulated = true;
     setup.host.hurries = setup.hooks.has(Flaw::HurriesStops);

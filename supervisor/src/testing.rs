@@ -5,9 +5,12 @@ use std::{net::SocketAddr, time::Duration};
 use wardkeep_proto::{Error, v1};
 use wardkeep_server::http2::Listener;
 
+#[doc(hidden)]
+pub use crate::proxy::simulated::simulated_proxy;
 use crate::{
     epoch,
     history::disk,
+    report::alarms::Diagnosis,
     supervisor::{Engine, Supervisor, SupervisorBuilder},
 };
 
@@ -50,4 +53,10 @@ impl SupervisorBuilder {
             reload: Default::default(),
         })
     }
+}
+
+/// The problems for which `wardkeep status` exits with 1.
+#[doc(hidden)]
+pub fn problems(fleet: &v1::Fleet) -> Vec<String> {
+    Diagnosis::of(fleet).findings.problems.into_iter().map(|problem| problem.text).collect()
 }

@@ -4,7 +4,7 @@
 
 use std::{
     collections::BTreeSet,
-    fmt,
+    fmt, io,
     net::SocketAddr,
     sync::{Arc, Weak},
     time::Duration,
@@ -12,7 +12,8 @@ use std::{
 
 use chrono::{DateTime, Utc};
 use futures_util::future::BoxFuture;
-use tokio::{io::DuplexStream, sync::watch, time::Instant};
+use tokio::{io::DuplexStream, net::TcpStream, sync::watch, time::Instant};
+use wardkeep_proto::tls::Io;
 
 use crate::outgoing::CopyCalls;
 
@@ -35,6 +36,17 @@ pub trait Engine: fmt::Debug + Send + Sync + 'static {
 
     /// Says who counts the calls that a container makes.
     fn count_calls_in(&self, id: &str, calls: Weak<CopyCalls>);
+
+    /// Opens a connection to a container. A simulation has a network of its own.
+    fn connect(&self, address: SocketAddr) -> BoxFuture<'static, io::Result<Box<dyn Io>>> {
+        Box::pin(connect_tcp(address))
+    }
+}
+
+pub(crate) async fn connect_tcp(address: SocketAddr) -> io::Result<Box<dyn Io>> {
+    let stream = TcpStream::connect(address).await?;
+    stream.set_nodelay(true)?;
+    Ok(Box::new(stream))
 }
 
 /// What can be done with a container.

@@ -68,8 +68,8 @@ impl Run {
         let origin =
             Started { generation: self.release.clone(), marks: release.marks(), release, at: Instant::now() };
         let outgoing = CopyCalls::new(&self.incarnation.home.outgoing, self.incarnation.slot, number);
-        let (place, address) =
-            (Place::Container(engine.clone(), container.clone()), Address::Container(container.clone()));
+        let place = Place::Container(engine.clone(), container.clone());
+        let address = Address::Container(engine.clone(), container.clone());
         let worker = Worker::new(number, place, self.upstream(address), origin, outgoing);
         Observer {
             checks: Checks { settings: offer::Settings::of(&self.program), run: self, worker, changed },

@@ -161,7 +161,7 @@ pub(super) async fn ask(
         Ok(listed) => listed,
         Err(status) if !is_absent(&status) => return Err(failed("reflection", &status)),
         Err(_) if serve.services.is_empty() => {
-            let is_container = matches!(upstream.address, Address::Container(_));
+            let is_container = matches!(upstream.address, Address::Container(..));
             return Err(Fault::Undescribed(if is_container { NO_LABEL } else { NO_REFLECTION }.to_owned()));
         }
         Err(_) => serve.named_services().to_vec(),

@@ -90,7 +90,7 @@ impl Run {
             Address::Unix(path) => {
                 program.filled("{socket}", &path.to_string_lossy()).env("WARDKEEP_SOCKET", path)
             }
-            Address::Container(_) => program,
+            Address::Container(..) => program,
             Address::Tcp(address) => {
                 program.env("PORT", "{port}").filled("{port}", &address.port().to_string())
             }

@@ -16,10 +16,7 @@ use http::{
     Request, Response, StatusCode, Uri,
     uri::{Authority, Scheme},
 };
-use tokio::{
-    net::{TcpStream, UnixStream},
-    time::timeout,
-};
+use tokio::{net::UnixStream, time::timeout};
 use tokio_util::task::AbortOnDropHandle;
 use tonic::body::Body;
 use wardkeep_proto::{
@@ -32,6 +29,7 @@ use wardkeep_proto::{
 use wardkeep_server::upstream::{self as http_upstream, Failure};
 
 use super::copies::Known;
+use crate::process::containers::{Engine, connect_tcp};
 
 /// Most connections. Another one is opened while all streams of the others are in use.
 const MAX_CONNECTIONS: usize = 64;
@@ -51,7 +49,7 @@ pub(super) enum Address {
     Unix(PathBuf),
     Tcp(SocketAddr),
     /// That of a container, which has one when it runs.
-    Container(Known),
+    Container(Arc<dyn Engine>, Known),
 }
 
 impl fmt::Display for Address {
@@ -59,7 +57,7 @@ impl fmt::Display for Address {
         match self {
             Self::Unix(path) => write!(f, "unix:{}", path.display()),
             Self::Tcp(address) => address.fmt(f),
-            Self::Container(container) => match container.get().and_then(|it| it.address) {
+            Self::Container(_, container) => match container.get().and_then(|it| it.address) {
                 Some(address) => write!(f, "port {}", address.port()),
                 None => f.write_str("any address"),
             },
@@ -296,7 +294,7 @@ fn spawn(task: impl Future<Output = ()> + Send + 'static) -> AbortOnDropHandle<(
 
 async fn connect(address: &Address) -> Result<Box<dyn Io>, Fault> {
     let opened = match address {
-        Address::Container(_) => {
+        Address::Container(..) => {
             timeout(CONTAINER_CONNECT_TIMEOUT, open_stream(address)).await.map_err(|_| Fault::Silent)?
         }
         _ => open_stream(address).await,
@@ -310,14 +308,11 @@ async fn connect(address: &Address) -> Result<Box<dyn Io>, Fault> {
 }
 
 async fn open_stream(address: &Address) -> io::Result<Box<dyn Io>> {
-    let address = match address {
-        Address::Unix(path) => return Ok(Box::new(UnixStream::connect(path).await?)),
-        Address::Tcp(address) => *address,
-        Address::Container(container) => {
-            container.get().and_then(|it| it.address).ok_or(io::ErrorKind::NotFound)?
+    match address {
+        Address::Unix(path) => Ok(Box::new(UnixStream::connect(path).await?)),
+        Address::Tcp(address) => connect_tcp(*address).await,
+        Address::Container(engine, container) => {
+            engine.connect(container.get().and_then(|it| it.address).ok_or(io::ErrorKind::NotFound)?).await
         }
-    };
-    let stream = TcpStream::connect(address).await?;
-    stream.set_nodelay(true)?;
-    Ok(Box::new(stream))
+    }
 }

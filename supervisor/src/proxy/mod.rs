@@ -15,6 +15,8 @@ pub(crate) mod metrics;
 mod port;
 mod reflection;
 mod route;
+#[cfg(any(test, feature = "testing"))]
+pub(crate) mod simulated;
 mod threads;
 mod way_out;
 mod web;

@@ -38,7 +38,7 @@ impl Port {
         http2::serve_protocols(protocols, strangers, listener, service, limits, stop, tls).await;
     }
 
-    fn call(&self, request: Request<Body>) -> BoxFuture<'static, Response<Body>> {
+    pub(super) fn call(&self, request: Request<Body>) -> BoxFuture<'static, Response<Body>> {
         match (&self.front, &self.router) {
             (Some(front), _) if !is_grpc(&request) => front.call(request, None),
             (_, Some(router)) => router.call(request),

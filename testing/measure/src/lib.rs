@@ -4,6 +4,7 @@
 #![forbid(unsafe_code)]
 
 pub mod counts;
+pub mod days;
 pub mod markers;
 pub mod page;
 pub mod proxies;

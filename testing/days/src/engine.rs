@@ -1,0 +1,92 @@
+//! Shows the servers of a day to a node as containers. Those have the pool, the checks and the results of programs.
+
+use std::{
+    collections::BTreeSet,
+    future::ready,
+    io,
+    net::SocketAddr,
+    path::Path,
+    sync::{
+        Arc, Weak,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+use futures_util::{FutureExt as _, future::BoxFuture};
+use prost::Message as _;
+use tokio::{io::DuplexStream, sync::watch};
+use wardkeep_measure::days::PROTO;
+use wardkeep_node::{
+    Describe,
+    containers::{Change, Container, Engine, Service, Usage},
+    outgoing::CopyCalls,
+};
+use wardkeep_proto::tls::Io;
+
+use crate::network::Network;
+
+#[derive(Debug)]
+pub(crate) struct SimulatedEngine {
+    network: Network,
+    service: watch::Sender<Arc<Service>>,
+    pub(crate) restarts: AtomicUsize,
+}
+
+impl SimulatedEngine {
+    pub(crate) fn new(network: Network, copies: &[SocketAddr]) -> Arc<Self> {
+        let container = |address: &SocketAddr| Container {
+            id: address.to_string(),
+            name: format!("app-{}", address.port()),
+            address: Some(*address),
+            ..Container::default()
+        };
+        let service = Service { containers: copies.iter().map(container).collect(), ..Service::default() };
+        Arc::new(Self { network, service: watch::Sender::new(service.into()), restarts: 0.into() })
+    }
+}
+
+impl Engine for SimulatedEngine {
+    fn service(&self) -> watch::Receiver<Arc<Service>> {
+        self.service.subscribe()
+    }
+
+    fn change(&self, id: &str, _: Change) -> BoxFuture<'static, Result<(), String>> {
+        self.restarts.fetch_add(1, Relaxed);
+        self.service.send_modify(|service| {
+            for container in Arc::make_mut(service).containers.iter_mut().filter(|it| it.id == id) {
+                container.started_at += Duration::from_secs(1);
+            }
+        });
+        ready(Ok(())).boxed()
+    }
+
+    fn start_candidate(&self, _: &str) -> BoxFuture<'static, Result<String, String>> {
+        ready(Err("a day has no deploys".to_owned())).boxed()
+    }
+
+    fn output(&self, _: &Container, _: [DuplexStream; 2]) -> BoxFuture<'static, ()> {
+        ready(()).boxed()
+    }
+
+    /// The servers only wait, which is the case that looks most like a frozen one.
+    fn usage(&self, _: &str) -> BoxFuture<'static, Option<Usage>> {
+        ready(Some(Usage { tasks: 1, cpu: Duration::ZERO, memory: 0 })).boxed()
+    }
+
+    fn count_calls_in(&self, _: &str, _: Weak<CopyCalls>) {}
+
+    fn connect(&self, address: SocketAddr) -> BoxFuture<'static, io::Result<Box<dyn Io>>> {
+        ready(self.network.connect(address.port()).map(|io| Box::new(io) as Box<dyn Io>)).boxed()
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct WorkProto;
+
+impl Describe for WorkProto {
+    fn describe(&self, _: &Path) -> Result<(Vec<u8>, BTreeSet<String>), String> {
+        let files = protox::compile([PROTO], Path::new(PROTO).parent()).map_err(|error| error.to_string())?;
+        Ok((files.encode_to_vec(), ["days.Work".to_owned()].into()))
+    }
+}

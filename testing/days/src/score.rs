@@ -1,0 +1,126 @@
+//! Compares a day with its control, and sums up many days.
+
+use std::{fmt, time::Duration};
+
+use wardkeep_measure::days::{Day, Route, caller::latency};
+
+use crate::way::Outcome;
+
+/// A request without a deadline must not be lost if the control has served it within this time.
+const SERVED_WITHIN: Duration = Duration::from_secs(30);
+const MAX_EXTRA_WORK: f64 = 0.05;
+const MAX_MEAN: f64 = 1.1;
+
+/// One day beside its control.
+#[derive(Debug)]
+pub(crate) struct Score {
+    pub(crate) about: String,
+    /// Requests without a deadline that only the control has served.
+    pub(crate) lost: usize,
+    pub(crate) missed: usize,
+    pub(crate) missed_by_control: usize,
+    /// As a share of the control's work.
+    pub(crate) extra_work: f64,
+    /// It is more than [`MAX_EXTRA_WORK`], and more than the largest request of the day.
+    pub(crate) is_wasteful: bool,
+    pub(crate) extra_attempts: u64,
+    /// As multiples of the control's.
+    pub(crate) mean: f64,
+    pub(crate) p99: f64,
+    pub(crate) restarts: usize,
+    pub(crate) alarm: Option<String>,
+}
+
+impl Score {
+    pub(crate) fn new(number: u64, day: &Day, ours: Outcome, control: &Outcome) -> Self {
+        let missed = |outcome: &Outcome| {
+            let all = day.requests.iter().zip(&outcome.replies);
+            all.filter(|(request, reply)| request.deadline.is_some() && !reply.is_served).count()
+        };
+        let lost = day.requests.iter().zip(&ours.replies).zip(&control.replies).filter(
+            |((request, ours), control)| {
+                request.deadline.is_none() && !ours.is_served && control.took <= SERVED_WITHIN
+            },
+        );
+        let costs = day.requests.iter().filter(|it| it.order.route != Route::Poll).map(|it| it.order.cost);
+        let allowed = costs.fold(control.work.mul_f64(MAX_EXTRA_WORK), Duration::max);
+        let (mean, p99) = latency(day, &ours.replies);
+        let (control_mean, control_p99) = latency(day, &control.replies);
+        Self {
+            about: format!("day {number}: {day}"),
+            lost: lost.count(),
+            missed: missed(&ours),
+            missed_by_control: missed(control),
+            extra_work: ours.work.div_duration_f64(control.work) - 1.0,
+            is_wasteful: ours.work > control.work + allowed,
+            extra_attempts: ours.attempts.saturating_sub(control.attempts),
+            mean: mean.div_duration_f64(control_mean),
+            p99: p99.div_duration_f64(control_p99),
+            restarts: ours.restarts,
+            alarm: ours.alarm,
+        }
+    }
+
+    /// This must not happen on any day.
+    pub(crate) fn does_harm(&self) -> bool {
+        self.lost > 0 || self.restarts > 0 || self.alarm.is_some()
+    }
+
+    /// This may happen on one day in a hundred.
+    pub(crate) fn is_worse(&self) -> bool {
+        self.is_wasteful || self.mean > MAX_MEAN
+    }
+}
+
+impl fmt::Display for Score {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { about, lost, missed, missed_by_control, extra_attempts, mean, p99, restarts, .. } = self;
+        let work = self.extra_work * 100.0;
+        write!(
+            f,
+            "{about}\n    mean {mean:.2}, p99 {p99:.2}, work {work:+.1} % in {extra_attempts} attempts, "
+        )?;
+        write!(f, "lost {lost}, missed {missed} (control {missed_by_control}), restarts {restarts}")?;
+        self.alarm.iter().try_for_each(|alarm| write!(f, "\n    alarm: {alarm}"))
+    }
+}
+
+/// All days of one way.
+pub(crate) struct Summary<'a>(pub(crate) &'a [Score]);
+
+impl Summary<'_> {
+    fn sum(&self, of: impl Fn(&Score) -> usize) -> usize {
+        self.0.iter().map(of).sum()
+    }
+
+    /// The geometric mean and the maximum of a ratio.
+    fn ratio(&self, of: fn(&Score) -> f64) -> String {
+        let mean = (self.0.iter().map(|it| of(it).ln()).sum::<f64>() / self.0.len() as f64).exp();
+        format!("{mean:.3} of the control's, at worst {:.2}", self.0.iter().map(of).fold(0.0, f64::max))
+    }
+
+    pub(crate) fn meets_goals(&self) -> bool {
+        !self.0.iter().any(Score::does_harm)
+            && self.sum(|it| it.missed) <= self.sum(|it| it.missed_by_control)
+            && self.sum(|it| it.is_worse().into()) * 100 <= self.0.len()
+    }
+}
+
+impl fmt::Display for Summary<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(f, "  lost requests     {}", self.sum(|it| it.lost))?;
+        writeln!(
+            f,
+            "  missed deadlines  {} (control {})",
+            self.sum(|it| it.missed),
+            self.sum(|it| it.missed_by_control)
+        )?;
+        writeln!(f, "  restarts          {}", self.sum(|it| it.restarts))?;
+        writeln!(f, "  days with alarms  {}", self.sum(|it| it.alarm.is_some().into()))?;
+        writeln!(f, "  wasteful days     {}", self.sum(|it| it.is_wasteful.into()))?;
+        writeln!(f, "  slower days       {}", self.sum(|it| (it.mean > MAX_MEAN).into()))?;
+        writeln!(f, "  work              {}", self.ratio(|it| it.extra_work + 1.0))?;
+        writeln!(f, "  mean              {}", self.ratio(|it| it.mean))?;
+        write!(f, "  p99               {}", self.ratio(|it| it.p99))
+    }
+}

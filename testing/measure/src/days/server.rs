@@ -1,0 +1,172 @@
+//! The servers of a day. They only wait, for as long as the header `order` says.
+
+use std::{
+    convert::Infallible,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+use bytes::Bytes;
+use futures_util::{Stream, StreamExt as _, stream};
+use http::{HeaderMap, HeaderValue, Request, Response, header::CONTENT_TYPE};
+use http_body::Frame;
+use http_body_util::StreamBody;
+use hyper::{body::Incoming, server::conn, service::service_fn};
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use tokio::{
+    io::{AsyncRead, AsyncWrite},
+    sync::{Semaphore, mpsc},
+    time::{Instant, sleep},
+};
+use tokio_util::task::TaskTracker;
+use tonic::{Status, body::Body};
+use wardkeep_proto::headers::GRPC_STATUS;
+
+use super::{Capacity, Order, Protocol, Route, Servers};
+
+/// An empty gRPC message. HTTP replies have the same bytes.
+pub(super) const MESSAGE: Bytes = Bytes::from_static(&[0; 5]);
+/// The parts of a stream of tokens.
+const TOKENS: u32 = 4;
+/// See [`Servers::pause`].
+const PAUSE_EVERY: Duration = Duration::from_secs(6);
+
+/// All copies of a service.
+#[derive(Debug)]
+pub struct Site {
+    servers: Servers,
+    /// By copy.
+    workers: Vec<Semaphore>,
+    database: Semaphore,
+    started: Instant,
+    tasks: TaskTracker,
+    worked_micros: AtomicU64,
+    attempts: AtomicU64,
+}
+
+/// Counts time as work until it is dropped.
+struct Working<'a>(&'a Site, Instant);
+
+impl Drop for Working<'_> {
+    fn drop(&mut self) {
+        self.0.worked_micros.fetch_add(self.1.elapsed().as_micros() as u64, Relaxed);
+    }
+}
+
+impl Site {
+    /// Nothing runs until a copy gets a connection or an order.
+    pub fn new(servers: Servers) -> Arc<Self> {
+        let (workers, connections) = match servers.capacity {
+            Capacity::Workers(workers) => (workers, Semaphore::MAX_PERMITS),
+            Capacity::Unlimited => (Semaphore::MAX_PERMITS, Semaphore::MAX_PERMITS),
+            Capacity::Database(connections) => (Semaphore::MAX_PERMITS, connections),
+        };
+        Arc::new(Self {
+            servers,
+            workers: (0..servers.copies).map(|_| Semaphore::new(workers)).collect(),
+            database: Semaphore::new(connections),
+            started: Instant::now(),
+            tasks: TaskTracker::new(),
+            worked_micros: 0.into(),
+            attempts: 0.into(),
+        })
+    }
+
+    /// Waits until all work has ended. Returns how much it was, and how many orders have arrived.
+    pub async fn finish(&self) -> (Duration, u64) {
+        self.tasks.close();
+        self.tasks.wait().await;
+        (Duration::from_micros(self.worked_micros.load(Relaxed)), self.attempts.load(Relaxed))
+    }
+
+    /// Gives an order to a copy. The stream has an item for each part of the reply.
+    pub fn order(self: &Arc<Self>, copy: usize, order: Order) -> impl Stream<Item = ()> + use<> {
+        self.attempts.fetch_add(1, Relaxed);
+        let (reply, mut parts) = mpsc::channel(TOKENS as usize);
+        let site = self.clone();
+        self.tasks.spawn(async move {
+            tokio::select! {
+                biased;
+                () = site.work(copy, order, &reply) => {}
+                () = reply.closed(), if site.servers.can_cancel => {}
+            }
+        });
+        stream::poll_fn(move |cx| parts.poll_recv(cx))
+    }
+
+    async fn work(&self, copy: usize, Order { route, cost }: Order, reply: &mpsc::Sender<()>) {
+        self.until_awake(copy).await;
+        let _worker = self.workers[copy].acquire().await;
+        let _connection = match route {
+            Route::Report | Route::Poll => None,
+            _ => Some(self.database.acquire().await),
+        };
+        let parts = if route == Route::Chat { TOKENS } else { 1 };
+        for _ in 0..parts {
+            let working = (route != Route::Poll).then(|| Working(self, Instant::now()));
+            sleep(cost / parts).await;
+            drop(working);
+            self.until_awake(copy).await;
+            let _ = reply.try_send(());
+        }
+    }
+
+    async fn until_awake(&self, copy: usize) {
+        let now = self.started.elapsed();
+        let turn = now.div_duration_f64(PAUSE_EVERY) as u32;
+        let left = (PAUSE_EVERY * turn + self.servers.pause).saturating_sub(now);
+        if turn as usize % self.servers.copies == copy && !left.is_zero() {
+            sleep(left).await;
+        }
+    }
+
+    /// Serves a connection to a copy, until its other side closes it.
+    pub async fn serve(
+        self: Arc<Self>,
+        copy: usize,
+        io: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
+    ) {
+        let protocol = self.servers.protocol;
+        let service = service_fn(move |request| self.clone().answer(copy, request));
+        let io = TokioIo::new(io);
+        let _ = match protocol {
+            Protocol::Http => conn::http1::Builder::new().serve_connection(io, service).await,
+            Protocol::Grpc => {
+                let mut builder = conn::http2::Builder::new(TokioExecutor::new());
+                builder.max_concurrent_streams(None).serve_connection(io, service).await
+            }
+        };
+    }
+
+    async fn answer(
+        self: Arc<Self>,
+        copy: usize,
+        request: Request<Incoming>,
+    ) -> Result<Response<Body>, Infallible> {
+        let order =
+            request.headers().get("order").and_then(|it| serde_json::from_slice::<Order>(it.as_bytes()).ok());
+        let Some(order) = order else {
+            // A health check needs a worker, too.
+            self.until_awake(copy).await;
+            let _worker = self.workers[copy].acquire().await;
+            return Ok(Status::unimplemented("").into_http());
+        };
+        let mut parts = self.order(copy, order);
+        let first = parts.next().await;
+
+        let frames = stream::iter(first).chain(parts).map(|()| Frame::data(MESSAGE));
+        let success = || HeaderMap::from_iter([(GRPC_STATUS, HeaderValue::from(0))]);
+        let (kind, end) = match self.servers.protocol {
+            Protocol::Grpc => ("application/grpc", Some(Frame::trailers(success()))),
+            Protocol::Http if order.route == Route::Chat => ("text/event-stream", None),
+            Protocol::Http => ("text/plain", None),
+        };
+        let mut reply =
+            Response::new(Body::new(StreamBody::new(frames.chain(stream::iter(end)).map(Ok::<_, Status>))));
+        reply.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(kind));
+        Ok(reply)
+    }
+}
