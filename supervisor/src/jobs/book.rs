@@ -19,7 +19,7 @@ use wardkeep_proto::{
     date,
     error::OUTCOME_UNKNOWN,
     new_id, timestamp,
-    v1::{self, JobState},
+    v1::{self, JobReason, JobState},
 };
 
 pub(crate) use self::lists::Sweep;
@@ -29,7 +29,8 @@ use crate::{
     failpoint,
     histogram::Histogram,
     jobs::{
-        retry::{After, UNSURE, after},
+        reason,
+        retry::{After, after},
         store::{Key, Store, millis, owned_key},
     },
 };
@@ -57,13 +58,6 @@ pub(crate) struct JobBook {
 const CONNECTING: chrono::TimeDelta = chrono::TimeDelta::seconds(5);
 
 const REPLACED: &str = "a later job with its key replaces it";
-
-/// Why a job waits. This also tells it from one that was added for later.
-const OVER_KEY_RATE: &str = "its key has used up its rate";
-
-const NO_METHOD: &str = "no ready node has its method";
-
-const CUT_SHORT: &str = "it was cancelled while it ran, so it may have been carried out";
 
 const REPLY_LOST: &str = "it was carried out, but its node no longer had the reply";
 
@@ -130,7 +124,7 @@ fn has_unknown_outcome(job: &v1::Job) -> bool {
             JobState::Held => true,
             JobState::Running => job.missing_since.is_some(),
             JobState::Dead | JobState::Cancelled if job.may_run => true,
-            _ => [UNSURE, CUT_SHORT].contains(&job.why.as_str()),
+            _ => matches!(reason::of(job), JobReason::OutcomeUnknown | JobReason::CancelledWhileRunning),
         }
 }
 
@@ -225,7 +219,7 @@ impl JobBook {
             if !job.key.is_empty()
                 && let Some(mut replaced) = waiting.insert(key_of(job), job.clone())
             {
-                REPLACED.clone_into(&mut replaced.why);
+                reason::set_text(&mut replaced, REPLACED);
                 self.cancel(replaced, now)?;
             }
             Ok(job.clone())
@@ -277,6 +271,10 @@ impl JobBook {
         now: DateTime<Utc>,
         reply: Option<&[u8]>,
     ) -> Result<(), StoreError> {
+        if before == job.state() {
+            // The reason of an old job can depend on its lack of `kept_until`.
+            job.set_reason(reason::of(job));
+        }
         job.kept_until = self.kept_until(job)?;
         let ready = self.update_summary(Some(before), job, now);
         self.store.update(job, ready, reply)?;
@@ -307,12 +305,16 @@ impl JobBook {
         let (mut kept, tries) = (None, self.tries(&known)?);
         match outcome {
             Outcome::Done { reply, served_by } => {
-                (known.served_by, known.error, known.why) = (served_by.clone(), None, String::new());
+                known.served_by.clone_from(served_by);
+                known.error = None;
+                reason::clear(&mut known);
                 end(&mut known, JobState::Done, now);
                 kept = Some(reply.as_slice());
             }
             Outcome::ReplyLost => {
-                (known.served_by, known.error, known.why) = (known.node.clone(), None, REPLY_LOST.to_owned());
+                known.served_by.clone_from(&known.node);
+                known.error = None;
+                reason::set_text(&mut known, REPLY_LOST);
                 end(&mut known, JobState::Done, now);
             }
             Outcome::Failed { error, begun } => {
@@ -321,7 +323,7 @@ impl JobBook {
                 known.not_run += u32::from(!begun && !known.may_run);
                 match after(&known, tries, error, *begun, fastrand::f64()) {
                     After::Again { .. } if !may_run && self.is_replaced(&known)? => {
-                        REPLACED.clone_into(&mut known.why);
+                        reason::set_text(&mut known, REPLACED);
                         end(&mut known, JobState::Cancelled, now);
                     }
                     After::Again { pause, counts } => {
@@ -332,7 +334,12 @@ impl JobBook {
                     }
                     After::Never(why) => {
                         known.failures += 1;
-                        known.why = why;
+                        reason::set_text(&mut known, why);
+                        end(&mut known, JobState::Dead, now);
+                    }
+                    After::OutcomeUnknown => {
+                        known.failures += 1;
+                        reason::set(&mut known, JobReason::OutcomeUnknown);
                         end(&mut known, JobState::Dead, now);
                     }
                 }
@@ -365,7 +372,7 @@ impl JobBook {
             (job.may_run, job.call_id) = (false, new_id().to_string());
             (job.failures, job.losses, job.ended_at) = (0, 0, None);
             job.due_at.take_if(|due| before != JobState::Held || date(Some(*due)) <= Some(now));
-            job.why.clear();
+            reason::clear(&mut job);
             job.set_state(JobState::Waiting);
             self.update(before, &mut job, now, None)?;
         }
@@ -378,10 +385,10 @@ impl JobBook {
         if before == JobState::Running {
             self.stopping.push(job.clone());
             if !job.repeatable {
-                CUT_SHORT.clone_into(&mut job.why);
+                reason::set(&mut job, JobReason::CancelledWhileRunning);
             }
         } else if before == JobState::Held {
-            UNSURE.clone_into(&mut job.why);
+            reason::set(&mut job, JobReason::OutcomeUnknown);
         }
         if before != JobState::Done {
             end(&mut job, JobState::Cancelled, now);
@@ -424,8 +431,8 @@ fn ready(job: &v1::Job, now: DateTime<Utc>) -> Option<i64> {
 
 fn end(job: &mut v1::Job, state: JobState, now: DateTime<Utc>) {
     job.set_state(state);
-    if [OVER_KEY_RATE, NO_METHOD].contains(&job.why.as_str()) {
-        job.why.clear();
+    if matches!(reason::of(job), JobReason::OverKeyRate | JobReason::NoMethod) {
+        reason::clear(job);
     }
     (job.due_at, job.missing_since, job.ended_at) = (None, None, Some(timestamp(now)));
 }

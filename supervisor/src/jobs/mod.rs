@@ -11,6 +11,7 @@ pub(crate) mod book;
 mod codec;
 pub(crate) mod deliver;
 mod rate;
+mod reason;
 mod retry;
 pub(crate) mod schedules;
 pub(crate) mod sql;

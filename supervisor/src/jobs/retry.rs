@@ -15,9 +15,6 @@ const FIRST_PAUSE: Duration = Duration::from_secs(1);
 /// node has connected again if it has not.
 const LOST_PAUSE: Duration = Duration::from_millis(500);
 
-/// Why a job is dead that may have been carried out.
-pub(crate) const UNSURE: &str = "its outcome is unknown, and it must not be repeated";
-
 const LONGEST_PAUSE: Duration = Duration::from_secs(600);
 
 /// A handler may ask for a longer pause, up to this.
@@ -45,6 +42,8 @@ pub(crate) enum After {
     Again { pause: Duration, counts: bool },
     /// It is dead, for this reason.
     Never(String),
+    /// It is dead, because it may have been carried out and must not be repeated.
+    OutcomeUnknown,
 }
 
 /// Decides about a job whose delivery has failed. `begun`: a handler may have worked on it. `random` is between 0 and 1
@@ -55,7 +54,7 @@ pub(crate) fn after(job: &v1::Job, tries: u32, error: &Error, begun: bool, rando
     let may_run = ours && error.reason() == OUTCOME_UNKNOWN;
     if ours && error.reason() == "NOTHING_TO_JOIN" {
         return match (job.repeatable, job.failures) {
-            (false, _) => After::Never(UNSURE.to_owned()),
+            (false, _) => After::OutcomeUnknown,
             (true, 0) if tries > 1 => After::Again { pause: Duration::ZERO, counts: true },
             // Each try of a job that exceeds its timeout ends like this.
             (true, _) => back_off(job, tries, true, None, random),

@@ -5,16 +5,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use chrono::{DateTime, Utc};
 use wardkeep_proto::{
     date, timestamp,
-    v1::{self, JobState},
+    v1::{self, JobReason, JobState},
 };
 use wardkeep_server::wire::to_duration;
 
-use super::{BATCH, ENDED, JobBook, OVER_KEY_RATE, summary::default_queue};
+use super::{BATCH, ENDED, JobBook, summary::default_queue};
 use crate::{
     config::queues::{MOST_QUEUES, TRIES, differences},
     error::StoreError,
     jobs::{
         rate::Used,
+        reason,
         store::{First, Number, kept_by_default},
     },
 };
@@ -157,8 +158,13 @@ impl JobBook {
         self.store.set_queue(name, (*queue != default_queue(name)).then_some(queue))?;
         self.summary()?.settings = self.store.queues()?;
         if old.key_rate.is_some() && queue.key_rate != old.key_rate {
-            self.rewrite(name, &[JobState::Waiting], now, |job| {
-                (job.why == OVER_KEY_RATE).then(|| v1::Job { due_at: None, why: String::new(), ..job })
+            self.rewrite(name, &[JobState::Waiting], now, |mut job| {
+                if reason::of(&job) != JobReason::OverKeyRate {
+                    return None;
+                }
+                reason::clear(&mut job);
+                job.due_at = None;
+                Some(job)
             })?;
         }
         if queue.keep != old.keep {

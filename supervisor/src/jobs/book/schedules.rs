@@ -10,7 +10,7 @@ use wardkeep_proto::{
 };
 
 use super::{JobBook, has_ended};
-use crate::{config::schedules::Timetable, error::StoreError, report::words::code_name};
+use crate::{config::schedules::Timetable, error::StoreError, jobs::reason, report::words::code_name};
 
 /// If the clock goes back by more, it was wrong, and a schedule begins anew. Otherwise no time is due twice. cron(8) has the same limit.
 const CLOCK_CORRECTION: TimeDelta = TimeDelta::hours(3);
@@ -118,7 +118,7 @@ impl JobBook {
                 (state.skipped, state.held_up) = (state.skipped + missed + 1, state.held_up + missed + 1);
                 return Ok(state);
             }
-            REPLACED.clone_into(&mut last.why);
+            reason::set_text(&mut last, REPLACED);
             self.cancel(last, now)?;
         }
         let new = v1::NewJob {

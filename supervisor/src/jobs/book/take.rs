@@ -7,14 +7,15 @@ use wardkeep_proto::{
     date,
     patterns::ANY_SERVICE,
     timestamp,
-    v1::{self, JobState},
+    v1::{self, JobReason, JobState},
 };
 
-use super::{BATCH, JobBook, NO_METHOD, OVER_KEY_RATE, Offers, Place, end, key_of, place_of};
+use super::{BATCH, JobBook, Offers, Place, end, key_of, place_of};
 use crate::{
     error::StoreError,
     jobs::{
-        retry::{UNSURE, too_often},
+        reason,
+        retry::too_often,
         store::{Delivery, Line, owned_key, service_of},
     },
 };
@@ -117,10 +118,10 @@ impl JobBook {
                     Some(_) if !self.stopping.iter().any(is_same) => {
                         let later =
                             self.key_is_over_its_rate(&queue, &owned_key(&job.owner, &job.key), now)?;
-                        later.inspect(|_| OVER_KEY_RATE.clone_into(&mut job.why))
+                        later.inspect(|_| reason::set(job, JobReason::OverKeyRate))
                     }
                     None if able.count() == 0 => {
-                        NO_METHOD.clone_into(&mut job.why);
+                        reason::set(job, JobReason::NoMethod);
                         let age = now - date(job.added_at).unwrap_or(now);
                         Some(now + (age / 4).clamp(METHOD_PAUSE.0, METHOD_PAUSE.1))
                     }
@@ -181,10 +182,11 @@ impl JobBook {
             job.due_at = None;
             if before == JobState::Failed && job.failures >= self.tries(&job)? {
                 // Its queue allows fewer tries than before.
-                job.why = too_often(job.failures);
+                let why = too_often(job.failures);
+                reason::set_text(&mut job, why);
                 end(&mut job, JobState::Dead, now);
             } else if !job.may_run {
-                job.why.clear();
+                reason::clear(&mut job);
                 job.set_state(JobState::Waiting);
             } else if offers.can_ask_for(&job) {
                 self.send(&mut job, now)?;
@@ -196,7 +198,8 @@ impl JobBook {
                 (job.may_run, job.missing_since) = (false, None);
                 job.set_state(JobState::Waiting);
                 if job.losses >= MOST_LOSSES {
-                    job.why = format!("its node has died or vanished {MOST_LOSSES} times while it ran");
+                    let why = format!("its node has died or vanished {MOST_LOSSES} times while it ran");
+                    reason::set_text(&mut job, why);
                     end(&mut job, JobState::Dead, now);
                 }
             } else {
@@ -204,7 +207,7 @@ impl JobBook {
                 let since = date(job.missing_since).unwrap_or(now);
                 (job.missing_since, job.due_at) = (Some(timestamp(since)), Some(timestamp(now + ABSENT)));
                 if offers.has_replaced(&job) || now - since >= MOST_ABSENT {
-                    job.why = UNSURE.to_owned();
+                    reason::set(&mut job, JobReason::OutcomeUnknown);
                     end(&mut job, JobState::Dead, now);
                 }
             }

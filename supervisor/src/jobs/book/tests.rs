@@ -404,7 +404,10 @@ fn a_job_is_not_said_to_run_on_a_node_that_has_a_new_boot_and_only_runs_count(st
     let back = Offers { boots: [("n".into(), "new".into())].into(), ..Offers::default() };
     book.take(&back, at + ABSENT * 2).unwrap();
     let dead = job(&mut book, "a");
-    assert_eq!((dead.state(), runs(&dead), dead.failures, &*dead.why), (JobState::Dead, 1, 0, UNSURE));
+    assert_eq!(
+        (dead.state(), runs(&dead), dead.failures, dead.reason()),
+        (JobState::Dead, 1, 0, JobReason::OutcomeUnknown)
+    );
 }
 
 fn a_job_goes_to_a_node_that_has_its_method_or_waits_for_one(store: Box<dyn Store>) {
@@ -416,9 +419,41 @@ fn a_job_goes_to_a_node_that_has_its_method_or_waits_for_one(store: Box<dyn Stor
         ..Offers::of(service_of(METHOD), nodes.iter().map(|node| place(node)).collect())
     };
     assert!(book.take(&offers(&["old"]), now()).unwrap().0.is_empty());
-    assert_eq!(job(&mut book, "a").why, NO_METHOD);
+    assert_eq!(job(&mut book, "a").reason(), JobReason::NoMethod);
     let sent = book.take(&offers(&["old", "new"]), now() + TimeDelta::seconds(5)).unwrap().0;
     assert_eq!(Vec::from_iter(sent.iter().map(|it| (&*it.job.node, &*it.job.why))), [("new", ""); 2]);
+}
+
+fn a_filter_skips_the_unknown_outcomes_of_every_release(store: Box<dyn Store>) {
+    let mut book = JobBook::open(store, now()).unwrap();
+    let kept = Some(timestamp(now() + TimeDelta::days(1)));
+    let cancelled = [
+        ("nobody knows whether it was carried out, and it must not be repeated", 0, kept, true),
+        ("its outcome is unknown, and it must not be repeated", 0, kept, true),
+        ("it was cancelled while it ran, so it may have been carried out", 1, kept, true),
+        ("it has failed, and must not be repeated", 1, kept, false),
+        // A node had refused it.
+        ("", 1, kept, false),
+        // By da87370: while it ran, and while it waited.
+        ("", 1, None, true),
+        ("", 0, None, false),
+    ];
+    for (id, (why, deliveries, kept_until, _)) in cancelled.into_iter().enumerate() {
+        let mut job = add(&mut book, v1::NewJob { repeatable: false, ..new(&id.to_string(), "") });
+        end(&mut job, JobState::Cancelled, now());
+        book.store.update(&v1::Job { why: why.into(), deliveries, kept_until, ..job }, None, None).unwrap();
+    }
+
+    let mut book = JobBook::open(book.store, now()).unwrap();
+    // A new `keep` stores all of them again.
+    for keep in [None, Some(prost_types::Duration { seconds: 60, nanos: 0 })] {
+        limit(&mut book, v1::ChangeQueueRequest { keep, ..Default::default() });
+        let retry = v1::ChangeJobsRequest { action: v1::JobAction::Retry.into(), ..Default::default() };
+        book.sweep(&mut Sweep::new(retry), now()).unwrap();
+        for (id, (why, _, _, is_skipped)) in cancelled.into_iter().enumerate() {
+            assert_eq!(state(&mut book, &id.to_string()) == JobState::Cancelled, is_skipped, "{id}: {why}");
+        }
+    }
 }
 
 fn a_filter_changes_every_page_but_skips_unknown_outcomes(store: Box<dyn Store>) {
@@ -514,4 +549,5 @@ on_every_engine!(
     a_job_is_not_said_to_run_on_a_node_that_has_a_new_boot_and_only_runs_count,
     a_job_goes_to_a_node_that_has_its_method_or_waits_for_one,
     a_filter_changes_every_page_but_skips_unknown_outcomes,
+    a_filter_skips_the_unknown_outcomes_of_every_release,
 );

@@ -15,7 +15,10 @@ use wardkeep_proto::v1::{self, JobState};
 use crate::{
     database::{Bulk, Database, Values, body},
     error::StoreError,
-    jobs::store::{Millis, Number, kept_by_default, millis, owned_key, service_of},
+    jobs::{
+        reason,
+        store::{Millis, Number, kept_by_default, millis, owned_key, service_of},
+    },
 };
 
 const INSERT: Bulk = Bulk {
@@ -226,14 +229,12 @@ pub(crate) fn hold_unrepeatable(db: &mut dyn Database) -> Result<usize, StoreErr
         last = end.get(1)?;
         let mut rows = Vec::new();
         for row in &page {
-            let job: v1::Job = body(row)?;
+            let mut job: v1::Job = body(row)?;
             let why = "it may have been carried out since the backup was made, and it must not be repeated";
             if !job.repeatable {
-                rows.push(changed(
-                    &v1::Job { state: JobState::Held.into(), why: why.into(), ..job },
-                    None,
-                    None,
-                ));
+                job.set_state(JobState::Held);
+                reason::set_text(&mut job, why);
+                rows.push(changed(&job, None, None));
             }
         }
         held += rows.len();
