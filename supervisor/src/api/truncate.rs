@@ -319,6 +319,9 @@ pub(crate) fn hello(hello: &mut v1::Hello) {
     hello.history.shrink_to_fit();
     for event in &mut hello.history {
         sentence(&mut event.text);
+        // Only a supervisor launches nodes.
+        event.launch_requested = false;
+        event.launch_failure = String::new();
         [&mut event.ward, &mut event.actor, &mut event.group].into_iter().for_each(id);
         traceparent(&mut event.traceparent);
         event.error.iter_mut().for_each(error);

@@ -38,4 +38,6 @@ pub(crate) struct Requester {
     pub(crate) actor: String,
     /// Whether this continues a decision of an earlier supervisor.
     pub(crate) resumed: bool,
+    /// Set if a launcher reports that the process of this node has ended.
+    pub(crate) exited_node: Option<String>,
 }

@@ -26,6 +26,13 @@ use crate::{
     launcher::LauncherCommand,
 };
 
+/// Logs an event that does not come from the steward, and returns it.
+pub(super) fn logged_event(kind: v1::EventKind, node: &str, text: String, actor: &str) -> v1::Event {
+    tracing::info!(node, actor, "{text}");
+    let at = Some(timestamp(Utc::now()));
+    v1::Event { at, kind: kind.into(), node: node.into(), text, actor: actor.into(), ..Default::default() }
+}
+
 impl Fleet {
     /// Carries out what a part of the fleet has decided.
     pub(crate) fn carry_out(&mut self, decisions: impl IntoIterator<Item = Decision>) {
@@ -234,6 +241,10 @@ impl Fleet {
                 event.actor.clone_from(&requester.actor);
             }
         }
+        let has_exited = requester.exited_node.as_ref() == Some(&event.node);
+        if has_exited && matches!(note.what, What::NodeVerdict(_) | What::NodeLaunch { .. }) {
+            event.launch_failure.clone_from(&note.cause.reason);
+        }
         tracing::info!(target: "steward", error, "{place}: {}", event.text);
         details::add(&mut event, note, &self.nodes, &self.steward, now);
         self.tally.record(note, event.evidence.as_ref(), now);
@@ -242,9 +253,7 @@ impl Fleet {
 
     /// Logs an event that does not come from the steward, and adds it to the history.
     pub(crate) fn record_event(&mut self, kind: v1::EventKind, node: &str, text: String, actor: &str) {
-        tracing::info!(node, actor, "{text}");
-        let (node, actor, at) = (node.to_owned(), actor.to_owned(), Some(timestamp(Utc::now())));
-        self.add_event(v1::Event { at, kind: kind.into(), node, text, actor, ..Default::default() });
+        self.add_event(logged_event(kind, node, text, actor));
     }
 
     /// Adds an event to the history.

@@ -61,7 +61,7 @@ use crate::{
     error::NAME,
     fleet::{
         clock::Clock,
-        decision::Decision,
+        decision::{Decision, Requester},
         errors::ErrorStore,
         fatal_requests::FatalRequests,
         messages::{FleetMessage, Measured},
@@ -83,11 +83,6 @@ use crate::{
     },
     launcher::{ContainerRequest, LauncherCommand, LauncherEvent, spec::LaunchKind},
 };
-
-/// How events say that an operator has a node launched, and why that has failed.
-pub(crate) const BY_LAUNCHER: &str = "restart by its launcher";
-pub(crate) const LAUNCHER_FAILED: &str = "its launcher failed";
-pub(crate) const PROCESS_ENDED: &str = "its process ended";
 
 /// Maximum number of messages handled in one turn of the loop.
 const BATCH: usize = 256;
@@ -347,8 +342,10 @@ impl Fleet {
             LauncherEvent::Container { node, news } => return self.container_news(&node, news),
             LauncherEvent::LeftAlone { node, news } => return self.launch_left_alone(node, news),
             LauncherEvent::ProcessExited { node, how } => {
-                let cause = Cause::because(format!("{PROCESS_ENDED}: {how}"));
-                Event::NodeProcessExited { node: node.into(), cause }
+                let cause = Cause::because(format!("its process ended: {how}"));
+                // Only the steward knows whether this is a failure, or the end of a process that is being replaced.
+                let requester = Requester { exited_node: Some(node.clone()), ..Requester::default() };
+                return self.step_for(Event::NodeProcessExited { node: node.into(), cause }, &requester);
             }
             LauncherEvent::Done { node, outcome: Ok(done) } => {
                 let text = format!("its launcher's {done}");
@@ -356,8 +353,9 @@ impl Fleet {
                 Event::NodeLaunched { node: node.into() }
             }
             LauncherEvent::Done { node, outcome: Err(why) } => {
-                let reason = format!("{LAUNCHER_FAILED}: {why}");
-                self.record_event(v1::EventKind::NodeRestart, &node, reason.clone(), "");
+                let reason = format!("its launcher failed: {why}");
+                let event = effects::logged_event(v1::EventKind::NodeRestart, &node, reason.clone(), "");
+                self.add_event(v1::Event { launch_failure: reason.clone(), ..event });
                 Event::LaunchFailed { node: node.into(), cause: Cause::because(reason) }
             }
         };

@@ -171,7 +171,10 @@ fn resume_restart(intent: PendingCommand, ward: WardId, known: &v1::Ward) -> Opt
         // Another steward found this ward unhealthy. This one judges for itself.
         _ => return Some(settle(intent, "it is still running, and the new steward supervises it")),
     };
-    Some(Decision::Step { event, requester: Requester { actor: intent.actor, resumed: true } })
+    Some(Decision::Step {
+        event,
+        requester: Requester { actor: intent.actor, resumed: true, exited_node: None },
+    })
 }
 
 fn settle(intent: PendingCommand, outcome: &str) -> Decision {

@@ -18,8 +18,8 @@ use crate::{
     config::file::SupervisorConfig,
     error::SupervisorError,
     fleet::{
-        BY_LAUNCHER,
         decision::Requester,
+        effects::logged_event,
         messages::{ConfigAnswer, ConfigRequest, OperatorRequest, OutputAnswer, OutputRequest},
         node_record::{Nodes, Session, is_unreachable, session},
         outbox::Effect,
@@ -83,7 +83,7 @@ impl Fleet {
                 return Ok(None);
             }
         };
-        self.step_for(event, &Requester { actor, resumed: false });
+        self.step_for(event, &Requester { actor, ..Requester::default() });
         Ok(None)
     }
 
@@ -131,8 +131,9 @@ impl Fleet {
         let Some(how) = self.settings.launchers.of(node) else { return false };
         self.settings.launchers.ask(node, ContainerRequest::Override);
         self.expect_again(node);
-        let text = format!("{BY_LAUNCHER} ({}): {}", how.word(), cause.reason);
-        self.record_event(EventKind::NodeRestart, node, text, actor);
+        let text = format!("restart by its launcher ({}): {}", how.word(), cause.reason);
+        let event = logged_event(EventKind::NodeRestart, node, text, actor);
+        self.add_event(v1::Event { launch_requested: true, ..event });
         self.step(Event::LaunchNode { node: node.into(), cause: cause.clone() });
         true
     }

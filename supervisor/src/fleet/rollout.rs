@@ -93,7 +93,7 @@ impl Rollout {
             let ward = self.waiting.pop_front()?;
             if let Some(incarnation) = live_ward(steward, &ward).map(|view| view.incarnation) {
                 self.current = Some((ward.clone(), incarnation, Instant::now()));
-                let requester = Requester { actor: self.actor.clone(), resumed: false };
+                let requester = Requester { actor: self.actor.clone(), ..Requester::default() };
                 let event = Event::RestartWard { ward, cause: self.cause.clone() };
                 return Some(Decision::Step { event, requester });
             }

@@ -126,8 +126,11 @@ async fn the_failure_of_a_launcher_is_the_answer_to_a_restart() {
             let site = Site::empty();
             site.write_supervisor(&format!("[[node]]\nname = 'n'\n{key} = ['sh', '-c', 'exit 3']"));
             let _supervisor = site.supervisor(&[]).await;
-            let (code, _, why) = site.run(&["node", "restart", "n", "-y", "--timeout", "1h"]).await;
+            let reason = format!("{says} yesterday");
+            let (code, _, why) =
+                site.run(&["node", "restart", "n", "-y", "--timeout", "1h", "--reason", &reason]).await;
             assert!(code == 1 && why.contains(says) && why.contains("keeps trying"), "{why}");
+            assert!(!why.contains("yesterday"), "the operator's words are no failure: {why}");
         }
     })
     .await;

@@ -32,7 +32,6 @@ use crate::{
     config::file,
     error::{self, SupervisorError},
     fleet::{
-        BY_LAUNCHER, LAUNCHER_FAILED, PROCESS_ENDED,
         messages::{FleetMessage, OperatorRequest},
         node_record::ward_name,
         view,
@@ -237,16 +236,17 @@ impl Api {
 
     /// Waits until the history says that a node could not be launched.
     async fn launch_failure(&self, node: &str) -> Option<Error> {
-        let (mut events, mut is_launched) = (self.followers.upgrade()?.subscribe(), false);
+        let mut events = self.followers.upgrade()?.subscribe();
+        let mut is_launched = false;
         loop {
             let event = events.recv().await.ok()?;
             if event.node != node {
                 continue;
             }
-            is_launched |= event.text.starts_with(BY_LAUNCHER);
-            let at = [LAUNCHER_FAILED, PROCESS_ENDED].iter().find_map(|why| event.text.find(why));
-            if let Some(at) = at.filter(|_| is_launched) {
-                let what = format!("restart of {node}: {}; the supervisor keeps trying", &event.text[at..]);
+            is_launched |= event.launch_requested;
+            if is_launched && !event.launch_failure.is_empty() {
+                let what =
+                    format!("restart of {node}: {}; the supervisor keeps trying", event.launch_failure);
                 return Some(SupervisorError::Failed(what).into());
             }
         }
