@@ -17,6 +17,7 @@ import build
 import check
 import commands
 import contents
+import jobs
 import keys
 import sources
 import stores
@@ -33,6 +34,9 @@ def record(commit: str, binary: Path, into: Path) -> None:
         (into / "descriptors.binpb").write_bytes(sources.descriptors(lab.dir))
         lines = {"schemas": sources.schemas(lab.dir), "commands": commands.record(lab), "keys": keys.record(lab)}
         engines = ["sqlite", "postgres"] if lab.has("store") else ["sqlite"]
+        has_jobs = lab.has("job")
+    if has_jobs:
+        jobs.write(binary, into / jobs.ARCHIVE)
     tours = [tour.take(binary) for _ in range(TOURS)]
     lines |= {topic: set.intersection(*(seen[topic] for seen in tours)) for topic in tour.TOPICS}
     # The line with the type of a field also says that it exists.

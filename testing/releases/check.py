@@ -16,6 +16,7 @@ from typing import Any
 
 import commands
 import contents
+import jobs
 import keys
 import postgres
 import sources
@@ -79,6 +80,10 @@ def check_store(binary: Path, archive: Path, name: str) -> Findings:
     return {name: list(differences(was, contents.show(binary, archive), ""))}
 
 
+def check_jobs(binary: Path, release: str) -> Findings:
+    return {f"{release} jobs": list(jobs.check(binary, HERE / release / jobs.ARCHIVE))}
+
+
 def guarded(name: str, check: Callable[[], Findings]) -> Findings:
     try:
         return check()
@@ -95,7 +100,11 @@ def run(binary: Path, names: list[str], known: set[str]) -> int:
     }
     for release in names:
         checks[f"{release} sources"] = partial(check_sources, release)
-        for kind in sorted({"sqlite"} | {it.name.split(".")[0] for it in (HERE / release).glob("*.gz")}):
+        # The first release has no jobs.
+        if release != releases()[0]:
+            checks[f"{release} jobs"] = partial(check_jobs, binary, release)
+        kinds = {it.name.split(".")[0] for it in (HERE / release).glob("*.gz") if it.name != jobs.ARCHIVE}
+        for kind in sorted({"sqlite"} | kinds):
             name = f"{release} {kind} store"
             if kind == "postgres" and not postgres.programs() and os.environ.get("WARDKEEP_CI") != "1":
                 print(f"skipped {name}: PostgreSQL is not installed")

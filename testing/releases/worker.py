@@ -1,7 +1,7 @@
 """The program that serves `test.Worker` on the nodes of these checks.
 
 A request that begins with `slow` takes half a second. While the file `trouble` exists, the request `hang` never ends,
-`invalid` fails for good, and `busy` fails and asks for a pause of ten minutes.
+`invalid` fails for good, and `busy` fails and asks for a pause of ten minutes. Only the first word counts.
 """
 
 import os
@@ -19,7 +19,7 @@ from grpc_reflection.v1alpha import reflection  # type: ignore[import-untyped]
 
 class Worker:
     def Read(self, request: StringValue, context: grpc.ServicerContext) -> StringValue:
-        trouble = request.value if os.path.exists("trouble") else None
+        trouble = request.value.partition(" ")[0] if os.path.exists("trouble") else None
         if trouble == "hang":
             threading.Event().wait()
         if trouble == "invalid":
