@@ -10,3 +10,6 @@ mod release_da87370;
 
 #[path = "6eb8194d/mod.rs"]
 mod release_6eb8194d;
+
+#[path = "de588106/mod.rs"]
+mod release_de588106;
