@@ -54,6 +54,11 @@ struct Args {
     /// Measure nothing: only write docs/benchmarks.md again, from the existing results
     #[arg(long)]
     render: bool,
+    /// In the group `days`, replay a minute of this CSV file with the columns at_s and cost_ms, and save nothing
+    #[arg(long, value_name = "FILE")]
+    trace: Option<std::path::PathBuf>,
+    #[command(flatten)]
+    replay: wardkeep_measure::days::Replay,
 }
 
 #[derive(Clone, Copy, ValueEnum)]
@@ -64,6 +69,8 @@ enum Group {
     Client,
     /// How soon cancelled calls end, and what millions of them do to connections
     Cancel,
+    /// Healthy servers and real kinds of traffic, beside HAProxy, nginx and gunicorn alone
+    Days,
     /// Making well-formed errors, passing them on, and a flood of them
     Errors,
     /// How soon a ward runs again after a crash, and how soon a frozen node is detected
@@ -132,6 +139,14 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
             Group::Client => client::measure(args.rounds)?,
             Group::Start => start::measure(args.rounds)?,
             Group::Cancel => cancel::measure(args.rounds, args.cancels)?,
+            Group::Days => {
+                let trace = args.trace.as_deref().map(|file| (file, &args.replay));
+                let measured = proxies::ordinary::measure(&rig, trace)?;
+                if trace.is_some() {
+                    continue;
+                }
+                measured
+            }
             Group::Errors => errors::measure(args.rounds)?,
             Group::Heal => heal::measure(args.rounds)?,
             Group::Jobs => jobs::measure(args.rounds)?,

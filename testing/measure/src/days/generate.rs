@@ -107,8 +107,13 @@ impl Day {
             mean * uses_slot.clone().count() as f64 / uses_slot.map(|(.., weight)| weight).sum::<f64>();
         traits.push(format!("mean {:?}", millis(mean)));
 
-        let mut day =
-            Self { servers, is_declared: has_workers && dice.chance(0.25), requests: Vec::new(), traits };
+        let mut day = Self {
+            servers,
+            is_declared: has_workers && dice.chance(0.25),
+            has_bursts: peak.is_some(),
+            requests: Vec::new(),
+            traits,
+        };
         weighted.into_iter().for_each(|(at, route, weight)| day.add(at, route, weight * scale));
         // There are about as many polls as other requests, at most.
         for _ in 0..browsers.min(REQUESTS * 20.0 / lasts) as usize {

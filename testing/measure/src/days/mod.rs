@@ -94,6 +94,8 @@ pub struct Day {
     pub servers: Servers,
     /// The balancers are told the number of workers.
     pub is_declared: bool,
+    /// The generator has added bursts.
+    pub has_bursts: bool,
     /// In the order of their times.
     pub requests: Vec<Request>,
     /// Words for the traffic.
@@ -101,6 +103,16 @@ pub struct Day {
 }
 
 impl Day {
+    /// What wardkeep is told about the servers, as keys of a proxy or of `serve`.
+    pub fn keys(&self) -> String {
+        let mut keys = match self.servers.protocol {
+            Protocol::Http => "protocol = 'http'\n".to_owned(),
+            Protocol::Grpc => format!("proto = {PROTO:?}\n"),
+        };
+        keys.extend(self.declared_workers().map(|workers| format!("workers = {workers}\n")));
+        keys
+    }
+
     /// The workers of a copy, if the balancers are told.
     pub fn declared_workers(&self) -> Option<usize> {
         match self.servers.capacity {

@@ -79,7 +79,12 @@ impl Site {
     pub async fn finish(&self) -> (Duration, u64) {
         self.tasks.close();
         self.tasks.wait().await;
-        (Duration::from_micros(self.worked_micros.load(Relaxed)), self.attempts.load(Relaxed))
+        (self.worked(), self.attempts.load(Relaxed))
+    }
+
+    /// The work that has ended so far.
+    pub fn worked(&self) -> Duration {
+        Duration::from_micros(self.worked_micros.load(Relaxed))
     }
 
     /// Gives an order to a copy. The stream has an item for each part of the reply.

@@ -62,7 +62,8 @@ impl Replay {
         let mean = (rows.iter().map(|(_, cost)| cost).sum::<f64>() / count).max(f64::EPSILON);
 
         let traits = vec![format!("a trace at {} % load", self.load)];
-        let mut day = Day { servers, is_declared: self.declare, requests: Vec::new(), traits };
+        let mut day =
+            Day { servers, is_declared: self.declare, has_bursts: false, requests: Vec::new(), traits };
         for (at, cost) in rows {
             day.add(
                 (at - first) / span * count / self.rate(),

@@ -2,8 +2,10 @@
 //!
 //! `trouble` says what goes wrong, `server` acts it, `way` starts what is compared, and `tail` and `hop` measure.
 //! [`tiers`] uses the same parts for a stack, of which `tier` is one process, and [`plain_http`] uses them for HTTP.
+//! [`ordinary`] has no trouble at all.
 
 mod hop;
+pub mod ordinary;
 pub mod plain_http;
 mod relay;
 mod server;
@@ -75,6 +77,9 @@ pub fn job(args: &[String]) -> Result<()> {
     match args {
         [kind, address, members @ ..] if kind == "relay" => runtime.block_on(relay::run(address, members)),
         [kind, tier] if kind == "tier" => runtime.block_on(serde_json::from_str::<tier::Tier>(tier)?.run()),
+        [kind, address, servers] if kind == "day" => {
+            runtime.block_on(ordinary::fronts::serve(address, serde_json::from_str(servers)?))
+        }
         [address, conduct] => runtime.block_on(server::run(address, serde_json::from_str(conduct)?)),
         _ => Err(format!("unknown job: {args:?}").into()),
     }
