@@ -1,6 +1,6 @@
 //! The members of a channel, as the user or the directory describes them.
 
-use std::{collections::BTreeMap, net::SocketAddr};
+use std::{collections::BTreeMap, net::SocketAddr, num::NonZeroU16};
 
 use wardkeep_proto::{patterns::ANY_SERVICE, v1};
 
@@ -35,6 +35,10 @@ pub struct Member {
     pub(crate) address: Option<SocketAddr>,
     /// The services for which its health checks do not say that it is ready.
     pub(crate) unready_for: Vec<String>,
+    /// It is suspected only because a health check has had no answer. All its workers may be busy.
+    pub(crate) is_silent: bool,
+    /// How many requests it handles at once, if the user has said so.
+    pub(crate) workers: Option<usize>,
     /// Whether the member's errors are trusted. If not, callers get an error that was made here, with the
     /// member's code. The member's own text only goes to the log.
     pub trusted: bool,
@@ -82,6 +86,8 @@ impl Member {
             is_listed: false,
             address: None,
             unready_for: Vec::new(),
+            is_silent: false,
+            workers: None,
             trusted: true,
         }
     }
@@ -89,6 +95,13 @@ impl Member {
     /// Marks the member as untrusted. Use this for servers that others operate. See [`Member::trusted`].
     pub fn untrusted(mut self) -> Self {
         self.trusted = false;
+        self
+    }
+
+    /// Says how many requests the member handles at once. Calls then go to members with a free worker, and hedges can use
+    /// workers that its answers have not shown yet.
+    pub fn with_workers(mut self, workers: NonZeroU16) -> Self {
+        self.workers = Some(workers.get().into());
         self
     }
 

@@ -75,7 +75,7 @@ pub use crate::{
     ward::{OnPanic, OrderError, ProcessWard, ServiceWard, TaskWard, Ward, WardContext, WorkUnit},
 };
 #[doc(hidden)]
-pub use crate::{deprecated::*, process::containers};
+pub use crate::{deprecated::*, overload::worker_queue::WorkerQueue, process::containers};
 
 #[cfg(feature = "mimalloc")]
 #[global_allocator]

@@ -134,6 +134,13 @@ impl NodeBuilder {
         self
     }
 
+    /// Says that no ward starts a process, so that the node need not look for any.
+    #[doc(hidden)]
+    pub fn without_processes(mut self) -> Self {
+        self.hooks.skips_scans = true;
+        self
+    }
+
     /// Builds a fault into the node, to check that a test finds it.
     #[doc(hidden)]
     pub fn flawed(mut self, flaw: Flaw) -> Self {

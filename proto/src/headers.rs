@@ -60,6 +60,9 @@ pub const ATTEMPT: HeaderName = HeaderName::from_static("wardkeep-attempt");
 /// In a later attempt, `1` says that no other attempt of the call is in progress. It then keeps the call's priority.
 pub const RETRY: HeaderName = HeaderName::from_static("wardkeep-retry");
 
+/// In a request: this is a hedge, and only worth its load if the ward has this many free workers. In the head of a refusal: it has not.
+pub const HEDGE: HeaderName = HeaderName::from_static("wardkeep-hedge");
+
 /// How many attempts a proxy has made for a call. Sent in the head.
 pub const ATTEMPTS: HeaderName = HeaderName::from_static("wardkeep-attempts");
 

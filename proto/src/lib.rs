@@ -39,6 +39,8 @@ pub mod headers;
 pub mod http2;
 pub mod identity;
 #[doc(hidden)]
+pub mod load;
+#[doc(hidden)]
 pub mod outgoing;
 #[doc(hidden)]
 pub mod patterns;

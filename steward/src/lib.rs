@@ -62,7 +62,7 @@ mod types;
 
 pub use crate::{
     decide::{plan::START_PATIENCE, tree::MAX_DEPTH, ward::REPEAT_AFTER},
-    siblings::{Evidence, Siblings, Standing, Symptom},
+    siblings::{Evidence, Siblings, Standing, Symptom, slow_after},
     slots::Slots,
     state::{
         ESCALATION_PATIENCE, GOODBYE_PATIENCE, GroupEnd, MOST_DECIDED, Memory, Rest, Resume, WardMemory,

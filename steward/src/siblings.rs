@@ -26,9 +26,11 @@ const CONVICTION: (f64, f64) = (2.0, 30.0);
 /// A member is clearly worse if its share of bad calls is this many times that of its siblings.
 const CLEARLY: f64 = 4.0;
 
-/// A call is slow if it takes this many times the median of the siblings, and at least [`SLOW_MARGIN`] longer.
-const SLOW_FACTOR: f64 = 5.0;
-const SLOW_MARGIN: Duration = Duration::from_millis(20);
+/// The time from which calls are slow, if they usually take this long: five times as long, and at least 20 ms longer. Less can be
+/// noise of the machine. `usual` is a median: of their siblings, or of their own past.
+pub fn slow_after(usual: Duration) -> Duration {
+    usual.saturating_mul(5).max(usual.saturating_add(Duration::from_millis(20)))
+}
 
 /// The factor by which one call moves the running median.
 const MEDIAN_STEP: f64 = 1.05;
@@ -430,7 +432,7 @@ impl<K: Clone + Ord> Siblings<K> {
         let limit = |(name, mut medians): (Arc<str>, Vec<f64>)| {
             medians.sort_by(f64::total_cmp);
             let usual = medians[(medians.len() - 1) / 2];
-            (name, (usual * SLOW_FACTOR).max(usual + SLOW_MARGIN.as_secs_f64()))
+            (name, Duration::try_from_secs_f64(usual).map_or(usual, |usual| slow_after(usual).as_secs_f64()))
         };
         self.slow_after = medians.into_iter().map(limit).collect();
     }

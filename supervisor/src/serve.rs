@@ -380,6 +380,7 @@ pub fn proxy(
         file.service_config = args.service_config.or(file.service_config);
         file.services = either(args.services, file.services);
         file.members = either(args.members, file.members);
+        file.workers = args.workers.or(file.workers);
         file.safe.extend(args.methods.safe);
         file.idempotent.extend(args.methods.idempotent);
         file.proto.extend(args.methods.proto);

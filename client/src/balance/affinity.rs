@@ -3,19 +3,14 @@
 //! Each key puts the members in an order of its own, which is the same in every process. If a member joins or leaves, only
 //! the keys move that have it in first place.
 
+pub(crate) use wardkeep_proto::load::hash;
+
 use crate::balance::{Candidate, Choice, Class, Look, mix, pick};
 
 /// A member is overloaded if it reports this load.
 const FULL: f64 = 0.9;
 /// It is also overloaded if it has at least this many calls in progress, and more than this many times the mean of the others.
 const CROWDED: (usize, usize) = (8, 2);
-
-/// FNV-1a. A change would move all keys at an upgrade.
-pub(crate) fn hash(bytes: &[u8]) -> u64 {
-    bytes
-        .iter()
-        .fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3))
-}
 
 /// The place of a member in the order of a key. The lowest comes first.
 pub(crate) fn rank(key: u64, member: &str) -> u64 {
@@ -29,6 +24,9 @@ pub(crate) fn choose(candidates: &mut [Candidate<'_>], looks: &[Look]) -> Choice
     for (candidate, Look { in_flight: own, reported_load, .. }) in candidates.iter_mut().zip(looks) {
         let is_overloaded =
             *reported_load >= Some(FULL) || *own >= least && own * others > times * (all - own);
+        if candidate.class == Class::Full {
+            candidate.class = Class::Good;
+        }
         // A member is probed by the calls of its own keys.
         candidate.class = candidate.class.max(if is_overloaded { Class::Suspected } else { Class::Good });
         candidate.cost = 1.0;
@@ -63,7 +61,8 @@ mod tests {
             let candidate = |(class, cost)| Candidate { labels: &labels, class, cost };
             let mut candidates = [(class, 9.0), (Class::Good, 5.0), (Class::Probe, 1.0)].map(candidate);
             let asking = Asking { method: 0, repeatable: true, at: Default::default() };
-            let mut looks = in_flight.map(|in_flight| MemberHealth::default().look(asking, in_flight));
+            let mut looks =
+                in_flight.map(|in_flight| Look { in_flight, ..MemberHealth::default().look(asking) });
             looks[0].reported_load = busy;
             choose(&mut candidates, &looks).order
         };

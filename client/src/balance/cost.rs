@@ -9,6 +9,9 @@ const DEFAULT_LATENCY: f64 = 0.01;
 /// During its slow start a member gets only a part of its share of the calls. For all other calls its cost is
 /// multiplied by this.
 const SLOW_START_PENALTY: f64 = 4.0;
+/// The slowness of a member counts for at most this many of its calls. One long request can make it look slow, and a burst must
+/// still be spread evenly then.
+const SLOW_CALLS: f64 = 3.0;
 
 /// A call that is about to be sent, as far as the order of the members depends on it.
 #[derive(Clone, Copy)]
@@ -23,6 +26,9 @@ pub(crate) struct Asking {
 /// What is known about a member when a call begins.
 pub(crate) struct Look {
     pub(crate) class: Class,
+    /// Its attempts, also cancelled ones that it may still work on. One that has lasted long counts several times.
+    pub(crate) load: f64,
+    /// The attempts that a call waits for.
     pub(crate) in_flight: usize,
     /// Its pace in all methods. `None` if that is out of date.
     pub(crate) overall: Option<Pace>,
@@ -54,8 +60,8 @@ pub(crate) fn costs(looks: &[Look], at: Duration, turn: u64) -> impl Iterator<It
         };
         let free = 1.0 - look.fresh_load.min(0.9);
         let held_back = if drawn < look.share { 1.0 } else { SLOW_START_PENALTY };
-        // `as` is exact for any realistic number of calls.
-        slowness * (look.in_flight as f64 + 1.0) * held_back / free
+        let calls = look.load + 1.0;
+        (calls + (slowness - 1.0) * calls.min(SLOW_CALLS)) * held_back / free
     })
 }
 
@@ -80,7 +86,7 @@ mod tests {
     const NOW: Duration = Duration::from_secs(1);
 
     fn look(member: &MemberHealth, method: u64) -> Look {
-        member.look(Asking { method, repeatable: true, at: NOW }, 0)
+        member.look(Asking { method, repeatable: true, at: NOW })
     }
 
     /// A member that has answered each method 100 times, in these times.

@@ -4,6 +4,8 @@
 
 use std::time::Duration;
 
+use wardkeep_proto::load::Occupancy;
+
 use crate::balance::{Asking, Class, Look, Pace, Recheck};
 
 /// Consecutive failures after which a member is put on probation.
@@ -44,9 +46,7 @@ pub(crate) enum Sample {
     Failed(Duration),
     /// The attempt was cancelled after this time. The answer would have taken at least as long.
     AtLeast(Duration),
-    /// Like `AtLeast`, and another attempt of the call was answered in half of the time.
-    Overtaken(Duration),
-    /// Like `Overtaken`, and the attempt took far longer than the other.
+    /// Like `AtLeast`, and another attempt of the call was answered in far less time.
     Overdue(Duration),
     /// It failed because it is too busy.
     Full(Duration),
@@ -58,9 +58,7 @@ impl Sample {
     fn took(self) -> Option<Duration> {
         use Sample::*;
         match self {
-            Answered(took) | Failed(took) | AtLeast(took) | Overtaken(took) | Overdue(took) | Full(took) => {
-                Some(took)
-            }
+            Answered(took) | Failed(took) | AtLeast(took) | Overdue(took) | Full(took) => Some(took),
             Unreachable => None,
         }
     }
@@ -78,6 +76,15 @@ pub(crate) enum Condition {
     OnProbation,
     /// It is certainly in trouble: the directory says that it is dead, stuck or removed.
     Unhealthy,
+}
+
+/// Whether a member can take a hedge.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Room {
+    /// The workers that are known to be free.
+    pub(crate) free: usize,
+    /// It may have more, and refuses a hedge for which it has no room.
+    pub(crate) is_node: bool,
 }
 
 /// Whether a member may get calls.
@@ -119,6 +126,9 @@ struct OfMethod {
 pub(crate) struct MemberHealth {
     /// What the directory says.
     pub(crate) reported: Condition,
+    /// Its latest health check has had no answer.
+    pub(crate) is_silent: bool,
+    pub(crate) occupancy: Occupancy,
     overall: Pace,
     methods: Vec<OfMethod>,
     /// Attempts that began earlier say nothing about the present latency.
@@ -134,6 +144,14 @@ pub(crate) struct MemberHealth {
 }
 
 impl MemberHealth {
+    pub(crate) fn new(workers: Option<usize>) -> Self {
+        Self { occupancy: Occupancy::new(workers), ..Self::default() }
+    }
+
+    pub(crate) fn free_workers(&self, now: Duration) -> usize {
+        if self.is_silent { 0 } else { self.occupancy.free(now) }
+    }
+
     /// Records what an attempt of a method says about the member. Returns whether this put the member on probation.
     pub(crate) fn record(&mut self, now: Duration, method: u64, sample: Sample) -> bool {
         let was_good = self.standing(now) == Standing::Good;
@@ -152,7 +170,7 @@ impl MemberHealth {
                 self.count_failure(now, Fault::Failed);
                 self.told_load(now, 1.0);
             }
-            Sample::AtLeast(_) | Sample::Overtaken(_) => {
+            Sample::AtLeast(_) => {
                 if let Some(Probation { probe_until: Some(until), .. }) = &mut self.probation {
                     *until = now + PROBE_RETRY_DELAY;
                 }
@@ -188,12 +206,15 @@ impl MemberHealth {
     }
 
     /// What a call needs to know to choose its members.
-    pub(crate) fn look(&self, Asking { method, repeatable, at }: Asking, in_flight: usize) -> Look {
+    pub(crate) fn look(&self, Asking { method, repeatable, at }: Asking) -> Look {
         let is_stale = self.is_stale(at);
         let class = match self.standing(at) {
             Standing::Probation => Class::OnProbation,
             _ if self.reported != Condition::Healthy => Class::Suspected,
-            Standing::Good if repeatable && is_stale => Class::Probe,
+            // With calls, it may only be busy. Then its load says how long it has been.
+            _ if self.is_silent && self.occupancy.open() == 0 => Class::Suspected,
+            Standing::Good if self.occupancy.is_full() => Class::Full,
+            Standing::Good if repeatable && is_stale && self.free_workers(at) > 0 => Class::Probe,
             Standing::Good => Class::Good,
             Standing::ProbeDue if repeatable || self.may_be_probed_by_sent_once(at) => Class::Probe,
             Standing::ProbeDue => Class::Suspected,
@@ -203,7 +224,8 @@ impl MemberHealth {
         let own = own.filter(|it| !is_stale && at.saturating_sub(it.seen_at) < STALE_AFTER);
         Look {
             class,
-            in_flight,
+            in_flight: self.occupancy.open(),
+            load: self.occupancy.load(at, self.is_silent),
             overall: (!is_stale).then_some(self.overall),
             of_method: own.map(|it| it.pace),
             share: self.share(at),

@@ -167,7 +167,8 @@ impl Members {
                 link.health().returned(self.wiring.since_created(now));
             }
             let no_ward_ready = !member.offers.is_empty() && member.offers.iter().all(|offer| !offer.ready);
-            link.set_reported(match member.suspected {
+            link.health().is_silent = member.is_silent;
+            link.set_reported(match member.suspected && !member.is_silent {
                 _ if !member.ready || no_ward_ready => Condition::Unhealthy,
                 true => Condition::Suspected,
                 false => Condition::Healthy,
@@ -243,7 +244,7 @@ impl Members {
         let look = |peer: &&Peer| {
             let mut health = peer.link.health();
             health.considered(peers.len());
-            health.look(asking, peer.link.in_flight.load(Relaxed))
+            health.look(asking)
         };
         let (looks, turn) = (Vec::from_iter(peers.iter().map(look)), self.turn.fetch_add(1, Relaxed));
         let mut candidates: Vec<_> = (peers.iter().zip(&looks).zip(costs(&looks, asking.at, turn)))
@@ -283,7 +284,7 @@ impl Members {
             let health = peer.link.health();
             let mean = health.known_mean().filter(|mean| mean.is_finite());
             let stats = MemberStats {
-                in_flight: peer.link.in_flight.load(Relaxed),
+                in_flight: health.occupancy.open(),
                 attempts: peer.link.attempts.load(Relaxed),
                 mean: mean.map(|mean| Duration::from_secs_f64(mean.clamp(0.0, 1e6))),
                 utilisation: health.utilisation(at),
@@ -366,7 +367,7 @@ mod tests {
         let members = members(["a", "b", "c"].map(member));
         let links = order(&members, "/a.B/C");
         links[0].record(Instant::now(), 0, Sample::Unreachable);
-        let _busy = links[1].enter();
+        let _busy = links[1].enter(Instant::now(), wardkeep_proto::load::Departure::Ended);
         let last = links[0].peer.name.clone();
         for _ in 0..6 {
             let names = names(&members);

@@ -1,13 +1,14 @@
 //! Load balancing: which members get the attempts of a call, and in which order.
 //!
-//! Members are ordered by their [`Class`]. Within a class, the cheaper of two goes first ([`pick`]). The [`cost`] of a member is
+//! Members are ordered by their [`Class`]. Within a class, the cheapest goes first ([`pick`]). The [`cost`] of a member is
 //!
 //! ```text
 //! slowness × (attempts in flight + 1) × slow start ÷ (1 − reported load)
 //! ```
 //!
 //! * *Slowness* is its mean latency as a multiple of the median member's ([`Pace`]). It is 1 while the difference may be chance.
-//!   A failure adds a second for 3 s, and late attempts in a row add their time for a moment.
+//!   A failure adds a second for 3 s. It applies to at most three attempts.
+//! * *Attempts in flight* are as [`Occupancy`](wardkeep_proto::load::Occupancy) counts them.
 //! * *Slow start* is 4 for most calls while the member has just come back, and otherwise 1.
 //! * *Reported load* is `wardkeep-load`, at most 0.9. It fades with its age.
 //!
@@ -16,13 +17,12 @@
 //! | state | class | it begins | it ends |
 //! |---|---|---|---|
 //! | good | `Good` | | |
+//! | full | `Full` | when all its declared workers are busy | with the end of a call |
 //! | stale | `Probe` | after 5 s without a call, or sooner if it is passed over as slow ([`Recheck`]) | with the next call, which forgets its latency |
-//! | suspected | `Suspected` | when the directory or a health check says so | the same |
+//! | suspected | `Suspected` | when the directory says so, or it is idle and answers no health check | the same |
 //! | on probation | `OnProbation` | after three failures in a row, or a failed connection | after a pause |
 //! | due for a probe | `Probe` | after that pause | with an answer, or else with a longer probation |
 //! | in slow start | `Good` | with that answer, or when its wards have restarted | after 5 s |
-//!
-//! [`Queueing`] estimates from latencies how busy members are. That decides how many copies a call gets, not who gets them.
 
 pub(crate) mod affinity;
 pub(crate) mod cost;
@@ -30,10 +30,7 @@ pub(crate) mod health;
 pub(crate) mod members;
 mod pace;
 pub(crate) mod pick;
-mod queueing;
 mod recheck;
 pub(crate) mod subchannel;
 
-pub(crate) use self::{
-    cost::*, health::*, members::*, pace::Pace, pick::*, queueing::Queueing, recheck::Recheck, subchannel::*,
-};
+pub(crate) use self::{cost::*, health::*, members::*, pace::Pace, pick::*, recheck::Recheck, subchannel::*};

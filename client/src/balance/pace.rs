@@ -9,11 +9,6 @@ const HALF_LIFE: Duration = Duration::from_secs(10);
 /// Added to the expected latency after a failure, so that a member that fails fast does not look fast.
 const PENALTY: Duration = Duration::from_secs(1);
 const PENALTY_DURATION: Duration = Duration::from_secs(3);
-/// The time of attempts that were late in a row is added to the expected latency, and fades with this half-life. The mean
-/// alone would take seconds to show that a member has stalled.
-const PEAK_HALF_LIFE: Duration = Duration::from_millis(500);
-/// An answer is late if it takes this many times the member's mean.
-const LATE: f64 = 4.0;
 /// The averages have the weight of at most this many answers. Otherwise a short stall would make a busy member look slow for long.
 const MEMORY: f64 = 500.0;
 /// The mean of `n` answers may be wrong by this factor over √n. Clients that believe such noise all avoid the same members.
@@ -30,10 +25,6 @@ pub(crate) struct Pace {
     decayed_at: Duration,
     /// Seconds to add to the expected latency, and until when.
     penalty: Option<(f64, Duration)>,
-    /// If the latest attempt was late: seconds to add to the expected latency, and since when they fade.
-    peak: Option<(f64, Duration)>,
-    /// The time of the latest answer that was not late.
-    answered_at: Duration,
 }
 
 impl Pace {
@@ -42,36 +33,16 @@ impl Pace {
         (self.spent, self.answers, self.decayed_at) = (self.spent * left, self.answers * left, now);
         match sample {
             Sample::Answered(took) => {
-                if self.known_mean().is_some_and(|mean| took.as_secs_f64() > mean * LATE) {
-                    self.late(now, took);
-                } else {
-                    (self.peak, self.answered_at) = (None, now);
-                }
                 self.spent += took.as_secs_f64();
                 self.answers += 1.0;
             }
-            Sample::AtLeast(took) => self.spent += took.as_secs_f64(),
-            Sample::Overtaken(took) | Sample::Overdue(took) => {
-                self.late(now, took);
-                self.spent += took.as_secs_f64();
-            }
+            Sample::AtLeast(took) | Sample::Overdue(took) => self.spent += took.as_secs_f64(),
             // This is not part of the average, where it would have an effect for longer than the failure matters.
             Sample::Failed(took) | Sample::Full(took) => {
                 self.penalty = Some((took.max(PENALTY).as_secs_f64(), now + PENALTY_DURATION));
             }
             Sample::Unreachable => {}
         }
-    }
-
-    fn late(&mut self, now: Duration, took: Duration) {
-        // A member that has answered others meanwhile is only busy, and a single slow attempt is chance.
-        if self.answered_at + took < now {
-            self.peak = Some((self.peak.map_or(0.0, |_| self.peak(now) + took.as_secs_f64()), now));
-        }
-    }
-
-    fn peak(&self, now: Duration) -> f64 {
-        self.peak.map_or(0.0, |(seconds, since)| seconds * fade(now, since, PEAK_HALF_LIFE))
     }
 
     /// The expected latency, as a multiple of `usual` seconds. It is 1 while the difference may be chance, and larger after
@@ -82,7 +53,7 @@ impl Pace {
         let mean = (self.spent * left / usual + 1.0) / answers;
         let doubt = (1.0 + DOUBT / answers.sqrt()).min(2.0);
         let penalty = self.penalty.filter(|(_, until)| now < *until).map_or(0.0, |(long, _)| long);
-        1.0_f64.max(mean / doubt).min(mean * doubt) + (penalty + self.peak(now)) / usual
+        1.0_f64.max(mean / doubt).min(mean * doubt) + penalty / usual
     }
 
     pub(crate) fn has_just_failed(&self, now: Duration) -> bool {
@@ -140,16 +111,5 @@ mod tests {
         let slow = pace([Sample::Answered(Duration::from_secs(1)); 20]);
         assert!(slow.slowness(NOW, 0.01) > 50.0);
         assert!(slow.slowness(NOW + HALF_LIFE * 12, 0.01) < 2.0);
-    }
-
-    #[test]
-    fn two_late_answers_in_a_row_count_at_once_until_a_prompt_one() {
-        let (mut pace, later) = (pace([Sample::Answered(5 * MS); 2_000]), NOW + MS * 600);
-        pace.record(later, Sample::Answered(500 * MS));
-        assert!(pace.slowness(later, 0.005) < 1.1);
-        pace.record(later, Sample::Answered(500 * MS));
-        assert!(pace.slowness(later, 0.005) > 100.0);
-        pace.record(later, Sample::Answered(5 * MS));
-        assert!(pace.slowness(later, 0.005) < 1.3);
     }
 }

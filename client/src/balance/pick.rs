@@ -1,9 +1,8 @@
 //! Puts the members in the order in which a call asks them. There is neither I/O nor randomness: the choice
 //! depends only on the candidates and on `turn`, which grows by one with each call.
 //!
-//! This is "the power of two choices". Of two candidates, the one with the lower expected cost is asked
-//! first. That is almost as good as taking the best of all, and keeps clients from all choosing the same
-//! member. Further copies go to members that differ from the first, as the [`Diversity`] rules say.
+//! The candidate with the lowest expected cost is asked first, and equal ones take turns. Further copies go to members that
+//! differ from the first, as the [`Diversity`] rules say.
 
 use std::{cmp::Ordering, sync::Arc};
 
@@ -62,6 +61,8 @@ pub(crate) enum Class {
     /// The member's probation is over, or it got no calls for a while. This call probes it.
     Probe,
     Good,
+    /// All its declared workers are busy.
+    Full,
     /// It may be dead or stuck.
     Suspected,
     /// It has failed too often.
@@ -101,7 +102,7 @@ pub(crate) fn choose(candidates: &[Candidate<'_>], turn: u64) -> Choice {
     pool.rotate_left(usize::try_from(turn).unwrap_or(0) % candidates.len().max(1));
     for equal in [true, false] {
         while !pool.is_empty()
-            && let Some(next) = next(candidates, &choice.order, &pool, equal, turn, &mut best)
+            && let Some(next) = next(candidates, &choice.order, &pool, equal, &mut best)
         {
             pool.retain(|i| *i != next);
             choice.order.push(next);
@@ -120,7 +121,6 @@ fn next(
     asked: &[usize],
     pool: &[usize],
     equal: bool,
-    turn: u64,
     best: &mut Vec<usize>,
 ) -> Option<usize> {
     let allowed = |i: &&usize| {
@@ -154,11 +154,10 @@ fn next(
             best.push(*i);
         }
     }
-    // The two candidates: the member whose turn it is, and a random one.
-    let (first, others) = best.split_first()?;
-    let second = if others.is_empty() { first } else { &others[mix(turn) as usize % others.len()] };
+    let first = best.first()?;
+    let cheapest = best.iter().min_by(|a, b| all[**a].cost.total_cmp(&all[**b].cost))?;
     // A small difference is only noise. Then the members take turns.
-    Some(if all[*second].cost * CLEARLY_BETTER < all[*first].cost { *second } else { *first })
+    Some(if all[*cheapest].cost * CLEARLY_BETTER < all[*first].cost { *cheapest } else { *first })
 }
 
 /// Whether all values are known and different.
@@ -206,14 +205,11 @@ mod tests {
     }
 
     #[test]
-    fn the_better_of_two_is_asked_first_and_the_worst_of_many_never() {
+    fn members_are_asked_in_the_order_of_their_costs_whoever_has_the_turn() {
         let none = Labels::default();
         let costs = [3.0, 1.0, 9.0, 2.0];
         let members = costs.map(|cost| costing(&none, Class::Good, cost));
-        let firsts: Vec<usize> = (0..1_000).map(|turn| choose(&members, turn).order[0]).collect();
-        let share = |i| firsts.iter().filter(|first| **first == i).count();
-        assert_eq!(share(2), 0);
-        assert!(share(1) > share(3) && share(3) > share(0) && share(0) > 0, "{:?}", [0, 1, 2, 3].map(share));
+        assert!((0..8).all(|turn| choose(&members, turn).order == [1, 3, 0, 2]));
     }
 
     #[test]

@@ -4,7 +4,7 @@ use std::{
     net::SocketAddr,
     sync::{
         Arc, Mutex, MutexGuard, OnceLock, PoisonError,
-        atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed},
+        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
     },
     time::Duration,
 };
@@ -15,11 +15,14 @@ use tokio::{
     time::Instant,
 };
 use uuid::Uuid;
-use wardkeep_proto::headers::{LOAD, find_header};
+use wardkeep_proto::{
+    headers::{LOAD, find_header},
+    load::Departure,
+};
 
 use crate::{
     Cost, Member, Stats,
-    balance::{Condition, MemberHealth, Sample},
+    balance::{Condition, MemberHealth, Room, Sample},
     chain,
     connection::{
         AnyChannel, BoxFuture, ConnectError, Dialer, Peer, Pool, Stream, Tasks, Withdrawals,
@@ -59,8 +62,6 @@ pub(crate) struct Subchannel {
     /// If the member's address is invalid, this is the reason.
     pool: Result<Arc<Pool>, Arc<str>>,
     wiring: Wiring,
-    /// Attempts that are running.
-    pub(crate) in_flight: AtomicUsize,
     /// Number of replies whose headers have arrived.
     pub(crate) replies_begun: AtomicU64,
     pub(crate) wins: Arc<AtomicU64>,
@@ -100,7 +101,6 @@ impl Subchannel {
             custom: custom.or(translated),
             pool: uri.map(|uri| Arc::new(Pool::new(uri.clone(), wiring.dialer.for_member(member, &uri)))),
             wiring: wiring.clone(),
-            in_flight: AtomicUsize::new(0),
             replies_begun: AtomicU64::new(0),
             wins: wiring.stats.wins_of(&member.name),
             attempts: AtomicU64::new(0),
@@ -108,7 +108,7 @@ impl Subchannel {
             frozen: OnceLock::new(),
             is_node: AtomicBool::new(member.is_node && member.trusted),
             withdrawals: OnceLock::new(),
-            health: Mutex::default(),
+            health: MemberHealth::new(member.workers).into(),
         }
     }
 
@@ -232,19 +232,34 @@ impl Subchannel {
         }
     }
 
-    pub(crate) fn enter(self: &Arc<Self>) -> InFlight {
-        self.in_flight.fetch_add(1, Relaxed);
-        InFlight { link: self.clone() }
+    pub(crate) fn room(&self, now: Instant) -> Room {
+        Room { free: self.health().free_workers(self.wiring.since_created(now)), is_node: self.is_node() }
+    }
+
+    pub(crate) fn enter(self: &Arc<Self>, now: Instant, departure: Departure) -> InFlight {
+        let sent = self.wiring.since_created(now);
+        self.health().occupancy.begin(sent);
+        InFlight { link: self.clone(), sent, departure }
+    }
+}
+
+impl PartialEq for Subchannel {
+    fn eq(&self, other: &Self) -> bool {
+        std::ptr::eq(self, other)
     }
 }
 
 /// Counts an attempt as in flight at its member until it is dropped.
 pub(crate) struct InFlight {
     pub(crate) link: Arc<Subchannel>,
+    sent: Duration,
+    /// How the attempt ends if this is dropped now.
+    pub(crate) departure: Departure,
 }
 
 impl Drop for InFlight {
     fn drop(&mut self) {
-        self.link.in_flight.fetch_sub(1, Relaxed);
+        let now = self.link.wiring.since_created(Instant::now());
+        self.link.health().occupancy.end(now, self.sent, self.departure);
     }
 }

@@ -14,7 +14,8 @@ use tracing::{Instrument as _, Span, field};
 use wardkeep_proto::{
     Error, call_span,
     context::{self, RequestContext},
-    headers::{GRPC_ACCEPT_ENCODING, RETRY, SERVED_BY, TIED, find_header},
+    headers::{GRPC_ACCEPT_ENCODING, HEDGE, RETRY, SERVED_BY, TIED, find_header},
+    load::Departure,
     trace,
 };
 
@@ -37,15 +38,23 @@ pub(crate) struct RunningAttempt {
     pub(super) number: u32,
     /// No other attempt of the call was in progress when it started.
     is_alone: bool,
+    /// See [`HEDGE`].
+    room_needed: Option<usize>,
     pub(super) started: Instant,
     pub(super) progress: Arc<Progress>,
 }
 
 impl RunningAttempt {
-    pub(super) fn new(call: Arc<Call>, link: Arc<Subchannel>, number: u32, is_alone: bool) -> Self {
+    pub(super) fn new(
+        call: Arc<Call>,
+        link: Arc<Subchannel>,
+        number: u32,
+        is_alone: bool,
+        room_needed: Option<usize>,
+    ) -> Self {
         let started = Instant::now();
         link.asked(started, number as usize <= call.rules.first);
-        Self { call, link, number, is_alone, started, progress: Arc::default() }
+        Self { call, link, number, is_alone, room_needed, started, progress: Arc::default() }
     }
 
     /// Sends the request and judges the reply. Dropping the future resets the stream.
@@ -85,6 +94,23 @@ impl RunningAttempt {
             span.record("rpc.grpc.status_code", code as i32);
         }
         outcome
+    }
+
+    pub(super) fn has_found_no_room(&self, outcome: &AttemptOutcome) -> bool {
+        self.room_needed.is_some()
+            && matches!(outcome, AttemptOutcome::Refused(_, reply, _) if reply.headers().contains_key(HEDGE))
+    }
+
+    /// What becomes of the work if the attempt is cancelled.
+    fn departure_of_loser(&self) -> Departure {
+        if self.link.is_node() {
+            // It stops the work, or counts it itself.
+            Departure::Ended
+        } else if self.is_alone {
+            Departure::Abandoned
+        } else {
+            Departure::Behind(self.started - self.call.started)
+        }
     }
 
     /// How long this attempt may take.
@@ -161,7 +187,7 @@ impl RunningAttempt {
 
     async fn exchange(&self, context: &RequestContext, span: &Span) -> AttemptOutcome {
         let Self { call, link, progress, .. } = self;
-        let in_flight = link.enter();
+        let mut in_flight = link.enter(self.started, self.departure_of_loser());
         let request = || {
             let mut request = call.template.request(progress.clone());
             let headers = request.headers_mut();
@@ -172,6 +198,13 @@ impl RunningAttempt {
                 // The caller's own headers may have it, for example in a proxy.
                 headers.remove(RETRY);
                 headers.extend(self.is_alone.then(|| (RETRY, HeaderValue::from_static("1"))));
+            }
+            if let Some(workers) = self.room_needed
+                && link.is_node()
+            {
+                headers.insert(HEDGE, workers.into());
+            } else if find_header(headers, &HEDGE).is_some() {
+                headers.remove(HEDGE);
             }
             if call.rules.tied.is_some() {
                 headers.insert(TIED, HeaderValue::from_static("1"));
@@ -186,7 +219,10 @@ impl RunningAttempt {
         let reply = {
             let reply = match self.send(request).await {
                 Ok(reply) => reply,
-                Err(outcome) => return outcome,
+                Err(outcome) => {
+                    in_flight.departure = Departure::Ended;
+                    return outcome;
+                }
             };
             progress.reached(AttemptPhase::Body);
             let ours = link.peer.trusted && find_header(reply.headers(), &SERVED_BY).is_some();

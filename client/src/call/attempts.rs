@@ -153,8 +153,11 @@ impl RunningAttempts {
             let passed = now.saturating_duration_since(self.call.started);
             let shared = &self.call.shared;
             let condition = |link: &Arc<Subchannel>| link.condition(now);
+            let room = |link: &Arc<Subchannel>| link.room(now);
             decision = match event {
-                Some(event) => self.race.step(passed, event, &mut shared.budget(), &shared.stats, condition),
+                Some(event) => {
+                    self.race.step(passed, event, &mut shared.budget(), &shared.stats, condition, room)
+                }
                 None => Decision::Wait,
             };
         }
@@ -165,8 +168,9 @@ impl RunningAttempts {
         self.call.shared.stats.attempts.fetch_add(1, Relaxed);
         let number = self.begun.len() as u32 + 1;
         let is_alone = self.begun.iter().all(|begun| begun.running.is_none());
+        let link = self.race.member(number).clone();
         let attempt =
-            RunningAttempt::new(self.call.clone(), self.race.member(number).clone(), number, is_alone);
+            RunningAttempt::new(self.call.clone(), link, number, is_alone, self.race.room_needed(number));
         let running: BoxFuture<_> = Box::pin(attempt.clone().run());
         self.begun.push(Started { attempt, running: Some(running), end: None });
     }
@@ -188,6 +192,11 @@ impl RunningAttempts {
     fn ended(&mut self, number: u32, outcome: AttemptOutcome) -> Event {
         let begun = &mut self.begun[number as usize - 1];
         let now = Instant::now();
+        if begun.attempt.has_found_no_room(&outcome) {
+            self.call.shared.stats.withdrawn.fetch_add(1, Relaxed);
+            begun.end(now, Ending::Withdrawn, None, 0);
+            return Event::NoRoom(number);
+        }
         begun.attempt.record_end(&outcome, now);
         let (ending, answer) = match &outcome {
             AttemptOutcome::Good(_, bytes) if self.call.rules.equal > 1 => {

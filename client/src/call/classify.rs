@@ -15,6 +15,7 @@ use wardkeep_proto::{
     error::OUTCOME_UNKNOWN,
     framing::Framing,
     headers::{BEGAN, FATE, GRPC_ACCEPT_ENCODING, GRPC_STATUS, RETRY_PUSHBACK, find_header},
+    load::Departure,
     protocol::http::status_in,
 };
 
@@ -34,18 +35,19 @@ impl RunningAttempt {
     /// Fails if there is no usable reply.
     pub(super) async fn judge(
         &self,
-        in_flight: InFlight,
+        mut in_flight: InFlight,
         reply: Response<Body>,
     ) -> Result<AttemptOutcome, AttemptOutcome> {
         let (call, peer) = (&self.call, &self.link.peer);
         if call.method.plan.reading == Reading::Http
             && let Some(status) = status_in(reply.headers())
         {
-            return Box::pin(self.judge_envelope(status, reply)).await;
+            return Box::pin(self.judge_envelope(in_flight, status, reply)).await;
         }
         let (mut head, mut body) = reply.into_parts();
         // A trailers-only reply is complete. Anything after it is ignored.
         if find_header(&head.headers, &GRPC_STATUS).is_some() {
+            in_flight.departure = Departure::Ended;
             self.read_node_trailers(&head.headers);
             let pushback = pushback(&head.headers);
             let failure = peer.failure(&mut head.headers, call.shared.settings.keeps_statuses);
@@ -90,6 +92,7 @@ impl RunningAttempt {
                     }
                 }
                 Err(frame) => {
+                    in_flight.departure = Departure::Answered;
                     let trailers = frame.into_trailers().unwrap_or_default();
                     return Ok(self.finish(head, read, framing, trailers));
                 }
@@ -102,6 +105,7 @@ impl RunningAttempt {
             PassThrough::new(read, body, framing, peer.clone(), call.context.clone(), call.allowed);
         (body.expects_one, body.repeatable) = (call.method.plan.unary, call.method.plan.repeatable());
         body.keeps_status = call.shared.settings.keeps_statuses;
+        in_flight.departure = Departure::Answered;
         (body.in_flight, body.frozen) = (Some(in_flight), self.link.until_frozen());
         Ok(AttemptOutcome::Good(Response::from_parts(head, Body::new(body)), Bytes::new()))
     }

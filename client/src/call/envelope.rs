@@ -4,12 +4,13 @@
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
 use http::{Response, StatusCode};
-use http_body::Frame;
-use http_body_util::{BodyStream, StreamBody};
+use http_body::{Body as _, Frame};
+use http_body_util::{BodyExt as _, BodyStream, StreamBody};
 use tonic::body::Body;
-use wardkeep_proto::{framing::Framing, protocol::http::client_error};
+use wardkeep_proto::{framing::Framing, load::Departure, protocol::http::client_error};
 
 use crate::{
+    balance::InFlight,
     call::{
         AttemptOutcome,
         attempt::RunningAttempt,
@@ -25,6 +26,7 @@ impl RunningAttempt {
     /// Fails if the envelope breaks off before the head of that reply has arrived.
     pub(super) async fn judge_envelope(
         &self,
+        mut in_flight: InFlight,
         status: StatusCode,
         reply: Response<Body>,
     ) -> Result<AttemptOutcome, AttemptOutcome> {
@@ -35,6 +37,14 @@ impl RunningAttempt {
         }
         self.read_node_trailers(&head.headers);
         let failure = peer.failure(&mut head.headers, self.call.shared.settings.keeps_statuses);
+        in_flight.departure = if failure.is_none() { Departure::Answered } else { Departure::Ended };
+        // A reply that is still being sent is work.
+        if body.size_hint().exact().is_none() {
+            body = Body::new(body.map_frame(move |frame| {
+                let _until_the_end = &in_flight;
+                frame
+            }));
+        }
         let reply = Response::from_parts(head, body);
         Ok(match (failure, client_error(status)) {
             (Some(error), _) => {

@@ -9,8 +9,6 @@ use std::{
 use hdrhistogram::Histogram;
 use tokio::time::Instant;
 
-use crate::balance::Queueing;
-
 /// Length of a window.
 const WINDOW_LENGTH: Duration = Duration::from_secs(10);
 /// There are no percentiles with fewer samples.
@@ -32,8 +30,6 @@ pub(crate) struct Window {
     /// Percentiles: percent, the value of `count` when it was computed, and the latency.
     cached: Vec<(f64, u64, Duration)>,
     count: u64,
-    created: Instant,
-    queueing: Queueing,
 }
 
 impl Window {
@@ -41,15 +37,7 @@ impl Window {
     pub(crate) fn new(now: Instant) -> Self {
         let longest = MAX_RECORDED.as_micros() as u64;
         let empty = || Histogram::new_with_bounds(1, longest, 2).expect("the bounds are valid");
-        Self {
-            current: empty(),
-            previous: empty(),
-            began: now,
-            cached: Vec::new(),
-            count: 0,
-            created: now,
-            queueing: Queueing::default(),
-        }
+        Self { current: empty(), previous: empty(), began: now, cached: Vec::new(), count: 0 }
     }
 
     /// Records how long an attempt took. An attempt that was cancelled is recorded with the time until then.
@@ -58,12 +46,6 @@ impl Window {
         self.rotate(now);
         self.current.saturating_record(u64::try_from(took.as_micros()).unwrap_or(u64::MAX).max(1));
         self.count += 1;
-        self.queueing.record(now.saturating_duration_since(self.created), took);
-    }
-
-    /// How busy the members seem to be, from 0 to 1.
-    pub(crate) fn estimated_load(&self) -> f64 {
-        self.queueing.utilisation().unwrap_or_default()
     }
 
     /// The time within which `percent` of the attempts were answered. `None` if there are too few samples.

@@ -38,7 +38,7 @@ use wardkeep_proto::{
 use crate::{
     CallError, CallSummary, Ending, Report,
     call::identify::TIMER_SKEW,
-    policy::{CallInfo, Load, Rules, rules},
+    policy::{CallInfo, Rules, rules},
 };
 
 /// Carries out a call.
@@ -95,8 +95,7 @@ pub(crate) fn call(
         let began_at = shared.members.wiring.since_created(started);
         let latencies = || timings.lock().unwrap_or_else(PoisonError::into_inner);
         let info = CallInfo { method: method.key, began_at };
-        let load = Load { of_members: targets.utilisation, of_method: latencies().estimated_load() };
-        let level = shared.budget().begin_call(info, load, plan.policy.width().0);
+        let level = shared.budget().begin_call(info, targets.utilisation, plan.policy.width().0);
         let rules = Rules {
             rounds: settings.hedging_limits.rounds,
             spread: spread(context.request_id),

@@ -3,22 +3,28 @@
 //! | another attempt | needs |
 //! |---|---|
 //! | for work that nobody has begun | nothing |
-//! | after a failure | the method's [`RetryBudget`]. If the failure was slow, also its [`HedgeCredit`] |
-//! | beside one that is late | the channel's [`HedgeBudget`]. With the adaptive delay, also the method's [`HedgeCredit`] |
-//! | at the same time as the first | idle members ([`LoadLevel`], [`CopyPause`]), and a [`RetryBudget`] that is open |
+//! | after a failure | the method's [`RetryBudget`]. If the failure was slow, also its [`HedgeBudget`] |
+//! | beside one that is late | the method's [`HedgeBudget`]. If the user has set the delay or a count, the channel's [`HedgeLimit`] |
+//! | at the same time as the first | idle members ([`LoadLevel`], [`HedgeBudget`]), and a [`RetryBudget`] that is open |
 //!
 //! The [`Throttle`] of a service config stops all but the first kind.
 
 use std::{collections::BTreeMap, time::Duration};
 
-use wardkeep_proto::retry_budget::{Repeat, RetryBudget};
-
-use crate::policy::{
-    Congestion, CopyPause, HedgeBudget, HedgeCredit, HedgingLimits, Lateness, LoadLevel, Throttle,
+use wardkeep_proto::{
+    load::Queueing,
+    retry_budget::{Repeat, RetryBudget},
 };
 
-/// What a call adds to the default budget for hedges beyond its ratio, if its policy spends idle time.
-const IDLE_RATIO: f64 = 0.04;
+use crate::policy::{HedgeBudget, HedgeLimit, HedgingLimits, LoadLevel, Throttle};
+
+/// Parallel attempts pause when calls take this many times as long as usual. They double the load, so they cannot wait for a
+/// clear queue. If many clients start together, the queue is in their usual time already, so at first less of a rise counts.
+const BEGINNING_QUEUE: f64 = 1.5;
+const EARLY_QUEUE: f64 = 1.1;
+const EARLY_ANSWERS: u32 = 100;
+/// A method is new until it has had so many answers.
+const NEW_METHOD: u32 = 6;
 /// Methods that have a record of their own. Callers can make up names, so all further ones share one.
 const MAX_METHODS: usize = 1_024;
 
@@ -29,15 +35,6 @@ pub(crate) struct CallInfo {
     pub(crate) method: u64,
     /// By the channel's clock. All other times are counted from here.
     pub(crate) began_at: Duration,
-}
-
-/// How busy the members are when a call begins, from 0 to 1.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Load {
-    /// What they report.
-    pub(crate) of_members: f64,
-    /// What the latencies of the method show, at all members together.
-    pub(crate) of_method: f64,
 }
 
 /// An attempt whose member had begun the work has failed.
@@ -51,58 +48,54 @@ pub(crate) struct Failure {
 #[derive(Debug, Default)]
 struct MethodRecord {
     retries: RetryBudget,
-    hedges: HedgeCredit,
-    congestion: Congestion,
-}
-
-impl MethodRecord {
-    fn allows_hedge(&self, lateness: Lateness) -> bool {
-        self.hedges.allows(lateness, self.congestion.has_queue())
-    }
+    hedges: HedgeBudget,
+    queueing: Queueing,
+    answers: u32,
 }
 
 #[derive(Debug)]
 pub(crate) struct AttemptBudget {
     limits: HedgingLimits,
-    hedges: HedgeBudget,
+    hedges: HedgeLimit,
     /// `retryThrottling` of the service config.
     throttle: Option<Throttle>,
     /// For each number of copies that a policy sends at once: one, two, three, and more.
     levels: [LoadLevel; 4],
-    pause: CopyPause,
     /// By method, so that the outage of one service leaves the others of a proxy as they are.
     methods: BTreeMap<u64, MethodRecord>,
+    of_new_methods: HedgeBudget,
 }
 
 impl AttemptBudget {
     pub(crate) fn new(limits: HedgingLimits, throttle: Option<Throttle>) -> Self {
         Self {
             limits,
-            hedges: HedgeBudget::new(limits.hedge_ratio, limits.hedge_burst),
+            hedges: HedgeLimit::new(limits.hedge_ratio, limits.hedge_burst),
             throttle,
             levels: [LoadLevel::Full; 4],
-            pause: CopyPause::default(),
             methods: BTreeMap::new(),
+            of_new_methods: HedgeBudget::default(),
         }
     }
 
     /// Counts a call that begins, and returns how much of its policy may be carried out. `at_once` is the number of copies
-    /// that the policy sends at once.
-    pub(crate) fn begin_call(&mut self, call: CallInfo, load: Load, at_once: usize) -> LoadLevel {
+    /// that the policy sends at once, and `load` is what the members report, from 0 to 1.
+    pub(crate) fn begin_call(&mut self, call: CallInfo, load: f64, at_once: usize) -> LoadLevel {
         self.hedges.call();
         if !self.limits.step_down {
             return LoadLevel::Full;
         }
         let level = &mut self.levels[at_once.clamp(1, 4) - 1];
-        *level = level.at(load.of_members, at_once);
+        *level = level.at(load, at_once);
         let level = *level;
         if at_once <= 1 {
             return level;
         }
         let record = self.record(call);
         let do_repeats_fail = !record.retries.is_open();
-        let estimated = if record.congestion.may_have_queue() { 1.0 } else { load.of_method };
-        let is_paused = self.pause.holds(call.began_at, estimated);
+        let rise = if record.answers < EARLY_ANSWERS { EARLY_QUEUE } else { BEGINNING_QUEUE };
+        let has_queue = record.queueing.has_slowed_by(rise);
+        let is_paused = !record.hedges.allows_parallel(call.began_at, has_queue);
         if is_paused || do_repeats_fail { level.max(LoadLevel::Hedge) } else { level }
     }
 
@@ -113,8 +106,8 @@ impl AttemptBudget {
         }
         let record = self.record(call);
         // A slow failure is mostly a timeout further down, where the work goes on. A repeat is then like a hedge.
-        let lateness = if failure.repeat == Repeat::Failover { Lateness::Stuck } else { Lateness::Overdue };
-        let is_worth_it = !record.congestion.is_slow(failure.took) || record.allows_hedge(lateness);
+        let is_worth_it = !record.queueing.is_slow(failure.took)
+            || record.hedges.allows(call.began_at + failure.took, failure.took, Duration::ZERO);
         is_worth_it && record.retries.allows(failure.repeat)
     }
 
@@ -136,54 +129,58 @@ impl AttemptBudget {
             Some(_) => record.retries.repeat_succeeded(),
             None => record.retries.repeat_failed(now, failure.repeat),
         }
-        if record.congestion.is_slow(failure.took) {
-            record.hedges.charge(now);
-            if answered_in.is_some_and(|took| took * 2 < failure.took) {
-                record.hedges.won();
+        if record.queueing.is_slow(failure.took) {
+            match answered_in {
+                Some(took) if took * 2 < failure.took => record.hedges.earn(failure.took),
+                _ => record.hedges.pay(failure.took),
             }
         }
     }
 
-    /// Whether a hedge with the adaptive delay is likely to help. `lateness` is `None` if the call is not late at all.
-    pub(crate) fn allows_hedge(&mut self, call: CallInfo, lateness: Option<Lateness>) -> bool {
-        !self.limits.step_down
-            || self.limits.is_budget_fixed
-            || lateness.is_some_and(|it| self.record(call).allows_hedge(it))
+    /// Whether hedges with the adaptive delay need room and a [`HedgeBudget`]. Otherwise the user's count limits them.
+    pub(crate) fn adapts(&self) -> bool {
+        self.limits.step_down && !self.limits.is_budget_fixed
     }
 
-    pub(crate) fn hedge_sent(&mut self, call: CallInfo, now: Duration) {
-        self.record(call).hedges.charge(call.began_at + now);
+    /// The budget of a call's method. Nobody knows what the calls of a new method cost, so all of those share one: `None`.
+    pub(crate) fn hedges_of(&mut self, call: Option<CallInfo>) -> &mut HedgeBudget {
+        match call {
+            Some(call) => &mut self.record(call).hedges,
+            None => &mut self.of_new_methods,
+        }
     }
 
-    /// A hedge was answered in less time than its call had waited for it.
-    pub(crate) fn hedge_won(&mut self, call: CallInfo) {
-        self.record(call).hedges.won();
+    pub(crate) fn is_new(&mut self, call: CallInfo) -> bool {
+        self.record(call).answers < NEW_METHOD
     }
 
-    /// How late a call is whose delay is only a guess, because its method has few calls. `None` if such a time is usual.
-    pub(crate) fn lateness_of_rare_call(&mut self, call: CallInfo, waited: Duration) -> Option<Lateness> {
-        let Some(overdue) = self.record(call).congestion.slow_after() else { return Some(Lateness::Late) };
-        (waited >= overdue).then(|| Lateness::after(waited, overdue))
+    pub(crate) fn has_queue(&mut self, call: CallInfo) -> bool {
+        self.record(call).queueing.has_queue()
+    }
+
+    /// The time from which a call is late, for a method with too few calls for percentiles.
+    pub(crate) fn slow_after(&mut self, call: CallInfo) -> Option<Duration> {
+        self.record(call).queueing.slow_after()
     }
 
     pub(crate) fn is_longer_than_usual(&mut self, call: CallInfo, took: Duration) -> bool {
-        self.record(call).congestion.is_longer_than_usual(took)
+        self.record(call).queueing.is_longer_than_usual(took)
     }
 
     pub(crate) fn call_answered(&mut self, call: CallInfo, took: Duration) {
         let (record, now) = (self.record(call), call.began_at + took);
+        record.answers = record.answers.saturating_add(1);
         record.retries.call_succeeded(now);
-        record.congestion.answered(now, took);
-        if !record.congestion.has_queue() {
-            record.hedges.answered(now);
+        record.queueing.answered(now, took);
+        if !record.queueing.has_queue() {
+            record.hedges.answered(took);
         }
     }
 
     pub(crate) fn call_failed(&mut self, call: CallInfo, took: Duration) {
         let record = self.record(call);
         record.retries.call_failed(call.began_at + took);
-        record.hedges.call_failed(call.began_at + took);
-        record.congestion.failed(took);
+        record.queueing.failed(took);
     }
 
     fn record(&mut self, call: CallInfo) -> &mut MethodRecord {
@@ -199,14 +196,6 @@ impl AttemptBudget {
     /// Returns a hedge to the budget, because a copy was withdrawn before its work began.
     pub(crate) fn give_back(&mut self) {
         self.hedges.give_back();
-    }
-
-    /// Counts the success of a call that spends idle time. `saving_hedges` are those that it has paid for, if they have
-    /// saved it from a slow attempt.
-    pub(crate) fn reward(&mut self, saving_hedges: usize) {
-        if !self.limits.is_budget_fixed {
-            self.hedges.add(IDLE_RATIO + saving_hedges as f64);
-        }
     }
 
     /// Whether gRFC A6's throttle stops further attempts.

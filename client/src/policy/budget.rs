@@ -1,4 +1,4 @@
-//! Budgets that limit further copies. Pure.
+//! The limits on the number of further attempts that users can set. Pure.
 
 /// The part of a full bucket that is reserved for calls that are very late.
 const RESERVE: f64 = 0.3;
@@ -6,13 +6,13 @@ const RESERVE: f64 = 0.3;
 /// A token bucket for hedges. Each call adds `ratio` tokens, and each hedge takes one. So there are at most
 /// `burst + ratio * calls` hedges in any sequence of calls.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct HedgeBudget {
+pub(crate) struct HedgeLimit {
     ratio: f64,
     burst: f64,
     tokens: f64,
 }
 
-impl HedgeBudget {
+impl HedgeLimit {
     pub(crate) fn new(ratio: f64, burst: u32) -> Self {
         let burst = f64::from(burst);
         Self { ratio: if ratio.is_finite() { ratio.max(0.0) } else { 0.0 }, burst, tokens: burst }
@@ -29,7 +29,7 @@ impl HedgeBudget {
         self.add(1.0);
     }
 
-    pub(crate) fn add(&mut self, tokens: f64) {
+    fn add(&mut self, tokens: f64) {
         self.tokens = (self.tokens + tokens).min(self.burst.max(self.ratio));
     }
 
@@ -86,7 +86,7 @@ mod tests {
 
     #[test]
     fn a_burst_then_one_in_twenty() {
-        let mut budget = HedgeBudget::new(0.05, 3);
+        let mut budget = HedgeLimit::new(0.05, 3);
         let mut hedges = 0;
         for _ in 0..200 {
             budget.call();
@@ -97,16 +97,16 @@ mod tests {
 
     #[test]
     fn only_calls_that_are_very_late_may_use_the_reserve() {
-        let mut budget = HedgeBudget::new(0.0, 10);
+        let mut budget = HedgeLimit::new(0.0, 10);
         assert_eq!((0..20).filter(|_| budget.take(false)).count(), 7);
         assert_eq!((0..20).filter(|_| budget.take(true)).count(), 3);
-        let mut small = HedgeBudget::new(0.0, 2);
+        let mut small = HedgeLimit::new(0.0, 2);
         assert_eq!((0..20).filter(|_| small.take(false)).count(), 2);
     }
 
     #[test]
     fn a_withdrawn_copy_returns_its_token() {
-        let mut budget = HedgeBudget::new(0.05, 3);
+        let mut budget = HedgeLimit::new(0.05, 3);
         for _ in 0..100 {
             assert!(budget.take(true));
             budget.give_back();
@@ -139,7 +139,7 @@ mod tests {
             percent in 0u32..40,
         ) {
             let ratio = f64::from(percent) / 100.0;
-            let mut budget = HedgeBudget::new(ratio, burst);
+            let mut budget = HedgeLimit::new(ratio, burst);
             let hedges: Vec<u32> = asks.iter().map(|asks| {
                 budget.call();
                 (0..*asks).map(|_| u32::from(budget.take(true))).sum()

@@ -14,13 +14,13 @@ use crate::connection::{ACCEPTED_AFTER, CancelLimits};
 ///   a burst of 10. The last three of the burst are kept for calls that have waited for more than one delay.
 ///   Some copies do not count here: those that replace a failed attempt, or one whose member is
 ///   known to be dead or stuck, and tied copies that were withdrawn before their work began.
-///   With [`HedgeDelay::Adaptive`](crate::HedgeDelay::Adaptive) and idle members, the default budget is 9 %, and hedges that
-///   win in the usual time do not count. But while its hedges mostly lose, only calls that are far later than usual get one.
+///   With [`HedgeDelay::Adaptive`](crate::HedgeDelay::Adaptive), the default budget counts time instead: hedges that do not
+///   help may take about 2 % of the time of a method's calls.
 /// * **Stepping down.** When the members are three quarters busy,
 ///   [`ReplicationPolicy::All`](crate::ReplicationPolicy::All) becomes hedging. At nine tenths, every call is
 ///   sent once. Only quorums stay as they are. A member reports how busy it is (`wardkeep-load`, or that it
 ///   has no room).
-///   If answers take half as long again as they did, `All` hedges for a minute or more, or until calls get rare.
+///   If answers take clearly longer than they did, `All` hedges for a minute or more.
 /// * **Losers at wardkeep nodes** are withdrawn in band: a message names them, and the node ends them and
 ///   says what they have cost. Their streams are reset only if the node does not answer.
 /// * **Losers at other servers** are cancelled by resetting their streams. Too many resets look like an

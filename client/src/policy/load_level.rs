@@ -3,8 +3,6 @@
 //! Sending everything twice shortens the tail only if the members would be less than about a quarter to a
 //! third busy without the copies. Above that, the copies make queues that cost more time than they save.
 
-use std::time::Duration;
-
 /// How much of a policy is carried out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum LoadLevel {
@@ -53,59 +51,6 @@ impl LoadLevel {
     }
 }
 
-/// From this estimated load on, copies wait in queues.
-const QUEUED: f64 = 0.33;
-/// The first pause of the copies. It doubles each time that they cause queues again, up to 16 times.
-const COPY_PAUSE: Duration = Duration::from_secs(60);
-/// A pause ends when the time between calls has grown this many times.
-const QUIETER: f64 = 3.0;
-/// The weight of one call in the mean time between calls.
-const GAP_WEIGHT: f64 = 1.0 / 64.0;
-
-/// Keeps policies from sending several copies at once, after these have caused queues.
-///
-/// The estimated load cannot say when there is room for them again: a server with several places answers almost as fast
-/// at 80 % as when it is idle. And each wrong try delays many calls. So after a pause, the share of calls with copies grows slowly.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct CopyPause {
-    until: Duration,
-    times: u32,
-    called_at: Duration,
-    /// The mean time between calls in seconds: now, and when the pause began.
-    gap: f64,
-    gap_before: f64,
-    calls: u32,
-    /// While the copies return: the part of a call that has earned them.
-    earned: f64,
-}
-
-impl CopyPause {
-    /// Counts a call that would send several copies at once. Returns whether it has to hedge instead. `estimated` is
-    /// the load that the latencies of its method show, at all members together: one of many clients sees few answers of each.
-    pub(crate) fn holds(&mut self, now: Duration, estimated: f64) -> bool {
-        if self.calls > 0 {
-            let weight = GAP_WEIGHT.max(1.0 / f64::from(self.calls));
-            self.gap += (now.saturating_sub(self.called_at).as_secs_f64() - self.gap) * weight;
-        }
-        (self.called_at, self.calls) = (self.called_at.max(now), self.calls.saturating_add(1));
-        if now < self.until && self.gap > self.gap_before * QUIETER {
-            self.until = Duration::ZERO;
-        }
-        if now >= self.until && estimated >= QUEUED {
-            let is_again = self.until > Duration::ZERO && now < self.until + COPY_PAUSE * 2;
-            self.times = if is_again { (self.times + 1).min(4) } else { 0 };
-            (self.until, self.gap_before) = (now + COPY_PAUSE * (1 << self.times), self.gap);
-        }
-        if self.until.is_zero() {
-            return false;
-        }
-        self.earned += now.saturating_sub(self.until).div_duration_f64(COPY_PAUSE).min(1.0);
-        let has_earned = self.earned >= 1.0;
-        self.earned = self.earned.fract();
-        !has_earned
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -116,24 +61,6 @@ mod tests {
         assert_eq!(LoadLevel::Full.at(0.5, 1), LoadLevel::Hedge);
         assert_eq!(LoadLevel::Hedge.at(0.9, 3), LoadLevel::Single);
         assert_eq!(LoadLevel::Full.at(0.95, 1), LoadLevel::Single);
-    }
-
-    #[test]
-    fn copies_that_cause_queues_pause_for_longer_each_time_or_until_calls_get_rare() {
-        let (mut pause, mut now, gap) = (CopyPause::default(), Duration::ZERO, Duration::from_millis(100));
-        let mut call = |gap, estimated| {
-            now += gap;
-            pause.holds(now, estimated)
-        };
-        assert!((0..100).all(|_| !call(gap, 0.3)));
-        for calls in [600, 1_200] {
-            assert!(call(gap, 0.4));
-            assert!((0..calls).all(|_| call(gap, 0.0)));
-            let with_copies = [(); 3].map(|()| (0..300).filter(|_| !call(gap, 0.0)).count());
-            assert!(matches!(with_copies, [74..=76, 224..=226, 300]), "{with_copies:?}");
-        }
-        assert!(call(gap, 0.4));
-        assert!((1..).find(|_| !call(gap * 10, 0.0)) < Some(20));
     }
 
     #[test]

@@ -2,15 +2,14 @@
 //!
 //! [`methods`] knows which methods may be repeated, and their policies. [`rules`] turns a policy into the
 //! rules of one race, with a delay from the [`shape`] of the latencies.
-//! [`attempt_budget`] limits replication so that it does no harm, within the user's settings in [`hedging`]: with a [`budget`]
-//! for hedges, only while they help ([`hedge_credit`], [`congestion`]), and less of it while the members are busy ([`load_level`]).
+//! [`attempt_budget`] limits replication so that it does no harm: by the time that hedges take ([`hedge_budget`]), by the counts
+//! that the user has set ([`hedging`], [`budget`]), and while the members are busy ([`load_level`]).
 //! [`service_config`] reads gRPC's own way to
 //! write policies, which includes a [`retry`] after a pause.
 
 pub(crate) mod attempt_budget;
 pub(crate) mod budget;
-mod congestion;
-pub(crate) mod hedge_credit;
+mod hedge_budget;
 pub(crate) mod hedging;
 pub(crate) mod load_level;
 pub(crate) mod methods;
@@ -20,8 +19,8 @@ pub(crate) mod service_config;
 pub(crate) mod shape;
 
 pub(crate) use self::{
-    attempt_budget::*, budget::*, congestion::Congestion, hedge_credit::*, hedging::*, load_level::*,
-    methods::*, retry::*, rules::*, service_config::*,
+    attempt_budget::*, budget::*, hedge_budget::HedgeBudget, hedging::*, load_level::*, methods::*, retry::*,
+    rules::*, service_config::*,
 };
 
 use std::time::Duration;
@@ -101,9 +100,9 @@ pub enum HedgeDelay {
     Percentile(f64),
     /// The time at which the method's usual attempts have been answered, however many slow ones there are. This needs no tuning.
     ///
-    /// A call gets more than two attempts only while more than 3 % of the attempts are slow. While the members are idle, the
-    /// [budget](crate::HedgingLimits) is larger, unless you have set it. Until 50 attempts are known, the delay is
-    /// [`HedgeDelay::COLD`].
+    /// A hedge needs a free worker, and leaves another one free. It is sent later, or not at all, while the
+    /// [budget](crate::HedgingLimits) is low. A call gets more than two attempts only while more than 3 % of the attempts are
+    /// slow. Until 50 attempts are known, the delay is three times their mean, and at least [`HedgeDelay::COLD`].
     Adaptive,
 }
 

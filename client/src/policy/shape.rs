@@ -14,14 +14,6 @@ const LEAST_SPREAD: f64 = 1.5;
 /// If this percentile is slow, two slow attempts in a row happen to about one call in a thousand.
 const COMMON: f64 = 97.0;
 
-/// A call is overdue at this many times the 99th percentile. For usual latencies, about one in a thousand is.
-const OVERDUE: f64 = 1.25;
-
-/// When a call has taken longer than nearly all recent attempts. `None` if too few are known.
-pub(crate) fn overdue(percentile: impl Fn(f64) -> Option<Duration>) -> Option<Duration> {
-    Some(percentile(99.0)?.mul_f64(OVERDUE))
-}
-
 /// What the latencies say about hedging.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Shape {

@@ -183,7 +183,8 @@ impl Checks {
             }
             let has = |health| report.whole == health || report.services.values().any(|it| *it == health);
             member.ready &= report.whole.takes_calls();
-            member.suspected |= has(Health::Busy);
+            member.is_silent = !member.suspected && has(Health::Busy);
+            member.suspected |= member.is_silent;
             let unready = report.services.iter().filter(|(_, health)| !health.takes_calls());
             member.unready_for = unready.map(|(service, _)| service.clone()).collect();
             self.has_pending |=

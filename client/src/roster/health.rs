@@ -17,7 +17,7 @@ use tower::{ServiceExt as _, util::BoxService};
 use wardkeep_proto::{checked::Checked, text::clean};
 
 use super::{Roster, checks::Health};
-use crate::balance::Subchannel;
+use crate::balance::{Condition, Subchannel};
 
 /// The pause between two checks, and how long each may take.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -51,6 +51,8 @@ async fn follow_whole(roster: &Arc<Roster>, link: &Weak<Subchannel>) {
         if !is_silent && found != Health::Down {
             answered = Instant::now();
         } else if is_silent && answered.elapsed() >= FROZEN_AFTER && !link.is_alive().await {
+            // Its calls get hedges now, even if those take the last free worker. Its next answer changes the list, which ends this.
+            link.set_reported(Condition::Unhealthy);
             link.frozen.get().into_iter().for_each(|frozen| frozen.notify_waiters());
         }
         drop(link);

@@ -6,12 +6,13 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use tokio::time::Instant;
+use wardkeep_proto::load::Departure;
 
 use crate::{
     FATAL, SentOnce, Stats,
-    balance::{Asking, Candidate, Choice, Labels, MemberHealth, choose, costs, utilisation},
+    balance::{Asking, Candidate, Choice, Labels, MemberHealth, Room, choose, costs, utilisation},
     call::{Decision, Event, Outcome, Race, Record, Window},
-    policy::{AttemptBudget, CallInfo, HedgingLimits, Load, Plan, Reading, ReplicationPolicy, Rules, rules},
+    policy::{AttemptBudget, CallInfo, HedgingLimits, Plan, Reading, ReplicationPolicy, Rules, rules},
 };
 
 /// What a channel has done so far.
@@ -27,12 +28,6 @@ pub struct Tally {
     pub levels: [u64; 3],
 }
 
-#[derive(Clone, Default)]
-struct Member {
-    track: MemberHealth,
-    in_flight: usize,
-}
-
 /// A simulated channel. Its members are numbers.
 pub struct Pilot {
     plan: Plan,
@@ -43,7 +38,7 @@ pub struct Pilot {
     epoch: Instant,
     /// By method.
     windows: BTreeMap<u64, Window>,
-    members: Vec<Member>,
+    members: Vec<MemberHealth>,
     labels: Labels,
     turn: u64,
     /// A member was put on probation, and the calls in progress do not know it yet.
@@ -107,7 +102,7 @@ impl Pilot {
             rounds: hedging_limits.rounds,
             epoch: Instant::now(),
             windows: BTreeMap::new(),
-            members: vec![Member::default(); members],
+            members: vec![MemberHealth::default(); members],
             labels: Labels::default(),
             turn: 0,
             has_suspicion: false,
@@ -126,17 +121,16 @@ impl Pilot {
     pub(super) fn begin(&mut self, now: Duration, method: u64, allowed: Duration) -> Flight {
         let asking = Asking { method, repeatable: self.plan.repeatable(), at: now };
         let members = self.members.len();
-        self.members.iter_mut().for_each(|it| it.track.considered(members));
-        let looks = Vec::from_iter(self.members.iter().map(|it| it.track.look(asking, it.in_flight)));
+        self.members.iter_mut().for_each(|it| it.considered(members));
+        let looks = Vec::from_iter(self.members.iter().map(|it| it.look(asking)));
         let candidates: Vec<Candidate<'_>> = (looks.iter().zip(costs(&looks, now, self.turn)))
             .map(|(look, cost)| Candidate { labels: &self.labels, class: look.class, cost })
             .collect();
         let Choice { order, equals } = choose(&candidates, self.turn);
         self.turn += 1;
         let window = self.windows.entry(method).or_insert_with(|| Window::new(self.epoch));
-        let load = Load { of_members: utilisation(&looks), of_method: window.estimated_load() };
         let call = CallInfo { method, began_at: now };
-        let level = self.budget.begin_call(call, load, self.plan.policy.width().0);
+        let level = self.budget.begin_call(call, utilisation(&looks), self.plan.policy.width().0);
         self.tally.calls += 1;
         self.tally.levels[level as usize] += 1;
         let window = std::cell::RefCell::new(window);
@@ -171,12 +165,15 @@ impl Pilot {
         }
         let member = *flight.race.member(attempt);
         if let Some(load) = load {
-            self.members[member].track.told_load(now, load);
+            self.members[member].told_load(now, load);
         }
         let event = outcome.map_or(Event::Began(attempt), |outcome| Event::Ended(attempt, outcome));
         if let Some(outcome) = outcome {
             let took = now.saturating_sub(sent.at);
             sent.ended = Some((took, matches!(outcome, Outcome::Good { .. })));
+            let departure =
+                if matches!(outcome, Outcome::Good { .. }) { Departure::Answered } else { Departure::Ended };
+            self.members[member].occupancy.end(now, sent.at, departure);
             let record = Record::ended(&flight.rules, attempt, took, outcome, None);
             self.record(now, flight, attempt, took, record);
         }
@@ -190,9 +187,10 @@ impl Pilot {
 
     /// Lets the race decide what follows from an event.
     pub(super) fn step(&mut self, now: Duration, flight: &mut Flight, event: Event) {
-        let condition = |member: &usize| self.members[*member].track.condition(now);
+        let condition = |member: &usize| self.members[*member].condition(now);
+        let room = |member: &usize| Room { free: self.members[*member].free_workers(now), is_node: false };
         let decision =
-            flight.race.step(now - flight.started, event, &mut self.budget, &self.stats, condition);
+            flight.race.step(now - flight.started, event, &mut self.budget, &self.stats, condition, room);
         self.apply(now, flight, decision);
     }
 
@@ -224,8 +222,8 @@ impl Pilot {
         let attempt = flight.sent.len() as u32;
         let member = *flight.race.member(attempt);
         self.tally.attempts += 1;
-        self.members[member].track.asked(now, attempt as usize <= flight.rules.first);
-        self.members[member].in_flight += 1;
+        self.members[member].asked(now, attempt as usize <= flight.rules.first);
+        self.members[member].occupancy.begin(now);
         flight.actions.push(SimAction::Send(attempt, member));
     }
 
@@ -258,6 +256,9 @@ impl Pilot {
         if sent.ended.is_none() {
             let took = now.saturating_sub(sent.at);
             sent.ended = Some((took, false));
+            let departure =
+                if attempt == 1 { Departure::Abandoned } else { Departure::Behind(sent.at - flight.started) };
+            self.members[*flight.race.member(attempt)].occupancy.end(now, sent.at, departure);
             let record = Record::cancelled(&flight.rules, attempt, took, won, expired);
             self.record(now, flight, attempt, took, Some(record));
             flight.actions.push(SimAction::Cancel(attempt));
@@ -274,9 +275,8 @@ impl Pilot {
         record: Option<Record>,
     ) {
         let member = &mut self.members[*flight.race.member(attempt)];
-        member.in_flight -= 1;
         if let Some(Record { sample, is_timed }) = record {
-            self.has_suspicion |= member.track.record(now, flight.method, sample);
+            self.has_suspicion |= member.record(now, flight.method, sample);
             if is_timed && let Some(window) = self.windows.get_mut(&flight.method) {
                 window.record(self.epoch + now, took);
             }

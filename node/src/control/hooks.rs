@@ -9,6 +9,8 @@ pub(crate) struct Hooks {
     pub(crate) flaw: Option<Flaw>,
     /// Other processes may have nodes with the same name and the same supervisor.
     pub(crate) is_simulated: bool,
+    /// The node starts no processes.
+    pub(crate) skips_scans: bool,
 }
 
 impl Hooks {

@@ -48,6 +48,12 @@ pub(crate) struct Maintenance {
 }
 
 impl Maintenance {
+    /// A simulation has no processes, and would spend most of its time on reading those of the machine.
+    #[cfg(any(test, feature = "testing"))]
+    pub(crate) fn stop_scans(&mut self) {
+        self.next = Duration::MAX;
+    }
+
     /// Does what is due. Call it often; it never blocks. Returns new measurements.
     pub(crate) fn run_if_due(&mut self, host: &mut WardTable, now: Duration) -> Option<v1::Usages> {
         let mut usages = v1::Usages::default();

@@ -114,6 +114,10 @@ impl ControlLoop {
     async fn run(&mut self, events: mpsc::Sender<SessionEvent>) -> Result<(), Error> {
         let shutdown = self.setup.shutdown.clone();
         let mut is_answered = false;
+        #[cfg(any(test, feature = "testing"))]
+        if self.setup.hooks.skips_scans {
+            self.maintenance.stop_scans();
+        }
         if self.setup.draining.load(Relaxed) || self.setup.info.on_trial {
             self.drain(true);
         }

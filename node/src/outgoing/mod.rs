@@ -22,7 +22,7 @@ use std::{
 use chrono::{DateTime, Utc};
 use futures_util::future::AbortHandle;
 use tokio::time::Instant;
-use wardkeep_proto::{Error, duration, v1};
+use wardkeep_proto::{Error, duration, protocol::http::is_unnamed, v1};
 use wardkeep_server::wire::{MAX_FAILURE_RATE, MOST_DEPENDENCIES};
 
 pub use self::copy::CopyCalls;
@@ -170,13 +170,15 @@ impl OutgoingCalls {
             ages.entry(&call.method).or_default().push(call.began);
         }
         methods.retain(|name, method| method.window.is_active() || ages.contains_key(&**name));
+        let latest_answered = methods.values().filter_map(|method| method.answered).max();
         let mut dependencies = Vec::new();
         for (name, method) in methods {
             let results = named(name, method.window.close(now, today, MAX_FAILURE_RATE));
             let began = ages.get(&**name).map_or(&[][..], Vec::as_slice);
             let limit = method.window.baseline.limit().map_or(Duration::MAX, |limit| limit.max(HANGS_AFTER));
-            let hanging =
-                began.iter().filter(|began| began.elapsed() > limit && Some(**began) > method.answered);
+            // A route has no name until its first answer, so its usual time is not known. It may be a long poll.
+            let answered = if is_unnamed(name) { latest_answered } else { method.answered };
+            let hanging = began.iter().filter(|began| began.elapsed() > limit && Some(**began) > answered);
             let hangs = hanging.count() >= HANGING_CALLS as usize;
             method.is_unwell = results.usual_p50.is_some()
                 && (results.failing_since.is_some() || results.slow_p50.is_some());

@@ -2,122 +2,92 @@
 //!
 //! This is a pure state machine: it is told the time, and `T` stands for a waiting call.
 //!
-//! A queue helps with bursts, and with callers that wait for an answer before they call again: refusing them would
-//! only make them try again. But if callers keep sending more than the ward can answer, a queue only makes all
-//! calls late. Then the queue becomes short ([`STANDING`]) until it gets empty. Facebook has used such a rule for
-//! years (Maurer, *Fail at Scale*, ACM Queue 2015; it comes from CoDel, RFC 8289). It cannot tell the two kinds of
-//! callers apart, though, and we can: only one of them makes the number of calls grow and grow.
+//! Calls wait if the user has said how many the ward can take, or if their [route](super::routes) is overloaded. They are refused
+//! at the bounds of the queue, and under overload if they cannot meet their deadlines. A call without a deadline that has waited
+//! about as long as other callers did before they gave up lets newer calls go first.
 
 use std::{sync::Arc, time::Duration};
 
+use uuid::Uuid;
+
 use super::{
-    limit::{AdaptiveLimit, Window},
+    limit::{AdaptiveLimit, Place},
+    requests::Requests,
+    routes::Routes,
     tenants::Tenant,
     waiting::{Position, Priority, WaitingCalls},
 };
 
-/// The queue is crowded once calls have waited for this share of the last moments...
-const CROWDED: f64 = 0.8;
-
-/// ... and until it is down to this share.
-const CROWDED_NO_MORE: f64 = 0.3;
-
-/// How long these moments are, in seconds: the time constant of a moving average.
-const CROWD_MEMORY: f64 = 0.2;
-
-/// The same if callers send too much. Otherwise the ward would refuse calls on and off.
-const FLOOD_MEMORY: f64 = 1.0;
-
-/// Most calls that may wait, unless the ward answers even more in a second.
-const LONGEST_QUEUE: f64 = 1_000.0;
-
-/// So many more callers than before can come by chance while the queue is crowded.
-const NEW_CALLERS: f64 = 16.0;
-
-/// For each call that ends, so many more callers may come.
-const GROWTH: f64 = 0.05;
-
-/// If the number of callers was steady for this long, in seconds, it may jump once, within the same time.
-const BURST: f64 = 0.5;
-
-/// Longest wait if callers send too much, in seconds, or as a share of the time that a call usually takes. The longer
-/// of the two counts.
-const STANDING: f64 = 0.01;
-
-const STANDING_SHARE: f64 = 0.3;
-
-/// The same for tenants that send little.
-const MODEST: f64 = 0.1;
-
-/// Shortest time between two measurements, in seconds, and the least number of calls in it.
-const MIN_WINDOW: f64 = 0.05;
-
-const MIN_WINDOW_CALLS: f64 = 20.0;
-
-/// A call is late if its work begins this long after its admission, in seconds. If calls take longer, it is half of
-/// the time that they usually take.
-const LATE: f64 = 0.005;
-
-/// If all calls were late for this time, in seconds, there are too many.
-const LATE_SPELL: f64 = 0.05;
-
-/// Least share of the threads' time that the ward must have used itself. Otherwise others make it late.
-const OWN_SHARE: f64 = 0.25;
-
-/// If so few calls end that a measurement takes this many times as long as a call usually does, it ends early.
-const OVERDUE: f64 = 5.0;
-
-/// If calls wait and none ends for this time, in seconds, more are let in: first one, then two, four and so on. If calls take
-/// longer, it is [`OVERDUE`] times as long as they usually take.
-const STUCK: f64 = 0.1;
-
-const MAX_STUCK: f64 = 1.0;
+/// Most calls that may wait, unless the user has set a number. It bounds their memory.
+const LONGEST_QUEUE: usize = 10_000;
 
 /// Weight of the latest call in the mean duration: one part in this many.
 const MEAN_WEIGHT: f64 = 8.0;
 
 /// How many calls a ward works on at a time.
-#[derive(Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Limit {
     /// A fixed number, and how many more may wait.
     Fixed { calls: usize, queue: usize },
-    /// As many as help. See [`limit`](super::limit).
-    Adaptive(AdaptiveLimit),
+    /// Any number, until it is overloaded. See [`limit`](super::limit).
+    Adaptive,
+}
+
+/// What a call says about itself.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct CallInfo {
+    /// The hash of its path.
+    pub(crate) route: u64,
+    pub(crate) priority: Priority,
+    /// The request for which it is made.
+    pub(crate) request: Option<Uuid>,
+    /// The time from its arrival to its deadline.
+    pub(crate) timeout: Option<Duration>,
+}
+
+/// A call from its arrival to its end.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Ticket {
+    call: CallInfo,
+    number: u64,
+    arrived: Duration,
+    admitted: Duration,
+    /// At its arrival: the other calls of its route, and the ward's answers so far.
+    others: usize,
+    answers: u64,
+    /// It counts towards the adaptive limit.
+    is_limited: bool,
+}
+
+impl Ticket {
+    fn place(&self) -> Place {
+        (self.admitted, self.number)
+    }
 }
 
 /// What happens to a call that has arrived.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug)]
 pub(crate) enum Arrival {
-    Admitted,
-    /// It waits. Less important calls may have to leave: see [`Admission::refuse_next`].
+    Admitted(Ticket),
     Waits(Position),
     Refused,
 }
 
-/// Sums since the last measurement.
-#[derive(Debug, Default)]
-struct Sums {
-    since: f64,
-    ended: f64,
-    inside: f64,
-    durations: f64,
-    delays: f64,
-    waited: f64,
-    refused: bool,
+/// What happens to a call that has waited.
+#[derive(Debug)]
+pub(crate) enum Decision<T> {
+    Admit(T, Ticket),
+    Refuse(T),
 }
 
-/// What the number of calls says about their callers.
-#[derive(Clone, Copy, Debug)]
-enum Callers {
-    /// The queue is not crowded.
-    Few,
-    /// The queue is crowded, but there are never more than about `known` calls. So callers seem to wait for answers.
-    /// From the time `steady` on, more of them are taken for a burst.
-    Patient { known: f64, steady: f64 },
-    /// Many more have joined patient callers. They are counted again at this time.
-    Burst { until: f64 },
-    /// They send more than the ward can answer.
-    Flood,
+/// How a call has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum End {
+    Answered,
+    /// Its caller has left, or its deadline has passed.
+    Abandoned,
+    /// In a way that says nothing about the ward.
+    Other,
 }
 
 /// What has happened since the beginning. All times are in seconds.
@@ -136,69 +106,49 @@ pub(crate) struct Totals {
     pub(crate) longest_wait: f64,
 }
 
+/// Some routes are overloaded.
+#[derive(Debug)]
+struct Overload {
+    limit: AdaptiveLimit,
+    /// When a call last had to wait, or was lost.
+    seen_at: Duration,
+    requests: Requests,
+}
+
 /// See the [module](self).
 #[derive(Debug)]
 pub(crate) struct Admission<T> {
     limit: Limit,
-    /// Number of threads that run the calls.
-    threads: usize,
+    /// The declared workers of all ready copies. They take the place of the adaptive limit.
+    pub(crate) workers: Option<usize>,
     /// Number of admitted calls that have not ended.
     inside: usize,
-    /// How many of them have begun their work.
-    begun: usize,
-    /// Since when all calls have begun late, and the computing time of the ward up to then.
-    late: Option<(f64, Duration)>,
-    waiting: WaitingCalls<T>,
-    sums: Sums,
-    /// When `sums` were last updated, in seconds.
-    at: f64,
-    /// The last measurement.
-    window: Option<Window>,
-    /// Share of the last moments during which calls waited.
-    crowded: f64,
-    callers: Callers,
-    /// There are still more calls in progress than a new limit allows.
-    settles: bool,
-    /// Since when calls wait and none has ended.
-    last_end: f64,
-    /// How often more calls were let in since then, because none has ended.
-    probes: u32,
+    waiting: WaitingCalls<(T, Ticket)>,
+    routes: Routes,
+    overload: Option<Overload>,
+    /// The user has set tenants or priorities. Those only work in our queue, so a slow answer counts like a lost one.
+    has_order: bool,
+    arrivals: u64,
+    now: Duration,
     pub(crate) totals: Totals,
-    /// Moving average of the time that a call spends inside, in seconds; 0 until the first call has ended.
+    /// Moving average of the time for which a call holds its place, in seconds; 0 until the first call has ended.
     pub(crate) mean_duration: f64,
-    /// See [`Window::quick`]. A moving average.
-    quick: f64,
-}
-
-/// The times of a call that has ended.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Times {
-    /// From its admission until its work began.
-    pub(crate) delay: Duration,
-    /// From then until it ended.
-    pub(crate) work: Duration,
 }
 
 impl<T> Admission<T> {
-    pub(crate) fn new(limit: Limit, threads: usize) -> Self {
+    pub(crate) fn new(limit: Limit, workers: Option<usize>) -> Self {
         Self {
             limit,
-            threads,
+            workers,
             inside: 0,
-            begun: 0,
-            late: None,
             waiting: WaitingCalls::new(),
-            sums: Sums::default(),
-            at: 0.0,
-            window: None,
-            crowded: 0.0,
-            callers: Callers::Few,
-            settles: false,
-            last_end: 0.0,
-            probes: 0,
+            routes: Routes::default(),
+            overload: None,
+            has_order: false,
+            arrivals: 0,
+            now: Duration::ZERO,
             totals: Totals::default(),
             mean_duration: 0.0,
-            quick: 0.0,
         }
     }
 
@@ -215,293 +165,278 @@ impl<T> Admission<T> {
     /// How many calls of each tenant wait, and for how long the first of them has waited, in seconds. The longest wait
     /// comes first.
     pub(crate) fn tenants(&self) -> impl Iterator<Item = (Arc<str>, u32, f64)> {
-        let at = self.at;
-        self.waiting.by_tenant().into_iter().map(move |(tenant, calls, first)| (tenant, calls, at - first))
+        let now = self.now.as_secs_f64();
+        self.waiting.by_tenant().into_iter().map(move |(tenant, calls, first)| (tenant, calls, now - first))
+    }
+
+    /// The limit that follows from the user's settings.
+    fn configured_limit(&self) -> Option<usize> {
+        match self.limit {
+            Limit::Fixed { calls, .. } => Some(calls.min(self.workers.unwrap_or(calls))),
+            Limit::Adaptive => self.workers,
+        }
     }
 
     /// Most calls that are worked on at a time; `None` if there is no limit.
     pub(crate) fn limit(&self) -> Option<usize> {
-        match &self.limit {
-            Limit::Fixed { calls, .. } => Some(*calls),
-            Limit::Adaptive(limit) => limit.get(),
-        }
+        self.configured_limit().or_else(|| Some(self.overload.as_ref()?.limit.get()))
     }
 
     fn has_place(&self) -> bool {
-        self.limit().is_none_or(|limit| self.inside < limit)
+        match self.configured_limit() {
+            Some(limit) => self.inside < limit,
+            None => self.overload.as_ref().is_none_or(|it| it.limit.places.len() < it.limit.get()),
+        }
+    }
+
+    /// Whether any call would be admitted at once.
+    pub(crate) fn has_room(&self) -> bool {
+        self.waiting.is_empty() && self.has_place()
     }
 
     /// Whether the next call might be refused.
     pub(crate) fn is_full(&self) -> bool {
-        !self.has_place() && self.waiting.len() >= self.longest_queue(false)
+        !self.has_place() && self.waiting.len() >= self.longest_queue()
     }
 
-    /// How long a call takes if the ward is not overloaded, in seconds. Infinite as long as that is not known.
-    fn usual_duration(&self) -> f64 {
-        self.calm().map_or(f64::INFINITY, |calm| calm.duration)
-    }
-
-    /// The last measurement at which the ward was not overloaded.
-    fn calm(&self) -> Option<&Window> {
-        match &self.limit {
-            Limit::Fixed { .. } => None,
-            Limit::Adaptive(limit) => limit.calm.as_ref(),
+    fn longest_queue(&self) -> usize {
+        match self.limit {
+            Limit::Fixed { calls, queue } => {
+                queue.saturating_add(calls.saturating_sub(self.workers.unwrap_or(calls)))
+            }
+            Limit::Adaptive => LONGEST_QUEUE,
         }
     }
 
-    /// Most calls that may wait now. Tenants that send little may still wait if others have to go.
-    fn longest_queue(&self, is_modest: bool) -> usize {
-        if let Limit::Fixed { queue, .. } = self.limit {
-            return queue;
-        }
-        // Nothing is known yet, so nobody is refused.
-        let Some(window) = self.window else { return usize::MAX };
-        let calls = if matches!(self.callers, Callers::Flood) {
-            let longest = if is_modest { MODEST } else { STANDING }
-                .max(self.usual_duration().min(MAX_STUCK) * STANDING_SHARE);
-            // After a limit has shrunk, calls are admitted only once enough others have ended.
-            let surplus = self.inside.saturating_sub(self.limit().unwrap_or(usize::MAX));
-            ((window.throughput() * longest).ceil() - surplus as f64).max(1.0)
-        } else {
-            window.throughput().max(LONGEST_QUEUE)
-        };
-        #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss)]
-        let calls = calls as usize;
-        calls
+    /// By Little's law, a call at the end of the queue waits for so many seconds.
+    pub(crate) fn expected_wait(&self) -> f64 {
+        self.mean_duration * (self.waiting.len() + 1) as f64 / self.limit().unwrap_or(usize::MAX) as f64
     }
 
-    /// A call has arrived.
+    /// Whether a call that is admitted after so many seconds is likely to take longer than `timeout`. It needs twice the mean,
+    /// because calls differ. But one that has most of its time left always gets its chance.
+    fn is_too_late(&self, waited: f64, timeout: Duration) -> bool {
+        let timeout = timeout.as_secs_f64();
+        waited + f64::min(self.mean_duration * 2.0, timeout * 0.75) > timeout
+    }
+
+    /// A call has arrived. If it waits, others may have to leave: see [`Self::next`].
     pub(crate) fn arrive(
         &mut self,
         now: Duration,
-        priority: Priority,
+        mut call: CallInfo,
         tenant: Option<&Arc<Tenant>>,
-        call: impl FnOnce() -> T,
+        waiter: impl FnOnce() -> T,
     ) -> Arrival {
         self.advance(now);
-        if self.waiting.is_empty() && self.has_place() {
-            self.inside += 1;
-            return Arrival::Admitted;
+        self.has_order |= tenant.is_some() || matches!(call.priority, Priority::Critical | Priority::Batch);
+        self.arrivals += 1;
+        call.route = self.routes.key(call.route);
+        let route = self.routes.get(call.route);
+        let is_overloaded = route.is_overloaded;
+        let ticket = Ticket {
+            call,
+            number: self.arrivals,
+            arrived: self.now,
+            admitted: self.now,
+            others: route.calls,
+            answers: self.totals.ended,
+            is_limited: is_overloaded && self.workers.is_none(),
+        };
+        route.calls += 1;
+        if !is_overloaded && self.configured_limit().is_none() || self.has_room() {
+            return Arrival::Admitted(self.admit(ticket));
         }
-        let position = self.waiting.position(priority, tenant);
-        self.count_callers();
-        let is_modest = self.waiting.is_modest(position, tenant);
-        if self.waiting.len() >= self.longest_queue(is_modest) && self.waiting.is_last(position) {
-            self.count_refusal();
+
+        let under_way =
+            self.overload.as_mut().and_then(|it| it.requests.get(call.request)).map(|it| it.first_call);
+        let position = self.waiting.position(call.priority, tenant).with(under_way.unwrap_or(ticket.number));
+        // The estimate may be too high, so there is always a call for each place that becomes free.
+        let is_hopeless = is_overloaded
+            && under_way.is_none()
+            && Some(self.waiting.len()) >= self.limit()
+            && call.timeout.is_some_and(|timeout| self.is_too_late(self.expected_wait(), timeout));
+        if self.waiting.is_last(position) && (is_hopeless || self.waiting.len() >= self.longest_queue()) {
+            self.refuse(&ticket);
             return Arrival::Refused;
         }
-        self.waiting.push(position, self.at, tenant.cloned(), call());
+        if let Some(overload) = &mut self.overload {
+            overload.requests.add(call.request, ticket.number);
+        }
+        self.waiting.push(position, self.now.as_secs_f64(), tenant.cloned(), (waiter(), ticket));
         Arrival::Waits(position)
     }
 
-    /// Finds out whether callers send more than the ward can answer.
-    fn count_callers(&mut self) {
-        let calls = (self.inside + self.waiting.len()) as f64;
-        let (now, is_full) = (self.at, self.is_full());
-        self.callers = match self.callers {
-            Callers::Few if self.crowded < CROWDED => Callers::Few,
-            Callers::Few => Callers::Patient { known: calls, steady: now + BURST },
-            _ if self.crowded < CROWDED_NO_MORE => Callers::Few,
-            _ if is_full => Callers::Flood,
-            Callers::Patient { known, steady } if calls > known + NEW_CALLERS => {
-                if now < steady {
-                    Callers::Flood
-                } else {
-                    Callers::Burst { until: now + BURST }
-                }
+    fn admit(&mut self, mut ticket: Ticket) -> Ticket {
+        ticket.admitted = self.now;
+        self.resume(self.now, &ticket);
+        if let Some(Overload { requests, .. }) = &mut self.overload {
+            requests.add(ticket.call.request, ticket.number);
+            if let Some(request) = requests.get(ticket.call.request) {
+                request.has_begun = true;
             }
-            // If the number grows again, it was no burst.
-            Callers::Burst { until } if now >= until => {
-                Callers::Patient { known: calls, steady: f64::INFINITY }
-            }
-            callers => callers,
-        };
+        }
+        ticket
     }
 
-    fn count_refusal(&mut self) {
+    fn refuse(&mut self, ticket: &Ticket) {
         self.totals.refused += 1;
-        self.sums.refused = true;
+        self.record(ticket, End::Other);
     }
 
-    /// Takes a waiting call for which there is no room any more. Call this until it returns `None`, whenever a call
-    /// has arrived.
-    pub(crate) fn refuse_next(&mut self) -> Option<T> {
-        if self.waiting.len() <= self.longest_queue(self.waiting.is_last_modest()) {
+    /// Takes a call that has waited enough. Call this until it returns `None`, after anything has happened.
+    pub(crate) fn next(&mut self) -> Option<Decision<T>> {
+        if self.waiting.len() > self.longest_queue() {
+            let (waiter, ticket) = self.waiting.last()?;
+            self.refuse(&ticket);
+            return Some(Decision::Refuse(waiter));
+        }
+        if self.waiting.is_empty() || !self.has_place() {
             return None;
         }
-        self.count_refusal();
-        self.waiting.last()
-    }
-
-    /// A call does not wait any more, because its caller has left or its deadline has passed. `is_impatient`: it may
-    /// have waited too long.
-    pub(crate) fn give_up(&mut self, now: Duration, position: Position, is_impatient: bool) {
-        self.advance(now);
-        self.waiting.remove(position);
-        if let Callers::Patient { known, .. } = &mut self.callers
-            && is_impatient
+        self.set_aside_stale_calls();
+        let (_, (waiter, ticket)) = self.waiting.next()?;
+        if !self.waiting.is_empty()
+            && ticket.call.timeout.is_some_and(|timeout| self.is_stale(&ticket, timeout))
         {
-            // Others come instead, so it still counts.
-            *known -= 1.0;
+            self.refuse(&ticket);
+            return Some(Decision::Refuse(waiter));
+        }
+
+        let waited = (self.now - ticket.arrived).as_secs_f64();
+        self.totals.waited += waited;
+        self.totals.longest_wait = self.totals.longest_wait.max(waited);
+        Some(Decision::Admit(waiter, self.admit(ticket)))
+    }
+
+    /// Whether the place of this call would be wasted, if its caller waits for `timeout` in all.
+    fn is_stale(&mut self, ticket: &Ticket, timeout: Duration) -> bool {
+        let request = self.overload.as_mut().and_then(|it| it.requests.get(ticket.call.request));
+        request.is_none_or(|it| !it.has_begun)
+            && self.routes.get(ticket.call.route).is_overloaded
+            && self.is_too_late((self.now - ticket.arrived).as_secs_f64(), timeout)
+    }
+
+    /// Lets newer calls pass those whose callers are about to give up. A caller who stays gets its place back.
+    fn set_aside_stale_calls(&mut self) {
+        self.waiting.bring_back(self.now);
+        while let Some(ticket) = self.waiting.first().map(|(_, ticket)| *ticket)
+            && ticket.call.timeout.is_none()
+            && let Some(patience) = self.routes.get(ticket.call.route).patience
+            && self.now < ticket.arrived + patience * 2
+            && self.is_stale(&ticket, patience)
+        {
+            self.waiting.set_first_aside(ticket.arrived + patience * 2);
         }
     }
 
-    /// An admitted call begins its work, `delay` after its admission. `busy` is the time that the ward has spent
-    /// computing since it began. It needs to be right only while this returns true.
-    pub(crate) fn begin(&mut self, now: Duration, delay: Duration, busy: Duration) -> bool {
-        self.begun += 1;
-        let usual = self.usual_duration();
-        let late = if usual.is_finite() { LATE.max(usual / 2.0) } else { LATE };
-        if delay.as_secs_f64() < late {
-            self.late = None;
-            return false;
+    /// A call does not wait any more, because its caller has left or its deadline has passed.
+    pub(crate) fn give_up(&mut self, now: Duration, position: Position) {
+        self.advance(now);
+        if let Some((_, ticket)) = self.waiting.remove(position) {
+            self.record(&ticket, End::Abandoned);
         }
-        let now = now.as_secs_f64();
-        let (since, busy_before) = *self.late.get_or_insert((now, busy));
-        let span = now - since;
-        if span >= LATE_SPELL {
-            self.late = Some((now, busy));
-            let own = busy.saturating_sub(busy_before).as_secs_f64();
-            if own >= OWN_SHARE * span * self.threads as f64 {
-                let (inside, begun) = (self.inside, self.begun);
-                self.change_limit(|limit| limit.begins_late(inside, begun), 0.0);
-            }
-        }
+    }
+
+    /// Refuses a call that has waited for as long as it may. Returns whether it still was in the queue.
+    pub(crate) fn time_out(&mut self, position: Position) -> bool {
+        let Some((_, ticket)) = self.waiting.remove(position) else { return false };
+        self.refuse(&ticket);
         true
     }
 
-    /// A call that has begun gives up its place.
-    fn leave(&mut self, now: Duration) {
+    /// An admitted call waits for its caller, who sends the request slowly. Others may use its place.
+    pub(crate) fn pause(&mut self, now: Duration, ticket: &Ticket) {
         self.advance(now);
         self.inside -= 1;
-        self.begun -= 1;
-    }
-
-    /// An admitted call waits for its caller, who sends the request slowly. Others may use its place.
-    pub(crate) fn pause(&mut self, now: Duration) {
-        self.leave(now);
+        if let Some(overload) = &mut self.overload {
+            overload.limit.places.remove(&ticket.place());
+        }
     }
 
     /// A call goes on after [`pause`](Self::pause), even if its place is taken.
-    pub(crate) fn resume(&mut self, now: Duration) {
+    pub(crate) fn resume(&mut self, now: Duration, ticket: &Ticket) {
         self.advance(now);
         self.inside += 1;
-        self.begun += 1;
-    }
-
-    /// An admitted call has ended before its work began.
-    pub(crate) fn end_early(&mut self, now: Duration) {
-        self.advance(now);
-        self.inside -= 1;
-    }
-
-    /// The caller of an admitted call has left before there was an answer. If that counted as an end, a ward that
-    /// answers nobody would seem to be quick.
-    pub(crate) fn abandon(&mut self, now: Duration) {
-        self.leave(now);
-        (self.last_end, self.probes) = (self.at, 0);
-    }
-
-    /// An admitted call has been answered.
-    pub(crate) fn end(&mut self, now: Duration, times: Times) {
-        self.leave(now);
-        let (delay, work) = (times.delay.as_secs_f64(), times.work.as_secs_f64());
-        self.totals.ended += 1;
-        if let Callers::Patient { known, .. } = &mut self.callers {
-            *known += GROWTH;
+        if let Some(overload) = &mut self.overload
+            && ticket.is_limited
+            && self.now <= ticket.admitted + overload.limit.horizon()
+        {
+            overload.limit.places.insert(ticket.place());
         }
-        self.totals.worked += work;
-        self.sums.ended += 1.0;
-        (self.last_end, self.probes) = (self.at, 0);
-        self.sums.delays += delay;
-        self.sums.durations += work;
-        let is_quick = work < f64::max(self.usual_duration() * 2.0, self.mean_duration / 4.0);
-        self.quick += (f64::from(u8::from(is_quick)) - self.quick) / MEAN_WEIGHT;
-        let weight = if self.mean_duration == 0.0 { 1.0 } else { MEAN_WEIGHT };
-        self.mean_duration += (delay + work - self.mean_duration) / weight;
     }
 
-    /// Admits the next waiting call, if there is a place. Call this until it returns `None`, whenever a call has
-    /// ended.
-    pub(crate) fn admit_next(&mut self) -> Option<T> {
-        if !self.has_place() {
-            return None;
+    /// An admitted call has ended.
+    pub(crate) fn end(&mut self, now: Duration, ticket: &Ticket, end: End) {
+        self.pause(now, ticket);
+        if let Some(overload) = &mut self.overload
+            && ticket.is_limited
+            && end != End::Other
+        {
+            overload.limit.call_ended((end == End::Answered).then(|| self.now - ticket.admitted));
         }
-        let (arrived, call) = self.waiting.next()?;
-        self.inside += 1;
-        let wait = self.at - arrived;
-        self.totals.waited += wait;
-        self.totals.longest_wait = self.totals.longest_wait.max(wait);
-        Some(call)
+        let worked = self.now - ticket.admitted;
+        if end == End::Answered {
+            self.totals.ended += 1;
+            self.totals.worked += worked.as_secs_f64();
+        }
+        // A lost call counts with all its time. So while admitted calls are lost, only those with much time left are admitted.
+        let duration = match end {
+            End::Answered => Some(worked),
+            End::Abandoned if self.overload.is_some() => Some(self.now - ticket.arrived),
+            End::Abandoned | End::Other => None,
+        };
+        if let Some(duration) = duration
+            && (ticket.is_limited || self.configured_limit().is_some())
+        {
+            let weight = if self.mean_duration == 0.0 { 1.0 } else { MEAN_WEIGHT };
+            self.mean_duration += (duration.as_secs_f64() - self.mean_duration) / weight;
+        }
+        self.record(ticket, end);
     }
 
-    /// Updates the sums, and measures if enough calls have ended.
+    /// Tells the route of a call how that has ended. This is where an overload begins.
+    fn record(&mut self, ticket: &Ticket, end: End) {
+        let route = self.routes.get(ticket.call.route);
+        route.calls -= 1;
+        if self.limit != Limit::Adaptive {
+            return;
+        }
+        let took = self.now - ticket.arrived;
+        let is_lost = match end {
+            End::Answered => route.answered(self.now, took, ticket.others) && self.has_order,
+            End::Abandoned if ticket.call.priority != Priority::Copy => {
+                route.abandoned(took, ticket.call.timeout.is_some())
+            }
+            End::Abandoned | End::Other => return,
+        };
+        route.judge(is_lost, self.overload.is_some());
+        if is_lost && route.is_overloaded {
+            let overload = self.overload.get_or_insert_with(|| Overload {
+                limit: AdaptiveLimit::new(took, self.totals.ended - ticket.answers),
+                seen_at: self.now,
+                requests: Requests::default(),
+            });
+            overload.seen_at = self.now;
+        }
+    }
+
+    /// Moves the clock. An overload ends when no call has waited or been lost for a while.
     pub(crate) fn advance(&mut self, now: Duration) {
         // Callers take the time before they get the lock, so it may be older than the last one.
-        let now = now.as_secs_f64().max(self.at);
-        let passed = now - self.at;
-        self.at = now;
-        let inside = self.inside as f64 * passed;
-        self.totals.inside += inside;
-        self.sums.inside += inside;
-        let waits = f64::from(u8::from(!self.waiting.is_empty()));
-        self.sums.waited += waits * passed;
-        let memory = if matches!(self.callers, Callers::Flood) { FLOOD_MEMORY } else { CROWD_MEMORY };
-        self.crowded += (waits - self.crowded) * (passed / memory).min(1.0);
-        let patience = (self.usual_duration() * OVERDUE).clamp(STUCK, MAX_STUCK);
-        if waits == 0.0 {
-            (self.last_end, self.probes) = (now, 0);
-        } else if now - self.last_end > patience * f64::from(self.probes + 1) {
-            let needed = self.inside + 2_usize.saturating_pow(self.probes).min(self.waiting.len());
-            self.probes += 1;
-            return self.change_limit(|limit| limit.admit_more(needed), 0.0);
-        }
-        self.settles &= self.limit().is_some_and(|limit| self.inside > limit);
-        if self.settles || now < self.sums.since {
-            // The limit has just changed, and what ends now began under the old one.
-            self.sums = Sums { since: self.sums.since.max(now), ..Sums::default() };
+        if now <= self.now {
             return;
         }
-        let Sums { since, ended, inside, durations, delays, waited, refused } = self.sums;
-        let span = now - since;
-        if span < MIN_WINDOW {
-            return;
-        }
-        // With a limit, the time has to be long enough for a whole generation of calls.
-        let is_long = self.limit().is_none() || span * ended >= durations;
-        // Calls arrive as fast as ever, but they do not end.
-        let pile_up = self.inside as f64 - inside / span
-            > 0.5 * self.calm().map_or(f64::INFINITY, Window::throughput) * span;
-        let is_overdue = self.limit().is_none()
-            && span > self.usual_duration().max(MIN_WINDOW) * OVERDUE
-            && (ended > 0.0 || pile_up);
-        if ended >= MIN_WINDOW_CALLS && is_long || is_overdue {
-            let ended_or_one = ended.max(1.0);
-            let window = Window {
-                span,
-                ended,
-                inside: inside / span,
-                // Those that pile up will take longer than those that have ended.
-                duration: if is_overdue && pile_up { inside } else { durations } / ended_or_one,
-                delay: delays / ended_or_one,
-                // Those that were refused would have waited.
-                waited: if refused { 1.0 } else { waited / span },
-                quick: if is_overdue && pile_up { 0.0 } else { self.quick },
-            };
-            self.window = Some(window);
-            self.sums = Sums { since: now, ..Sums::default() };
-            self.change_limit(|limit| limit.observe(&window), window.duration.min(MAX_STUCK));
-        }
-    }
+        self.totals.inside += self.inside as f64 * (now - self.now).as_secs_f64();
+        self.now = now;
 
-    /// If the limit changes, the next measurement begins after this time, in seconds.
-    fn change_limit(&mut self, change: impl FnOnce(&mut AdaptiveLimit), settles_in: f64) {
-        let Limit::Adaptive(limit) = &mut self.limit else { return };
-        let before = limit.get();
-        change(limit);
-        if limit.get() != before {
-            self.sums = Sums { since: self.at + settles_in, ..Sums::default() };
-            self.settles = true;
+        let Some(overload) = &mut self.overload else { return };
+        overload.limit.release_long_calls(now);
+        if !self.waiting.is_empty() {
+            overload.seen_at = now;
+        } else if now > overload.seen_at + overload.limit.horizon() {
+            self.overload = None;
+            self.routes.end_overload();
         }
     }
 }

@@ -6,10 +6,7 @@ mod load;
 mod permit;
 
 use std::{
-    sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
-    },
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
@@ -21,11 +18,11 @@ use tokio::{
 use self::load::{LoadAverage, Reported};
 pub(crate) use self::permit::CallPermit;
 use super::{
-    admission::{Admission, Arrival, Limit},
+    admission::{Admission, Arrival, CallInfo, Decision, Limit},
     tenants::Tenant,
-    waiting::{Position, Priority},
+    waiting::Position,
 };
-use crate::attempts::nanos;
+use crate::error::NodeError;
 
 /// Retry hint of a full ward until the first call has ended and shown how long calls take.
 const DEFAULT_PUSHBACK: Duration = Duration::from_millis(100);
@@ -35,22 +32,38 @@ const MIN_PUSHBACK: Duration = Duration::from_millis(10);
 const MAX_PUSHBACK: Duration = Duration::from_secs(5);
 
 /// How often a waiting call makes sure that its queue still moves.
-const LOOK_INTERVAL: Duration = Duration::from_millis(100);
+const LOOK_INTERVAL: Duration = Duration::from_millis(500);
+
+/// How long a call may wait by default. It is half of the time after which nginx in front would give up.
+const MAX_WAIT: Duration = Duration::from_secs(30);
+
+/// What the user has said about a queue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct QueueSettings {
+    pub(crate) limit: Limit,
+    /// How many calls each copy handles at once.
+    pub(crate) workers: Option<usize>,
+    pub(crate) max_wait: Option<Duration>,
+}
+
+impl QueueSettings {
+    /// A queue whose length the user has set needs no other bound.
+    fn max_wait(&self) -> Duration {
+        self.max_wait.unwrap_or(if self.limit == Limit::Adaptive { MAX_WAIT } else { Duration::MAX })
+    }
+}
 
 /// Tells a waiting call whether it may begin.
 type Waiter = oneshot::Sender<Result<CallPermit, QueueFull>>;
 
-/// Admits calls to one incarnation. See the [module](self).
+/// Admits calls to a ward. See the [module](self).
 #[derive(Debug)]
 pub(crate) struct CallQueue {
     /// All times are relative to this.
     created: Instant,
+    pub(crate) settings: QueueSettings,
     is_adaptive: bool,
     admission: Mutex<Admission<Waiter>>,
-    /// Calls begin late at the moment, so `busy` has to be measured.
-    is_late: AtomicBool,
-    /// Computing time of the ward while calls began late, in nanoseconds.
-    busy: AtomicU64,
     /// Updated when somebody asks for the load.
     average: Mutex<LoadAverage>,
     reported: Mutex<Reported>,
@@ -69,6 +82,13 @@ pub(crate) struct QueueFull {
     pub(crate) waiting: usize,
 }
 
+impl QueueFull {
+    pub(crate) fn error(&self, ward: &str) -> NodeError {
+        let Self { pushback, limit, is_adaptive, waiting } = *self;
+        NodeError::QueueFull { ward: ward.to_owned(), limit, is_adaptive, waiting, pushback }
+    }
+}
+
 /// A call that has arrived.
 #[derive(Debug)]
 pub(crate) enum Entry {
@@ -81,18 +101,11 @@ impl Entry {
     /// Waits until the call may begin.
     ///
     /// # Errors
-    /// Fails if the call is refused, now or later, to make room for more important ones.
+    /// Fails if the call is refused, now or later.
     pub(crate) async fn admitted(self) -> Result<CallPermit, QueueFull> {
         match self {
             Self::Admitted(permit) => Ok(permit),
-            Self::Waits(mut call) => loop {
-                match timeout(LOOK_INTERVAL, &mut call.answer).await {
-                    Ok(Ok(answer)) => return answer,
-                    // The queue answers all calls.
-                    Ok(Err(_)) => return Err(call.queue.refusal(&call.queue.lock())),
-                    Err(_) => call.queue.look(),
-                }
-            },
+            Self::Waits(call) => call.admitted().await,
             Self::Refused(full) => Err(full),
         }
     }
@@ -104,29 +117,44 @@ pub(crate) struct WaitingCall {
     queue: Arc<CallQueue>,
     position: Position,
     answer: oneshot::Receiver<Result<CallPermit, QueueFull>>,
-    /// If the caller leaves before this time, it has not waited too long. It may have had an answer from another node.
-    pub(crate) patient_until: Instant,
+    arrived: Instant,
+}
+
+impl WaitingCall {
+    async fn admitted(mut self) -> Result<CallPermit, QueueFull> {
+        let queue = &self.queue;
+        let left = || queue.settings.max_wait().saturating_sub(self.arrived.elapsed());
+        loop {
+            if let Ok(answer) = timeout(left().min(LOOK_INTERVAL), &mut self.answer).await {
+                // The queue answers all calls.
+                return answer.unwrap_or_else(|_| Err(queue.refusal(&queue.lock())));
+            }
+            let mut admission = queue.lock();
+            admission.advance(queue.now());
+            if left().is_zero() && admission.time_out(self.position) {
+                return Err(queue.refusal(&admission));
+            }
+            queue.admit(admission);
+        }
+    }
 }
 
 impl Drop for WaitingCall {
     fn drop(&mut self) {
         // Otherwise it has had its answer.
         if self.answer.is_empty() && !self.answer.is_terminated() {
-            let now = Instant::now();
-            self.queue.lock().give_up(self.queue.at(now), self.position, now >= self.patient_until);
+            self.queue.lock().give_up(self.queue.now(), self.position);
         }
     }
 }
 
 impl CallQueue {
-    /// `threads` run the ward's calls.
-    pub(crate) fn new(limit: Limit, threads: usize) -> Arc<Self> {
+    pub(crate) fn new(settings: QueueSettings) -> Arc<Self> {
         Arc::new(Self {
             created: Instant::now(),
-            is_adaptive: matches!(limit, Limit::Adaptive(_)),
-            admission: Mutex::new(Admission::new(limit, threads)),
-            is_late: AtomicBool::new(false),
-            busy: AtomicU64::new(0),
+            settings,
+            is_adaptive: settings.limit == Limit::Adaptive && settings.workers.is_none(),
+            admission: Mutex::new(Admission::new(settings.limit, settings.workers)),
             average: Mutex::default(),
             reported: Mutex::default(),
         })
@@ -144,70 +172,61 @@ impl CallQueue {
         self.at(Instant::now())
     }
 
+    /// Sets how many copies take calls. With none, the first calls are admitted, and find out whether one is coming.
+    pub(crate) fn set_copies(self: &Arc<Self>, copies: usize) {
+        let mut admission = self.lock();
+        admission.advance(self.now());
+        admission.workers = self.settings.workers.map(|workers| workers * copies.max(1));
+        self.admit(admission);
+    }
+
+    /// Whether a call would be admitted at once.
+    pub(crate) fn has_room(&self) -> bool {
+        self.lock().has_room()
+    }
+
     /// A call has arrived.
     pub(crate) fn arrive(
         self: &Arc<Self>,
         now: Instant,
-        priority: Priority,
+        call: CallInfo,
         tenant: Option<&Arc<Tenant>>,
     ) -> Entry {
         let mut answer = None;
         let mut admission = self.lock();
-        let arrival = admission.arrive(self.at(now), priority, tenant, || {
+        let arrival = admission.arrive(self.at(now), call, tenant, || {
             let (waiter, receiver) = oneshot::channel();
             answer = Some(receiver);
             waiter
         });
-        if arrival == Arrival::Admitted {
-            return Entry::Admitted(CallPermit::new(self.clone(), now, false));
+        match (arrival, answer) {
+            (Arrival::Admitted(ticket), _) => Entry::Admitted(CallPermit::new(self.clone(), ticket, false)),
+            (Arrival::Waits(position), Some(answer)) => {
+                self.admit(admission);
+                Entry::Waits(WaitingCall { queue: self.clone(), position, answer, arrived: now })
+            }
+            _ => Entry::Refused(self.refusal(&admission)),
         }
-        while let Some(waiter) = admission.refuse_next() {
-            let full = self.refusal(&admission);
-            drop(admission);
-            let _ = waiter.send(Err(full));
-            admission = self.lock();
-        }
-        let (Arrival::Waits(position), Some(answer)) = (arrival, answer) else {
-            return Entry::Refused(self.refusal(&admission));
-        };
-        // The limit may have grown.
-        self.admit(admission);
-        Entry::Waits(WaitingCall { queue: self.clone(), position, answer, patient_until: now })
     }
 
-    /// Finds out whether more calls may begin although none has ended or arrived.
-    fn look(self: &Arc<Self>) {
-        let mut admission = self.lock();
-        admission.advance(self.now());
-        self.admit(admission);
-    }
-
-    /// Admits waiting calls if there are places.
+    /// Admits waiting calls if there are places, and refuses those that have to leave.
     fn admit<'a>(self: &'a Arc<Self>, mut admission: MutexGuard<'a, Admission<Waiter>>) {
-        while let Some(waiter) = admission.admit_next() {
+        while let Some(decision) = admission.next() {
+            let (waiter, answer) = match decision {
+                Decision::Admit(waiter, ticket) => (waiter, Ok(CallPermit::new(self.clone(), ticket, true))),
+                Decision::Refuse(waiter) => (waiter, Err(self.refusal(&admission))),
+            };
             drop(admission);
             // If the caller has just left, the permit comes back, is dropped, and admits the next call.
-            let _ = waiter.send(Ok(CallPermit::new(self.clone(), Instant::now(), true)));
+            let _ = waiter.send(answer);
             admission = self.lock();
-        }
-    }
-
-    /// Whether calls have to say how long they have [worked](Self::worked).
-    pub(crate) fn is_metered(&self) -> bool {
-        self.is_late.load(Relaxed)
-    }
-
-    /// A call has computed for this time.
-    pub(crate) fn worked(&self, time: Duration) {
-        if self.is_metered() {
-            self.busy.fetch_add(nanos(time), Relaxed);
         }
     }
 
     fn refusal(&self, admission: &Admission<Waiter>) -> QueueFull {
-        let (limit, waiting) = (admission.limit().unwrap_or(usize::MAX), admission.waiting());
-        // By Little's law, this is when there will be room again.
-        let wait = admission.mean_duration * (waiting as f64 + 1.0) / limit as f64;
+        let limit = admission.limit().unwrap_or(usize::MAX);
+        let waiting = admission.waiting();
+        let wait = admission.expected_wait();
         let pushback = if wait > 0.0 {
             Duration::from_secs_f64(wait.min(MAX_PUSHBACK.as_secs_f64())).max(MIN_PUSHBACK)
         } else {
@@ -222,6 +241,11 @@ mod tests {
     use futures_util::{FutureExt as _, future::join_all};
 
     use super::*;
+    use crate::Priority;
+
+    fn with_limit(limit: Limit) -> Arc<CallQueue> {
+        CallQueue::new(QueueSettings { limit, workers: None, max_wait: None })
+    }
 
     /// How many calls are in progress, and how many wait.
     fn counts(queue: &CallQueue) -> (usize, usize) {
@@ -230,7 +254,7 @@ mod tests {
     }
 
     fn fixed(calls: usize, queue: usize) -> Arc<CallQueue> {
-        CallQueue::new(Limit::Fixed { calls, queue }, 1)
+        with_limit(Limit::Fixed { calls, queue })
     }
 
     fn enter(queue: &Arc<CallQueue>) -> impl Future<Output = Result<CallPermit, QueueFull>> + use<> {
@@ -241,13 +265,12 @@ mod tests {
         queue: &Arc<CallQueue>,
         priority: Priority,
     ) -> impl Future<Output = Result<CallPermit, QueueFull>> + use<> {
-        queue.arrive(Instant::now(), priority, None).admitted()
+        queue.arrive(Instant::now(), CallInfo { priority, ..CallInfo::default() }, None).admitted()
     }
 
     /// Occupies a place for this long.
     async fn work(queue: &Arc<CallQueue>, time: Duration) -> Result<(), QueueFull> {
         let permit = enter(queue).await?;
-        permit.begin(Instant::now());
         tokio::time::sleep(time).await;
         permit.answered();
         Ok(())
@@ -307,7 +330,6 @@ mod tests {
         for busy in [2, 5, 10] {
             for _ in 0..200 {
                 let permit = enter(&queue).await.unwrap();
-                permit.begin(Instant::now());
                 tokio::time::sleep(Duration::from_millis(busy)).await;
                 loads.push(queue.load().unwrap());
                 permit.answered();
@@ -326,10 +348,12 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn many_waiting_calls_raise_the_load_at_once() {
         let queue = fixed(2, 100);
-        let _calls: Vec<_> = (0..20).map(|_| queue.arrive(Instant::now(), Priority::Normal, None)).collect();
+        let _calls: Vec<_> =
+            (0..20).map(|_| queue.arrive(Instant::now(), CallInfo::default(), None)).collect();
         assert_eq!((counts(&queue), queue.load()), ((2, 18), Some(100)));
         let small = fixed(20, 1);
-        let _calls: Vec<_> = (0..21).map(|_| small.arrive(Instant::now(), Priority::Normal, None)).collect();
+        let _calls: Vec<_> =
+            (0..21).map(|_| small.arrive(Instant::now(), CallInfo::default(), None)).collect();
         assert_eq!((counts(&small), small.load()), ((20, 1), Some(100)), "the next call is refused");
     }
 
@@ -344,36 +368,32 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn only_few_calls_wait_if_callers_send_ten_times_too_much() {
-        let queue = CallQueue::new(Limit::Adaptive(Default::default()), 1);
-        let lock = Arc::new(tokio::sync::Mutex::new(()));
-        let call = |queue: Arc<CallQueue>, lock: Arc<tokio::sync::Mutex<()>>| async move {
-            let permit = enter(&queue).await?;
-            permit.begin(Instant::now());
-            let _held = lock.lock().await;
-            tokio::time::sleep(Duration::from_millis(5)).await;
-            permit.answered();
-            Ok::<_, QueueFull>(())
-        };
-        let mut callers = tokio::task::JoinSet::new();
-        for (calls, pause) in [(100, 10_000), (1_000, 500)] {
-            for _ in 0..calls {
-                tokio::time::sleep(Duration::from_micros(pause)).await;
-                callers.spawn(timeout(Duration::from_secs(1), call(queue.clone(), lock.clone())));
-            }
+    async fn a_burst_waits_for_declared_workers_for_up_to_30_seconds() {
+        let queue =
+            CallQueue::new(QueueSettings { limit: Limit::Adaptive, workers: Some(2), max_wait: None });
+        queue.set_copies(3);
+        let started = Instant::now();
+        let answers = join_all((0..100).map(|_| work(&queue, Duration::from_secs(4)))).await;
+        // Six calls begin every 4 s, the last ones after 28 s.
+        assert_eq!(answers.iter().filter(|answer| answer.is_ok()).count(), 48);
+        assert_eq!((started.elapsed(), counts(&queue)), (Duration::from_secs(32), (0, 0)));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_limit_of_the_user_takes_as_many_calls_with_workers_as_without_and_has_no_time_limit() {
+        for workers in [None, Some(1)] {
+            let limit = Limit::Fixed { calls: 3, queue: 2 };
+            let queue = CallQueue::new(QueueSettings { limit, workers, max_wait: None });
+            let answers = join_all((0..9).map(|_| work(&queue, MAX_WAIT * 2))).await;
+            assert_eq!(answers.iter().filter(|answer| answer.is_ok()).count(), 5);
         }
-        let (inside, waiting) = counts(&queue);
-        assert!(inside < 10 && (1..10).contains(&waiting), "{inside} in progress, {waiting} wait");
     }
 
     #[tokio::test(start_paused = true)]
     async fn under_an_adaptive_limit_a_call_that_waits_for_its_caller_does_not_count() {
-        for (limit, counted) in
-            [(Limit::Adaptive(Default::default()), 0), (Limit::Fixed { calls: 1, queue: 0 }, 1)]
-        {
-            let queue = CallQueue::new(limit, 1);
+        for (limit, counted) in [(Limit::Adaptive, 0), (Limit::Fixed { calls: 1, queue: 0 }, 1)] {
+            let queue = with_limit(limit);
             let permit = enter(&queue).await.unwrap();
-            permit.begin(Instant::now());
             permit.pause();
             assert_eq!(counts(&queue).0, counted);
             permit.resume();

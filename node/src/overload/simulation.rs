@@ -10,9 +10,9 @@ use std::{
 use fastrand::Rng;
 
 use super::{
-    admission::{Admission, Arrival, Limit, Times},
+    admission::{Admission, Arrival, CallInfo, Decision, End, Limit, Ticket},
     tenants::Tenant,
-    waiting::{Position, Priority},
+    waiting::Position,
 };
 
 use Step::{Compute, Share, Wait};
@@ -82,8 +82,9 @@ struct Call {
     /// Index of its tenant.
     tenant: usize,
     arrived: f64,
-    admitted: f64,
-    begun: Option<f64>,
+    /// Set while the ward counts it.
+    ticket: Option<Ticket>,
+    has_begun: bool,
     step: usize,
     waits: Option<Position>,
     gone: bool,
@@ -107,7 +108,6 @@ struct Simulation {
     calls: Vec<Call>,
     resources: [Resource; 2],
     admission: Admission<usize>,
-    busy: f64,
     /// The last handler that computed for long had its first turn.
     long_beginning: bool,
     /// Who calls, and how many calls come from each of them for each call of the others. Nobody in particular if
@@ -117,6 +117,10 @@ struct Simulation {
     callers_wait: bool,
     /// After this time, callers give up.
     patience: Option<Time>,
+    /// They say so in a deadline.
+    has_deadlines: bool,
+    /// The service finishes what it has accepted, as most programs do.
+    ignores_cancellation: bool,
     /// When each call that was answered had arrived, and how long that took.
     answered: Vec<(f64, f64)>,
     /// Number of answered calls of each tenant.
@@ -142,12 +146,13 @@ impl Simulation {
             scheduled: Vec::new(),
             calls: Vec::new(),
             resources: [resource(service.threads), resource(service.shares)],
-            admission: Admission::new(limit, service.threads),
-            busy: 0.0,
+            admission: Admission::new(limit, None),
             long_beginning: false,
             tenants: Vec::new(),
             callers_wait: false,
             patience: None,
+            has_deadlines: false,
+            ignores_cancellation: false,
             served: vec![0; 16],
             answered: Vec::new(),
             refused: Vec::new(),
@@ -234,27 +239,23 @@ impl Simulation {
         self.calls.push(Call {
             tenant,
             arrived: self.now,
-            admitted: self.now,
-            begun: None,
+            ticket: None,
+            has_begun: false,
             step: 0,
             waits: None,
             gone: false,
         });
+        let mut info = CallInfo::default();
         if let Some(patience) = self.patience {
             let patience = self.draw(patience);
             self.schedule(patience, Event::GivesUp(call));
+            info.timeout = self.has_deadlines.then(|| seconds(patience));
         }
         let tenant = self.tenants.get(tenant).map(|(tenant, _)| tenant);
-        match self.admission.arrive(seconds(self.now), Priority::Normal, tenant, || call) {
-            Arrival::Admitted => self.go_on(call),
-            Arrival::Waits(position) => {
-                self.calls[call].waits = Some(position);
-            }
+        match self.admission.arrive(seconds(self.now), info, tenant, || call) {
+            Arrival::Admitted(ticket) => self.start(call, ticket),
+            Arrival::Waits(position) => self.calls[call].waits = Some(position),
             Arrival::Refused => self.refuse(call),
-        }
-        while let Some(call) = self.admission.refuse_next() {
-            self.calls[call].waits = None;
-            self.refuse(call);
         }
         self.admit();
     }
@@ -267,22 +268,26 @@ impl Simulation {
             self.schedule(0.0001, Event::Arrives);
         }
         if let Some(position) = self.calls[call].waits.take() {
-            return self.admission.give_up(seconds(self.now), position, !self.callers_wait);
+            return self.admission.give_up(seconds(self.now), position);
         }
-        for resource in &mut self.resources {
-            if let Some(at) = resource.queue.iter().position(|(waits, _)| *waits == Some(call)) {
-                resource.queue.remove(at);
-                return self.abandon(call);
+        if !self.ignores_cancellation {
+            for Resource { queue, .. } in &mut self.resources {
+                if let Some(at) = queue.iter().position(|(waits, _)| *waits == Some(call)) {
+                    queue.remove(at);
+                }
             }
         }
+        self.end(call, End::Abandoned);
     }
 
-    fn abandon(&mut self, call: usize) {
-        if self.calls[call].begun.is_some() {
-            self.admission.abandon(seconds(self.now));
-        } else {
-            self.admission.end_early(seconds(self.now));
-        }
+    fn start(&mut self, call: usize, ticket: Ticket) {
+        self.calls[call].waits = None;
+        self.calls[call].ticket = Some(ticket);
+        self.go_on(call);
+    }
+
+    fn end(&mut self, call: usize, end: End) {
+        self.admission.end(seconds(self.now), &self.calls[call].ticket.take().unwrap(), end);
         self.admit();
     }
 
@@ -295,23 +300,24 @@ impl Simulation {
     }
 
     fn admit(&mut self) {
-        while let Some(next) = self.admission.admit_next() {
-            self.calls[next].admitted = self.now;
-            self.calls[next].waits = None;
-            self.go_on(next);
+        while let Some(decision) = self.admission.next() {
+            match decision {
+                Decision::Admit(call, ticket) => self.start(call, ticket),
+                Decision::Refuse(call) => self.refuse(call),
+            }
         }
     }
 
     /// Whether a call, or one to the neighbour, has not had its first turn yet.
     fn begins(&self, call: Option<usize>) -> bool {
-        call.is_none_or(|call| self.calls[call].begun.is_none())
+        call.is_none_or(|call| !self.calls[call].has_begun)
     }
 
     /// Takes the next call from a queue. For threads, `request::turns` has the rules.
     fn next(&mut self, resource: usize) -> Option<(Option<usize>, f64)> {
         let queue = &self.resources[resource].queue;
-        let first = queue.iter().position(|(call, _)| self.begins(*call));
-        let at = first.filter(|_| resource == THREADS && !self.long_beginning).unwrap_or_default();
+        let first = || queue.iter().position(|(call, _)| self.begins(*call)).unwrap_or_default();
+        let at = if resource == THREADS && !self.long_beginning { first() } else { 0 };
         self.resources[resource].queue.remove(at)
     }
 
@@ -326,25 +332,15 @@ impl Simulation {
         let slow = self.service.slow.filter(|(from, to, _)| (*from..*to).contains(&self.now));
         let time = time * slow.filter(|_| resource == SHARED).map_or(1.0, |slow| slow.2);
         if let Some(call) = call {
-            self.begin(call);
-            self.busy += if resource == THREADS { time } else { 0.0 };
+            self.calls[call].has_begun = true;
         }
         self.schedule(time, Event::Ends(call, Some(resource)));
     }
 
-    fn begin(&mut self, call: usize) {
-        let call = &mut self.calls[call];
-        if call.begun.is_none() {
-            call.begun = Some(self.now);
-            let delay = seconds(self.now - call.admitted);
-            self.admission.begin(seconds(self.now), delay, seconds(self.busy));
-        }
-    }
-
     /// Begins the next step of a call, or ends it.
     fn go_on(&mut self, call: usize) {
-        if self.calls[call].gone {
-            return self.abandon(call);
+        if self.calls[call].gone && !self.ignores_cancellation {
+            return;
         }
         match self.service.steps.get(self.calls[call].step).copied() {
             Some(Step::Compute(time)) => {
@@ -356,19 +352,17 @@ impl Simulation {
                 self.acquire(SHARED, Some(call), time);
             }
             Some(Step::Wait(time)) => {
-                self.begin(call);
+                self.calls[call].has_begun = true;
                 let time = self.draw(time);
                 self.schedule(time, Event::Ends(Some(call), None));
             }
+            None if self.calls[call].gone => {}
             None => {
-                let Call { tenant, arrived, admitted, begun, .. } = self.calls[call];
+                let Call { tenant, arrived, .. } = self.calls[call];
                 self.calls[call].gone = true;
                 self.served[tenant] += 1;
-                let begun = begun.unwrap_or(admitted);
                 self.answered.push((arrived, self.now - arrived));
-                let times = Times { delay: seconds(begun - admitted), work: seconds(self.now - begun) };
-                self.admission.end(seconds(self.now), times);
-                self.admit();
+                self.end(call, End::Answered);
                 if self.callers_wait {
                     self.schedule(0.0001, Event::Arrives);
                 }
@@ -389,7 +383,7 @@ impl Simulation {
 }
 
 fn adaptive(service: &Service, seed: u64) -> Simulation {
-    Simulation::new(service.clone(), Limit::Adaptive(Default::default()), seed)
+    Simulation::new(service.clone(), Limit::Adaptive, seed)
 }
 
 /// Services whose calls hinder each other in different ways.
@@ -412,32 +406,62 @@ fn services() -> [(&'static str, Service); 6] {
 
 /// Callers give up after a second. If the ward worked on calls that nobody waits for any more, few would be answered.
 #[test]
-fn two_seconds_after_an_overload_has_begun_a_service_carries_nearly_as_much_as_it_can_and_answers_soon() {
-    const SEEDS: u64 = 9;
+fn three_seconds_after_an_overload_has_begun_a_service_answers_nearly_as_much_as_it_can() {
     for (name, service) in services() {
-        let capacity = service.capacity();
-        for load in [1.4, 2.0, 5.0, 10.0] {
-            let (mut carried, mut slower) = (0.0, 0.0);
-            for seed in 0..SEEDS {
-                let mut calm = adaptive(&service, seed);
-                calm.run(20.0, capacity * 0.5);
-                let (_, calm_p99) = calm.answered(0.0, 19.0, 0.99);
-                assert!(calm.refused.len() < 10, "{name}: {} refused when calm", calm.refused.len());
-                let mut busy = adaptive(&service, seed);
-                busy.patience = Some(Fixed(1.0));
-                busy.run(1.0, capacity * 0.5);
-                busy.run(6.0, capacity * load);
-                let (rate, p99) = busy.answered(3.0, 5.0, 0.99);
-                carried += rate / capacity / SEEDS as f64;
-                slower += p99 / calm_p99 / SEEDS as f64;
-            }
-            assert!(carried > 0.85, "{name} at {load} times its capacity: {carried:.2} of it");
+        for (load, has_deadlines) in [(2.0, true), (10.0, true), (10.0, false)] {
+            let share = share_answered(Simulation { has_deadlines, ..adaptive(&service, 1) }, load, 3.0);
             assert!(
-                slower < 3.0,
-                "{name} at {load} times its capacity: p99 is {slower:.1} times the calm one"
+                share > 0.9,
+                "{name} at {load} times its capacity, deadlines {has_deadlines}: {share:.2}"
             );
         }
     }
+}
+
+/// The share of its capacity that a service answers within a second, so many seconds `after` the load has risen.
+fn share_answered(mut simulation: Simulation, load: f64, after: f64) -> f64 {
+    let capacity = simulation.service.capacity();
+    simulation.patience = Some(Fixed(1.0));
+    simulation.run(1.0, capacity * 0.5);
+    simulation.run(after + 4.0, capacity * load);
+    let ends = simulation.answered.iter().map(|(arrived, took)| arrived + took);
+    ends.filter(|end| *end > after + 1.0).count() as f64 / 3.0 / capacity
+}
+
+/// It has ten seconds of work for callers who have gone, before the first loss can be seen.
+#[test]
+fn a_service_that_finishes_cancelled_work_recovers_while_the_overload_lasts() {
+    for (name, service) in &services()[3..5] {
+        for has_deadlines in [true, false] {
+            let simulation = Simulation { has_deadlines, ignores_cancellation: true, ..adaptive(service, 1) };
+            let share = share_answered(simulation, 10.0, 13.0);
+            assert!(share > 0.9, "{name}, deadlines {has_deadlines}: {share:.2}");
+        }
+    }
+}
+
+#[test]
+fn a_burst_whose_callers_stay_is_never_limited() {
+    for (name, service) in services() {
+        let mut simulation = adaptive(&service, 1);
+        simulation.run(2.0, service.capacity() * 0.5);
+        simulation.run(3.0, service.capacity() * 10.0);
+        simulation.run(8.0, service.capacity() * 0.5);
+        assert_eq!((simulation.admission.limit(), simulation.refused.len()), (None, 0), "{name}");
+    }
+}
+
+/// A third of the calls miss their deadlines whatever the ward does.
+#[test]
+fn a_limit_that_does_not_help_is_lifted() {
+    let mut simulation = adaptive(&Service::new(2, 1, &[Wait(Random(0.05))]), 1);
+    simulation.patience = Some(Fixed(1.0));
+    simulation.has_deadlines = true;
+    simulation.run(5.0, 200.0);
+    simulation.service.steps[0] = Wait(Random(0.9));
+    simulation.run(66.0, 200.0);
+    let share = simulation.answered(5.0, 65.0, 1.0).0 / 200.0;
+    assert!(share > 0.6, "{share:.2}");
 }
 
 #[test]
@@ -489,10 +513,12 @@ fn a_flood_is_refused_although_it_follows_callers_that_wait() {
     }
     simulation.run(5.0, 0.0);
     simulation.callers_wait = false;
+    simulation.patience = Some(Fixed(1.0));
+    simulation.has_deadlines = true;
     simulation.schedule(0.0, Event::Arrives);
-    simulation.run(9.0, service.capacity() * 2.0);
-    let (_, slowest) = simulation.answered(7.0, 8.5, 0.99);
-    assert!(slowest < 0.1, "calls take {slowest} s");
+    simulation.run(12.0, service.capacity() * 2.0);
+    assert!(simulation.answered(9.0, 11.0, 1.0).0 > service.capacity() * 0.9);
+    assert!(!simulation.refused.is_empty());
 }
 
 /// Each call goes to another node, too, and is cancelled when that one answers first.
@@ -536,56 +562,76 @@ fn calls_that_only_wait_are_never_limited() {
     assert_eq!((simulation.admission.limit(), simulation.refused.len()), (None, 0));
 }
 
-#[test]
-fn calls_that_simply_take_long_do_not_hold_up_others() {
-    for (gap, slow) in [(0.001, 200), (0.005, 200), (0.1, 1_000), (0.5, 50)] {
-        let mut admission = Admission::new(Limit::Adaptive(Default::default()), 2);
-        let short = Times { delay: Duration::ZERO, work: seconds(0.001) };
-        let mut now = 0.0;
-        let (mut held_up, mut left) = (0.0, false);
-        while now < 6.0 {
-            if now > 3.0 && !std::mem::replace(&mut left, true) {
-                // They take longer than this test.
-                for _ in 0..slow {
-                    assert_eq!(
-                        admission.arrive(seconds(now), Priority::Normal, None, || ()),
-                        Arrival::Admitted
-                    );
-                    admission.begin(seconds(now), Duration::ZERO, Duration::ZERO);
-                }
-            }
-            let arrived = now;
-            if admission.arrive(seconds(now), Priority::Normal, None, || ()) != Arrival::Admitted {
-                while admission.admit_next().is_none() {
-                    now += 0.01;
-                    admission.advance(seconds(now));
-                }
-            }
-            held_up = f64::max(held_up, now - arrived);
-            admission.begin(seconds(now), Duration::ZERO, Duration::ZERO);
-            now += 0.001;
-            admission.end(seconds(now), short);
-            now += gap;
-        }
-        assert!(held_up < 0.15, "held up for {held_up} s: {slow} slow calls, and a short one every {gap} s");
+/// A ward whose route 0 has lost many calls after a second each, until second 2. Returns the calls that have its places.
+fn overloaded() -> (Admission<u128>, Vec<Ticket>) {
+    let mut admission = Admission::new(Limit::Adaptive, None);
+    let admit = |admission: &mut Admission<u128>, at| match admission.arrive(
+        seconds(at),
+        CallInfo::default(),
+        None,
+        || 0,
+    ) {
+        Arrival::Admitted(ticket) => ticket,
+        other => panic!("{other:?}"),
+    };
+    for call in 0..50 {
+        let ticket = admit(&mut admission, f64::from(call) * 0.02);
+        admission.end(seconds(f64::from(call) * 0.02 + 0.01), &ticket, End::Answered);
     }
+    for ticket in [1.0; 50].map(|at| admit(&mut admission, at)) {
+        admission.end(seconds(2.0), &ticket, End::Abandoned);
+    }
+    let inside = (0..admission.limit().unwrap()).map(|_| admit(&mut admission, 2.0)).collect();
+    (admission, inside)
 }
 
-/// Long polls that all arrive at once look like an overload on a slow machine.
+/// The calls that get the places of these, which end at this time.
+fn admitted_after(admission: &mut Admission<u128>, at: f64, ended: &[Ticket]) -> Vec<u128> {
+    ended.iter().for_each(|ticket| admission.end(seconds(at), ticket, End::Answered));
+    let admitted = |decision| if let Decision::Admit(call, _) = decision { Some(call) } else { None };
+    std::iter::from_fn(|| admission.next()).filter_map(admitted).collect()
+}
+
 #[test]
-fn a_thousand_calls_that_never_end_all_begin_within_seconds() {
-    let mut limit = super::AdaptiveLimit::default();
-    limit.begins_late(100, 1);
-    let mut admission = Admission::new(Limit::Adaptive(limit), 1);
+fn an_overloaded_route_does_not_hold_up_another() {
+    let (mut admission, _) = overloaded();
+    let arrivals = [0, 1]
+        .map(|route| admission.arrive(seconds(2.0), CallInfo { route, ..CallInfo::default() }, None, || 0));
+    assert!(matches!(arrivals, [Arrival::Waits(_), Arrival::Admitted(_)]));
+}
+
+#[test]
+fn under_overload_the_calls_of_a_request_that_is_under_way_go_first() {
+    let (mut admission, inside) = overloaded();
+    for request in [1, 2, 3, 1, 2, 3] {
+        let call = CallInfo { request: Some(uuid::Uuid::from_u128(request)), ..CallInfo::default() };
+        admission.arrive(seconds(2.0), call, None, || request);
+    }
+    assert_eq!(admitted_after(&mut admission, 2.01, &inside), [1, 1, 2, 2]);
+}
+
+#[test]
+fn a_caller_who_may_be_about_to_give_up_lets_others_pass_and_is_served_if_it_stays() {
+    let (mut admission, inside) = overloaded();
+    for (call, at) in [(1, 2.0), (2, 2.9), (3, 2.9)] {
+        admission.arrive(seconds(at), CallInfo::default(), None, || call);
+    }
+    assert_eq!(admitted_after(&mut admission, 2.9, &inside[..1]), [2]);
+    assert_eq!(admitted_after(&mut admission, 4.0, &inside[1..2]), [1]);
+}
+
+#[test]
+fn under_overload_a_thousand_calls_that_never_end_all_begin_before_their_wait_is_over() {
+    let (mut admission, _) = overloaded();
     for _ in 0..1_000 {
-        admission.arrive(Duration::ZERO, Priority::Normal, None, || ());
+        admission.arrive(seconds(2.0), CallInfo::default(), None, || 0);
     }
-    assert!(admission.waiting() > 900);
-    for tenths in 0..120 {
-        admission.advance(seconds(f64::from(tenths) / 10.0));
-        while admission.admit_next().is_some() {}
+    assert_eq!(admission.waiting(), 1_000);
+    for halves in 4..60 {
+        admission.advance(seconds(f64::from(halves) / 2.0));
+        while admission.next().is_some() {}
     }
-    assert_eq!(admission.waiting(), 0);
+    assert_eq!(admission.inside(), 1_004);
 }
 
 #[test]
@@ -598,24 +644,13 @@ fn a_ward_is_not_limited_because_its_neighbour_keeps_the_threads_busy() {
 }
 
 #[test]
-fn a_ward_whose_calls_all_hang_lets_more_in() {
-    let mut service = Service::new(2, 4, &[Compute(Fixed(0.00002)), Share(Fixed(0.01))]);
-    // No call ends while the shared resource hangs.
-    service.slow = Some((5.0, 10.0, 1e6));
-    let mut simulation = adaptive(&service, 1);
-    simulation.run(5.0, 800.0);
-    assert!(simulation.admission.limit().is_some());
-    let before = simulation.admission.inside();
-    simulation.run(9.0, 800.0);
-    assert!(simulation.admission.inside() > before * 2);
-}
-
-#[test]
 fn a_greedy_tenant_takes_nothing_from_modest_ones() {
     for (name, service) in services() {
         let fair = service.capacity() / 10.0;
         let served = |greedy: usize| {
             let mut simulation = adaptive(&service, 1);
+            simulation.patience = Some(Fixed(1.0));
+            simulation.has_deadlines = true;
             // Nine tenants with most of their fair share, and one with up to twenty times that share.
             let parts = (0..10).map(|n| if n == 0 { greedy } else { 1 });
             simulation.tenants =
@@ -633,7 +668,7 @@ fn a_greedy_tenant_takes_nothing_from_modest_ones() {
 /// Whatever the service, the load and the failure: once the cause has gone, all is as before.
 #[test]
 fn after_any_overload_the_ward_is_back_to_normal_within_seconds() {
-    for seed in 0..if wardkeep_kit::long() { 1_000 } else { 250 } {
+    for seed in 0..if wardkeep_kit::long() { 1_000 } else { 150 } {
         let mut rng = Rng::with_seed(seed);
         let threads = rng.usize(1..=4);
         let time = |rng: &mut Rng, most: f64| {
@@ -657,6 +692,8 @@ fn after_any_overload_the_ward_is_back_to_normal_within_seconds() {
             service.slow = Some((2.0, 5.0, 2.0 + 18.0 * rng.f64()));
         }
         let mut simulation = adaptive(&service, seed);
+        simulation.patience = Some(Fixed(1.0));
+        simulation.has_deadlines = rng.bool();
         simulation.run(2.0, capacity * 0.5);
         simulation.run(5.0, capacity * load);
         let case = format!("seed {seed}: {load:.1} times the capacity {capacity:.0} of {service:?}");

@@ -103,7 +103,7 @@ impl Turns {
 #[derive(Default)]
 pub(crate) struct Turn {
     /// Its first turn has ended.
-    pub(crate) has_begun: bool,
+    has_begun: bool,
     waits: Option<Pin<Box<dyn Future<Output = Option<OwnedSemaphorePermit>> + Send>>>,
     /// Held during a turn for which it has lined up.
     permit: Option<OwnedSemaphorePermit>,

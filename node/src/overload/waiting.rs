@@ -8,6 +8,7 @@
 use std::{
     collections::{BTreeMap, HashMap},
     sync::Arc,
+    time::Duration,
 };
 
 use http::HeaderMap;
@@ -57,7 +58,15 @@ const STEP: f64 = 1e6;
 pub(crate) struct Position {
     priority: Priority,
     turn: u64,
+    request: u64,
     arrival: u64,
+}
+
+impl Position {
+    /// Among equal calls, those of the request with the lowest number come first.
+    pub(crate) fn with(self, request: u64) -> Self {
+        Self { request, ..self }
+    }
 }
 
 #[derive(Debug)]
@@ -72,6 +81,8 @@ struct Waiting<T> {
 #[derive(Debug)]
 pub(crate) struct WaitingCalls<T> {
     calls: BTreeMap<Position, Waiting<T>>,
+    /// Calls that let all others pass, each until this time.
+    aside: BTreeMap<Position, (Duration, Waiting<T>)>,
     arrivals: u64,
     /// The turn of the call that was admitted last.
     turn: u64,
@@ -87,15 +98,15 @@ fn step(tenant: &Tenant) -> u64 {
 
 impl<T> WaitingCalls<T> {
     pub(crate) fn new() -> Self {
-        Self { calls: BTreeMap::new(), arrivals: 0, turn: 0, latest: HashMap::new() }
+        Self { calls: BTreeMap::new(), aside: BTreeMap::new(), arrivals: 0, turn: 0, latest: HashMap::new() }
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.calls.len()
+        self.calls.len() + self.aside.len()
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.calls.is_empty()
+        self.len() == 0
     }
 
     /// Where a call would stand that arrives now.
@@ -105,7 +116,7 @@ impl<T> WaitingCalls<T> {
             let latest = self.latest.get(&tenant.name).copied().unwrap_or_default();
             latest.max(self.turn) + step(tenant)
         });
-        Position { priority, turn, arrival: self.arrivals }
+        Position { priority, turn, request: 0, arrival: self.arrivals }
     }
 
     /// Whether this position is behind all calls that wait.
@@ -113,15 +124,27 @@ impl<T> WaitingCalls<T> {
         self.calls.last_key_value().is_none_or(|(last, _)| position > *last)
     }
 
-    /// Whether at most one other call of the tenant waits or has just had its turn.
-    pub(crate) fn is_modest(&self, position: Position, tenant: Option<&Arc<Tenant>>) -> bool {
-        tenant.is_some_and(|tenant| position.turn <= self.turn + 2 * step(tenant))
+    /// The call that is next, unless all have been set aside.
+    pub(crate) fn first(&self) -> Option<&T> {
+        self.calls.first_key_value().map(|(_, waiting)| &waiting.call)
     }
 
-    /// Whether the last call [is modest](Self::is_modest).
-    pub(crate) fn is_last_modest(&self) -> bool {
-        let last = self.calls.last_key_value();
-        last.is_some_and(|(position, call)| self.is_modest(*position, call.tenant.as_ref()))
+    /// Lets all other calls pass the [first](Self::first), until this time.
+    pub(crate) fn set_first_aside(&mut self, until: Duration) {
+        self.aside.extend(self.calls.pop_first().map(|(position, waiting)| (position, (until, waiting))));
+    }
+
+    /// Gives the calls whose time aside is over their positions back.
+    pub(crate) fn bring_back(&mut self, now: Duration) {
+        while let Some(first) = self.aside.first_entry().filter(|first| first.get().0 <= now) {
+            let (position, (_, waiting)) = first.remove_entry();
+            self.calls.insert(position, waiting);
+        }
+    }
+
+    /// Of the calls that were set aside, the newest is most likely to have a caller at its end.
+    fn take_newest_aside(&mut self) -> Option<(Position, Waiting<T>)> {
+        self.aside.pop_last().map(|(position, (_, waiting))| (position, waiting))
     }
 
     /// Adds a call that has arrived at this time, in seconds.
@@ -134,9 +157,9 @@ impl<T> WaitingCalls<T> {
 
     /// Takes the call that is next, and the time at which it arrived.
     pub(crate) fn next(&mut self) -> Option<(f64, T)> {
-        let (position, waiting) = self.calls.pop_first()?;
+        let (position, waiting) = self.calls.pop_first().or_else(|| self.take_newest_aside())?;
         self.turn = self.turn.max(position.turn);
-        if self.calls.is_empty() {
+        if self.is_empty() {
             self.latest.clear();
         }
         Some((waiting.since, waiting.call))
@@ -144,14 +167,14 @@ impl<T> WaitingCalls<T> {
 
     /// Takes the call that is refused if there is no room for all.
     pub(crate) fn last(&mut self) -> Option<T> {
-        let (_, waiting) = self.calls.pop_last()?;
+        let (_, waiting) = self.take_newest_aside().or_else(|| self.calls.pop_last())?;
         self.give_back_turn(&waiting);
         Some(waiting.call)
     }
 
     /// The call has had no turn, so the next one of its tenant gets it.
     fn give_back_turn(&mut self, waiting: &Waiting<T>) {
-        if self.calls.is_empty() {
+        if self.is_empty() {
             self.latest.clear();
         } else if let Some(tenant) = &waiting.tenant
             && let Some(latest) = self.latest.get_mut(&tenant.name)
@@ -164,7 +187,7 @@ impl<T> WaitingCalls<T> {
     /// all comes first.
     pub(crate) fn by_tenant(&self) -> Vec<(Arc<str>, u32, f64)> {
         let mut tenants: HashMap<&Arc<str>, (u32, f64)> = HashMap::new();
-        for waiting in self.calls.values() {
+        for waiting in self.calls.values().chain(self.aside.values().map(|(_, waiting)| waiting)) {
             if let Some(tenant) = &waiting.tenant {
                 let (calls, first) = tenants.entry(&tenant.name).or_insert((0, waiting.since));
                 *calls += 1;
@@ -178,10 +201,10 @@ impl<T> WaitingCalls<T> {
     }
 
     /// Removes a call that no longer waits.
-    pub(crate) fn remove(&mut self, position: Position) {
-        if let Some(waiting) = self.calls.remove(&position) {
-            self.give_back_turn(&waiting);
-        }
+    pub(crate) fn remove(&mut self, position: Position) -> Option<T> {
+        let waiting = self.calls.remove(&position).or_else(|| Some(self.aside.remove(&position)?.1))?;
+        self.give_back_turn(&waiting);
+        Some(waiting.call)
     }
 }
 

@@ -56,6 +56,8 @@ pub struct Program {
     pub(crate) captures: usize,
     pub(crate) probe: Option<Probe>,
     pub(crate) serve: Option<Serve>,
+    pub(crate) workers: Option<usize>,
+    pub(crate) max_wait: Option<Duration>,
     pub(crate) describe: Option<std::sync::Arc<dyn Describe>>,
     pub(crate) protocol: Protocol,
     pub(crate) engine: Option<std::sync::Arc<dyn Engine>>,
@@ -124,6 +126,8 @@ impl Program {
             captures: 16 * 1024 * 1024,
             probe: None,
             serve: None,
+            workers: None,
+            max_wait: None,
             describe: None,
             protocol: Protocol::Grpc,
             engine: None,
@@ -421,6 +425,22 @@ impl Program {
     #[must_use]
     pub fn serves(mut self, serve: Serve) -> Self {
         self.serve = Some(serve);
+        self
+    }
+
+    /// Says how many calls each copy of a program that [serves](Self::serves) handles at once. Further calls then wait in one
+    /// queue for the next free worker. A stream has its worker until it ends.
+    #[must_use]
+    pub fn workers(mut self, workers: std::num::NonZeroU16) -> Self {
+        self.workers = Some(workers.get().into());
+        self
+    }
+
+    /// Refuses a call that has waited in the ward's queue for this long. Default: 30 s, or no limit if the ward has a
+    /// [`concurrency`](Serve::concurrency).
+    #[must_use]
+    pub fn max_wait(mut self, max_wait: Duration) -> Self {
+        self.max_wait = Some(max_wait);
         self
     }
 

@@ -107,6 +107,11 @@ impl ProcessStats {
         self.processes.iter().any(|process| process.pgrp == group && process.state == 'T')
     }
 
+    /// Whether a signal has stopped the first process of a group. This reads one file, so a call can wait for it.
+    pub(crate) fn is_leader_stopped(group: i32) -> bool {
+        Process::new(group).and_then(|leader| leader.stat()).is_ok_and(|leader| leader.state == 'T')
+    }
+
     /// The CPU time of a group. `None` if one of its processes waits for a processor, or is under a debugger.
     pub(crate) fn cpu_at_rest(&self, group: i32) -> Option<Duration> {
         let is_traced =

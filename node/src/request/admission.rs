@@ -1,22 +1,24 @@
 //! Admission: a call that arrives while its ward is busy waits here for a permit, or is refused.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
-use http::Response;
+use http::{HeaderMap, Response};
 use tokio::{task::yield_now, time::Instant};
-use tonic::body::Body;
+use tonic::{Status, body::Body};
 use tracing::Instrument as _;
-use wardkeep_proto::{Error, context};
+use wardkeep_proto::{
+    Error, context,
+    headers::{HEDGE, REQUEST_ID, find_header},
+    load::hash,
+};
 use wardkeep_server::well_formed::unbegun;
 
 use crate::{
     error::NodeError,
-    overload::{CallPermit, Entry, OverLimit, QueueFull},
+    overload::{CallInfo, CallPermit, Entry, OverLimit, QueueFull},
     request::Call,
+    ward::Live,
 };
-
-/// Callers without a deadline probably wait at least this long.
-const PATIENCE: Duration = Duration::from_millis(500);
 
 /// Why a call was not admitted. Its handler must not run.
 pub(crate) enum Rejection {
@@ -46,14 +48,32 @@ impl From<Error> for Rejection {
     }
 }
 
+/// The reply to a hedge for which the ward has no room. That is no error, and is not counted: the call has another attempt.
+pub(super) fn refuse_hedge(live: &Live, headers: &HeaderMap) -> Option<Response<Body>> {
+    let text = |name| find_header(headers, &name)?.to_str().ok();
+    let workers: usize = text(HEDGE)?.parse().ok()?;
+    let request = text(REQUEST_ID)?.parse().ok()?;
+    let has_room = live.call_queue.as_ref().is_none_or(|queue| queue.has_room())
+        && live.copies.as_ref().is_none_or(|copies| copies.have_room_for_hedge(request, workers));
+    if has_room {
+        return None;
+    }
+    let mut refusal = unbegun(Status::resource_exhausted("there is no room for a hedge").into_http());
+    refusal.headers_mut().insert(HEDGE, workers.into());
+    Some(refusal)
+}
+
 impl Call {
     /// Takes a place in the ward, or in its queue. `None` if the ward takes any number of calls.
     pub(crate) fn arrive(&self, now: Instant) -> Option<Entry> {
-        let mut entry = self.live.call_queue.as_ref()?.arrive(now, self.priority, self.tenant());
-        if let Entry::Waits(waiting) = &mut entry {
-            waiting.patient_until = now + self.context().limit(now).map_or(PATIENCE, |limit| limit * 9 / 10);
-        }
-        Some(entry)
+        let context = self.context();
+        let call = CallInfo {
+            route: hash(context.method.as_bytes()),
+            priority: self.priority,
+            request: context.identified.then_some(context.request_id),
+            timeout: context.limit(now),
+        };
+        Some(self.live.call_queue.as_ref()?.arrive(now, call, self.tenant()))
     }
 
     /// Waits until the handler may start. Returns the call's permit, if its ward has a limit.
@@ -71,7 +91,7 @@ impl Call {
             Some(Entry::Admitted(permit)) => permit,
             Some(entry) => Box::pin(self.wait_for_permit(entry)).await.inspect(|_| now = Instant::now())?,
         };
-        if permit.is_contended() {
+        if permit.has_waited {
             // While there is always something to run, tokio looks at its sockets only after 61 polls. If handlers
             // compute for long, calls would wait there, unseen. It also looks after a yield.
             yield_now().await;
@@ -102,13 +122,10 @@ impl Call {
         let (now, queue) = (Instant::now(), self.live.call_queue.as_ref());
         let mut response = match rejection {
             Rejection::Ended(error) => return unbegun(self.fail(error)),
-            Rejection::Full(QueueFull { pushback, limit, is_adaptive, waiting }) => {
-                self.live.refusal.reply(now, || {
-                    let ward = self.incarnation().ward.to_string();
-                    let full = NodeError::QueueFull { ward, limit, is_adaptive, waiting, pushback };
-                    unbegun(self.fail(full.into()))
-                })
-            }
+            Rejection::Full(full) => self
+                .live
+                .refusal
+                .reply(now, || unbegun(self.fail(full.error(&self.incarnation().ward).into()))),
             Rejection::OverLimit(OverLimit { tenant, limit, wait }) => {
                 queue.inspect(|queue| queue.refused_tenant(&tenant.name, &limit));
                 tenant.refusal.reply(now, || {

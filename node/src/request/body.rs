@@ -273,7 +273,7 @@ impl CallBody {
                     tenant.passed(frame.data_ref().map_or(0, Bytes::len));
                 }
                 if let Some(trailers) = frame.trailers_mut() {
-                    if self.call.live.forwards {
+                    if self.call.live.forwards() {
                         self.body.with_guard(|guard| guard.progress.program_ended(trailers));
                     }
                     self.call.check_end(trailers);

@@ -124,16 +124,12 @@ impl Call {
 
     /// Whether somebody wants to know how long the call has [worked](Self::worked).
     pub(crate) fn is_metered(&self) -> bool {
-        let queue = self.live.call_queue.as_ref();
-        self.attempt().is_some()
-            || self.tenant().is_some_and(|tenant| tenant.is_metered)
-            || queue.is_some_and(|queue| queue.is_metered())
+        self.attempt().is_some() || self.tenant().is_some_and(|tenant| tenant.is_metered)
     }
 
     /// The ward's code has computed for this time, on a thread of the runtime.
     pub(crate) fn worked(&self, time: Duration) {
         self.parts.worked(time);
-        self.live.call_queue.iter().for_each(|queue| queue.worked(time));
     }
 
     /// Runs a future within the context and the tracing span of this call.

@@ -63,7 +63,7 @@ impl Call {
         };
         let mut request = request.map(|body| Body::new(inbound(body)));
         request.extensions_mut().insert(WardContext::of_call(incarnation.clone(), self.parts.clone()));
-        if self.live.forwards {
+        if self.live.forwards() {
             request.extensions_mut().insert(guard.progress.clone());
         }
         let serving = Some(Contained::new(match self.live.record.interceptor() {
@@ -82,7 +82,7 @@ impl Call {
     ) -> Response<Body> {
         let incarnation = self.incarnation();
         // What a stream does from now on is not noted. Otherwise subscriptions would be in progress at every death.
-        guard.progress.answered(answered.as_ref().ok().map(Response::headers), self.live.forwards);
+        guard.progress.answered(answered.as_ref().ok().map(Response::headers), self.live.forwards());
         if let Some(attempt) = self.attempt() {
             let is_error = |head: &HeaderMap| head.len() > 1 && head.contains_key(headers::GRPC_STATUS);
             attempt.answered(answered.as_ref().is_ok_and(|response| !is_error(response.headers())));
@@ -109,7 +109,7 @@ impl Call {
                     }
                     // A handler may forward headers that it got from another node. This one was about that
                     // other call.
-                    if !self.live.forwards {
+                    if !self.live.forwards() {
                         head.headers.remove(headers::REFUSED);
                     }
                 }
@@ -157,9 +157,6 @@ impl Handler {
         let (turns, permit) = (&call.incarnation().home.turns, guard.permit.as_ref());
         if turn.poll_begin(turns, cx).is_ready() {
             let begun = Instant::now();
-            if !turn.has_begun {
-                permit.inspect(|permit| permit.begin(begun));
-            }
             let polled = Tracked::poll(guard.progress.tracked.as_deref(), cx, |cx| serving.poll_unpin(cx));
             let took = begun.elapsed();
             call.worked(took);

@@ -155,7 +155,8 @@ impl Routing {
         }
     }
 
-    /// 3. Refuses the call if the node is draining or the ward is not running. Clients then try another node.
+    /// 3. Refuses the call if the node is draining or the ward is not running, and a hedge if the ward has no room.
+    ///    Clients then try another node.
     fn call_ward(&self, route: &Route, request: Request<Body>) -> BoxFuture<'static, Response<Body>> {
         // A call that only asks for the reply of an earlier one begins no work.
         let is_join = || Detached::of(request.headers()) == Some(Detached::Join);
@@ -163,6 +164,9 @@ impl Routing {
         let refusal = if self.draining.load(Relaxed) && !is_join() && !is_shadowed() {
             NodeError::Draining(self.place.served_by.node.to_string())
         } else if let Some(live) = route.current.load_full() {
+            if let Some(refusal) = admission::refuse_hedge(&live, request.headers()) {
+                return Box::pin(ready(refusal));
+            }
             let tenants = self.limits.tenants();
             if let Some(tenants) = &*tenants
                 && is_http(request.uri().path())

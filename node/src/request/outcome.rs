@@ -66,7 +66,7 @@ impl Call {
         match self
             .incarnation()
             .place()
-            .check_reply_with(end, self.live.forwards, |error| self.with_cause(error))
+            .check_reply_with(end, self.live.forwards(), |error| self.with_cause(error))
         {
             Some(error) => self.count_error(&error),
             None => self.count(Some(Outcome::Answered), None),
@@ -84,7 +84,7 @@ impl Call {
 
     /// Looks at the outgoing calls of the process or incarnation that works on this call.
     fn with_copy<T>(&self, look: impl FnOnce(&CopyCalls) -> T) -> Option<T> {
-        if !self.live.forwards {
+        if !self.live.forwards() {
             return Some(look(self.incarnation().calls()));
         }
         self.parts.copy.lock().unwrap_or_else(PoisonError::into_inner).as_deref().map(look)

@@ -192,7 +192,7 @@ impl Window {
         if slice.calls + slice.cancelled > 0 {
             self.closed.push_back((now, slice));
         }
-        self.baseline.update(now, median, self.latest_median(now));
+        self.baseline.update(now, median, self.latest_median(now), new[0]);
         self.forget(now, ENOUGH_CALLS, LONGEST);
         let was_failing = self.failing_since.is_some();
         self.failing_since = self.fails_since(now, max_rate).map(|since| {
@@ -233,6 +233,7 @@ impl Window {
             usual_p50: self.baseline.usual().map(duration),
             slow_p50: self.baseline.slow().map(|slow| duration(slow.median)),
             slow_for: self.baseline.slow().map(|slow| duration(now.saturating_sub(slow.since))),
+            is_burst: self.baseline.is_burst(),
             ..latencies
         }
     }

@@ -1,38 +1,39 @@
 //! The processes of a ward as its calls see them: which take calls, and how busy each is.
+//!
+//! [`choice`] says which copy gets a call, and its [`lease`] counts it there.
+
+mod choice;
+mod lease;
 
 use std::{
     collections::{BTreeMap, HashMap, VecDeque},
     fmt,
-    hash::Hasher as _,
-    sync::{
-        Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak,
-        atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed},
-    },
+    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak, atomic::AtomicBool},
     time::Duration,
 };
 
 use chrono::{DateTime, Utc};
 use tokio::{
-    sync::watch,
+    sync::{Notify, watch},
     time::{Instant, timeout},
 };
 use uuid::Uuid;
-use wardkeep_proto::v1;
+use wardkeep_proto::{load::Occupancy, v1};
 use wardkeep_steward::Siblings;
 
+pub(super) use self::lease::Lease;
 use super::{
     offer::Offer,
-    results::pause_of,
     upstream::{Fault, Upstream},
 };
 use crate::{
-    fatal_requests::hasher,
     outgoing::CopyCalls,
+    overload::{CallQueue, QueueSettings},
     process::{
         ProcessStats, Standings, Started, Usage,
         containers::{Container, Engine},
     },
-    results::{MIN_FAIR_TIME, Outcome, Window},
+    results::Window,
     ward::{CallProgress, Heartbeat},
 };
 
@@ -45,9 +46,6 @@ const READY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Most lost requests that a copy remembers.
 const MAX_LOST: usize = 256;
-
-/// How many requests a copy remembers after their end. A client repeats a failed one within moments.
-const MAX_ENDED: usize = 64;
 
 /// How long a call that all containers have failed waits to hear that they have ended.
 const NEWS_TIMEOUT: Duration = Duration::from_secs(1);
@@ -71,6 +69,8 @@ pub(super) struct Worker {
     pub(super) started: Started,
     /// The calls that it makes itself.
     pub(super) outgoing: Arc<CopyCalls>,
+    /// Notified again and again while a signal has stopped it.
+    pub(super) stopped: Notify,
     state: Mutex<State>,
 }
 
@@ -85,8 +85,7 @@ pub(super) struct State {
     /// The requests that it has lost lately.
     pub(super) lost: Vec<v1::RequestId>,
     pub(super) calls: HashMap<u64, CallInProgress>,
-    /// How many of them are WebSockets or streams of events. Most of those are idle.
-    subscriptions: usize,
+    occupancy: Occupancy,
     /// The latest requests that may be repeated, and whose calls have ended.
     ended: VecDeque<Uuid>,
     pub(super) total_calls: u64,
@@ -114,6 +113,8 @@ pub(super) struct State {
 
 pub(super) struct CallInProgress {
     pub(super) progress: Arc<CallProgress>,
+    /// By [`Copies::now`].
+    pub(super) sent: Duration,
     /// It is known to be a stream, so it may never end.
     pub(super) streams: bool,
     /// If it may be repeated: the ID of its request, and the number of the attempt.
@@ -123,39 +124,8 @@ pub(super) struct CallInProgress {
 }
 
 impl State {
-    /// Whether this is a further attempt of a request that the copy has, or has just had.
-    fn has_had(&self, call: &CallInProgress) -> bool {
-        let Some((id, 2..)) = call.request else { return false };
-        self.calls.values().any(|other| other.request.is_some_and(|(other, _)| other == id))
-            || self.ended.contains(&id)
-    }
-
     pub(super) fn has_just_failed(&self) -> bool {
         self.fault.as_ref().is_some_and(|(_, at)| at.elapsed() < AVOIDED_FOR)
-    }
-
-    /// Lower is better: whether it lacks the service, or the method, whether it is unwell or has had the request,
-    /// and how busy it is. If the call `may_test` a copy that is avoided, such a copy comes first after its pause.
-    fn rank(&self, path: &str, call: &CallInProgress, may_test: bool) -> (u8, u8, usize) {
-        let lacks = match &self.offer {
-            Some(offer) if offer.methods.get(path).is_some() => 0,
-            Some(offer) if offer.services.iter().any(|name| path.split('/').nth(1) == Some(name)) => 1,
-            _ => 2,
-        };
-        // A call that had to wait for another would say nothing about the copy.
-        let is_due = |pause| {
-            self.last_call.is_none_or(|at| at.elapsed() >= pause)
-                && self.calls.values().all(|call| call.streams)
-        };
-        let condition = match self.pause {
-            _ if self.is_withheld => 5,
-            _ if self.has_had(call) => 4,
-            _ if self.unhealthy.is_some() || self.doubt.is_some() || self.has_just_failed() => 3,
-            Some(pause) if may_test && is_due(pause) => 0,
-            Some(_) => 2,
-            None => 1,
-        };
-        (lacks, condition, self.calls.len() - if call.streams { 0 } else { self.subscriptions })
     }
 }
 
@@ -167,7 +137,15 @@ impl Worker {
         started: Started,
         outgoing: Arc<CopyCalls>,
     ) -> Arc<Self> {
-        Arc::new(Self { number, place, upstream, started, outgoing, state: Mutex::default() })
+        Arc::new(Self {
+            number,
+            place,
+            upstream,
+            started,
+            outgoing,
+            stopped: Notify::new(),
+            state: Mutex::default(),
+        })
     }
 
     /// Its process group, unless it is a container.
@@ -211,80 +189,6 @@ impl fmt::Display for Worker {
     }
 }
 
-/// A call counts for a copy until this is dropped.
-pub(super) struct Lease {
-    pub(super) worker: Arc<Worker>,
-    key: u64,
-    is_subscription: bool,
-    /// `None` once the call has been counted, or if the copy has no others to be compared with.
-    trial: Option<Trial>,
-}
-
-/// What is needed to count a call for its copy.
-struct Trial {
-    copies: Arc<Copies>,
-    method: Arc<str>,
-    begun: Instant,
-    deadline: Option<Instant>,
-    /// Time until the reply began.
-    answered: Option<Duration>,
-    streams: bool,
-}
-
-impl Lease {
-    /// The reply has turned out to be one that may never end.
-    pub(super) fn becomes_subscription(&mut self) {
-        let mut state = self.worker.state();
-        state.calls.entry(self.key).and_modify(|call| call.streams = true);
-        state.subscriptions += 1;
-        self.is_subscription = true;
-    }
-
-    pub(super) fn answered(&mut self) {
-        self.trial.iter_mut().for_each(|trial| trial.answered = Some(trial.begun.elapsed()));
-    }
-
-    /// Counts the call. `outcome` gets the time that the copy has worked on it.
-    pub(super) fn count(&mut self, outcome: impl FnOnce(Duration) -> Option<Outcome>) {
-        let Some(Trial { copies, method, begun, answered, streams, .. }) = self.trial.take() else { return };
-        let (number, worked) = (self.worker.number, begun.elapsed());
-        let says_something = |it: &Outcome| !streams || matches!(it, Outcome::Answered | Outcome::Failed);
-        let Some(outcome) = outcome(worked).filter(says_something) else { return };
-        let took = answered.unwrap_or(worked);
-        let outcome = self.worker.state().results.add(outcome, took);
-        let may_count_against_it = outcome != Outcome::Answered || took >= MIN_FAIR_TIME;
-        if may_count_against_it && self.worker.outgoing.had_trouble(begun) {
-            return;
-        }
-        let (now, mut siblings) = (copies.now(), copies.siblings());
-        if outcome != Outcome::Cancelled {
-            siblings.called(now, &number, &method, 1, (outcome == Outcome::Failed).into());
-        }
-        if outcome != Outcome::Failed && !streams {
-            siblings.timed(now, &number, &method, took, outcome == Outcome::Answered);
-        }
-        // The next call must not go to a suspect, so this does not wait for the pool.
-        self.worker.state().pause = pause_of(siblings.standing(&number));
-    }
-}
-
-impl Drop for Lease {
-    fn drop(&mut self) {
-        if let Some(trial) = &self.trial {
-            let left = trial.deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()));
-            // Without descriptors, only this shows that it was a stream.
-            let has_begun = trial.answered.is_some();
-            self.count(|worked| (!has_begun).then(|| Outcome::of_dropped(worked, left)));
-        }
-        let mut state = self.worker.state();
-        state.subscriptions -= usize::from(self.is_subscription);
-        if let Some((id, _)) = state.calls.remove(&self.key).and_then(|call| call.request) {
-            state.ended.truncate(MAX_ENDED - 1);
-            state.ended.push_front(id);
-        }
-    }
-}
-
 /// The calls of one copy since its start.
 pub(crate) struct Totals {
     pub(crate) number: u64,
@@ -298,7 +202,11 @@ pub(crate) struct Totals {
 pub(crate) struct Copies {
     /// `None` while the ward is down.
     ready: watch::Sender<Option<Vec<Arc<Worker>>>>,
-    turn: AtomicUsize,
+    /// Locked while a copy is chosen, so that two calls do not take the same free worker.
+    turn: Mutex<usize>,
+    /// Set once workers have been declared. Its calls wait on through a restart.
+    queue: Mutex<Option<Arc<CallQueue>>>,
+    declared_workers: Mutex<Option<usize>>,
     /// CPU time of all copies so far.
     cpu: Mutex<Duration>,
     /// By number. Lock it before the state of a copy.
@@ -318,6 +226,8 @@ impl Default for Copies {
         Self {
             ready,
             turn,
+            queue: Mutex::default(),
+            declared_workers: Mutex::default(),
             cpu,
             siblings,
             origin: Instant::now(),
@@ -350,6 +260,33 @@ impl Copies {
             worker.state().is_withheld = standings.withholds(&worker.started);
         }
         self.ready.send_replace(ready);
+        self.count_workers();
+    }
+
+    /// Sets how many calls each copy handles at once, if the user has said so.
+    pub(super) fn declare_workers(&self, workers: Option<usize>) {
+        *self.declared_workers.lock().unwrap_or_else(PoisonError::into_inner) = workers;
+        self.count_workers();
+    }
+
+    /// The queue for the declared workers. It stays the same while its settings do.
+    pub(crate) fn queue(&self, settings: QueueSettings) -> Arc<CallQueue> {
+        let mut known = self.queue.lock().unwrap_or_else(PoisonError::into_inner);
+        known.take_if(|queue| queue.settings != settings);
+        let queue = known.get_or_insert_with(|| CallQueue::new(settings)).clone();
+        drop(known);
+        self.count_workers();
+        queue
+    }
+
+    /// Tells the ready copies and their queue how many workers they have.
+    fn count_workers(&self) {
+        let workers = *self.declared_workers.lock().unwrap_or_else(PoisonError::into_inner);
+        let ready = self.ready.borrow().clone().unwrap_or_default();
+        ready.iter().for_each(|worker| worker.state().occupancy.declared = workers);
+        if let Some(queue) = &*self.queue.lock().unwrap_or_else(PoisonError::into_inner) {
+            queue.set_copies(ready.len());
+        }
     }
 
     /// Sets which releases get calls only if no other can serve.
@@ -398,47 +335,6 @@ impl Copies {
         timeout(NEWS_TIMEOUT, ready.wait_for(has_news))
             .await
             .is_ok_and(|ready| ready.is_ok_and(|it| it.is_some()))
-    }
-
-    /// Gives a call to the best copy whose number is not among `tried`.
-    pub(super) fn lease(
-        self: &Arc<Self>,
-        path: &str,
-        tried: &[u64],
-        call: CallInProgress,
-        left: Option<Duration>,
-    ) -> Option<Lease> {
-        let ready = self.ready.borrow();
-        let ready = ready.as_ref()?;
-        // Equally good ones take turns.
-        let turn = self.turn.fetch_add(1, Relaxed);
-        let (last, first) = ready.split_at(turn.checked_rem(ready.len())?);
-        let untried = first.iter().chain(last).filter(|worker| !tried.contains(&worker.number));
-        // However few calls there are, most go to the others.
-        let is_first = call.request.is_none_or(|(_, attempt)| attempt == 1);
-        let may_test = is_first && turn.is_multiple_of(2 * ready.len() + 1);
-        let worker = match call.affinity {
-            None => untried.min_by_key(|worker| worker.state().rank(path, &call, may_test))?,
-            // Rendezvous hashing: if a copy leaves, only its own keys move.
-            Some(key) => untried.min_by_key(|worker| {
-                let (lacks, condition, _) = worker.state().rank(path, &call, false);
-                (lacks, condition, hasher([key, worker.number]).finish())
-            })?,
-        };
-        let begun = Instant::now();
-        let trial = (ready.len() > 1).then(|| Trial {
-            copies: self.clone(),
-            method: path.into(),
-            begun,
-            deadline: left.map(|left| begun + left),
-            answered: None,
-            streams: call.streams,
-        });
-        let mut state = worker.state();
-        (state.total_calls, state.last_call) = (state.total_calls + 1, Some(begun));
-        let key = state.total_calls;
-        state.calls.insert(key, call);
-        Some(Lease { worker: worker.clone(), key, is_subscription: false, trial })
     }
 
     /// Resets the age of the calls in these slices of a heartbeat, if their copy only waits for a dependency.

@@ -212,7 +212,13 @@ impl Call {
             let Self { streams, affinity, .. } = *self;
             let request =
                 self.context.request().filter(|_| self.may_repeat).map(|it| (it.request_id, it.attempt));
-            let counted = CallInProgress { progress: self.progress.clone(), streams, request, affinity };
+            let counted = CallInProgress {
+                progress: self.progress.clone(),
+                sent: copies.now(),
+                streams,
+                request,
+                affinity,
+            };
             let left = self.context.remaining();
             let Some(lease) = copies.lease(path, &tried, counted, left) else {
                 if Box::pin(copies.expects_other(&tried)).await {
@@ -222,7 +228,13 @@ impl Call {
             };
             let worker = lease.worker.clone();
             self.context.set_copy(worker.outgoing.clone());
-            let fault = match self.attempt(lease, &mut payload).await {
+            let can_move = self.may_repeat && !matches!(payload, Payload::Stream(_));
+            let answer = tokio::select! {
+                biased;
+                answer = self.attempt(lease, &mut payload) => answer,
+                () = copies.until_stopped(&worker, &tried), if can_move => Err(Fault::Silent),
+            };
+            let fault = match answer {
                 Ok(reply) => {
                     retries.answered(copies.now(), path, repeat);
                     return reply;
@@ -313,6 +325,7 @@ impl Call {
 
     /// Counts a fault against its copy, unless the copy is not to blame.
     fn blame(&self, lease: &mut Lease, fault: &Fault) {
+        lease.ended(false);
         lease.count(|worked| match self.other_cause(fault) {
             Some(status) if status.code() == tonic::Code::DeadlineExceeded => Some(Outcome::Late(worked)),
             None if *fault != Fault::Refused => Some(Outcome::Failed),
@@ -404,6 +417,7 @@ fn check_end(end: &mut HeaderMap, seen: &Framing) -> Result<(), Fault> {
 
 /// Counts a call for its copy, by the valid headers or trailers that end it.
 fn count_end(lease: &mut Lease, end: &HeaderMap) {
+    lease.ended(find_header(end, &GRPC_STATUS).is_some_and(|status| status == "0"));
     lease.count(|worked| {
         let (code, message) = status_of(end)?;
         Outcome::of(code, &message, worked)

@@ -76,6 +76,9 @@ async fn rests(worker: &Worker, is_wanted: impl Fn() -> bool) -> Duration {
     loop {
         sleep(STEP).await;
         let (used, is_stopped) = cpu_at_rest(worker).await.unwrap_or_default();
+        if is_stopped {
+            worker.stopped.notify_waiters();
+        }
         let may_wait = worker.upstream.http.is_some() && !is_stopped;
         let is_waited_for = may_wait && worker.state().calls.values().any(|call| !call.streams);
         let has_rested = used.is_some() && std::mem::replace(&mut before, used) == used;

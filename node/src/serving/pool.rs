@@ -294,11 +294,16 @@ impl Pool {
 
     /// Leads the ward's calls to the latest incarnation.
     fn open(&mut self) {
-        let Run { serve, route, incarnation, .. } = &*self.run;
+        let Run { serve, route, incarnation, program, .. } = &*self.run;
         let service = Arc::new(Forward::new(self.copies.clone(), route.record.clone()));
-        let description = Arc::new(ServiceDescription::of_program(serve));
-        self.limits =
-            open_route(description, route.clone(), incarnation.clone(), service, Handler::Program).boxed();
+        let description = Arc::new(ServiceDescription {
+            workers: program.workers,
+            max_wait: program.max_wait,
+            ..ServiceDescription::of_program(serve)
+        });
+        self.copies.declare_workers(program.workers);
+        let handler = Handler::Program(self.copies.clone());
+        self.limits = open_route(description, route.clone(), incarnation.clone(), service, handler).boxed();
     }
 
     /// Stops all copies. The incarnation then ends like this, unless it has ended already.

@@ -30,9 +30,10 @@ use wardkeep_server::{boxed_service::BoxedService, panics::Contained, wire};
 use crate::{
     allow::AllowList,
     error::NodeError,
-    overload::{AdaptiveLimit, CallQueue, Limit, Priority, Refusal},
+    overload::{CallQueue, Limit, Priority, QueueSettings, Refusal},
     process::Serve,
     results::Results,
+    serving::Copies,
     ward::{
         ABORT_TIMEOUT, CacheLimits, Ended, Incarnation, Panicked, ReplyCache, StopSignal, WardContext,
         rules::Rules, stop_order,
@@ -55,6 +56,8 @@ pub(crate) struct ServiceDescription {
     pub(crate) on_panic: OnPanic,
     pub(crate) concurrency: Concurrency,
     pub(crate) queue: Option<usize>,
+    pub(crate) workers: Option<usize>,
+    pub(crate) max_wait: Option<Duration>,
     pub(crate) dedupe: Option<CacheLimits>,
     pub(crate) allow: Vec<v1::AccessRule>,
     /// By the name of a method, without its service.
@@ -96,7 +99,7 @@ impl ServiceDescription {
     }
 
     /// How many calls the ward works on at a time; `None` if any number. `configured` takes precedence.
-    fn limit(&self, configured: Option<&v1::ServiceLimits>) -> Option<Limit> {
+    fn queue_settings(&self, configured: Option<&v1::ServiceLimits>) -> Option<QueueSettings> {
         let (concurrency, queue) = match configured.filter(|it| it.adaptive || it.concurrency.is_some()) {
             None => (self.concurrency, self.queue),
             Some(limits) => {
@@ -108,11 +111,12 @@ impl ServiceDescription {
                 (concurrency, limits.queue.map(|calls| calls as usize))
             }
         };
-        match concurrency {
-            Concurrency::Adaptive => Some(Limit::Adaptive(AdaptiveLimit::default())),
-            Concurrency::Limited(calls) => Some(Limit::Fixed { calls, queue: queue.unwrap_or(calls) }),
-            Concurrency::Unlimited => None,
-        }
+        let limit = match concurrency {
+            Concurrency::Limited(calls) => Limit::Fixed { calls, queue: queue.unwrap_or(calls) },
+            Concurrency::Unlimited if self.workers.is_none() => return None,
+            Concurrency::Adaptive | Concurrency::Unlimited => Limit::Adaptive,
+        };
+        Some(QueueSettings { limit, workers: self.workers, max_wait: self.max_wait })
     }
 }
 
@@ -297,12 +301,17 @@ pub(crate) struct Live {
     pub(crate) refusal: Refusal,
     /// Whether each call runs in a task of its own.
     pub(crate) isolated: bool,
-    /// Whether `service` is our own, and passes calls on to a program.
-    pub(crate) forwards: bool,
+    /// Set if the ward is a program.
+    pub(crate) copies: Option<Arc<Copies>>,
     pub(crate) record: Arc<ServiceRecord>,
 }
 
 impl Live {
+    /// Whether `service` is our own, and passes calls on to a program.
+    pub(crate) fn forwards(&self) -> bool {
+        self.copies.is_some()
+    }
+
     /// The priority of calls to this path that do not ask for one.
     pub(crate) fn priority(&self, path: &str) -> Priority {
         if self.priorities.is_empty() {
@@ -376,12 +385,11 @@ pub(crate) async fn run(
 }
 
 /// Where the calls of a ward run.
-#[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Handler {
     Inline,
     /// Each in a task of its own.
     Isolated,
-    Program,
+    Program(Arc<Copies>),
 }
 
 /// Leads the calls of a route to `service` from now on. The future applies changes of the supervisor's limits.
@@ -392,7 +400,8 @@ pub(crate) fn open_route(
     service: BoxedService,
     handler: Handler,
 ) -> impl Future<Output = Infallible> {
-    let threads = incarnation.home.runtime.metrics().num_workers();
+    let isolated = matches!(handler, Handler::Isolated);
+    let copies = if let Handler::Program(copies) = handler { Some(copies) } else { None };
     let (ward, mut configured) = (route.ward.clone(), incarnation.home.limits.follow());
     let go_live = move |limits: Option<&v1::ServiceLimits>| {
         if let Some(limits) = limits {
@@ -409,11 +418,14 @@ pub(crate) fn open_route(
             incarnation: incarnation.clone(),
             service: service.clone(),
             on_panic: description.on_panic,
-            call_queue: description.limit(limits).map(|limit| CallQueue::new(limit, threads)),
+            call_queue: description.queue_settings(limits).map(|settings| match &copies {
+                Some(copies) if settings.workers.is_some() => copies.queue(settings),
+                _ => CallQueue::new(settings),
+            }),
             priorities: description.priorities(limits),
             refusal: Refusal::default(),
-            isolated: handler == Handler::Isolated,
-            forwards: handler == Handler::Program,
+            isolated,
+            copies: copies.clone(),
             record: route.record.clone(),
         };
         route.current.store(Some(Arc::new(live)));

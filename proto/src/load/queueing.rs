@@ -88,7 +88,7 @@ impl Queueing {
 
     /// Whether the latest calls take this many times as long as usual.
     pub fn has_slowed_by(&self, factor: f64) -> bool {
-        self.mean > self.lowest * factor + crate::knob!("NOISE", NOISE)
+        self.mean > self.lowest * factor + NOISE
     }
 
     /// The time from which a single call is slow. `None` before the first answer.

@@ -15,7 +15,7 @@ use crate::config::{
 
 const PREFIX: &str = "wardkeep.";
 const KINDS: [&str; 3] = ["http", "grpc", "watch"];
-const OTHERS: [&str; 7] = ["safe", "idempotent", "services", "once", "hosts", "probe", "http2"];
+const OTHERS: [&str; 8] = ["safe", "idempotent", "services", "once", "hosts", "probe", "http2", "workers"];
 
 const DEPENDS_ON: &str = "com.docker.compose.depends_on";
 
@@ -103,7 +103,9 @@ impl Description {
             let items = labels.get(name).into_iter().flat_map(|value| value.split([',', ' ', '\n']));
             Vec::from_iter(items.filter(|item| !item.is_empty()).map(str::to_owned))
         };
+        let workers = labels.get("workers").map(|text| crate::config::proxy::parse_workers(text)).transpose();
         let keys = Keys {
+            workers: workers.map_err(|why| format!("{PREFIX}workers: {why}"))?,
             protocol: port.map(|(protocol, _)| protocol),
             http2: is_set("http2")?,
             probe: labels.get("probe").map(|path| (*path).to_owned()),

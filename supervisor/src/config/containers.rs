@@ -20,6 +20,7 @@ pub(crate) struct Keys {
     /// `None`: it is only watched.
     pub(crate) protocol: Option<Protocol>,
     pub(crate) http2: bool,
+    pub(crate) workers: Option<std::num::NonZeroU16>,
     pub(crate) probe: Option<String>,
     pub(crate) safe: Vec<String>,
     pub(crate) idempotent: Vec<String>,
@@ -69,6 +70,7 @@ impl Keys {
         let serve = entry.serve.get_or_insert_default();
         serve.protocol = self.protocol;
         serve.http2 |= self.http2;
+        serve.workers = self.workers.or(serve.workers);
         if let Some(path) = self.probe.clone() {
             entry.probe = Some(parsed(toml::toml! { http = path })?);
         }

@@ -540,6 +540,8 @@ impl WardEntry {
             (false, false) if self.is_only_watched() => program.speaks(Protocol::None),
             (false, false) => program,
         };
+        program = with(program, self.serve.as_ref().and_then(|serve| serve.workers), Program::workers);
+        program = with(program, self.serve.as_ref().and_then(|serve| serve.max_wait), Program::max_wait);
         program = with(program, self.engine.clone(), Program::in_containers);
         if let Some(serve) = self.serve.as_ref().filter(|serve| !serve.proto.is_empty()) {
             if serve.descriptors.is_some() {

@@ -533,6 +533,13 @@ pub(crate) struct ServeEntry {
     pub(crate) concurrency: Option<usize>,
     /// How many more calls may wait. Needs `concurrency`. Default: as many as `concurrency`.
     pub(crate) queue: Option<usize>,
+    /// How many requests each copy handles at once. Further ones wait in one queue for the next free worker.
+    #[serde(deserialize_with = "super::values::workers")]
+    pub(crate) workers: Option<std::num::NonZeroU16>,
+    /// How long a request may wait in the queue. Default: `"30s"`; with `concurrency`, no limit.
+    #[serde(with = "duration")]
+    #[schemars(schema_with = "schema::duration")]
+    pub(crate) max_wait: Option<Duration>,
 }
 
 /// Parses `true`, `false` or a table.

@@ -10,6 +10,7 @@ use wardkeep_proto::patterns;
 
 use super::schema;
 pub use super::values::Protocol;
+pub(crate) use super::values::parse_workers;
 use crate::config::{convert::with, file::duration};
 
 /// Default address of a proxy.
@@ -43,6 +44,13 @@ pub struct ProxyFile {
     pub(crate) directory: Option<String>,
     /// Servers: `HOST:PORT`, `unix:PATH` or `dns:///HOST:PORT`.
     pub(crate) members: Vec<String>,
+    /// How many requests each of `members` handles at once. Further ones wait in one queue for the next free worker.
+    #[serde(deserialize_with = "super::values::workers")]
+    pub(crate) workers: Option<std::num::NonZeroU16>,
+    /// How long a request may wait for one of `workers`. Default: `"30s"`.
+    #[serde(with = "duration")]
+    #[schemars(schema_with = "schema::duration")]
+    pub(crate) max_wait: Option<Duration>,
     /// Use TLS for members, and trust the system's authorities.
     pub(crate) member_tls: bool,
     /// Use TLS for members, and trust the authority in this file.
@@ -73,7 +81,7 @@ pub struct ProxyFile {
     /// The deadline of calls that have none.
     #[serde(with = "duration")]
     #[schemars(schema_with = "schema::duration")]
-    default_deadline: Option<Duration>,
+    pub(crate) default_deadline: Option<Duration>,
     /// How long calls may take to finish at a shutdown. Default: `"30s"`.
     #[serde(with = "duration")]
     #[schemars(schema_with = "schema::duration")]

@@ -102,6 +102,20 @@ pub(super) fn listen<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Optio
     Ok(Some(text.strip_prefix("http://").map_or(&*text, |rest| rest.trim_end_matches('/')).to_owned()))
 }
 
+/// Reads the number of workers of a copy or member.
+pub(crate) fn parse_workers(text: &str) -> Result<std::num::NonZeroU16, String> {
+    text.trim()
+        .parse()
+        .map_err(|_| "write how many requests a server handles at once, from 1 to 65535".to_owned())
+}
+
+pub(super) fn workers<'de, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<Option<std::num::NonZeroU16>, D::Error> {
+    let workers = parse_workers(&i64::deserialize(deserializer)?.to_string());
+    workers.map(Some).map_err(|why| serde::de::Error::custom(format!("workers: {why}")))
+}
+
 #[cfg(test)]
 mod tests {
     use crate::config::{NodeFile, read};

@@ -46,6 +46,16 @@ impl Given {
         }
         let has_certificate = has_certificate && !file.is_http();
         let mut members = parse(&file.members, is_set || has_certificate)?;
+        if file.workers.is_some() && members.is_empty() {
+            return Err(
+                "workers is for members; add --member, or write serve = { workers = N } in a ward".to_owned()
+            );
+        }
+        if file.max_wait.is_some() && file.workers.is_none() {
+            return Err("max_wait is for the queue of members; set workers, too".to_owned());
+        }
+        members =
+            members.into_iter().map(|member| with(member, file.workers, Member::with_workers)).collect();
         if file.is_http() {
             offer_http(&mut members)?;
         }

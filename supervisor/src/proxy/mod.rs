@@ -2,7 +2,8 @@
 //!
 //! [`route`] decides what happens to a call. [`members`] reads the servers that the user names. [`learn`] asks them and the
 //! nodes which methods may be repeated. [`health`] and [`reflection`] answer for all of them.
-//! [`threads`] serve the calls, [`http`] translates plain HTTP, [`web`] translates for browsers, and [`metrics`] counts. [`way_out`] is the same proxy in a node, and
+//! [`threads`] serve the calls, [`queues`] hold them for declared workers,
+//! [`http`] translates plain HTTP, [`web`] translates for browsers, and [`metrics`] counts. [`way_out`] is the same proxy in a node, and
 //! [`entrance`] in `wardkeep up`, where compose services have [`labelled`] ports.
 
 mod entrance;
@@ -13,6 +14,7 @@ mod learn;
 mod members;
 pub(crate) mod metrics;
 mod port;
+mod queues;
 mod reflection;
 mod route;
 #[cfg(any(test, feature = "testing"))]
@@ -58,6 +60,7 @@ use self::{
     members::Given,
     metrics::Metrics,
     port::Port,
+    queues::Queues,
     reflection::PlainServers,
     route::{Router, Standalone},
 };
@@ -153,6 +156,7 @@ impl Parts {
             known.subscribe(),
             services.clone(),
             standalone,
+            Queues::new(file, &given.members),
         );
         let learner = Learner {
             channel,

@@ -28,6 +28,7 @@ use super::{
     entrance,
     health::ProxyHealth,
     learn::{self, Known},
+    queues::Queues,
     reflection::PlainServers,
 };
 
@@ -88,6 +89,7 @@ pub(super) struct Router {
     /// Empty: all.
     services: Vec<String>,
     standalone: Standalone,
+    queues: Queues,
 }
 
 /// What only a proxy with a process of its own has.
@@ -110,10 +112,21 @@ impl Router {
         known: watch::Receiver<Known>,
         services: Vec<String>,
         standalone: Standalone,
+        queues: Queues,
     ) -> Arc<Self> {
         let place = Place::of_proxy(ServedBy::new(NAME, "", 0), channel.recorder().cloned());
         let [health, health_list] = health.into_services();
-        Arc::new(Self { place, channel, health, health_list, plain_servers, known, services, standalone })
+        Arc::new(Self {
+            place,
+            channel,
+            health,
+            health_list,
+            plain_servers,
+            known,
+            services,
+            standalone,
+            queues,
+        })
     }
 
     pub(super) fn call(self: &Arc<Self>, request: Request<Body>) -> BoxFuture<'static, Response<Body>> {
@@ -186,7 +199,7 @@ impl Router {
             entrance::identify(&mut envelope);
         }
         envelope.extensions_mut().clear();
-        let send = |envelope| self.channel.send(envelope);
+        let send = |envelope| self.queues.send(&self.channel, envelope);
         let reply = match calls.or(self.standalone.calls.as_ref()) {
             Some(calls) => calls.clone().observe(envelope, false, &send),
             None => send(envelope),
@@ -325,7 +338,8 @@ impl Serve for Forward {
             }
             request.extensions_mut().clear();
             keep_out_of_header_table(request.headers_mut());
-            let mut reply = router.channel.serve(request).await;
+            let mut reply =
+                router.queues.send(&router.channel, request).await.unwrap_or_else(Status::into_http);
             let attempts = reply.extensions().get::<Winner>().map(|winner| winner.attempts);
             reply.headers_mut().extend(attempts.map(|attempts| (headers::ATTEMPTS, attempts.into())));
             reply

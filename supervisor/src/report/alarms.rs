@@ -15,7 +15,8 @@ use wardkeep_server::wire::to_duration;
 
 use crate::report::{
     causes::{
-        Cause, Harm, Trail, Trouble, has_become_slow, has_stalled, is_missing, keeps_crashing, symptom,
+        Cause, Harm, Trail, Trouble, hangs_for, has_become_slow, has_stalled, is_missing, keeps_crashing,
+        symptom,
     },
     containers,
     format::{count, id_prefix, list, now, one_line, short_duration, some},
@@ -122,6 +123,11 @@ impl<'a> Diagnosis<'a> {
                     .notices
                     .push(About::Service(vertex.name.clone()).is("slower", is_slow(vertex, &slowness)));
             }
+        }
+        for edge in graph.edges.iter().filter(|it| trail.troubles[it.to].is_none() && hangs_for(it).is_some())
+        {
+            let (kind, text) = harm(&graph, edge);
+            findings.notices.push(About::Service(graph.vertices[edge.to].name.clone()).is(kind, text));
         }
         let mut alarms = Vec::from_iter(alarms.into_values());
         // Whoever stops containers knows that their callers fail.

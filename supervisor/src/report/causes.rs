@@ -21,6 +21,12 @@ use crate::report::{
 /// Slowness that ends sooner is a hiccup.
 const SLOW_FOR: Duration = Duration::from_secs(3);
 
+/// One long request can keep a small service from answering for this long. nginx gives up on a request then.
+const LONG_REQUEST: Duration = Duration::from_secs(60);
+
+/// Slowness that lasts longer is no burst.
+const DRAINS_WITHIN: Duration = Duration::from_secs(300);
+
 /// Calls that are quicker are not why somebody is late.
 const NOTICEABLE: Duration = Duration::from_millis(200);
 
@@ -38,6 +44,9 @@ const TOLERATED_FOR: TimeDelta = TimeDelta::minutes(1);
 
 /// So many failures in a row show that callers fail now, and not some seconds ago.
 const IN_A_ROW: u32 = 3;
+
+/// Fewer callers give up on any day.
+const ENOUGH_CALLERS: u64 = 10;
 
 /// One restart may be an accident.
 const CRASH_LOOP: u32 = 2;
@@ -186,10 +195,30 @@ fn harm(graph: &Graph<'_>, edge: &Edge<'_>) -> bool {
         };
         part.failing_since.is_some() && part.per_second > 0.0 && share > tolerated && goes_on
     };
-    // A few calls that wait beside many that are answered are long polls.
-    let hangs = edge.hanging().is_some_and(|(waiting, _)| waiting as f64 > edge.results().per_second);
-    let caller_is_slow = caller.kind == VertexKind::Proxy || has_become_slow(caller).is_some();
-    edge.parts().any(fails) || hangs || caller_is_slow && lasting(edge.slowness()).is_some()
+    if edge.parts().any(fails) {
+        return true;
+    }
+
+    let slowness = lasting(edge.slowness());
+    let hangs_for = hangs_for(edge);
+    if caller.kind != VertexKind::Proxy {
+        let is_burst = edge.parts().filter(|part| part.slow_p50.is_some()).all(|part| part.is_burst);
+        let is_slow = slowness.is_some_and(|it| !is_burst || it.lasted >= DRAINS_WITHIN);
+        return hangs_for.is_some() || is_slow && has_become_slow(caller).is_some();
+    }
+    // Users who wait and then get their answers are not harmed yet.
+    let results = edge.results();
+    let cancelled: f64 = edge.parts().map(|part| part.cancelled_per_second).sum();
+    let give_up = results.cancelled >= ENOUGH_CALLERS && cancelled > results.per_second;
+    let are_all_slow = edge.parts().all(|part| part.per_second == 0.0 || part.slow_p50.is_some());
+    hangs_for.is_some_and(|wait| give_up || wait >= LONG_REQUEST && results.per_second == 0.0)
+        || slowness.is_some_and(|it| give_up || it.lasted >= DRAINS_WITHIN && are_all_slow)
+}
+
+/// The longest wait, if the calls of an edge hang. A few calls that wait beside many that are answered are long polls.
+pub(crate) fn hangs_for(edge: &Edge<'_>) -> Option<Duration> {
+    let (waiting, longest) = edge.hanging()?;
+    (waiting as f64 > edge.results().per_second).then_some(longest)
 }
 
 /// Whether the trouble of a service is that of a dependency. `has_problem` is about the dependency.

@@ -18,10 +18,8 @@ use crate::report::{
     names::short_name,
 };
 
-/// A ward is slow if it takes this many times as long as most of its namesakes, and at least [`SLOW_MARGIN`] longer.
-/// It is avoided if they get this many times its calls.
+/// A ward is avoided if its replicas get this many times its calls.
 const MANY_TIMES: u32 = 5;
-const SLOW_MARGIN: Duration = Duration::from_millis(20);
 
 /// So many calls say something about a quiet service.
 const FEW: u64 = 3;
@@ -249,7 +247,7 @@ impl<'a> Service<'a> {
             let Some(usual) = usual.and_then(|usual| Duration::try_from_secs_f64(usual).ok()) else {
                 continue;
             };
-            let limit = usual.saturating_mul(MANY_TIMES).max(usual.saturating_add(SLOW_MARGIN));
+            let limit = wardkeep_steward::slow_after(usual);
             for (ward, it) in parts {
                 if let Some(own) = p50(it).filter(|own| *own > limit) {
                     let (method, own, usual) = (method_name(it), latency(own), latency(usual));

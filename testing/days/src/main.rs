@@ -4,6 +4,8 @@ mod control;
 mod engine;
 mod network;
 mod score;
+#[cfg(test)]
+mod tests;
 mod way;
 
 use std::{
@@ -102,7 +104,9 @@ fn run(args: &Args) -> Result<bool> {
     for way in &args.ways {
         let scores = compare_all(&days, *way)?;
         writeln!(stdout(), "{way:?}, {} days beside the control\n{}", scores.len(), Summary(&scores))?;
-        for score in scores.iter().filter(|it| args.all || it.does_harm() || it.is_worse()) {
+        for score in
+            scores.iter().filter(|it| args.all || it.does_harm() || it.alarm.is_some() || it.is_worse())
+        {
             writeln!(stdout(), "  {score}")?;
         }
         meets_goals &= Summary(&scores).meets_goals();

@@ -9,6 +9,7 @@ use crate::way::Outcome;
 /// A request without a deadline must not be lost if the control has served it within this time.
 const SERVED_WITHIN: Duration = Duration::from_secs(30);
 const MAX_EXTRA_WORK: f64 = 0.05;
+const HARMED_CALLERS: usize = 3;
 const MAX_MEAN: f64 = 1.1;
 
 /// One day beside its control.
@@ -63,7 +64,12 @@ impl Score {
 
     /// This must not happen on any day.
     pub(crate) fn does_harm(&self) -> bool {
-        self.lost > 0 || self.restarts > 0 || self.alarm.is_some()
+        self.lost > 0 || self.restarts > 0 || self.has_false_alarm()
+    }
+
+    /// If several callers miss their deadlines behind the control, too, an alarm is right.
+    fn has_false_alarm(&self) -> bool {
+        self.alarm.is_some() && self.missed_by_control < HARMED_CALLERS
     }
 
     /// This may happen on one day in a hundred.
@@ -116,7 +122,8 @@ impl fmt::Display for Summary<'_> {
             self.sum(|it| it.missed_by_control)
         )?;
         writeln!(f, "  restarts          {}", self.sum(|it| it.restarts))?;
-        writeln!(f, "  days with alarms  {}", self.sum(|it| it.alarm.is_some().into()))?;
+        let alarms = self.sum(|it| it.alarm.is_some().into());
+        writeln!(f, "  days with alarms  {alarms} ({} false)", self.sum(|it| it.has_false_alarm().into()))?;
         writeln!(f, "  wasteful days     {}", self.sum(|it| it.is_wasteful.into()))?;
         writeln!(f, "  slower days       {}", self.sum(|it| (it.mean > MAX_MEAN).into()))?;
         writeln!(f, "  work              {}", self.ratio(|it| it.extra_work + 1.0))?;

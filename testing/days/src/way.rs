@@ -19,7 +19,7 @@ use wardkeep::{
     testing::{Disk, problems, simulated_proxy},
 };
 use wardkeep_measure::days::{
-    Day, PROTO, Protocol, Request,
+    Day, Protocol, Request,
     caller::{self, Reply},
     server::Site,
 };
@@ -107,12 +107,7 @@ fn listen(day: &Day, site: &Arc<Site>, network: &Network) -> (Vec<SocketAddr>, J
 
 /// The keys of a proxy in front of plain servers.
 fn members(day: &Day, copies: &[SocketAddr]) -> String {
-    let mut keys = format!("members = {:?}\n", Vec::from_iter(copies.iter().map(ToString::to_string)));
-    keys += &match day.servers.protocol {
-        Protocol::Http => "protocol = 'http'\n".to_owned(),
-        Protocol::Grpc => format!("proto = {PROTO:?}\n"),
-    };
-    keys
+    format!("members = {:?}\n{}", Vec::from_iter(copies.iter().map(ToString::to_string)), day.keys())
 }
 
 async fn proxy(
@@ -151,7 +146,10 @@ async fn up(
         Supervisor::builder().simulated(listener, address, &Disk::default(), || Duration::ZERO)?;
 
     let engine = SimulatedEngine::new(network.clone(), copies);
-    let program = Program::new("app").serves(Serve::default()).in_containers(engine.clone());
+    let mut program = Program::new("app").serves(Serve::default()).in_containers(engine.clone());
+    if let Some(workers) = day.declared_workers() {
+        program = program.workers(u16::try_from(workers)?.try_into()?);
+    }
     let (program, keys) = match day.servers.protocol {
         Protocol::Http => {
             (program.speaks(wardkeep_node::Protocol::Http1), "protocol = 'http'\nservices = ['app']")
@@ -159,6 +157,7 @@ async fn up(
         Protocol::Grpc => (program.described_by(WorkProto), ""),
     };
     let node = Node::builder("main")
+        .without_processes()
         .ward(Ward::process("app", program))
         .supervisor(&directory)
         .connector(network.clone());

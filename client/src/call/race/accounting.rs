@@ -7,20 +7,9 @@ use wardkeep_proto::{error::Code, retry_budget::Repeat};
 use super::{Decision, Outcome, Pushback, Race};
 use crate::{
     Stats, UNANIMOUS,
-    balance::Condition,
-    policy::{AttemptBudget, Failure, Lateness},
+    balance::{Condition, Room},
+    policy::{AttemptBudget, Failure},
 };
-
-/// The hedges of one call.
-#[derive(Debug, Default)]
-pub(super) struct Hedges {
-    /// Those that were paid for from the budget, without those that were given back.
-    paid: usize,
-    /// The latest one, and the time until which its answer is a usual one.
-    pub(super) latest: Option<(u32, Duration)>,
-    /// One was due, but the budget did not allow it.
-    refused: bool,
-}
 
 /// What one call owes the retry budget.
 #[derive(Debug, Default)]
@@ -35,14 +24,14 @@ pub(super) struct Account {
     is_closed: bool,
 }
 
-impl<M: Clone> Race<M> {
+impl<M: Clone + PartialEq> Race<M> {
     /// Whether the retry budget applies. A policy of a service config does what gRFC A6 says, as in any other client.
     fn is_budgeted(&self) -> bool {
         self.rules.repeatable && self.rules.ours && self.rules.retry.is_none()
     }
 
     /// Whether a member has given a reply that no other attempt would be made for.
-    fn is_answer(&self, outcome: Outcome) -> bool {
+    pub(super) fn is_answer(&self, outcome: Outcome) -> bool {
         match outcome {
             Outcome::Good { .. } => true,
             Outcome::Refused { code, .. } => {
@@ -68,10 +57,6 @@ impl<M: Clone> Race<M> {
     ) {
         if let Some(is_success) = self.for_throttle(outcome) {
             budget.count_for_throttle(is_success);
-        }
-        if self.rules.spends_idle_time && matches!(outcome, Outcome::Good { .. }) {
-            let is_saved = self.hedges.latest.is_some_and(|(hedge, until)| hedge == attempt && now <= until);
-            budget.reward(if is_saved { self.hedges.paid } else { 0 });
         }
         // A connection that reaches a limit says nothing about the members, and its resends have their own bound.
         let says_nothing = outcome.is_unbegun() || matches!(outcome, Outcome::Broken { .. } | Outcome::Unfit);
@@ -111,6 +96,7 @@ impl<M: Clone> Race<M> {
         decision: &Decision,
         budget: &mut AttemptBudget,
     ) {
+        self.settle_hedges(now, false, budget);
         match decision {
             Decision::Start(attempts) => self.account_for_start(now, *attempts, budget),
             Decision::Again(_) => self.account_for_start(now, 1, budget),
@@ -139,6 +125,7 @@ impl<M: Clone> Race<M> {
             return;
         }
         self.account.is_closed = true;
+        self.settle_hedges(now, true, budget);
         let call = self.rules.call;
         let has_answered = |winner: &u32| {
             self.log.ended.iter().any(|(it, outcome)| it == winner && self.is_answer(*outcome))
@@ -154,12 +141,8 @@ impl<M: Clone> Race<M> {
             }
             return;
         };
+        self.judge_hedges(now, winner, self.started_at(winner), budget);
         budget.call_answered(call, now);
-        // An earlier attempt that still runs has taken at least twice as long.
-        let has_overtaken = self.log.running.iter().any(|other| *other < winner);
-        if has_overtaken && now <= self.started_at(winner) * 2 {
-            budget.hedge_won(call);
-        }
     }
 
     /// Whether this counts as a success for the throttle of gRFC A6. `None` if it does not count: as a failure, only what
@@ -183,13 +166,6 @@ impl<M: Clone> Race<M> {
         is_repeated.then_some(false)
     }
 
-    /// The work of these copies never began, so they have added no load.
-    pub(super) fn account_for_withdrawals(&mut self, copies: usize, budget: &mut AttemptBudget) {
-        let unused = self.hedges.paid.min(copies);
-        self.hedges.paid -= unused;
-        (0..unused).for_each(|_| budget.give_back());
-    }
-
     /// Whether the copy or the round that is due may be sent. Counts it either way.
     pub(super) fn may_send(
         &mut self,
@@ -197,6 +173,7 @@ impl<M: Clone> Race<M> {
         budget: &mut AttemptBudget,
         stats: &Stats,
         condition: impl Fn(&M) -> Condition,
+        room: impl Fn(&M) -> Room,
     ) -> bool {
         // Other calls may have used the budget since the failure.
         let is_over_budget = self.account.unpaid.is_some_and(|it| !budget.allows_repeat(self.rules.call, it));
@@ -209,7 +186,7 @@ impl<M: Clone> Race<M> {
         } else if self.is_replacement() {
             (true, None)
         } else {
-            (self.may_hedge(now, budget, condition), Some(&stats.hedges))
+            (self.may_hedge(now, budget, condition, room), Some(&stats.hedges))
         };
         if !allowed {
             stats.hedges_refused.fetch_add(1, Relaxed);
@@ -224,55 +201,8 @@ impl<M: Clone> Race<M> {
         self.log.running.is_empty() && !self.busy
     }
 
-    fn may_hedge(
-        &mut self,
-        now: Duration,
-        budget: &mut AttemptBudget,
-        condition: impl Fn(&M) -> Condition,
-    ) -> bool {
-        let has_healthy = self.prefer_healthy(&condition);
-        let running = &self.log.running;
-        if running.is_empty() {
-            // The call only moves on from a member that was too busy, so there is no second copy.
-            return self.pay_for_hedge(budget);
-        }
-        let best = running.iter().map(|attempt| condition(self.member(*attempt))).min();
-        let call = self.rules.call;
-        let by_time = match self.rules.overdue {
-            Some(overdue) => Some(Lateness::after(now, overdue)),
-            None => budget.lateness_of_rare_call(call, now),
-        };
-        // A copy that takes the place of those at unhealthy members needs no budget for hedges.
-        let is_rescue = has_healthy && best >= Some(Condition::OnProbation);
-        let by_members = match best {
-            _ if is_rescue => Some(Lateness::Stuck),
-            Some(Condition::Suspected) => Some(Lateness::Overdue),
-            _ => None,
-        };
-        // A probation may come from an outage that all members share. The directory knows better.
-        let is_certain = is_rescue && best == Some(Condition::Unhealthy);
-        let helps =
-            is_certain || !self.rules.is_adaptive || budget.allows_hedge(call, by_time.max(by_members));
-        if !helps || self.rules.saturated && !is_rescue {
-            self.hedges.refused = true;
-            return false;
-        }
-        let is_allowed = is_rescue || self.pay_for_hedge(budget);
-        if is_allowed && self.rules.is_adaptive {
-            budget.hedge_sent(call, now);
-        }
-        is_allowed
-    }
-
-    fn pay_for_hedge(&mut self, budget: &mut AttemptBudget) -> bool {
-        let is_paid = budget.take_hedge(self.hedges.refused);
-        self.hedges.paid += usize::from(is_paid);
-        self.hedges.refused |= !is_paid;
-        is_paid
-    }
-
     /// Gives the next attempt to a healthy member. Returns whether one is free.
-    fn prefer_healthy(&mut self, condition: impl Fn(&M) -> Condition) -> bool {
+    pub(super) fn prefer_healthy(&mut self, condition: impl Fn(&M) -> Condition) -> bool {
         let free = &mut self.members[self.log.started as usize..];
         let healthy = free.iter().position(|member| condition(member) == Condition::Healthy);
         if let Some(healthy) = healthy {

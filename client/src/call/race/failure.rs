@@ -10,7 +10,11 @@ use crate::UNANIMOUS;
 /// How often a call is sent again to a member whose connection was lost, if there is no other member to ask.
 const MAX_RESENDS_AFTER_LOSS: u32 = 2;
 
-impl<M: Clone> Race<M> {
+fn is_turned_away(outcome: Outcome) -> bool {
+    matches!(outcome, Outcome::Refused { code: Code::ResourceExhausted, unbegun: true, .. })
+}
+
+impl<M: Clone + PartialEq> Race<M> {
     /// An attempt has ended. `throttled`: work that a member has begun must not be repeated.
     pub(super) fn ended(
         &mut self,
@@ -44,6 +48,13 @@ impl<M: Clone> Race<M> {
             }
             Outcome::Unfit => self.no_more_copies = true,
             Outcome::Refused { pushback: Some(Pushback::Stop), .. } => self.no_more_copies = true,
+            _ if is_turned_away(outcome)
+                && self.rules.ours
+                && self.rules.equal == 1
+                && self.log.running.is_empty() =>
+            {
+                return self.try_other_node();
+            }
             Outcome::Refused { pushback: Some(Pushback::After(pause)), .. } => {
                 self.next = self.moves_on().then(|| now + pause);
             }
@@ -80,6 +91,22 @@ impl<M: Clone> Race<M> {
             return self.schedule_round(now, pushback);
         }
         self.wait()
+    }
+
+    /// A full node has turned the call away. One other member gets it at once: that may have the other calls of its request. Asking
+    /// more would multiply the refusals of an overloaded fleet.
+    fn try_other_node(&mut self) -> Decision {
+        let (asked, free) = self.members.split_at_mut(self.log.started as usize);
+        if let Some(other) = free.iter().position(|member| !asked.contains(member))
+            && self.log.count(is_turned_away) == 1
+            && !self.no_more_copies
+        {
+            free.swap(0, other);
+            if self.start(1) == 1 {
+                return Decision::Start(1);
+            }
+        }
+        self.conclude()
     }
 
     /// Whether the call goes to another member if one is too busy.

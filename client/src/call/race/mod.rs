@@ -5,10 +5,11 @@
 //! the simulation (`crate::testing`).
 //!
 //! This file starts attempts when their time has come. [`failure`] says what follows one that has ended, [`verdict`] when the
-//! race is over, and [`accounting`] what the channel's budget is asked and told.
+//! race is over, [`hedge`] whether a late call gets another attempt, and [`accounting`] what the channel's budget is asked and told.
 
 mod accounting;
 mod failure;
+mod hedge;
 mod log;
 pub(crate) mod outcome;
 mod retry;
@@ -21,12 +22,13 @@ pub(crate) use self::outcome::*;
 use std::time::Duration;
 
 use self::{
-    accounting::{Account, Hedges},
+    accounting::Account,
+    hedge::Hedges,
     log::{AttemptLog, MAX_DEATHS},
 };
 use crate::{
     Stats,
-    balance::Condition,
+    balance::{Condition, Room},
     policy::{AttemptBudget, Rules},
 };
 
@@ -46,6 +48,8 @@ pub(crate) enum Event {
     Due,
     /// The member of this attempt has begun the work.
     Began(u32),
+    /// A node has had no room for this hedge.
+    NoRoom(u32),
     /// Some member has become suspected to be dead or stuck.
     Suspicion,
 }
@@ -101,7 +105,7 @@ struct Rounds {
     is_pausing: bool,
 }
 
-impl<M: Clone> Race<M> {
+impl<M: Clone + PartialEq> Race<M> {
     /// Creates the race for a call that may ask these members, in this order. Copies may go to the first
     /// `equals` of them.
     pub(crate) fn new(rules: Rules, members: Vec<M>, equals: usize) -> Self {
@@ -168,7 +172,7 @@ impl<M: Clone> Race<M> {
         &self.members[attempt as usize - 1]
     }
 
-    /// Returns what to do after `event` has happened. `condition` is asked about members.
+    /// Returns what to do after `event` has happened. `condition` and `room` are asked about members.
     pub(crate) fn step(
         &mut self,
         now: Duration,
@@ -176,6 +180,7 @@ impl<M: Clone> Race<M> {
         budget: &mut AttemptBudget,
         stats: &Stats,
         condition: impl Fn(&M) -> Condition,
+        room: impl Fn(&M) -> Room,
     ) -> Decision {
         let decision = match event {
             Event::Ended(attempt, outcome) => {
@@ -187,7 +192,7 @@ impl<M: Clone> Race<M> {
             }
             Event::Due if self.copies_end().is_some_and(|at| at <= now) => self.keep_one(condition),
             Event::Due => {
-                let allowed = self.may_send(now, budget, stats, condition);
+                let allowed = self.may_send(now, budget, stats, condition, room);
                 self.due(now, allowed)
             }
             Event::Began(attempt) => {
@@ -197,6 +202,7 @@ impl<M: Clone> Race<M> {
                 }
                 decision
             }
+            Event::NoRoom(attempt) => self.no_room(now, attempt, budget),
             Event::Suspicion => self.suspicion(now, condition),
         };
         self.account_for_decision(now, &decision, budget);
@@ -212,16 +218,14 @@ impl<M: Clone> Race<M> {
             return if allowed { self.begin_round() } else { self.conclude() };
         }
         if allowed && self.start(1) == 1 {
-            self.hedges.latest = self.next.map(|next| (self.log.started, next));
             if self.rules.spends_idle_time && self.free() == 0 && self.log.counted() < self.rules.most {
                 self.equals += 1;
                 self.release(&[self.log.running[0]]);
             }
             return Decision::Start(1);
         }
-        // A hedge that was refused as too early is due again when the call is overdue.
-        if let Some(overdue) = self.rules.overdue.filter(|overdue| *overdue > now) {
-            self.next = self.next.map(|next| next.min(overdue));
+        if self.rules.is_adaptive && self.next.is_some() {
+            self.next = Some(self.next_look(now));
         }
         // Nothing is running that could end the race.
         if self.log.running.is_empty() { self.schedule_round(now, None) } else { Decision::Wait }

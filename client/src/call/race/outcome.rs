@@ -126,7 +126,6 @@ impl Record {
             (Some(won), _) if took >= won.saturating_mul(times) && took >= won + more => {
                 Sample::Overdue(took)
             }
-            (Some(won), _) if took > won.saturating_mul(2) => Sample::Overtaken(took),
             // Only a member that had at least half of the time is to blame.
             (None, Some(allowed)) if took >= allowed / 2 => Sample::Failed(took),
             _ => Sample::AtLeast(took),

@@ -7,7 +7,7 @@ use wardkeep_proto::error::Code;
 use super::{Decision, MAX_RESENDS, Outcome, Pushback, Race};
 use crate::policy::Retry;
 
-impl<M: Clone> Race<M> {
+impl<M: Clone + PartialEq> Race<M> {
     /// The only running attempt has ended.
     pub(super) fn retry(
         &mut self,

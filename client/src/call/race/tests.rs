@@ -78,7 +78,14 @@ fn a_stream_that_stays_quiet_keeps_one_copy_at_a_healthy_member() {
     assert_eq!((due(&mut race, 1), race.wake_at()), (Start(1), Some(STEP * 100)));
     let condition = |member: &usize| if *member == 0 { Condition::Unhealthy } else { Condition::Healthy };
     assert_eq!(
-        race.step(STEP * 100, Event::Due, &mut hedges(0), &Stats::default(), condition),
+        race.step(
+            STEP * 100,
+            Event::Due,
+            &mut hedges(0),
+            &Stats::default(),
+            condition,
+            |_| Default::default()
+        ),
         Withdraw(vec![1])
     );
     assert_eq!((race.running(), race.wake_at()), (1, None));
@@ -342,7 +349,7 @@ fn only_a_copy_that_replaces_one_at_an_unhealthy_member_needs_no_budget() {
         race.begin();
         let condition = |member: &usize| if *member == 0 { first } else { Condition::Healthy };
         assert_eq!(
-            race.step(STEP, Event::Due, &mut hedges(0), &Stats::default(), condition),
+            race.step(STEP, Event::Due, &mut hedges(0), &Stats::default(), condition, |_| Default::default()),
             decision,
             "{first:?}"
         );
@@ -352,7 +359,14 @@ fn only_a_copy_that_replaces_one_at_an_unhealthy_member_needs_no_budget() {
     busy.begin();
     ended(&mut busy, 1, refused(Code::ResourceExhausted));
     assert_eq!(
-        busy.step(STEP, Event::Due, &mut hedges(0), &Stats::default(), |_| Condition::Healthy),
+        busy.step(
+            STEP,
+            Event::Due,
+            &mut hedges(0),
+            &Stats::default(),
+            |_| Condition::Healthy,
+            |_| Default::default()
+        ),
         Deliver(1)
     );
 }
@@ -362,7 +376,10 @@ fn a_copy_goes_to_a_healthy_member_first() {
     let mut race = race(hedged(2), 3);
     race.begin();
     let condition = |member: &usize| if *member == 1 { Condition::Suspected } else { Condition::Healthy };
-    assert_eq!(race.step(STEP, Event::Due, &mut hedges(1), &Stats::default(), condition), Start(1));
+    assert_eq!(
+        race.step(STEP, Event::Due, &mut hedges(1), &Stats::default(), condition, |_| Default::default()),
+        Start(1)
+    );
     assert_eq!(members(&race, [1, 2]), [0, 2]);
 }
 
@@ -370,10 +387,13 @@ fn a_copy_goes_to_a_healthy_member_first() {
 fn a_copy_that_is_withdrawn_before_its_work_began_returns_its_hedge() {
     let (mut race, mut budget, stats) = (race(tied(2), 2), hedges(1), Stats::default());
     race.begin();
-    assert_eq!(race.step(STEP, Event::Due, &mut budget, &stats, |_| Condition::Healthy), Start(1));
+    assert_eq!(
+        race.step(STEP, Event::Due, &mut budget, &stats, |_| Condition::Healthy, |_| Default::default()),
+        Start(1)
+    );
     assert!(!budget.take_hedge(true));
     assert_eq!(
-        race.step(STEP, Event::Began(1), &mut budget, &stats, |_| Condition::Healthy),
+        race.step(STEP, Event::Began(1), &mut budget, &stats, |_| Condition::Healthy, |_| Default::default()),
         Withdraw(vec![2])
     );
     assert!(budget.take_hedge(true));

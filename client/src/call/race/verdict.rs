@@ -5,7 +5,7 @@ use wardkeep_proto::error::Code;
 use super::{Decision, Outcome, Race};
 use crate::UNANIMOUS;
 
-impl<M: Clone> Race<M> {
+impl<M: Clone + PartialEq> Race<M> {
     /// Whether this outcome ends the race at once.
     pub(super) fn judge(&self, attempt: u32, outcome: Outcome) -> Option<Decision> {
         let code = match outcome {

@@ -6,7 +6,7 @@ use chrono::{DateTime, Utc};
 use wardkeep_proto::{duration, timestamp, v1};
 
 use super::CallQueue;
-use crate::overload::admission::Totals;
+use crate::overload::admission::{Limit, Totals};
 
 /// The load is a moving average over the duration of about this many calls, within the two bounds below.
 const LOAD_WINDOW_CALLS: f64 = 16.0;
@@ -115,7 +115,7 @@ impl CallQueue {
             refusing.last = now;
             reported.refused_why = match reported.why.take() {
                 Some(why) => why,
-                None if self.is_adaptive => "it is overloaded".to_owned(),
+                None if self.settings.limit == Limit::Adaptive => "it is overloaded".to_owned(),
                 None => "it is at its concurrency limit".to_owned(),
             };
         }

@@ -13,8 +13,8 @@ pub(super) const SHOWN_FOR: Duration = Duration::from_secs(60);
 /// Failed checks are a problem when they last this long.
 const SHOWN_AFTER: Duration = Duration::from_secs(2);
 
-/// The same for a copy that has calls, and does not answer its checks.
-const BUSY_FOR: Duration = Duration::from_secs(15);
+/// The same for a copy that does not answer its checks, and has no calls. It may be finishing one that was cancelled.
+const BUSY_FOR: Duration = Duration::from_secs(60);
 
 /// How long a start may take before it is a problem, if the ward has no start timeout.
 pub(crate) const SLOW_START: Duration = Duration::from_secs(60);
@@ -102,7 +102,8 @@ fn wrong_in_service(worker: &Worker) -> Option<String> {
     }
     // All its threads may be busy with calls.
     let is_excused = |fault: &Fault, since: &Instant| {
-        *fault == Fault::Silent && !state.calls.is_empty() && since.elapsed() < BUSY_FOR
+        *fault == Fault::Silent
+            && (!state.calls.is_empty() || state.total_calls > 0 && since.elapsed() < BUSY_FOR)
     };
     let unhealthy = state
         .unhealthy

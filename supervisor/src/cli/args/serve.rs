@@ -114,6 +114,9 @@ pub struct ProxyArgs {
     /// is for that gRPC service or HTTP host only. Can be repeated
     #[arg(long = "member", value_name = "ADDR")]
     pub members: Vec<String>,
+    /// How many requests each member handles at once. Further ones wait in one queue
+    #[arg(long, value_name = "N", value_parser = crate::config::proxy::parse_workers)]
+    pub workers: Option<std::num::NonZeroU16>,
     /// Use TLS for members, and trust the system's authorities
     #[arg(long)]
     pub member_tls: bool,
@@ -235,6 +238,9 @@ pub struct UpArgs {
     /// How many processes of the command share the calls [default: 1]
     #[arg(long, value_name = "N", requires = "command")]
     pub copies: Option<u16>,
+    /// How many requests each copy handles at once. Further ones wait in one queue
+    #[arg(long, value_name = "N", value_parser = crate::config::proxy::parse_workers)]
+    pub workers: Option<std::num::NonZeroU16>,
     /// Name of the command's ward [default: app]
     #[arg(long, value_name = "NAME", requires = "command")]
     pub name: Option<String>,

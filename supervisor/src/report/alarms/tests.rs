@@ -173,7 +173,6 @@ fn a_slow_service_is_named_when_callers_suffer_and_is_a_notice_otherwise() {
         ["stock slower: cart front"],
         "it has been slow from its start"
     );
-    assert_eq!(alarms(&through_proxy(shop(Slow, Well, Well), &[("front", Slow)])), ["front slower: "]);
     let in_background = shop(Well, Well, Slow);
     assert!(alarms(&in_background).is_empty());
     assert!(
@@ -181,6 +180,35 @@ fn a_slow_service_is_named_when_callers_suffer_and_is_a_notice_otherwise() {
             .text
             .starts_with("stock has become slow: Get takes 2.0s")
     );
+}
+
+#[test]
+fn users_who_wait_raise_an_alarm_only_if_they_give_up_or_it_lasts() {
+    let alarms_after = |change: fn(&mut v1::CallResults)| {
+        let mut fleet = through_proxy(shop(Slow, Well, Well), &[("front", Slow)]);
+        change(fleet.proxies[0].dependencies.as_mut().unwrap().methods[0].results.as_mut().unwrap());
+        alarms(&fleet)
+    };
+    assert!(alarms_after(|_| {}).is_empty());
+    assert_eq!(
+        alarms_after(|calls| calls.slow_for = Some(duration(Duration::from_secs(301)))),
+        ["front slower: "]
+    );
+    let give_up = |calls: &mut v1::CallResults| {
+        calls.cancelled = 100;
+        calls.cancelled_per_second = calls.per_second * 2.0;
+    };
+    assert_eq!(alarms_after(give_up), ["front slower: "]);
+}
+
+#[test]
+fn a_burst_that_passes_through_all_tiers_is_a_notice() {
+    let mut fleet = shop(Slow, Slow, Slow);
+    for call in fleet.wards.iter_mut().flat_map(|ward| &mut ward.dependencies.as_mut().unwrap().methods) {
+        call.results.as_mut().unwrap().is_burst = true;
+    }
+    assert!(alarms(&fleet).is_empty());
+    assert_eq!(Diagnosis::of(&fleet).findings.notices.len(), 3);
 }
 
 #[test]

@@ -219,6 +219,9 @@ fn source(args: &UpArgs) -> Result<Source, String> {
             _ if !proto.is_empty() => {
                 Err(format!("--proto is for a command; in {FILE}, write serve = {{ proto = [...] }}"))
             }
+            _ if args.workers.is_some() => Err(format!(
+                "--workers is for a command; in {FILE}, write serve = {{ workers = N }}, or use the label wardkeep.workers"
+            )),
             _ if probe.is_some() || http2 => Err(format!(
                 "--probe and --http2 are for a command; in {FILE}, write probe = {{ http = \"/healthz\" }}, or `http2` in `serve`"
             )),
@@ -244,6 +247,11 @@ fn source(args: &UpArgs) -> Result<Source, String> {
         copies = copies
         serve = { protocol = speaks, http2 = http2, port = port, proto = protos, proto_path = folders }
     };
+    if let Some(workers) = args.workers
+        && let Some(toml::Value::Table(serve)) = ward.get_mut("serve")
+    {
+        serve.insert("workers".to_owned(), i64::from(workers.get()).into());
+    }
     if let Some(path) = probe {
         ward.extend(toml::toml! { probe = { http = path } });
     }

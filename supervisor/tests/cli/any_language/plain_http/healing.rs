@@ -20,7 +20,7 @@ async fn under_load<T>(web: &Web, work: impl Future<Output = T>) -> T {
 #[tokio::test]
 async fn safe_requests_are_hedged_and_repeated_and_others_are_sent_once() {
     with_folder(async |folder| {
-        let flags = "--protocol http --copies 2 --once /login/* --affinity cookie:session";
+        let flags = "--protocol http --copies 2 --workers 8 --once /login/* --affinity cookie:session";
         let (_up, web) = folder.up_web(&format!("{flags} -- {} -B web.py", folder.python), 2).await;
         for _ in 0..30 {
             web.ok("GET /pid").await;
@@ -139,6 +139,27 @@ async fn a_frozen_copy_is_replaced_and_its_callers_are_not_blamed() {
         assert_eq!(web.ask("POST /pid").await.status, 502);
         while web.ask("GET /pid").await.status != 200 {}
         assert!(!lives(frozen.parse().unwrap()));
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn requests_wait_for_a_declared_worker_also_through_a_restart() {
+    with_folder(async |folder| {
+        let (_up, web) =
+            folder.up_web(&format!("--protocol http --workers 1 -- {} -B web.py", folder.python), 1).await;
+        let old = web.ok("POST /pid").await;
+        let upgrade = "GET /echo HTTP/1.1\nHost: a\nConnection: Upgrade\nUpgrade: websocket\n\n";
+        let mut socket = Raw::open(&web.0, upgrade).await;
+        socket.read_to("\r\n\r\n").await;
+
+        let restart = async {
+            folder.shows("ward show app", "1 waiting").await;
+            folder.ok("ward restart app -y").await;
+            drop(socket);
+        };
+        let (new, ()) = tokio::join!(web.ok("POST /pid"), restart);
+        assert_ne!(new, old);
     })
     .await;
 }

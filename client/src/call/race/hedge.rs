@@ -1,0 +1,184 @@
+//! Whether a late call gets a hedge, which member gets it, and what it costs.
+//!
+//! With the adaptive delay, a hedge needs time in its method's budget, and room: a free worker for itself, and another one for
+//! the next first attempt. A node knows its workers better than a client does, so it is told how many have to be free.
+
+use std::time::Duration;
+
+use super::{Decision, Race};
+use crate::{
+    balance::{Condition, Room},
+    policy::{AttemptBudget, CallInfo},
+};
+
+/// The hedges of one call.
+#[derive(Debug, Default)]
+pub(super) struct Hedges {
+    /// Those that count towards the user's limit, without those that were given back.
+    counted: usize,
+    /// One was due, but that limit did not allow it.
+    refused: bool,
+    /// The running ones that the budget pays for, each with the free workers that it needs at its member.
+    timed: Vec<(u32, usize)>,
+    /// What the budget has paid for those that have ended.
+    cost: Duration,
+    /// Whose budget that is. See [`AttemptBudget::hedges_of`].
+    payer: Option<CallInfo>,
+    /// The budget allows none before this time.
+    not_before: Duration,
+}
+
+impl<M: Clone + PartialEq> Race<M> {
+    /// If this attempt is a hedge that needs room: how many workers of its member have to be free.
+    pub(crate) fn room_needed(&self, attempt: u32) -> Option<usize> {
+        self.hedges.timed.iter().find(|(hedge, _)| *hedge == attempt).map(|(_, workers)| *workers)
+    }
+
+    /// Whether the hedge that is due may be sent. If so, it is paid for.
+    pub(super) fn may_hedge(
+        &mut self,
+        now: Duration,
+        budget: &mut AttemptBudget,
+        condition: impl Fn(&M) -> Condition,
+        room: impl Fn(&M) -> Room,
+    ) -> bool {
+        let has_healthy = self.prefer_healthy(&condition);
+        let Some(best) = self.log.running.iter().map(|attempt| condition(self.member(*attempt))).min() else {
+            // The call only moves on from a member that was too busy, so there is no second copy.
+            return self.count_hedge(budget);
+        };
+        let is_rescue = has_healthy && best >= Condition::OnProbation;
+        if self.rules.saturated && !is_rescue {
+            return false;
+        }
+        if !self.rules.is_adaptive || !budget.adapts() {
+            return is_rescue || self.count_hedge(budget);
+        }
+        // A probation may come from an outage that all members share. The directory knows better.
+        if is_rescue && best == Condition::Unhealthy {
+            return true;
+        }
+
+        let call = self.rules.call;
+        if self.log.started == 1 {
+            self.hedges.payer = (!budget.is_new(call)).then_some(call);
+        }
+        let delay = self.adaptive_delay(budget);
+        // A hedge that only jumps a queue leaves its work in it.
+        if best != Condition::Suspected && budget.has_queue(call) {
+            return false;
+        }
+        let hedges = budget.hedges_of(self.hedges.payer);
+        self.hedges.not_before = hedges.wait(delay);
+        let is_early = best == Condition::Healthy && now < self.hedges.not_before;
+        // If its member is in trouble, the wait says nothing about what the request costs.
+        let waited = if best == Condition::Healthy { now } else { Duration::ZERO };
+        if is_early || !hedges.allows(call.began_at + now, delay, waited) {
+            return false;
+        }
+        let Some(needed) = self.choose_member_with_room(condition, room) else { return false };
+        hedges.hedge_sent(call.began_at + now, now);
+        self.hedges.timed.push((self.log.started + 1, needed));
+        true
+    }
+
+    fn adaptive_delay(&self, budget: &mut AttemptBudget) -> Duration {
+        let guess = if self.rules.is_delay_guessed { budget.slow_after(self.rules.call) } else { None };
+        self.rules.delay.max(guess).unwrap_or_default()
+    }
+
+    /// Gives the next attempt to a member that has room for a hedge, or may have. Returns the free workers that it needs there.
+    fn choose_member_with_room(
+        &mut self,
+        condition: impl Fn(&M) -> Condition,
+        room: impl Fn(&M) -> Room,
+    ) -> Option<usize> {
+        let needed_at = |member: &M| {
+            let is_spare = |other: &M| {
+                other != member && condition(other) != Condition::Unhealthy && room(other).free > 0
+            };
+            if self.members.iter().any(is_spare) { 1 } else { 2 }
+        };
+        let is_equal = |member: &M| self.members.iter().take(self.equals).any(|equal| equal == member);
+
+        let next = self.log.started as usize;
+        let has_room = |member: &M| room(member).free >= needed_at(member);
+        let unasked = self.members.iter().enumerate().skip(next);
+        let (index, member) = unasked
+            .filter(|(_, member)| is_equal(member) && (has_room(member) || room(member).is_node))
+            .min_by_key(|(_, member)| (condition(member), !has_room(member)))?;
+        let needed = needed_at(member);
+        self.members.swap(next, index);
+        Some(needed)
+    }
+
+    /// A node has had no room for this hedge. It has cost nothing, and the node may be asked again.
+    pub(super) fn no_room(&mut self, now: Duration, attempt: u32, budget: &mut AttemptBudget) -> Decision {
+        self.log.running.retain(|other| *other != attempt);
+        self.hedges.timed.retain(|(hedge, _)| *hedge != attempt);
+        self.release(&[attempt]);
+        let hedges = budget.hedges_of(self.hedges.payer);
+        hedges.hedge_ended(self.rules.call.began_at + now);
+        hedges.earn(now);
+
+        if !self.log.running.is_empty() {
+            self.next = Some(self.next_look(now));
+            return Decision::Wait;
+        }
+        if self.log.ended.iter().any(|(_, outcome)| self.is_answer(*outcome)) {
+            return self.conclude();
+        }
+        self.next = Some(now);
+        self.wait()
+    }
+
+    /// When a call that has got no adaptive hedge asks again. A long poll then asks only a few dozen times.
+    pub(super) fn next_look(&self, now: Duration) -> Duration {
+        if now < self.hedges.not_before {
+            return self.hedges.not_before;
+        }
+        now + (now / 5).max(Duration::from_millis(1))
+    }
+
+    /// Stops paying for the hedges that have ended. If the call `is_over`, all have.
+    pub(super) fn settle_hedges(&mut self, now: Duration, is_over: bool, budget: &mut AttemptBudget) {
+        for _ in self.hedges.timed.extract_if(.., |(hedge, _)| is_over || !self.log.running.contains(hedge)) {
+            budget.hedges_of(self.hedges.payer).hedge_ended(self.rules.call.began_at + now);
+            self.hedges.cost += now;
+        }
+    }
+
+    /// Tells the budget whether the hedges of an answered call have helped. The `winner` was sent after it had `waited` for so long.
+    pub(super) fn judge_hedges(
+        &self,
+        now: Duration,
+        winner: u32,
+        waited: Duration,
+        budget: &mut AttemptBudget,
+    ) {
+        if self.hedges.cost.is_zero() {
+            return;
+        }
+        let delay = self.adaptive_delay(budget);
+        let hedges = budget.hedges_of(self.hedges.payer);
+        if self.log.running.iter().any(|other| *other < winner) {
+            hedges.helped(self.hedges.cost, waited);
+        } else {
+            hedges.did_not_help(delay, now);
+        }
+    }
+
+    fn count_hedge(&mut self, budget: &mut AttemptBudget) -> bool {
+        let is_allowed = budget.take_hedge(self.hedges.refused);
+        self.hedges.counted += usize::from(is_allowed);
+        self.hedges.refused |= !is_allowed;
+        is_allowed
+    }
+
+    /// The work of these copies never began, so they have added no load.
+    pub(super) fn account_for_withdrawals(&mut self, copies: usize, budget: &mut AttemptBudget) {
+        let unused = self.hedges.counted.min(copies);
+        self.hedges.counted -= unused;
+        (0..unused).for_each(|_| budget.give_back());
+    }
+}

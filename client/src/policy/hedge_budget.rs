@@ -1,0 +1,167 @@
+//! How much of the members' time the extra attempts of one method may take. Pure: callers pass the time.
+//!
+//! A request mostly costs the same at every member, and a loser keeps its worker. So a hedge costs the time of its whole call.
+//! Answers earn a small share of their time. A hedge that overtakes the first attempt is free, and earns the time that its call
+//! had waited. So hedges go on where members pause or hiccup, and nearly stop where requests just differ in cost.
+//!
+//! Times alone cannot tell a long request from a hiccup, but hedges can. After one that has not helped, calls have to take as long
+//! as its call did before they get one. Each hedge that helps brings that time closer to the delay again.
+
+use std::time::Duration;
+
+use crate::HedgeDelay;
+
+/// What an answer earns, as a share of its time. With the last hedge, whose cost is not known before, it stays below 5 %.
+const SHARE: f64 = 0.02;
+/// So little work harms no server. It gives quick methods their first hedges, before they have earned any.
+const OVERDRAFT: Duration = Duration::from_millis(200);
+/// The largest balance, in hedges of at least 50 ms. It pays for all calls of a member that pauses, and an outage can cost that much.
+const FULL: f64 = 16.0;
+/// What is left of the learned wait after a hedge that has helped, and after an answer. About one hedge in three then fails to
+/// help while members hiccup, and one call in 500 gets one while they do not.
+const AFTER_WIN: f64 = 0.93;
+const AFTER_ANSWER: f64 = 0.9997;
+/// The learned wait is at most this many delays. If it were longer than a hiccup, no hedge could show that it helps.
+const MAX_DELAYS: u32 = 8;
+/// A debt halves in this time. Otherwise one hedge of a very long request would be the last for days.
+const DEBT_HALF_LIFE: Duration = Duration::from_secs(600);
+/// After parallel attempts have caused a queue, they pause for this long, and return over the same time. The latency cannot say
+/// when there is room again: a pool answers almost as fast at 80 % as when it is idle.
+const PARALLEL_PAUSE: Duration = Duration::from_secs(60);
+
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct HedgeBudget {
+    /// In seconds.
+    balance: f64,
+    /// The seconds that a call has to wait for a hedge, if that is longer than its delay.
+    learned_wait: f64,
+    updated_at: Duration,
+    running: u32,
+    /// The end of the latest pause of parallel attempts, and its length.
+    paused_until: Option<Duration>,
+    pause: Duration,
+    /// While they return: the part of a call that has earned them.
+    returned: f64,
+}
+
+impl HedgeBudget {
+    fn update(&mut self, now: Duration) {
+        let passed = now.saturating_sub(self.updated_at);
+        self.updated_at += passed;
+        if self.balance < 0.0 {
+            self.balance /= passed.div_duration_f64(DEBT_HALF_LIFE).exp2();
+        }
+        self.pay(passed * self.running);
+    }
+
+    /// The time from which a call gets a hedge, if the latencies of its method suggest this `delay`.
+    pub(crate) fn wait(&self, delay: Duration) -> Duration {
+        Duration::from_secs_f64(self.learned_wait).clamp(delay, delay * MAX_DELAYS)
+    }
+
+    /// Whether it can pay for the hedge of a call that has `waited` for so long.
+    pub(crate) fn allows(&mut self, now: Duration, delay: Duration, waited: Duration) -> bool {
+        self.update(now);
+        let full = FULL * self.wait(delay).max(HedgeDelay::COLD).as_secs_f64();
+        self.balance = self.balance.min(full);
+        self.balance + OVERDRAFT.as_secs_f64() >= waited.as_secs_f64().min(full)
+    }
+
+    /// A hedge has overtaken an attempt. The hedges of its call have `cost` so much, and it had `waited` for so long.
+    pub(crate) fn helped(&mut self, cost: Duration, waited: Duration) {
+        self.earn(cost + waited);
+        self.learned_wait *= AFTER_WIN;
+    }
+
+    /// A call `took` so long in spite of a hedge. One outlier adds at most half to the wait.
+    pub(crate) fn did_not_help(&mut self, delay: Duration, took: Duration) {
+        self.learned_wait = self.learned_wait.max(took.min(self.wait(delay) * 3 / 2).as_secs_f64());
+    }
+
+    /// Pays for the time that the call has `waited`, and for all further time until [`Self::hedge_ended`].
+    pub(crate) fn hedge_sent(&mut self, now: Duration, waited: Duration) {
+        self.update(now);
+        self.pay(waited);
+        self.running += 1;
+    }
+
+    pub(crate) fn hedge_ended(&mut self, now: Duration) {
+        self.update(now);
+        self.running = self.running.saturating_sub(1);
+    }
+
+    pub(crate) fn pay(&mut self, time: Duration) {
+        self.balance -= time.as_secs_f64();
+    }
+
+    pub(crate) fn earn(&mut self, time: Duration) {
+        self.balance += time.as_secs_f64();
+    }
+
+    /// A call was answered, and there is no queue.
+    pub(crate) fn answered(&mut self, took: Duration) {
+        self.balance += took.as_secs_f64() * SHARE;
+        self.learned_wait *= AFTER_ANSWER;
+    }
+
+    /// Whether a call may send several attempts at once. The pause doubles, up to 16 times, if they cause a queue again.
+    pub(crate) fn allows_parallel(&mut self, now: Duration, has_queue: bool) -> bool {
+        if has_queue && self.paused_until < Some(now) {
+            let is_again = self.paused_until.is_some_and(|until| now < until + PARALLEL_PAUSE * 2);
+            self.pause = if is_again { (self.pause * 2).min(PARALLEL_PAUSE * 16) } else { PARALLEL_PAUSE };
+            self.paused_until = Some(now + self.pause);
+        }
+        let Some(until) = self.paused_until else { return true };
+
+        self.returned += now.saturating_sub(until).div_duration_f64(PARALLEL_PAUSE).min(1.0);
+        let is_allowed = self.returned >= 1.0;
+        self.returned = self.returned.fract();
+        is_allowed
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const DELAY: Duration = Duration::from_millis(100);
+
+    #[test]
+    fn calls_wait_longer_after_hedges_that_did_not_help_and_less_after_those_that_did() {
+        let mut budget = HedgeBudget::default();
+        assert!(budget.wait(DELAY) == DELAY && budget.allows(DELAY, DELAY, DELAY));
+        budget.did_not_help(DELAY, DELAY * 100);
+        assert_eq!(budget.wait(DELAY), DELAY * 3 / 2);
+        (0..20).for_each(|_| budget.helped(DELAY, DELAY));
+        assert_eq!(budget.wait(DELAY), DELAY);
+    }
+
+    #[test]
+    fn a_long_hedge_uses_up_the_budget_while_it_runs_and_is_forgiven_in_the_end() {
+        let mut budget = HedgeBudget::default();
+        budget.earn(DELAY * 20);
+        budget.hedge_sent(DELAY, DELAY);
+        assert!(budget.allows(DELAY * 2, DELAY, DELAY));
+        assert!(!budget.allows(DELAY * 30, DELAY, DELAY));
+        budget.hedge_ended(DELAY * 400);
+        assert!(!budget.allows(DEBT_HALF_LIFE, DELAY, DELAY));
+        assert!(budget.allows(DEBT_HALF_LIFE * 10, DELAY, DELAY));
+    }
+
+    #[test]
+    fn parallel_attempts_that_cause_queues_pause_for_longer_each_time_and_return_slowly() {
+        let mut budget = HedgeBudget::default();
+        let mut now = Duration::ZERO;
+        let mut call = |has_queue| {
+            now += DELAY;
+            budget.allows_parallel(now, has_queue)
+        };
+        assert!((0..100).all(|_| call(false)));
+        for calls in [600, 1_200] {
+            assert!(!call(true));
+            assert!((0..calls).all(|_| !call(false)));
+            let parallel = [(); 3].map(|()| (0..300).filter(|_| call(false)).count());
+            assert!(matches!(parallel, [74..=76, 224..=226, 300]), "{parallel:?}");
+        }
+    }
+}

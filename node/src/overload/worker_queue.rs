@@ -1,0 +1,87 @@
+//! The queue of a ward, for a proxy in front of plain servers whose workers are known.
+
+use std::{num::NonZeroU16, sync::Arc, time::Duration};
+
+use http::{Request, Response};
+use http_body_util::BodyExt as _;
+use tokio::time::{Instant, timeout};
+use tonic::{Status, body::Body};
+use wardkeep_proto::{
+    context::{NEVER, RequestContext, format_timeout},
+    headers::{GRPC_TIMEOUT, RETRY_PUSHBACK},
+    load::hash,
+    outgoing::Reply,
+};
+use wardkeep_server::well_formed::{refuse, unbegun};
+
+use super::{CallInfo, CallQueue, Limit, QueueSettings};
+use crate::error::NodeError;
+
+/// Lets as many calls through as its servers have workers. Clones share the queue.
+#[derive(Clone, Debug)]
+pub struct WorkerQueue {
+    queue: Arc<CallQueue>,
+    default_deadline: Option<Duration>,
+}
+
+impl WorkerQueue {
+    /// Each server has so many `workers`.
+    pub fn new(workers: NonZeroU16, max_wait: Option<Duration>, default_deadline: Option<Duration>) -> Self {
+        let settings =
+            QueueSettings { limit: Limit::Adaptive, workers: Some(workers.get().into()), max_wait };
+        Self { queue: CallQueue::new(settings), default_deadline }
+    }
+
+    /// Sets how many servers take calls.
+    pub fn set_servers(&self, servers: usize) {
+        self.queue.set_copies(servers);
+    }
+
+    /// Sends a call when a worker is free. The worker is taken until the reply is dropped.
+    ///
+    /// # Errors
+    /// Fails if `send` does.
+    pub async fn send(
+        self,
+        mut request: Request<Body>,
+        send: impl FnOnce(Request<Body>) -> Reply,
+    ) -> Result<Response<Body>, Status> {
+        let arrived = Instant::now();
+        let context = RequestContext::from_headers(request.uri().path(), request.headers(), arrived);
+        let call = CallInfo {
+            route: hash(context.method.as_bytes()),
+            request: context.identified.then_some(context.request_id),
+            timeout: context.limit(arrived).or(self.default_deadline),
+            ..CallInfo::default()
+        };
+        let permit =
+            match timeout(call.timeout.unwrap_or(NEVER), self.queue.arrive(arrived, call, None).admitted())
+                .await
+            {
+                Ok(Ok(permit)) => permit,
+                Ok(Err(full)) => {
+                    let mut refusal = unbegun(refuse(full.error("members").into()));
+                    refusal.headers_mut().insert(RETRY_PUSHBACK, (full.pushback.as_millis() as u64).into());
+                    return Ok(refusal);
+                }
+                Err(_) => {
+                    let late = NodeError::DeadlineExceeded { method: context.method.to_string() };
+                    return Ok(unbegun(refuse(late.into())));
+                }
+            };
+
+        if let Some(timeout) = call.timeout {
+            request
+                .headers_mut()
+                .insert(GRPC_TIMEOUT, format_timeout(timeout.saturating_sub(arrived.elapsed())));
+        }
+        let reply = send(request).await?;
+        permit.answered();
+        Ok(reply.map(|body| {
+            Body::new(body.map_frame(move |frame| {
+                let _until_the_end = &permit;
+                frame
+            }))
+        }))
+    }
+}

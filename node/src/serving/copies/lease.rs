@@ -1,0 +1,130 @@
+//! Counts a call for its copy: as load while it lasts, and then as a result.
+
+use std::{sync::Arc, time::Duration};
+
+use tokio::time::Instant;
+use wardkeep_proto::load::Departure;
+
+use super::{CallInProgress, Copies, Worker};
+use crate::{
+    results::{MIN_FAIR_TIME, Outcome},
+    serving::results::pause_of,
+};
+
+/// How many requests a copy remembers after their end. A client repeats a failed one within moments.
+const MAX_ENDED: usize = 64;
+
+/// A call counts for a copy until this is dropped.
+pub(in crate::serving) struct Lease {
+    pub(in crate::serving) worker: Arc<Worker>,
+    key: u64,
+    copies: Arc<Copies>,
+    /// How the call ends if this is dropped now.
+    departure: Departure,
+    /// `None` once the call has been counted, or if the copy has no others to be compared with.
+    trial: Option<Trial>,
+}
+
+/// What is needed to count a call for its copy.
+struct Trial {
+    method: Arc<str>,
+    begun: Instant,
+    deadline: Option<Instant>,
+    /// Time until the reply began.
+    answered: Option<Duration>,
+    streams: bool,
+    /// Otherwise it may have waited behind a long request, and its time says nothing about the copy.
+    had_free_worker: bool,
+}
+
+impl Lease {
+    /// With a `method`, the call is compared with those of the other copies.
+    pub(super) fn new(
+        copies: Arc<Copies>,
+        worker: Arc<Worker>,
+        call: CallInProgress,
+        departure: Departure,
+        method: Option<Arc<str>>,
+        left: Option<Duration>,
+    ) -> Self {
+        let begun = copies.origin + call.sent;
+        let deadline = left.map(|left| begun + left);
+        let mut state = worker.state();
+        let had_free_worker = state.occupancy.free(call.sent) > 0;
+        let trial = method.map(|method| Trial {
+            method,
+            begun,
+            deadline,
+            answered: None,
+            streams: call.streams,
+            had_free_worker,
+        });
+
+        state.total_calls += 1;
+        state.last_call = Some(begun);
+        state.occupancy.begin(call.sent);
+        let key = state.total_calls;
+        state.calls.insert(key, call);
+        drop(state);
+        Self { worker, key, copies, departure, trial }
+    }
+
+    /// The reply has turned out to be one that may never end.
+    pub(in crate::serving) fn becomes_subscription(&mut self) {
+        self.worker.state().calls.entry(self.key).and_modify(|call| call.streams = true);
+    }
+
+    pub(in crate::serving) fn answered(&mut self) {
+        self.departure = Departure::Answered;
+        self.trial.iter_mut().for_each(|trial| trial.answered = Some(trial.begun.elapsed()));
+    }
+
+    /// The copy has ended the call. An error may have needed no worker.
+    pub(in crate::serving) fn ended(&mut self, is_success: bool) {
+        self.departure = if is_success { Departure::Answered } else { Departure::Ended };
+    }
+
+    /// Counts the call. `outcome` gets the time that the copy has worked on it.
+    pub(in crate::serving) fn count(&mut self, outcome: impl FnOnce(Duration) -> Option<Outcome>) {
+        let Some(Trial { method, begun, answered, streams, had_free_worker, .. }) = self.trial.take() else {
+            return;
+        };
+        let (number, worked) = (self.worker.number, begun.elapsed());
+        let says_something = |it: &Outcome| !streams || matches!(it, Outcome::Answered | Outcome::Failed);
+        let Some(outcome) = outcome(worked).filter(says_something) else { return };
+        let took = answered.unwrap_or(worked);
+        let outcome = self.worker.state().results.add(outcome, took);
+        let may_count_against_it = outcome != Outcome::Answered || took >= MIN_FAIR_TIME;
+        if may_count_against_it && self.worker.outgoing.had_trouble(begun) {
+            return;
+        }
+        let now = self.copies.now();
+        let mut siblings = self.copies.siblings();
+        if outcome != Outcome::Cancelled {
+            siblings.called(now, &number, &method, 1, (outcome == Outcome::Failed).into());
+        }
+        if outcome != Outcome::Failed && !streams && had_free_worker {
+            siblings.timed(now, &number, &method, took, outcome == Outcome::Answered);
+        }
+        // The next call must not go to a suspect, so this does not wait for the pool.
+        self.worker.state().pause = pause_of(siblings.standing(&number));
+    }
+}
+
+impl Drop for Lease {
+    fn drop(&mut self) {
+        if let Some(trial) = &self.trial {
+            let left = trial.deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()));
+            // Without descriptors, only this shows that it was a stream.
+            let has_begun = trial.answered.is_some();
+            self.count(|worked| (!has_begun).then(|| Outcome::of_dropped(worked, left)));
+        }
+        let mut state = self.worker.state();
+        let Some(call) = state.calls.remove(&self.key) else { return };
+        state.occupancy.end(self.copies.now(), call.sent, self.departure);
+        if let Some((id, _)) = call.request {
+            state.ended.truncate(MAX_ENDED - 1);
+            state.ended.push_front(id);
+        }
+    }
+}

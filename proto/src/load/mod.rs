@@ -1,0 +1,16 @@
+//! What clients and nodes can tell from calls about the load of a server. Pure: callers pass the time.
+
+mod occupancy;
+mod queueing;
+
+pub use self::{
+    occupancy::{Departure, Occupancy},
+    queueing::Queueing,
+};
+
+/// The key of a route, or of an affinity: FNV-1a. A change would move all sessions at an upgrade.
+pub fn hash(bytes: &[u8]) -> u64 {
+    bytes
+        .iter()
+        .fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3))
+}

@@ -1,0 +1,201 @@
+//! How many workers a server has, and how many of them are taken.
+//!
+//! A server has one worker, until the user says otherwise or its answers prove more. If it answers a request while `n` earlier
+//! ones stay open, it has at least `n + 1`.
+//!
+//! Closing a connection does not stop a worker of gunicorn, Puma or PHP. So a cancelled request keeps its worker for a while.
+
+use std::{collections::VecDeque, time::Duration};
+
+/// Events that are closer together may have been seen in the wrong order.
+const CLEARLY_APART: Duration = Duration::from_millis(1);
+/// A proof can be wrong all the same, so it ends after this time. No cancelled request counts for longer, either.
+const MEMORY: Duration = Duration::from_secs(60);
+/// A server with so many cancelled requests and no answer is avoided anyway.
+const MAX_CANCELLED: usize = 64;
+/// The usual time between answers is the mean of about so many.
+const GAPS: u32 = 32;
+/// A request that has lasted long is likely to last longer. So once a full server has missed two answers, each further one adds
+/// this much to its load. More would shorten the tail further, at a cost to the mean.
+const STALL_OF_AN_ANSWER: f64 = 0.1;
+/// But no more than this, while it answers its checks: it may have more workers than it has shown.
+const MAX_STALL: f64 = 4.0;
+
+/// How a request has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Departure {
+    /// A worker has answered it.
+    Answered,
+    /// It has failed or has been stopped, perhaps without a worker.
+    Ended,
+    /// It was cancelled, and is likely to need as long again as it has had.
+    Abandoned,
+    /// It was a hedge, sent this long after an attempt that has won. So it needs this much longer.
+    Behind(Duration),
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Span {
+    sent: Duration,
+    end: Duration,
+}
+
+/// The requests that one server has from us.
+#[derive(Clone, Debug, Default)]
+pub struct Occupancy {
+    /// The number of workers, if the user has given it.
+    pub declared: Option<usize>,
+    /// When each open request was sent, the earliest first.
+    open: VecDeque<Duration>,
+    cancelled: Vec<Span>,
+    /// The most requests that an answer has overtaken, and when.
+    overtaken: usize,
+    overtaken_at: Duration,
+    /// An answer that has overtaken others, if those stay open for a moment.
+    proof: Option<Span>,
+    answered_at: Duration,
+    /// The mean time from one answer to the next while it has requests, and of how many.
+    gap: Duration,
+    gaps: u32,
+}
+
+impl Occupancy {
+    /// `declared` is the number of workers, if the user has given it.
+    pub fn new(declared: Option<usize>) -> Self {
+        Self { declared, ..Self::default() }
+    }
+
+    /// Counts a request.
+    pub fn begin(&mut self, now: Duration) {
+        self.check_proof(now);
+        self.open.insert(self.open.partition_point(|sent| *sent <= now), now);
+    }
+
+    /// The request that was `sent` at this time has ended.
+    pub fn end(&mut self, now: Duration, sent: Duration, departure: Departure) {
+        self.check_proof(now);
+        if let Ok(index) = self.open.binary_search(&sent) {
+            self.open.remove(index);
+        }
+        let left = match departure {
+            Departure::Answered => return self.answered(Span { sent, end: now }),
+            Departure::Ended => return,
+            Departure::Abandoned => now.saturating_sub(sent),
+            Departure::Behind(lag) => lag,
+        };
+        self.cancelled.retain(|request| request.end > now);
+        if self.cancelled.len() < MAX_CANCELLED {
+            self.cancelled.push(Span { sent, end: now + left.min(MEMORY) });
+        }
+    }
+
+    fn answered(&mut self, answer: Span) {
+        // They are done, or are in nobody's way.
+        self.cancelled.retain(|request| request.sent > answer.sent);
+        if self.open_before(answer.sent) >= self.overtaken.max(1) {
+            self.proof.get_or_insert(answer);
+        }
+
+        let gap = answer.end.saturating_sub(answer.sent.max(self.answered_at));
+        self.gaps = GAPS.min(self.gaps + 1);
+        self.gap = (self.gap * (self.gaps - 1) + gap) / self.gaps;
+        self.answered_at = answer.end;
+    }
+
+    fn open_before(&self, time: Duration) -> usize {
+        self.open.partition_point(|sent| *sent + CLEARLY_APART <= time)
+    }
+
+    fn check_proof(&mut self, now: Duration) {
+        if now > self.overtaken_at + MEMORY {
+            self.overtaken /= 2;
+            self.overtaken_at = now;
+        }
+        let Some(answer) = self.proof.take_if(|answer| answer.end + CLEARLY_APART <= now) else { return };
+        let overtaken = self.open_before(answer.sent);
+        if overtaken >= self.overtaken {
+            self.overtaken = overtaken;
+            self.overtaken_at = now;
+        }
+    }
+
+    /// The requests that somebody waits for.
+    pub fn open(&self) -> usize {
+        self.open.len()
+    }
+
+    /// Whether it has a request for each declared worker.
+    pub fn is_full(&self) -> bool {
+        self.declared.is_some_and(|workers| self.open.len() >= workers)
+    }
+
+    fn busy(&self, now: Duration) -> usize {
+        self.open.len() + self.cancelled.iter().filter(|request| request.end > now).count()
+    }
+
+    /// The workers that are known to be free.
+    pub fn free(&self, now: Duration) -> usize {
+        self.declared.unwrap_or(self.overtaken + 1).saturating_sub(self.busy(now))
+    }
+
+    /// How many usual requests a new one would find in front of it. `is_silent`: its latest health check has had no answer.
+    pub fn load(&self, now: Duration, is_silent: bool) -> f64 {
+        let busy = self.busy(now) as f64;
+        let Some(oldest) = self.open.front() else { return busy };
+        if !is_silent && (self.gaps == 0 || self.free(now) > 0) {
+            return busy;
+        }
+        let silence = now.saturating_sub(self.answered_at.max(*oldest));
+        let missed = silence.div_duration_f64(self.gap.max(CLEARLY_APART));
+        let stall = (missed - 2.0).max(0.0) * STALL_OF_AN_ANSWER;
+        busy + if is_silent { stall } else { stall.min(MAX_STALL) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MS: Duration = Duration::from_millis(1);
+
+    /// The workers after two requests, each from and until these microseconds. The first one ends first.
+    fn workers_after(requests: [[u64; 2]; 2]) -> usize {
+        let requests = requests.map(|times| times.map(Duration::from_micros));
+        let mut server = Occupancy::default();
+        requests.iter().for_each(|[sent, _]| server.begin(*sent));
+        requests.iter().for_each(|[sent, end]| server.end(*end, *sent, Departure::Answered));
+        server.free(MS * 100)
+    }
+
+    #[test]
+    fn only_an_answer_that_clearly_overtakes_another_proves_a_second_worker() {
+        assert_eq!(workers_after([[0, 10_000], [5_000, 20_000]]), 1);
+        assert_eq!(workers_after([[5_000, 10_000], [0, 20_000]]), 2);
+        assert_eq!(workers_after([[200, 10_000], [0, 20_000]]), 1, "sent together");
+        assert_eq!(workers_after([[5_000, 10_000], [0, 10_200]]), 1, "answered together");
+    }
+
+    #[test]
+    fn a_loser_keeps_its_worker_until_its_time_is_over_or_a_later_request_is_answered() {
+        let mut server = Occupancy::default();
+        server.begin(MS * 50);
+        server.end(MS * 200, MS * 50, Departure::Behind(MS * 50));
+        assert_eq!([240, 260].map(|at| server.free(MS * at)), [0, 1]);
+
+        server.begin(MS * 210);
+        server.end(MS * 220, MS * 210, Departure::Answered);
+        assert_eq!(server.free(MS * 220), 1);
+    }
+
+    #[test]
+    fn a_long_request_weighs_more_unless_another_worker_is_free() {
+        for (workers, is_heavier) in [(None, true), (Some(2), false)] {
+            let mut server = Occupancy::new(workers);
+            server.begin(Duration::ZERO);
+            server.end(MS * 10, Duration::ZERO, Departure::Answered);
+            server.begin(MS * 20);
+            assert_eq!(server.load(MS * 25, false), 1.0);
+            assert_eq!(server.load(MS * 3_000, false) > 2.0, is_heavier);
+        }
+    }
+}

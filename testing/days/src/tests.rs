@@ -1,0 +1,81 @@
+//! Short days, each with one thing that a balancer can get wrong.
+
+use std::time::Duration;
+
+use wardkeep_measure::days::{Capacity, Day, Order, Protocol, Request, Route, Servers};
+
+use crate::{compare, generate, score::Score, way::Way};
+
+const MS: Duration = Duration::from_millis(1);
+
+/// So many requests: the first at this millisecond, and one after each gap, each with this cost.
+fn flow(route: Route, count: u32, [first, gap, cost]: [u32; 3]) -> Vec<Request> {
+    let order = Order { route, cost: MS * cost };
+    (0..count).map(|n| Request { at: MS * (first + n * gap), order, deadline: None }).collect()
+}
+
+fn day(copies: usize, capacity: Capacity, flows: &[Vec<Request>]) -> Day {
+    let servers =
+        Servers { protocol: Protocol::Http, copies, capacity, can_cancel: false, pause: Duration::ZERO };
+    let mut requests = flows.concat();
+    requests.sort_by_key(|request| request.at);
+    Day { servers, is_declared: false, has_bursts: false, requests, traits: Vec::new() }
+}
+
+/// For both protocols, through `up` and the proxy.
+fn assert_harmless(mut day: Day, holds: impl Fn(&Score) -> bool) {
+    for protocol in [Protocol::Http, Protocol::Grpc] {
+        day.servers.protocol = protocol;
+        for way in [Way::Up, Way::Proxy] {
+            let score = compare(0, &day, way).unwrap();
+            assert!(!score.does_harm() && holds(&score), "{way:?}, {score}");
+        }
+    }
+}
+
+#[test]
+fn a_long_report_is_not_hedged_onto_the_last_worker_and_is_no_alarm() {
+    let flows = [flow(Route::Page, 80, [0, 333, 10]), flow(Route::Report, 1, [3_100, 0, 22_000])];
+    assert_harmless(day(2, Capacity::Workers(1), &flows), |it| it.extra_attempts == 0 && it.mean < 1.01);
+}
+
+#[test]
+fn a_burst_waits_and_is_no_alarm() {
+    let flows = [flow(Route::Page, 60, [0, 100, 100]), flow(Route::Page, 200, [6_000, 5, 100])];
+    assert_harmless(day(2, Capacity::Workers(1), &flows), |it| !it.is_worse());
+}
+
+#[test]
+fn long_polls_hold_up_no_page() {
+    let flows = [flow(Route::Page, 150, [0, 66, 10]), flow(Route::Poll, 150, [3_000, 10, 8_000])];
+    assert_harmless(day(3, Capacity::Unlimited, &flows), |it| it.mean < 1.01);
+}
+
+#[test]
+fn a_copy_that_streams_tokens_is_busy() {
+    let flows = [flow(Route::Chat, 1, [0, 0, 8_000]), flow(Route::Chat, 9, [2_500, 500, 400])];
+    assert_harmless(day(3, Capacity::Workers(1), &flows), |it| it.mean < 1.01);
+}
+
+#[test]
+fn with_declared_workers_no_request_waits_behind_a_long_one() {
+    let flows = [flow(Route::Write, 1, [0, 0, 5_000]), flow(Route::Write, 30, [1, 1, 50])];
+    let day = Day { is_declared: true, ..day(3, Capacity::Workers(1), &flows) };
+    assert_harmless(day, |it| it.mean < 1.01);
+}
+
+#[test]
+fn requests_at_a_copy_that_pauses_are_hedged() {
+    let mut day = day(4, Capacity::Workers(1), &[flow(Route::Page, 100, [0, 120, 20])]);
+    day.servers.pause = MS * 2_000;
+    assert_harmless(day, |it| it.p99 < 0.2);
+}
+
+#[test]
+fn generated_days_are_no_worse_than_behind_the_control() {
+    // On these, requests queue behind long ones, which can make a healthy copy look slow.
+    for (seed, way) in [(28, Way::Proxy), (37, Way::Up), (45, Way::Up)] {
+        let score = compare(seed, &generate(seed).unwrap(), way).unwrap();
+        assert!(!score.does_harm() && !score.is_worse(), "{way:?}, {score}");
+    }
+}
