@@ -92,7 +92,8 @@ async fn with_few_samples_the_delay_is_that_of_a_cold_start() {
 
 #[tokio::test(start_paused = true)]
 async fn late_originals_count_for_the_percentile_even_if_they_are_cancelled() {
-    let toss = |n: usize| (n as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 63 == 1;
+    // With the cube, one answer says nothing about the next. A member that has just won gets the next call.
+    let toss = |n: usize| (n as u64).pow(3).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 63 == 1;
     // Half of the answers take 200 ms. If only winning attempts counted, the percentile would stay at 1 ms.
     let stage = Stage::new()
         .policy(ReplicationPolicy::Hedged { delay: HedgeDelay::Percentile(75.0), max_attempts: 2 })

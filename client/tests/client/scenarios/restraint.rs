@@ -37,16 +37,22 @@ async fn at_medium_load_the_second_copy_is_a_hedge_and_when_saturated_there_is_n
         // The first answers report a high load, so that copies stop. Then `load` is the load without copies.
         let act = move |n| match n {
             0 | 1 => Busy(1, "0.9"),
-            2 | 3 => Busy(1, load),
+            2..50 => Busy(1, load),
             _ => Busy(400, load),
         };
         let stage = Stage::new().policy(ReplicationPolicy::All(2)).replica("a", act).replica("b", act);
+        // A hedge never takes the last free worker.
+        let stage = stage.replica("c", act);
         let channel = stage.channel();
-        let mut last = None;
-        for _ in 0..12 {
-            last = Some(get(&channel).await.unwrap());
-        }
-        let winner = last.unwrap().winner().unwrap().clone();
+        let first_late = loop {
+            let begun = tokio::time::Instant::now();
+            let reply = get(&channel).await.unwrap();
+            if begun.elapsed() > MS * 5 {
+                break reply;
+            }
+            tokio::time::sleep(MS * 10).await;
+        };
+        let winner = first_late.winner().unwrap();
         assert_eq!((winner.attempts == 2, winner.sent_once), (hedged, once), "at a load of {load}");
     }
 }

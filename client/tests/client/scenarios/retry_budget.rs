@@ -122,7 +122,9 @@ async fn a_member_that_hangs_costs_no_call_after_a_long_time_of_hedges_that_lose
         .policy(ADAPTIVE)
         .with(|builder| builder.default_deadline(MS * 1_000))
         .replica("a", move |n| if n < 500 { usual(n) } else { Hangs })
-        .replica("b", usual);
+        .replica("b", usual)
+        // A hedge never takes the last free worker.
+        .replica("c", usual);
     let channel = stage.channel();
     for _ in 0..1_500 {
         get(&channel).await.unwrap();

@@ -24,7 +24,7 @@ pub(super) async fn http(address: &str, line: &str, headers: &str, body: &str) -
 async fn idempotent_calls_are_hedged_and_the_losers_handler_is_cancelled() {
     with_lab(async |lab| {
         for node in ["a", "b"] {
-            lab.node(node, WORKER, "serve = true").await;
+            lab.node(node, WORKER, "serve = { workers = 4 }").await;
         }
         let (mut process, proxy) = lab.proxy(&["--http-listen", "127.0.0.1:0"]).await;
         let metrics = process.err.word_after("serving metrics on ").await;

@@ -88,14 +88,14 @@ impl Client {
 async fn a_server_without_reflection_is_hedged_and_healed_by_one_command_and_continues_after_a_kill() {
     with_folder(async |folder| {
         let args = format!(
-            "--copies 2 --safe */Do -- {} -B worker.py 127.0.0.1:{{port}} no-reflection",
+            "--copies 3 --safe */Do -- {} -B worker.py 127.0.0.1:{{port}} no-reflection",
             folder.python
         );
         let (mut up, client) = folder.up(&args).await;
         assert!(up.out.next().await.contains("sent only once: all methods but */Do"), "{:?}", up.out.seen);
         client.hedges("Do", &folder.site.path("race")).await;
 
-        // A safe call that fails goes to the other copy. Another call runs once.
+        // A safe call that fails goes to another copy. Another call runs once.
         let broken = client.call("Once", "break").await.unwrap().pid;
         for _ in 0..6 {
             assert_ne!(client.ask("").await.pid, broken);
@@ -140,7 +140,7 @@ async fn what_a_ward_declares_reaches_proxies_clients_and_jobs_and_can_change_wh
         let ward = |safe| {
             folder.ward(
                 "unix:{socket} no-reflection",
-                &format!("serve = {{ proto = 'work.proto' }}\ncopies = 2\nsafe = {safe:?}"),
+                &format!("serve = {{ proto = 'work.proto', workers = 4 }}\ncopies = 2\nsafe = {safe:?}"),
             )
         };
         folder.write(&ward("Nothing*"));
