@@ -2,7 +2,10 @@
 
 use std::sync::Arc;
 
+use futures_util::{FutureExt as _, StreamExt as _, stream};
 use http::{HeaderValue, Request};
+use http_body::Body as _;
+use http_body_util::{BodyExt as _, BodyStream, Full, StreamBody};
 use tokio::net::TcpListener;
 use tonic::body::Body;
 use wardkeep_client::{Member, ReplicatedBuilder};
@@ -32,8 +35,18 @@ pub(super) fn hand_over(
     (member, node): (Member, BoxedService),
 ) -> ReplicatedBuilder {
     let serve =
-        move |request| futures_util::FutureExt::map(node.serve(request), Ok::<_, std::convert::Infallible>);
+        move |request: Request<Body>| node.serve(request.map(receive)).map(Ok::<_, std::convert::Infallible>);
     channel.member_over(member, tower::service_fn(serve))
+}
+
+/// Reads the start of a request at once, as a connection would. The node reads nothing while a call waits in its queue, and the
+/// channel gives up a request that nobody reads.
+fn receive(mut body: Body) -> Body {
+    let Some(Some(first)) = body.frame().now_or_never() else { return body };
+    match first.as_ref().ok().and_then(|frame| frame.data_ref()) {
+        Some(data) if body.is_end_stream() => Body::new(Full::new(data.clone())),
+        _ => Body::new(StreamBody::new(stream::iter([first]).chain(BodyStream::new(body)))),
+    }
 }
 
 /// Whether the caller has shown no valid certificate.

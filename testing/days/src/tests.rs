@@ -46,6 +46,13 @@ fn a_burst_waits_and_is_no_alarm() {
 }
 
 #[test]
+fn pages_wait_for_a_declared_worker_that_has_a_long_report() {
+    let flows = [flow(Route::Page, 15, [0, 1_000, 10]), flow(Route::Report, 1, [3_100, 0, 20_000])];
+    let day = Day { is_declared: true, ..day(1, Capacity::Workers(1), &flows) };
+    assert_harmless(day, |it| it.mean < 1.01);
+}
+
+#[test]
 fn long_polls_hold_up_no_page() {
     let flows = [flow(Route::Page, 150, [0, 66, 10]), flow(Route::Poll, 150, [3_000, 10, 8_000])];
     assert_harmless(day(3, Capacity::Unlimited, &flows), |it| it.mean < 1.01);
