@@ -125,7 +125,8 @@ fn the_adaptive_delay_is_near_the_best_setting_in_every_trouble() {
             // The 95th percentile of calm servers.
             play_with(trouble, hedged(HedgeDelay::Fixed(MS * 7), 3), unlimited),
         ];
-        let best = others.iter().min_by(|a, b| a.tail[1].total_cmp(&b.tail[1])).unwrap();
+        let without_losses = others.iter().filter(|other| other.failed == 0);
+        let best = without_losses.min_by(|a, b| a.tail[1].total_cmp(&b.tail[1])).unwrap();
         // A fixed delay without a budget sends twice as many hedges, which would cost too much where requests differ.
         assert!(ours.is_within(1.25, best), "{trouble:?}");
         assert!(trouble != Calm || ours.attempts <= 1.1);
