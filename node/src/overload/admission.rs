@@ -57,6 +57,8 @@ pub(crate) struct Ticket {
     answers: u64,
     /// It counts towards the adaptive limit.
     is_limited: bool,
+    /// The places of that limit that were taken when it was admitted, with its own.
+    places: usize,
 }
 
 impl Ticket {
@@ -112,6 +114,8 @@ struct Overload {
     limit: AdaptiveLimit,
     /// When a call last had to wait, or was lost.
     seen_at: Duration,
+    /// The calls that were refused since the ward last had room.
+    refused: usize,
     requests: Requests,
 }
 
@@ -215,9 +219,12 @@ impl<T> Admission<T> {
 
     /// Whether a call that is admitted after so many seconds is likely to take longer than `timeout`. It needs twice the mean,
     /// because calls differ. But one that has most of its time left always gets its chance.
+    ///
+    /// Once more calls have been refused than wait, this is no burst that a long queue could absorb. Then only such calls wait.
     fn is_too_late(&self, waited: f64, timeout: Duration) -> bool {
         let timeout = timeout.as_secs_f64();
-        waited + f64::min(self.mean_duration * 2.0, timeout * 0.75) > timeout
+        let is_lasting = self.overload.as_ref().is_some_and(|it| it.refused > self.waiting.len());
+        waited > timeout / 8.0 && (is_lasting || waited + self.mean_duration * 2.0 > timeout)
     }
 
     /// A call has arrived. If it waits, others may have to leave: see [`Self::next`].
@@ -242,6 +249,7 @@ impl<T> Admission<T> {
             others: route.calls,
             answers: self.totals.ended,
             is_limited: is_overloaded && self.workers.is_none(),
+            places: 0,
         };
         route.calls += 1;
         if !is_overloaded && self.configured_limit().is_none() || self.has_room() {
@@ -270,7 +278,8 @@ impl<T> Admission<T> {
     fn admit(&mut self, mut ticket: Ticket) -> Ticket {
         ticket.admitted = self.now;
         self.resume(self.now, &ticket);
-        if let Some(Overload { requests, .. }) = &mut self.overload {
+        if let Some(Overload { requests, limit, .. }) = &mut self.overload {
+            ticket.places = limit.places.len();
             requests.add(ticket.call.request, ticket.number);
             if let Some(request) = requests.get(ticket.call.request) {
                 request.has_begun = true;
@@ -281,6 +290,9 @@ impl<T> Admission<T> {
 
     fn refuse(&mut self, ticket: &Ticket) {
         self.totals.refused += 1;
+        if let Some(overload) = &mut self.overload {
+            overload.refused += 1;
+        }
         self.record(ticket, End::Other);
     }
 
@@ -373,7 +385,7 @@ impl<T> Admission<T> {
             && ticket.is_limited
             && end != End::Other
         {
-            overload.limit.call_ended((end == End::Answered).then(|| self.now - ticket.admitted));
+            overload.limit.call_ended(self.now - ticket.admitted, end == End::Answered, ticket.places);
         }
         let worked = self.now - ticket.admitted;
         if end == End::Answered {
@@ -415,6 +427,7 @@ impl<T> Admission<T> {
             let overload = self.overload.get_or_insert_with(|| Overload {
                 limit: AdaptiveLimit::new(took, self.totals.ended - ticket.answers),
                 seen_at: self.now,
+                refused: 0,
                 requests: Requests::default(),
             });
             overload.seen_at = self.now;
@@ -430,7 +443,11 @@ impl<T> Admission<T> {
         self.totals.inside += self.inside as f64 * (now - self.now).as_secs_f64();
         self.now = now;
 
+        let has_room = self.has_room();
         let Some(overload) = &mut self.overload else { return };
+        if has_room {
+            overload.refused = 0;
+        }
         overload.limit.release_long_calls(now);
         if !self.waiting.is_empty() {
             overload.seen_at = now;

@@ -9,11 +9,11 @@ use std::{collections::BTreeSet, time::Duration};
 /// The smallest limit. A round has at least twice as many calls, because the mean of fewer says little.
 const MIN_LIMIT: f64 = 4.0;
 /// The target, as a share of the time after which calls were lost. It leaves room for calls that take longer than most.
-const TARGET: f64 = 0.25;
+const TARGET: f64 = 0.125;
 /// The target is at least this many times what calls take without a queue, so that the ward always has the next one.
 const HEADROOM: f64 = 1.5;
 /// The first limit is this share of what the target allows. It shows how long calls take without a queue.
-const START: f64 = 0.25;
+const START: f64 = 0.5;
 
 /// When a call was admitted, and its number.
 pub(super) type Place = (Duration, u64);
@@ -25,6 +25,8 @@ struct Round {
     answered: f64,
     /// In seconds.
     took: f64,
+    /// The sum of the places that were taken when each was admitted.
+    places: f64,
 }
 
 #[derive(Debug)]
@@ -63,25 +65,37 @@ impl AdaptiveLimit {
         }
     }
 
-    /// Counts a call that had a place. `answered_in` is `None` if it was lost.
-    pub(super) fn call_ended(&mut self, answered_in: Option<Duration>) {
+    /// Counts a call that `took` so long with a place. With it, so many `places` were taken.
+    pub(super) fn call_ended(&mut self, took: Duration, is_answered: bool, places: usize) {
+        // Its time was up before it began, or another call of its request has failed.
+        if !is_answered && took < self.too_long.mul_f64(TARGET) {
+            return;
+        }
         self.round.ended += 1.0;
-        self.round.answered += f64::from(u8::from(answered_in.is_some()));
-        self.round.took += answered_in.unwrap_or(self.too_long).as_secs_f64();
+        self.round.answered += f64::from(u8::from(is_answered));
+        self.round.took += if is_answered { took } else { self.too_long }.as_secs_f64();
+        self.round.places += places as f64;
         if self.round.ended < self.limit.max(MIN_LIMIT * 2.0) {
             return;
         }
 
-        let Round { ended, answered, took } = std::mem::take(&mut self.round);
+        let Round { ended, answered, took, places } = std::mem::take(&mut self.round);
         let mean = took / ended;
         // The mean may be too low by two standard errors. At the smallest limit, calls are as quick as they can be.
         let at_most = mean * (1.0 + 2.0 / ended.sqrt());
         self.quickest = if self.limit > MIN_LIMIT { self.quickest.min(at_most) } else { at_most };
         let target = (self.too_long.as_secs_f64() * TARGET).max(self.quickest * HEADROOM);
-        // With next to no answers, the ward may still be working on calls whose callers have gone.
-        let factor = if answered * 4.0 < ended { 0.5 } else { (target / mean).min(2.0) };
-        // A limit that is not used does not grow.
-        let most = self.limit.max((self.places.len() + 1) as f64 * 2.0);
-        self.limit = (self.limit * factor).clamp(MIN_LIMIT, most);
+        // These times are those of earlier places. To multiply the latest limit would overshoot.
+        let fitting = places / ended * target / mean;
+        let limit = if answered * 4.0 < ended {
+            // The ward may still be working on calls whose callers have gone.
+            self.limit / 2.0
+        } else if mean < target {
+            // A limit that is not used does not grow.
+            fitting.min((self.places.len() + 1) as f64 * 2.0).max(self.limit)
+        } else {
+            fitting.min(self.limit)
+        };
+        self.limit = limit.max(MIN_LIMIT);
     }
 }

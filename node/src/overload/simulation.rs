@@ -418,6 +418,21 @@ fn three_seconds_after_an_overload_has_begun_a_service_answers_nearly_as_much_as
     }
 }
 
+/// A caller in a higher tier needs the rest of its deadline.
+#[test]
+fn under_a_lasting_overload_calls_are_answered_within_half_of_their_deadline() {
+    for (name, service) in services() {
+        for load in [2.0, 10.0] {
+            let mut simulation =
+                Simulation { has_deadlines: true, patience: Some(Fixed(1.0)), ..adaptive(&service, 1) };
+            simulation.run(1.0, service.capacity() * 0.5);
+            simulation.run(10.0, service.capacity() * load);
+            let (_, p99) = simulation.answered(5.0, 9.0, 0.99);
+            assert!(p99 < 0.5, "{name} at {load} times its capacity: {p99:.2}");
+        }
+    }
+}
+
 /// The share of its capacity that a service answers within a second, so many seconds `after` the load has risen.
 fn share_answered(mut simulation: Simulation, load: f64, after: f64) -> f64 {
     let capacity = simulation.service.capacity();
