@@ -105,8 +105,8 @@ pub(super) struct State {
     pub(super) broken: Option<String>,
     /// Its release is rejected, or on trial.
     is_withheld: bool,
-    /// Set while it does worse than the others: the least time between two calls.
-    pub(super) pause: Option<Duration>,
+    /// Set while it does worse than the others.
+    pub(super) avoidance: Option<super::results::Avoidance>,
     last_call: Option<Instant>,
     results: Window,
 }
@@ -364,7 +364,7 @@ impl Copies {
     pub(crate) fn results(&self, now: Duration, today: DateTime<Utc>, max_rate: f64) -> Vec<v1::CallResults> {
         let describe = |worker: &Arc<Worker>| {
             let mut state = worker.state();
-            let (name, avoided) = (worker.name(), state.pause.is_some());
+            let (name, avoided) = (worker.name(), state.avoidance.is_some());
             v1::CallResults { name, avoided, ..state.results.close(now, today, max_rate) }
         };
         self.ready.borrow().iter().filter(|ready| ready.len() > 1).flatten().map(describe).collect()

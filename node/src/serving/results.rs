@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use wardkeep_steward::{Siblings, Standing};
+use wardkeep_steward::{Siblings, Standing, Symptom};
 
 use super::copies::{Copies, Worker};
 use crate::ward::rules::Rules;
@@ -22,12 +22,25 @@ pub(super) struct Verdict {
     pub(super) problem: Option<String>,
 }
 
-/// The pause between two calls to a copy with this standing. `None` if it gets its full share.
-pub(super) fn pause_of(standing: Standing) -> Option<Duration> {
-    match standing {
-        Standing::Good => None,
-        Standing::Suspected(_) => Some(TRIAL_PAUSE),
-        _ => Some(CONVICT_PAUSE),
+/// How a copy is avoided.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Avoidance {
+    /// The least time between two calls that test it.
+    pub(super) pause: Duration,
+    /// It gets its share while the others have no free worker. A few long requests can make a good copy look slow.
+    pub(super) helps_out: bool,
+}
+
+impl Avoidance {
+    /// `None` if a copy with this standing gets its full share.
+    pub(super) fn of(standing: Standing) -> Option<Self> {
+        match standing {
+            Standing::Good => None,
+            Standing::Suspected(evidence) => {
+                Some(Self { pause: TRIAL_PAUSE, helps_out: evidence.symptom == Symptom::Slowness })
+            }
+            _ => Some(Self { pause: CONVICT_PAUSE, helps_out: false }),
+        }
     }
 }
 
@@ -40,7 +53,7 @@ pub(super) fn judge(copies: &Copies, ready: &[&Worker], rules: &Rules) -> Verdic
     siblings.judge(now);
     for worker in ready {
         let (number, standing) = (worker.number, siblings.standing(&worker.number));
-        worker.state().pause = pause_of(standing);
+        worker.state().avoidance = Avoidance::of(standing);
         let (evidence, then) = match standing {
             Standing::Convicted(evidence) if !rules.replace_failing => {
                 (evidence, "it is avoided, and not replaced because replace_failing is off")

@@ -74,9 +74,9 @@ impl State {
         if self.unhealthy.is_some() && !is_only_busy || self.doubt.is_some() || self.has_just_failed() {
             return Condition::Unwell;
         }
-        let Some(pause) = self.pause else { return Condition::Well };
+        let Some(avoidance) = self.avoidance else { return Condition::Well };
         // A call that had to wait for another would say nothing about the copy.
-        let is_due = self.last_call.is_none_or(|at| at.elapsed() >= pause)
+        let is_due = self.last_call.is_none_or(|at| at.elapsed() >= avoidance.pause)
             && self.calls.values().all(|call| call.streams);
         if may_test && is_due { Condition::DueForTest } else { Condition::Avoided }
     }
@@ -143,11 +143,17 @@ impl Copies {
         let may_test = repeats.is_none() && turn.is_multiple_of(2 * ready.len() + 1);
         *turn = turn.wrapping_add(1);
 
+        let are_all_busy = ready.iter().all(|worker| worker.state().free_workers(call.sent) == 0);
         let worker = match call.affinity {
             None => untried.min_by_key(|worker| {
                 let state = worker.state();
                 let load = (state.occupancy.load(call.sent, state.is_silent()) * 100.0) as u64;
-                (state.offers(path), state.condition(repeats, may_test), state.occupancy.is_full(), load)
+                let helps_out = are_all_busy && state.avoidance.is_some_and(|it| it.helps_out);
+                let condition = match state.condition(repeats, may_test) {
+                    Condition::Avoided if helps_out => Condition::Well,
+                    condition => condition,
+                };
+                (state.offers(path), condition, state.occupancy.is_full(), load)
             })?,
             // Rendezvous hashing: if a copy leaves, only its own keys move.
             Some(key) => untried.min_by_key(|worker| {

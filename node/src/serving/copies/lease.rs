@@ -8,7 +8,7 @@ use wardkeep_proto::load::Departure;
 use super::{CallInProgress, Copies, Worker};
 use crate::{
     results::{MIN_FAIR_TIME, Outcome},
-    serving::results::pause_of,
+    serving::results::Avoidance,
 };
 
 /// How many requests a copy remembers after their end. A client repeats a failed one within moments.
@@ -107,7 +107,7 @@ impl Lease {
             siblings.timed(now, &number, &method, took, outcome == Outcome::Answered);
         }
         // The next call must not go to a suspect, so this does not wait for the pool.
-        self.worker.state().pause = pause_of(siblings.standing(&number));
+        self.worker.state().avoidance = Avoidance::of(siblings.standing(&number));
     }
 }
 
