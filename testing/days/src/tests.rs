@@ -40,6 +40,12 @@ fn a_long_report_is_not_hedged_onto_the_last_worker_and_is_no_alarm() {
 }
 
 #[test]
+fn the_first_request_of_a_route_is_not_hedged_after_a_hedge_that_was_wasted() {
+    let flows = [flow(Route::Page, 10, [0, 500, 60]), flow(Route::Report, 1, [3_100, 0, 5_000])];
+    assert_harmless(day(4, Capacity::Workers(1), &flows), |it| it.extra_work < 0.05);
+}
+
+#[test]
 fn a_burst_waits_and_is_no_alarm() {
     let flows = [flow(Route::Page, 60, [0, 100, 100]), flow(Route::Page, 200, [6_000, 5, 100])];
     assert_harmless(day(2, Capacity::Workers(1), &flows), |it| !it.is_worse());
@@ -80,8 +86,8 @@ fn requests_at_a_copy_that_pauses_are_hedged() {
 
 #[test]
 fn generated_days_are_no_worse_than_behind_the_control() {
-    // On these, requests queue behind long ones, which can make a healthy copy look slow.
-    for (seed, way) in [(28, Way::Proxy), (37, Way::Up), (45, Way::Up)] {
+    // On these, long requests can make a healthy copy look slow.
+    for (seed, way) in [(28, Way::Proxy), (37, Way::Up), (45, Way::Up), (100_115, Way::Up)] {
         let score = compare(seed, &generate(seed).unwrap(), way).unwrap();
         assert!(!score.does_harm() && !score.is_worse(), "{way:?}, {score}");
     }
