@@ -48,7 +48,7 @@ struct Args {
     /// How many calls to time in the groups `proxies` and `http`, for each trouble and proxy
     #[arg(long, default_value_t = 30_000)]
     calls: u32,
-    /// In those groups, measure only the troubles and proxies with this word in their names, or `hop`, and save nothing
+    /// In those groups and `overload`, measure only the rows and ways with this word in their names, or `hop`, and save nothing
     #[arg(long, value_name = "WORD")]
     only: Vec<String>,
     /// Measure nothing: only write docs/benchmarks.md again, from the existing results
@@ -151,6 +151,10 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
             Group::Heal => heal::measure(args.rounds)?,
             Group::Jobs => jobs::measure(args.rounds)?,
             Group::Leaders => leaders::measure(args.rounds)?,
+            Group::Overload if !args.only.is_empty() => {
+                overload::try_out(&rig);
+                continue;
+            }
             Group::Overload => overload::measure(args.rounds),
             Group::Pages => pages::measure(args.rounds)?,
             Group::Programs => programs::measure(args.rounds)?,

@@ -11,6 +11,7 @@ use tonic::{
     transport::{Channel, Endpoint},
 };
 use wardkeep_client::testing::Dice;
+use wardkeep_measure::proxies::Rig;
 
 use crate::{
     ask::ask,
@@ -31,11 +32,11 @@ const DEADLINE: Duration = Duration::from_secs(1);
 
 /// A quiet time, the overload, and another quiet time. In quiet times, the load is half of what the server can do.
 const CALM: Duration = Duration::from_millis(1_200);
-const BUSY: Duration = Duration::from_secs(4);
+const BUSY: Duration = Duration::from_secs(5);
 const AFTER: Duration = Duration::from_secs(3);
 
 /// The first part of the overload, which is not measured: the limits adapt.
-const ADAPTS: Duration = Duration::from_secs(2);
+const ADAPTS: Duration = Duration::from_secs(3);
 
 const CONNECTIONS: usize = 4;
 
@@ -60,13 +61,21 @@ fn about(work: Work) -> (&'static str, &'static str) {
         Work::Queries => (
             "Overload: calls that need a database",
             "Each call uses one of 8 connections to a database for 20 ms. In the column \"slow\", the load stays \
-            at half, but the database takes ten times as long for 4 s.",
+            at half, but the database takes ten times as long for 5 s.",
         ),
     }
 }
 
+/// Prints one round of the servers and kinds of work that `--only` names.
+pub fn try_out(rig: &Rig) {
+    let guards = rig.chosen(&GUARDS, |guard| name(*guard));
+    for work in rig.chosen(&WORKS, |work| about(*work).0) {
+        table(work, &guards, 1);
+    }
+}
+
 pub fn measure(rounds: usize) -> Report {
-    let mut tables: Vec<Table> = WORKS.into_iter().map(|work| table(work, rounds)).collect();
+    let mut tables: Vec<Table> = WORKS.into_iter().map(|work| table(work, &GUARDS, rounds)).collect();
     let mut goals: Vec<Goal> = tables.iter().flat_map(goals).collect();
     let greedy = greedy::table(capacity(Work::Computes), rounds.div_ceil(3));
     goals.push(greedy::goal(&greedy));
@@ -103,7 +112,7 @@ struct Seen {
     normal_after: f64,
 }
 
-fn table(work: Work, rounds: usize) -> Table {
+fn table(work: Work, guards: &[Guard], rounds: usize) -> Table {
     let (title, what) = about(work);
     let capacity = capacity(work);
     let mut columns = vec!["calm: p99 in ms".to_owned()];
@@ -114,19 +123,19 @@ fn table(work: Work, rounds: usize) -> Table {
     if work == Work::Queries {
         columns.push("slow: back to normal after s".to_owned());
     }
-    let mut seen = vec![vec![Vec::new(); columns.len()]; GUARDS.len()];
+    let mut seen = vec![vec![Vec::new(); columns.len()]; guards.len()];
     for round in 0..rounds {
-        for turn in 0..GUARDS.len() {
-            let at = (turn + round) % GUARDS.len();
+        for turn in 0..guards.len() {
+            let at = (turn + round) % guards.len();
             // One run takes 25 s, and a pause of the machine can spoil it. The goals need more than one.
-            if GUARDS[at] != Guard::Wardkeep && round % 3 != 0 {
+            if guards[at] != Guard::Wardkeep && round % 3 != 0 {
                 continue;
             }
-            eprintln!("{title}: {}, round {} of {rounds}", name(GUARDS[at]), round + 1);
+            eprintln!("{title}: {}, round {} of {rounds}", name(guards[at]), round + 1);
             let mut values = Vec::new();
             let mut normal = 0.0;
             for load in LOADS {
-                let run = run(GUARDS[at], work, capacity, load, false);
+                let run = run(guards[at], work, capacity, load, false);
                 if values.is_empty() {
                     values.push(run.calm.1);
                 }
@@ -135,13 +144,13 @@ fn table(work: Work, rounds: usize) -> Table {
             }
             values.push(normal);
             if work == Work::Queries {
-                values.push(run(GUARDS[at], work, capacity, 0.5, true).normal_after);
+                values.push(run(guards[at], work, capacity, 0.5, true).normal_after);
             }
             eprintln!("  {values:.1?}");
             values.into_iter().zip(&mut seen[at]).for_each(|(value, cell)| cell.push(value));
         }
     }
-    let rows = GUARDS.iter().zip(seen).map(|(guard, cells)| Row {
+    let rows = guards.iter().zip(seen).map(|(guard, cells)| Row {
         name: name(*guard).to_owned(),
         cells: cells
             .into_iter()
@@ -152,8 +161,9 @@ fn table(work: Work, rounds: usize) -> Table {
     });
     let about = format!(
         "{what} tonic can answer {capacity:.0} calls a second. Calls arrive at random, two, five and ten times as \
-        many, for 4 s. \"Answered\" is the share of {capacity:.0} a second that got a good answer within 1 s, and \
-        p99 is that of these answers. The first two seconds are left out: limits adapt in that time. Before and after, there are half as many calls \
+        many, for 5 s. \"Answered\" is the share of {capacity:.0} a second that got a good answer within 1 s, and \
+        p99 is that of these answers. Those of the first three seconds are left out: limits adapt in that time, and a ward takes the load for a \
+        burst until calls are lost. Before and after, there are half as many calls \
         as the server can answer. The ward runs in each round, the others in every third."
     );
     Table {
@@ -248,8 +258,11 @@ fn run(guard: Guard, work: Work, capacity: f64, load: f64, slow: bool) -> Seen {
         thread.join().expect("the task does not panic")
     });
     let within = |from: Duration, to: Duration| {
-        let calls = answers.iter().filter(|(at, _)| (from..to).contains(at));
-        let mut times: Vec<f64> = calls.filter_map(|(_, took)| *took).collect();
+        // By the time of the answer. Otherwise a queue that drains later would add to the capacity.
+        let is_within =
+            |at: Duration, ms: f64| (from..to).contains(&(at + Duration::from_secs_f64(ms / 1e3)));
+        let mut times: Vec<f64> =
+            answers.iter().filter_map(|(at, took)| took.filter(|ms| is_within(*at, *ms))).collect();
         times.sort_by(f64::total_cmp);
         (times.len() as f64 / (to - from).as_secs_f64(), percentile(&times, 0.99))
     };

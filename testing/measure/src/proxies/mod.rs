@@ -42,7 +42,7 @@ pub struct Rig {
 
 impl Rig {
     /// Those of `all` that `only` names, or all if it names none of them.
-    fn chosen<T: Copy>(&self, all: &[T], name: impl Fn(&T) -> &str) -> Vec<T> {
+    pub fn chosen<T: Copy>(&self, all: &[T], name: impl Fn(&T) -> &str) -> Vec<T> {
         let is_named = |it: &T| self.only.iter().any(|word| name(it).contains(word));
         let names_any = all.iter().any(is_named);
         all.iter().copied().filter(|it| !names_any || is_named(it)).collect()

@@ -290,6 +290,20 @@ pub(super) fn tables(rig: &Rig, field: &Field, rows: &[Played]) -> [Table; 3] {
     ]
 }
 
+/// The headline of a proxy.
+pub(super) fn mean_of_rows(proxy: Way, field: &Field, rows: &[Played]) -> Option<Goal> {
+    let ratio = |row: &Played| Some((row.ratio(proxy, field.peers, |it| it.tail[0])?, row.name));
+    let ratios = Vec::from_iter(rows.iter().filter(|row| row.trouble != Trouble::Overload).filter_map(ratio));
+    let (worst, name) = ratios.iter().max_by(|one, other| one.0.total_cmp(&other.0))?;
+    let mean = ratios.iter().map(|(ratio, _)| ratio).product::<f64>().powf(1.0 / ratios.len() as f64);
+    let what = format!(
+        "over all {} rows below capacity, the proxy's p99.9 is at most 0.9 of each row's best peer, as a geometric mean: {mean:.2}. \
+        The worst row is *{name}*, with {worst:.2}",
+        ratios.len()
+    );
+    Some(Goal { what, met: mean <= 0.9 })
+}
+
 fn goals(rig: &Rig, field: &Field, rows: &[Played]) -> Vec<Goal> {
     let below = || rows.iter().filter(|row| row.trouble != Trouble::Overload);
     // A goal of each row below capacity. `holds` is `None` if the row lacks a figure.
@@ -318,17 +332,7 @@ fn goals(rig: &Rig, field: &Field, rows: &[Played]) -> Vec<Goal> {
     goals.extend(in_each_row("`All(2)` takes at most 1.1 times as long as `Single`".into(), &|row| {
         is_near(row, Way::All, &[Way::Single])
     }));
-    let ratio = |row: &Played| Some((row.ratio(Way::Proxy, field.peers, |it| it.tail[0])?, row.name));
-    let ratios = Vec::from_iter(below().filter_map(ratio));
-    goals.extend(ratios.iter().max_by(|one, other| one.0.total_cmp(&other.0)).map(|(worst, name)| {
-        let mean = ratios.iter().map(|(ratio, _)| ratio).product::<f64>().powf(1.0 / ratios.len() as f64);
-        let what = format!(
-            "over all {} rows below capacity, the proxy's p99.9 is at most 0.95 of each row's best peer, as a geometric mean: {mean:.2}. \
-            The worst row is *{name}*, with {worst:.2}",
-            ratios.len()
-        );
-        Goal { what, met: mean <= 0.95 }
-    }));
+    goals.extend(mean_of_rows(Way::Proxy, field, rows));
     for way in [Way::Proxy, Way::Hedged] {
         goals.extend(find(Trouble::Calm).and_then(|row| row.of(way)).map(|Figures { attempts, .. }| Goal {
             what: format!("when calm, *{}* makes at most 1.1 attempts a call: {attempts:.2}", way.name()),

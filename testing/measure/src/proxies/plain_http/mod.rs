@@ -76,6 +76,7 @@ fn goals(rows: &[Played]) -> Vec<Goal> {
         what: format!("below capacity, no request of wardkeep fails: {failed} did"),
         met: failed == 0.0,
     }];
+    goals.extend(tail::mean_of_rows(Way::HttpProxy, &FIELD, rows));
     let worst = |rows: &mut dyn Iterator<Item = &Played>, peers: &[Way]| {
         let ratios =
             rows.filter_map(|row| Some((row.ratio(Way::HttpProxy, peers, |it| it.tail[0])?, row.name)));
