@@ -80,7 +80,9 @@ impl Plan {
         }
         let faults = Fault::value_variants();
         let fault = faults[(seed % faults.len() as u64) as usize];
-        Self { calls, broken: names[dice.usize(..size)].to_owned(), fault, strikes_late: dice.bool() }
+        // If only users wait longer, and get their answers, that is no alarm yet.
+        let first = usize::from(fault == Fault::Slow);
+        Self { calls, broken: names[dice.usize(first..size)].to_owned(), fault, strikes_late: dice.bool() }
     }
 
     /// Whether a text begins with the broken service, or with one of its wards.
