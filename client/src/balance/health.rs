@@ -126,7 +126,7 @@ struct OfMethod {
 pub(crate) struct MemberHealth {
     /// What the directory says.
     pub(crate) reported: Condition,
-    /// Its latest health check has had no answer.
+    /// Its latest health check has had no answer, and no call has had one since.
     pub(crate) is_silent: bool,
     pub(crate) occupancy: Occupancy,
     overall: Pace,
@@ -163,6 +163,7 @@ impl MemberHealth {
                     self.forget_latency(now);
                 }
                 self.consecutive_failures = 0;
+                self.is_silent = false;
             }
             Sample::Failed(_) => self.count_failure(now, Fault::Failed),
             Sample::Overdue(_) => self.count_failure(now, Fault::Slow),
@@ -470,5 +471,14 @@ mod tests {
         let member = track([Sample::Answered(MS), Sample::Full(MS)]);
         assert_eq!(member.utilisation(NOW), Some(1.0));
         assert_eq!(member.utilisation(NOW + LOAD_VALID_FOR), None);
+    }
+
+    #[test]
+    fn a_member_whose_check_has_waited_behind_a_call_is_good_once_it_has_answered_that() {
+        let mut member = MemberHealth { is_silent: true, ..MemberHealth::default() };
+        let asking = Asking { method: 0, repeatable: false, at: NOW };
+        assert_eq!(member.look(asking).class, Class::Suspected);
+        member.record(NOW, 0, Sample::Answered(MS));
+        assert_eq!(member.look(asking).class, Class::Good);
     }
 }

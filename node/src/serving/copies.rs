@@ -108,6 +108,7 @@ pub(super) struct State {
     /// Set while it does worse than the others.
     pub(super) avoidance: Option<super::results::Avoidance>,
     last_call: Option<Instant>,
+    last_answer: Option<Instant>,
     results: Window,
 }
 

@@ -12,6 +12,9 @@ use wardkeep_proto::load::Departure;
 use super::{CallInProgress, Copies, Lease, State, Worker};
 use crate::{fatal_requests::hasher, process::ProcessStats, serving::upstream::Fault};
 
+/// A check that has waited behind a call is answered within this time after it.
+const CHECK_FOLLOWS: Duration = Duration::from_secs(1);
+
 /// Whether a copy has what a call asks for. Copies differ while a new release replaces the old one.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Offers {
@@ -64,7 +67,9 @@ impl State {
     /// `repeats` is the request of which the call is a further attempt. The call `may_test` a copy that is avoided.
     fn condition(&self, repeats: Option<Uuid>, may_test: bool) -> Condition {
         // A check needs a worker, too. The load of a busy copy says how long it has been silent.
-        let is_only_busy = self.is_silent() && !self.calls.is_empty() && !self.is_frozen;
+        let has_work =
+            || !self.calls.is_empty() || self.last_answer.is_some_and(|at| at.elapsed() < CHECK_FOLLOWS);
+        let is_only_busy = self.is_silent() && has_work() && !self.is_frozen;
         if self.is_withheld {
             return Condition::Withheld;
         }
