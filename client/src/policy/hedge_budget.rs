@@ -4,8 +4,8 @@
 //! Answers earn a small share of their time. A hedge that overtakes the first attempt is free, and earns the time that its call
 //! had waited. So hedges go on where members pause or hiccup, and nearly stop where requests just differ in cost.
 //!
-//! Times alone cannot tell a long request from a hiccup, but hedges can. After one that has not helped, calls have to take as long
-//! as its call did before they get one. Each hedge that helps brings that time closer to the delay again.
+//! Times alone cannot tell a long request from a hiccup, but hedges can. After one that has not helped, calls have to take longer
+//! before they get one. Each hedge that helps brings that time closer to the delay again.
 
 use std::time::Duration;
 
@@ -17,9 +17,10 @@ const SHARE: f64 = 0.02;
 const OVERDRAFT: Duration = Duration::from_millis(200);
 /// The largest balance, in hedges of at least 50 ms. It pays for all calls of a member that pauses, and an outage can cost that much.
 const FULL: f64 = 16.0;
-/// What is left of the learned wait after a hedge that has helped, and after an answer. About one hedge in three then fails to
-/// help while members hiccup, and one call in 500 gets one while they do not.
-const AFTER_WIN: f64 = 0.93;
+/// The factors of the learned wait after a hedge that has helped, after one that has not, and after an answer. The wait stays at
+/// the delay while one hedge in six helps. While none does, about one call in 300 gets one.
+const AFTER_WIN: f64 = 0.6;
+const AFTER_LOSS: f64 = 1.1;
 const AFTER_ANSWER: f64 = 0.9997;
 /// The learned wait is at most this many delays. If it were longer than a hiccup, no hedge could show that it helps.
 const MAX_DELAYS: u32 = 8;
@@ -73,9 +74,10 @@ impl HedgeBudget {
         self.learned_wait *= AFTER_WIN;
     }
 
-    /// A call `took` so long in spite of a hedge. One outlier adds at most half to the wait.
+    /// A call `took` so long in spite of a hedge. The wait grows slowly, because a stall of the caller makes several lose at once.
     pub(crate) fn did_not_help(&mut self, delay: Duration, took: Duration) {
-        self.learned_wait = self.learned_wait.max(took.min(self.wait(delay) * 3 / 2).as_secs_f64());
+        self.learned_wait =
+            self.learned_wait.max(took.min(self.wait(delay).mul_f64(AFTER_LOSS)).as_secs_f64());
     }
 
     /// Pays for the time that the call has `waited`, and for all further time until [`Self::hedge_ended`].
@@ -131,8 +133,8 @@ mod tests {
         let mut budget = HedgeBudget::default();
         assert!(budget.wait(DELAY) == DELAY && budget.allows(DELAY, DELAY, DELAY));
         budget.did_not_help(DELAY, DELAY * 100);
-        assert_eq!(budget.wait(DELAY), DELAY * 3 / 2);
-        (0..20).for_each(|_| budget.helped(DELAY, DELAY));
+        assert_eq!(budget.wait(DELAY), DELAY * 11 / 10);
+        budget.helped(DELAY, DELAY);
         assert_eq!(budget.wait(DELAY), DELAY);
     }
 
