@@ -121,7 +121,12 @@ pub(super) fn play_all(
     let (mut rows, mut disturbed) = (Vec::new(), Vec::new());
     for &(trouble, name) in troubles.iter().filter(|_| !ways.is_empty()) {
         eprintln!("{}: {name}", field.name);
-        let (figures, stolen) = play(rig, trouble, ways, field.has_nodes)?;
+        let (mut figures, mut stolen) = (Vec::new(), 0.0_f64);
+        for together in ways.chunks(if trouble.needs_whole_machine() { 1 } else { ways.len() }) {
+            let (own_figures, own_stolen) = play(rig, trouble, together, field.has_nodes)?;
+            figures.extend(own_figures);
+            stolen = stolen.max(own_stolen);
+        }
         for (way, Figures { tail: [p999, p99], failed, .. }) in ways.iter().zip(&figures) {
             eprintln!("  {:22} p99 {p99:6.1}  p99.9 {p999:6.1}  failed {failed}", way.name());
         }
@@ -272,7 +277,8 @@ pub(super) fn tables(rig: &Rig, field: &Field, rows: &[Played]) -> [Table; 3] {
     } else if field.name == PROXIES.name {
         format!(
             "Each row is one run of {calls} calls after 2 s of warm-up, with new processes. The proxies of a row run at the same time, \
-            each with its own servers and the same seeds, so a stall of the machine hits all of them. Calls arrive at random, \
+            each with its own servers and the same seeds, so a stall of the machine hits all of them. With 24 clients and with Python, \
+            they run one after the other, because two cores are too few for all. Calls arrive at random, \
             and are timed from when they were due. A call that fails counts with its deadline of 1 s. {} The servers are plain tonic. \
             wardkeep has its default settings, and each proxy may make four attempts. Envoy has least-request, a retry budget of 20 %, \
             outlier detection and health checks; *hedged* also has a hedge after 12 ms.",

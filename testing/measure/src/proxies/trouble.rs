@@ -80,6 +80,11 @@ impl Trouble {
         (0..many).map(server).collect()
     }
 
+    /// Several ways at once would use up two cores, and the row would measure that.
+    pub(super) fn needs_whole_machine(self) -> bool {
+        matches!(self, Crowd | BusyCrowd | Python)
+    }
+
     pub(super) fn clients(self) -> usize {
         if matches!(self, Crowd | BusyCrowd) { 24 } else { 1 }
     }
