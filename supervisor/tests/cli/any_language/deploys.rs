@@ -245,13 +245,15 @@ async fn a_watch_goes_back_when_the_service_fails_and_status_names_a_deploy_with
         assert!(lab.reaches(DeployStage::End, None).await.why.starts_with("after the roll"));
         assert_eq!(node.thumb("Save").await, "v1");
         let view = lab.site.view().await;
-        let is_failing = |it: &v1::Ward| {
-            it.results
-                .iter()
-                .flat_map(|it| it.all.iter().chain(&it.methods))
-                .any(|it| it.failing_since.is_some())
+        let has = |ward: &v1::Ward, what: fn(&v1::CallResults) -> bool| {
+            ward.results.iter().flat_map(|it| it.all.iter().chain(&it.methods)).any(what)
         };
-        view.ward("n", "thumbs", |it| !is_failing(it)).await;
+        let is_failing = |ward: &v1::Ward| has(ward, |it| it.failing_since.is_some());
+        // Even a few failures that are left would date the next trouble before its deploy.
+        view.ward("n", "thumbs", |ward| {
+            has(ward, |it| it.failures_total > 0) && !has(ward, |it| it.failures > 0)
+        })
+        .await;
         drop(load);
 
         lab.ends(&deploy, 0, &["deployed without proof"]).await;
