@@ -77,16 +77,21 @@ impl Replay {
 
 /// The arrival and the cost of each request, in the order of their arrival.
 fn rows(text: &str) -> Result<Vec<(f64, f64)>, String> {
-    let separator = [';', '\t'].into_iter().find(|it| text.contains(*it)).unwrap_or(',');
-    let cells = |line: &str| {
-        Vec::from_iter(
-            line.split(separator).map(|cell| cell.trim_matches(['\u{feff}', '"', ' ']).to_lowercase()),
-        )
-    };
-    let mut lines =
-        (1..).zip(text.lines().map(cells)).filter(|(_, cells)| cells.iter().any(|it| !it.is_empty()));
+    let heading = text.trim_start().lines().next().unwrap_or_default();
+    let separator = heading.bytes().find(|it| b",;\t".contains(it)).unwrap_or(b',');
+    let reader = csv::ReaderBuilder::new()
+        .delimiter(separator)
+        .has_headers(false)
+        .flexible(true)
+        .trim(csv::Trim::All)
+        .from_reader(text.as_bytes());
+    let records: Vec<_> =
+        reader.into_records().collect::<Result<_, _>>().map_err(|error| error.to_string())?;
+    let mut lines = (1..).zip(records).filter(|(_, cells)| cells.iter().any(|it| !it.is_empty()));
+    // Where commas separate the cells, one in a number may stand for thousands.
+    let decimal_sign = if separator == b',' { '.' } else { ',' };
     let (_, names) = lines.next().unwrap_or_default();
-    let column = |name: &str| names.iter().position(|it| it == name);
+    let column = |name: &str| names.iter().position(|it| it.eq_ignore_ascii_case(name));
     let (at, cost) = column("at_s")
         .zip(column("cost_ms"))
         .ok_or("the first line has to name the columns at_s and cost_ms, in UTF-8")?;
@@ -94,9 +99,9 @@ fn rows(text: &str) -> Result<Vec<(f64, f64)>, String> {
     let mut rows = Vec::new();
     for (line, cells) in lines {
         let number = |column: usize| {
-            let value = cells.get(column).and_then(|cell| cell.replace(',', ".").parse().ok());
+            let value = cells.get(column).and_then(|cell| cell.replace(decimal_sign, ".").parse().ok());
             let value = value.filter(|it: &f64| it.is_finite() && *it >= 0.0);
-            value.ok_or_else(|| format!("line {line}: {} has to be a number, 0 or more", names[column]))
+            value.ok_or_else(|| format!("row {line}: {} has to be a plain number, 0 or more", &names[column]))
         };
         rows.push((number(at)?, number(cost)?));
     }
@@ -114,6 +119,8 @@ mod tests {
             rows("\u{feff}cost_ms;\"at_s\"\r\n7;1,5\r\n;\r\n3;0\r\n"),
             Ok(vec![(0.0, 3.0), (1.5, 7.0)])
         );
-        assert_eq!(rows("at_s,cost_ms\n1,x").unwrap_err(), "line 2: cost_ms has to be a number, 0 or more");
+        for text in ["at_s,cost_ms\r1,x", "at_s,cost_ms\n1,\"1,357\""] {
+            assert_eq!(rows(text).unwrap_err(), "row 2: cost_ms has to be a plain number, 0 or more");
+        }
     }
 }
