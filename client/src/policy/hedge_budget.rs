@@ -17,10 +17,19 @@ const SHARE: f64 = 0.02;
 const OVERDRAFT: Duration = Duration::from_millis(200);
 /// The largest balance, in hedges of at least 50 ms. It pays for all calls of a member that pauses, and an outage can cost that much.
 const FULL: f64 = 16.0;
-/// The factors of the learned wait after a hedge that has helped, after one that has not, and after an answer. The wait stays at
-/// the delay while one hedge in six helps. While none does, about one call in 300 gets one.
-const AFTER_WIN: f64 = 0.6;
-const AFTER_LOSS: f64 = 1.1;
+/// The factors of the learned wait after a hedge that has helped, and after one that has not.
+struct Steps {
+    after_win: f64,
+    after_loss: f64,
+}
+
+/// While the budget can pay for [`PLENTY`] of hedges, the wait stays at the delay if one hedge in six helps. Otherwise most have
+/// to help, so that some of the budget is left for the calls of a member that pauses.
+const GENEROUS: Steps = Steps { after_win: 0.6, after_loss: 1.1 };
+const SPARING: Steps = Steps { after_win: 0.93, after_loss: 1.5 };
+const PLENTY: f64 = 12.0;
+
+/// What is left of the learned wait after an answer. While no hedge helps, one call in some hundreds still gets one.
 const AFTER_ANSWER: f64 = 0.9997;
 /// The learned wait is at most this many delays. If it were longer than a hiccup, no hedge could show that it helps.
 const MAX_DELAYS: u32 = 8;
@@ -55,6 +64,10 @@ impl HedgeBudget {
         self.pay(passed * self.running);
     }
 
+    fn steps(&self) -> Steps {
+        if self.balance + OVERDRAFT.as_secs_f64() >= self.learned_wait * PLENTY { GENEROUS } else { SPARING }
+    }
+
     /// The time from which a call gets a hedge, if the latencies of its method suggest this `delay`.
     pub(crate) fn wait(&self, delay: Duration) -> Duration {
         Duration::from_secs_f64(self.learned_wait).clamp(delay, delay * MAX_DELAYS)
@@ -71,13 +84,13 @@ impl HedgeBudget {
     /// A hedge has overtaken an attempt. The hedges of its call have `cost` so much, and it had `waited` for so long.
     pub(crate) fn helped(&mut self, cost: Duration, waited: Duration) {
         self.earn(cost + waited);
-        self.learned_wait *= AFTER_WIN;
+        self.learned_wait *= self.steps().after_win;
     }
 
-    /// A call `took` so long in spite of a hedge. The wait grows slowly, because a stall of the caller makes several lose at once.
+    /// A call `took` so long in spite of a hedge. One outlier moves the wait by one step only.
     pub(crate) fn did_not_help(&mut self, delay: Duration, took: Duration) {
         self.learned_wait =
-            self.learned_wait.max(took.min(self.wait(delay).mul_f64(AFTER_LOSS)).as_secs_f64());
+            self.learned_wait.max(took.min(self.wait(delay).mul_f64(self.steps().after_loss)).as_secs_f64());
     }
 
     /// Pays for the time that the call has `waited`, and for all further time until [`Self::hedge_ended`].
@@ -134,8 +147,14 @@ mod tests {
         assert!(budget.wait(DELAY) == DELAY && budget.allows(DELAY, DELAY, DELAY));
         budget.did_not_help(DELAY, DELAY * 100);
         assert_eq!(budget.wait(DELAY), DELAY * 11 / 10);
-        budget.helped(DELAY, DELAY);
-        assert_eq!(budget.wait(DELAY), DELAY);
+        let mut rich = budget;
+        rich.earn(DELAY * 16);
+        for budget in [&mut budget, &mut rich] {
+            budget.did_not_help(DELAY, DELAY * 100);
+            budget.helped(DELAY, DELAY);
+        }
+        assert!(budget.wait(DELAY) > DELAY * 3 / 2);
+        assert_eq!(rich.wait(DELAY), DELAY);
     }
 
     #[test]
