@@ -23,10 +23,10 @@ struct Steps {
     after_loss: f64,
 }
 
-/// While the budget can pay for [`PLENTY`] of hedges, the wait stays at the delay if one hedge in six helps. Otherwise most have
+/// While the budget can pay for [`PLENTY`] of hedges, the wait stays at the delay if one hedge in eleven helps. Otherwise most have
 /// to help, so that some of the budget is left for the calls of a member that pauses.
-const GENEROUS: Steps = Steps { after_win: 0.6, after_loss: 1.1 };
-const SPARING: Steps = Steps { after_win: 0.93, after_loss: 1.5 };
+const GENEROUS: Steps = Steps { after_win: 0.6, after_loss: 1.05 };
+const SPARING: Steps = Steps { after_win: 0.93, after_loss: 1.4 };
 const PLENTY: f64 = 12.0;
 
 /// What is left of the learned wait after an answer. While no hedge helps, one call in some hundreds still gets one.
@@ -73,12 +73,13 @@ impl HedgeBudget {
         Duration::from_secs_f64(self.learned_wait).clamp(delay, delay * MAX_DELAYS)
     }
 
-    /// Whether it can pay for the hedge of a call that has `waited` for so long.
+    /// Whether it can pay for half of the time that a call has `waited`. If it had to pay for all, calls that are just late
+    /// would use it up before those at a paused member. If for none, the longest requests would get the most hedges.
     pub(crate) fn allows(&mut self, now: Duration, delay: Duration, waited: Duration) -> bool {
         self.update(now);
         let full = FULL * self.wait(delay).max(HedgeDelay::COLD).as_secs_f64();
         self.balance = self.balance.min(full);
-        self.balance + OVERDRAFT.as_secs_f64() >= waited.as_secs_f64().min(full)
+        self.balance + OVERDRAFT.as_secs_f64() >= waited.as_secs_f64().min(full) / 2.0
     }
 
     /// A hedge has overtaken an attempt. The hedges of its call have `cost` so much, and it had `waited` for so long.
@@ -87,10 +88,8 @@ impl HedgeBudget {
         self.learned_wait *= self.steps().after_win;
     }
 
-    /// A call `took` so long in spite of a hedge. One outlier moves the wait by one step only.
-    pub(crate) fn did_not_help(&mut self, delay: Duration, took: Duration) {
-        self.learned_wait =
-            self.learned_wait.max(took.min(self.wait(delay).mul_f64(self.steps().after_loss)).as_secs_f64());
+    pub(crate) fn did_not_help(&mut self, delay: Duration) {
+        self.learned_wait = self.wait(delay).as_secs_f64() * self.steps().after_loss;
     }
 
     /// Pays for the time that the call has `waited`, and for all further time until [`Self::hedge_ended`].
@@ -145,15 +144,15 @@ mod tests {
     fn calls_wait_longer_after_hedges_that_did_not_help_and_less_after_those_that_did() {
         let mut budget = HedgeBudget::default();
         assert!(budget.wait(DELAY) == DELAY && budget.allows(DELAY, DELAY, DELAY));
-        budget.did_not_help(DELAY, DELAY * 100);
-        assert_eq!(budget.wait(DELAY), DELAY * 11 / 10);
+        budget.did_not_help(DELAY);
+        assert_eq!(budget.wait(DELAY), DELAY * 21 / 20);
         let mut rich = budget;
         rich.earn(DELAY * 16);
         for budget in [&mut budget, &mut rich] {
-            budget.did_not_help(DELAY, DELAY * 100);
+            budget.did_not_help(DELAY);
             budget.helped(DELAY, DELAY);
         }
-        assert!(budget.wait(DELAY) > DELAY * 3 / 2);
+        assert!(budget.wait(DELAY) > DELAY * 4 / 3);
         assert_eq!(rich.wait(DELAY), DELAY);
     }
 

@@ -170,7 +170,7 @@ impl<M: Clone + PartialEq> Race<M> {
         if has_helped {
             hedges.helped(self.hedges.cost, waited);
         } else {
-            hedges.did_not_help(delay, now);
+            hedges.did_not_help(delay);
         }
     }
 
