@@ -48,6 +48,8 @@ pub(crate) enum Sample {
     AtLeast(Duration),
     /// Like `AtLeast`, and another attempt of the call was answered in far less time.
     Overdue(Duration),
+    /// The call ran out of time. It may have been a long one, or have waited behind one.
+    Expired(Duration),
     /// It failed because it is too busy.
     Full(Duration),
     /// It could not be reached.
@@ -58,7 +60,9 @@ impl Sample {
     fn took(self) -> Option<Duration> {
         use Sample::*;
         match self {
-            Answered(took) | Failed(took) | AtLeast(took) | Overdue(took) | Full(took) => Some(took),
+            Answered(took) | Failed(took) | AtLeast(took) | Overdue(took) | Expired(took) | Full(took) => {
+                Some(took)
+            }
             Unreachable => None,
         }
     }
@@ -135,6 +139,8 @@ pub(crate) struct MemberHealth {
     forgotten_at: Duration,
     load: Option<(f64, Duration)>,
     consecutive_failures: u32,
+    /// When an expired call has last counted as a failure.
+    expired_at: Duration,
     probation: Option<Probation>,
     slow_start_since: Option<Duration>,
     asked_at: Duration,
@@ -167,6 +173,12 @@ impl MemberHealth {
             }
             Sample::Failed(_) => self.count_failure(now, Fault::Failed),
             Sample::Overdue(_) => self.count_failure(now, Fault::Slow),
+            // Calls that have waited together count as one.
+            Sample::Expired(took) if now.saturating_sub(took) < self.expired_at => {}
+            Sample::Expired(_) => {
+                self.expired_at = now;
+                self.count_failure(now, Fault::Failed);
+            }
             Sample::Full(_) => {
                 self.count_failure(now, Fault::Failed);
                 self.told_load(now, 1.0);
@@ -426,6 +438,14 @@ mod tests {
         assert_eq!(member.standing(expiry), Standing::Good);
         assert!((0.2..0.3).contains(&member.share(expiry)));
         assert!(member.share(expiry + SLOW_START) >= 1.0);
+    }
+
+    #[test]
+    fn calls_that_expire_together_count_as_one_failure() {
+        let deadline = 100 * MS;
+        let mut member = track([Sample::Expired(deadline); 20]);
+        assert!(!member.record(NOW + deadline, 0, Sample::Expired(deadline)));
+        assert!(member.record(NOW + deadline * 2, 0, Sample::Expired(deadline)));
     }
 
     #[test]

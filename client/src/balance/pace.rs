@@ -6,7 +6,8 @@ use crate::balance::Sample;
 
 /// Half-life of the moving averages.
 const HALF_LIFE: Duration = Duration::from_secs(10);
-/// Added to the expected latency after a failure, so that a member that fails fast does not look fast.
+/// Added to the expected latency after two failures, so that a member that fails fast does not look fast. After one, it only
+/// looks twice as slow: the request may be at fault, and the other members may not have room for all its calls.
 const PENALTY: Duration = Duration::from_secs(1);
 const PENALTY_DURATION: Duration = Duration::from_secs(3);
 /// The averages have the weight of at most this many answers. Otherwise a short stall would make a busy member look slow for long.
@@ -36,10 +37,13 @@ impl Pace {
                 self.spent += took.as_secs_f64();
                 self.answers += 1.0;
             }
-            Sample::AtLeast(took) | Sample::Overdue(took) => self.spent += took.as_secs_f64(),
+            Sample::AtLeast(took) | Sample::Overdue(took) | Sample::Expired(took) => {
+                self.spent += took.as_secs_f64()
+            }
             // This is not part of the average, where it would have an effect for longer than the failure matters.
             Sample::Failed(took) | Sample::Full(took) => {
-                self.penalty = Some((took.max(PENALTY).as_secs_f64(), now + PENALTY_DURATION));
+                let penalty = if self.has_just_failed(now) { took.max(PENALTY) } else { Duration::ZERO };
+                self.penalty = Some((penalty.as_secs_f64(), now + PENALTY_DURATION));
             }
             Sample::Unreachable => {}
         }
@@ -52,7 +56,7 @@ impl Pace {
         let answers = self.answers * left + 1.0;
         let mean = (self.spent * left / usual + 1.0) / answers;
         let doubt = (1.0 + DOUBT / answers.sqrt()).min(2.0);
-        let penalty = self.penalty.filter(|(_, until)| now < *until).map_or(0.0, |(long, _)| long);
+        let penalty = self.penalty.filter(|(_, until)| now < *until).map_or(0.0, |(long, _)| long.max(usual));
         1.0_f64.max(mean / doubt).min(mean * doubt) + penalty / usual
     }
 
@@ -104,6 +108,12 @@ mod tests {
         let failing = pace([Sample::Answered(20 * MS); 20].into_iter().chain([Sample::Failed(MS); 1_000]));
         assert!((10.0..100.0).contains(&failing.slowness(NOW, 0.02)));
         assert_eq!(failing.slowness(NOW + PENALTY_DURATION, 0.02), 1.0);
+    }
+
+    #[test]
+    fn after_one_error_a_member_still_helps_busy_ones() {
+        let member = pace([Sample::Answered(MS); 20].into_iter().chain([Sample::Failed(MS)]));
+        assert_eq!(member.slowness(NOW, 0.001), 2.0);
     }
 
     #[test]

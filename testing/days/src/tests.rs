@@ -85,6 +85,12 @@ fn requests_at_a_copy_that_pauses_are_hedged() {
 }
 
 #[test]
+fn a_few_missed_deadlines_take_no_member_out_of_service() {
+    let score = compare(0, &generate(200_227).unwrap(), Way::Proxy).unwrap();
+    assert!(!score.is_worse() && score.missed < score.missed_by_control * 2, "{score}");
+}
+
+#[test]
 fn generated_days_are_no_worse_than_behind_the_control() {
     // On these, long requests can make a healthy copy look slow.
     for (seed, way) in [(28, Way::Proxy), (37, Way::Up), (45, Way::Up), (100_115, Way::Up)] {

@@ -153,13 +153,7 @@ impl<M: Clone + PartialEq> Race<M> {
     }
 
     /// Tells the budget whether the hedges of an answered call have helped. The `winner` was sent after it had `waited` for so long.
-    pub(super) fn judge_hedges(
-        &self,
-        now: Duration,
-        winner: u32,
-        waited: Duration,
-        budget: &mut AttemptBudget,
-    ) {
+    pub(super) fn judge_hedges(&self, winner: u32, waited: Duration, budget: &mut AttemptBudget) {
         if self.hedges.cost.is_zero() {
             return;
         }

@@ -102,7 +102,11 @@ impl Record {
         outcome: Outcome,
         limit: Option<Duration>,
     ) -> Option<Self> {
-        let sample = outcome.sample(took)?;
+        let sample = match outcome.sample(took)? {
+            // Servers have many ways to say that the deadline has passed.
+            Sample::Failed(_) if took >= rules.until / 2 => Sample::Expired(took),
+            sample => sample,
+        };
         // Of hedged copies only the first counts. The others are sent only when the first is late, so they
         // would distort the percentiles.
         let counts = number == 1 || rules.delay.is_none();
@@ -127,7 +131,7 @@ impl Record {
                 Sample::Overdue(took)
             }
             // Only a member that had at least half of the time is to blame.
-            (None, Some(allowed)) if took >= allowed / 2 => Sample::Failed(took),
+            (None, Some(allowed)) if took >= allowed / 2 => Sample::Expired(took),
             _ => Sample::AtLeast(took),
         };
         // The first of several hedged copies was already late when it was cancelled. So its time is above
