@@ -139,8 +139,8 @@ pub(crate) struct MemberHealth {
     forgotten_at: Duration,
     load: Option<(f64, Duration)>,
     consecutive_failures: u32,
-    /// When an expired call has last counted as a failure.
-    expired_at: Duration,
+    /// When a late call has last counted as a failure.
+    late_at: Duration,
     probation: Option<Probation>,
     slow_start_since: Option<Duration>,
     asked_at: Duration,
@@ -172,13 +172,8 @@ impl MemberHealth {
                 self.is_silent = false;
             }
             Sample::Failed(_) => self.count_failure(now, Fault::Failed),
-            Sample::Overdue(_) => self.count_failure(now, Fault::Slow),
-            // Calls that have waited together count as one.
-            Sample::Expired(took) if now.saturating_sub(took) < self.expired_at => {}
-            Sample::Expired(_) => {
-                self.expired_at = now;
-                self.count_failure(now, Fault::Failed);
-            }
+            Sample::Overdue(took) => self.count_late_call(now, took, Fault::Slow),
+            Sample::Expired(took) => self.count_late_call(now, took, Fault::Failed),
             Sample::Full(_) => {
                 self.count_failure(now, Fault::Failed);
                 self.told_load(now, 1.0);
@@ -352,6 +347,14 @@ impl MemberHealth {
     pub(crate) fn utilisation(&self, now: Duration) -> Option<f64> {
         let (load, at) = self.load?;
         (now.saturating_sub(at) < LOAD_VALID_FOR).then_some(load)
+    }
+
+    /// Calls that have waited together count as one: they may all have been behind the same long request.
+    fn count_late_call(&mut self, now: Duration, took: Duration, fault: Fault) {
+        if now.saturating_sub(took) >= self.late_at {
+            self.late_at = now;
+            self.count_failure(now, fault);
+        }
     }
 
     /// Counts a failure, and starts a probation if there were too many in a row.

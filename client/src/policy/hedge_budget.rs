@@ -47,6 +47,7 @@ pub(crate) struct HedgeBudget {
     learned_wait: f64,
     updated_at: Duration,
     running: u32,
+    has_helped: bool,
     /// The end of the latest pause of parallel attempts, and its length.
     paused_until: Option<Duration>,
     pause: Duration,
@@ -73,17 +74,19 @@ impl HedgeBudget {
         Duration::from_secs_f64(self.learned_wait).clamp(delay, delay * MAX_DELAYS)
     }
 
-    /// Whether it can pay for half of the time that a call has `waited`. If it had to pay for all, calls that are just late
-    /// would use it up before those at a paused member. If for none, the longest requests would get the most hedges.
+    /// Whether it can pay for the hedge of a call that has `waited` for so long. Where hedges have helped, half will do.
+    /// Otherwise calls that are just late would leave nothing for those at a paused member.
     pub(crate) fn allows(&mut self, now: Duration, delay: Duration, waited: Duration) -> bool {
         self.update(now);
         let full = FULL * self.wait(delay).max(HedgeDelay::COLD).as_secs_f64();
         self.balance = self.balance.min(full);
-        self.balance + OVERDRAFT.as_secs_f64() >= waited.as_secs_f64().min(full) / 2.0
+        let advance = if self.has_helped { waited / 2 } else { waited };
+        self.balance + OVERDRAFT.as_secs_f64() >= advance.as_secs_f64().min(full)
     }
 
     /// A hedge has overtaken an attempt. The hedges of its call have `cost` so much, and it had `waited` for so long.
     pub(crate) fn helped(&mut self, cost: Duration, waited: Duration) {
+        self.has_helped = true;
         self.earn(cost + waited);
         self.learned_wait *= self.steps().after_win;
     }
@@ -154,6 +157,14 @@ mod tests {
         }
         assert!(budget.wait(DELAY) > DELAY * 4 / 3);
         assert_eq!(rich.wait(DELAY), DELAY);
+    }
+
+    #[test]
+    fn a_hedge_is_paid_in_advance_until_one_has_helped() {
+        let mut budget = HedgeBudget::default();
+        assert!(!budget.allows(DELAY, DELAY, OVERDRAFT * 2));
+        budget.helped(Duration::ZERO, Duration::ZERO);
+        assert!(budget.allows(DELAY, DELAY, OVERDRAFT * 2));
     }
 
     #[test]
