@@ -108,7 +108,6 @@ pub(super) struct State {
     /// Set while it does worse than the others.
     pub(super) avoidance: Option<super::results::Avoidance>,
     last_call: Option<Instant>,
-    last_answer: Option<Instant>,
     results: Window,
 }
 

@@ -20,6 +20,8 @@ const GAPS: u32 = 32;
 const STALL_OF_AN_ANSWER: f64 = 0.1;
 /// But no more than this, while it answers its checks: it may have more workers than it has shown.
 const MAX_STALL: f64 = 4.0;
+/// A check that has waited behind a request is answered within this time after it.
+const CHECK_FOLLOWS: Duration = Duration::from_secs(1);
 
 /// How a request has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -122,6 +124,11 @@ impl Occupancy {
     /// The requests that somebody waits for.
     pub fn open(&self) -> usize {
         self.open.len()
+    }
+
+    /// Whether a health check may be waiting behind a request, or behind one that has just been answered.
+    pub fn may_delay_checks(&self, now: Duration) -> bool {
+        !self.open.is_empty() || self.gaps > 0 && now < self.answered_at + CHECK_FOLLOWS
     }
 
     /// Whether it has a request for each declared worker.

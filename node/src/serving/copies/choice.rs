@@ -12,9 +12,6 @@ use wardkeep_proto::load::Departure;
 use super::{CallInProgress, Copies, Lease, State, Worker};
 use crate::{fatal_requests::hasher, process::ProcessStats, serving::upstream::Fault};
 
-/// A check that has waited behind a call is answered within this time after it.
-const CHECK_FOLLOWS: Duration = Duration::from_secs(1);
-
 /// Whether a copy has what a call asks for. Copies differ while a new release replaces the old one.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Offers {
@@ -65,11 +62,9 @@ impl State {
     }
 
     /// `repeats` is the request of which the call is a further attempt. The call `may_test` a copy that is avoided.
-    fn condition(&self, repeats: Option<Uuid>, may_test: bool) -> Condition {
+    fn condition(&self, now: Duration, repeats: Option<Uuid>, may_test: bool) -> Condition {
         // A check needs a worker, too. The load of a busy copy says how long it has been silent.
-        let has_work =
-            || !self.calls.is_empty() || self.last_answer.is_some_and(|at| at.elapsed() < CHECK_FOLLOWS);
-        let is_only_busy = self.is_silent() && has_work() && !self.is_frozen;
+        let is_only_busy = self.is_silent() && self.occupancy.may_delay_checks(now) && !self.is_frozen;
         if self.is_withheld {
             return Condition::Withheld;
         }
@@ -87,7 +82,7 @@ impl State {
     }
 
     fn free_workers(&self, now: Duration) -> usize {
-        let is_well = self.condition(None, false) == Condition::Well && !self.is_silent();
+        let is_well = self.condition(now, None, false) == Condition::Well && !self.is_silent();
         if is_well { self.occupancy.free(now) } else { 0 }
     }
 }
@@ -154,7 +149,7 @@ impl Copies {
                 let state = worker.state();
                 let load = (state.occupancy.load(call.sent, state.is_silent()) * 100.0) as u64;
                 let helps_out = are_all_busy && state.avoidance.is_some_and(|it| it.helps_out);
-                let condition = match state.condition(repeats, may_test) {
+                let condition = match state.condition(call.sent, repeats, may_test) {
                     Condition::Avoided if helps_out => Condition::Well,
                     condition => condition,
                 };
@@ -163,7 +158,11 @@ impl Copies {
             // Rendezvous hashing: if a copy leaves, only its own keys move.
             Some(key) => untried.min_by_key(|worker| {
                 let state = worker.state();
-                (state.offers(path), state.condition(repeats, false), hasher([key, worker.number]).finish())
+                (
+                    state.offers(path),
+                    state.condition(call.sent, repeats, false),
+                    hasher([key, worker.number]).finish(),
+                )
             })?,
         };
         let first_sent =

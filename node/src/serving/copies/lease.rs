@@ -122,9 +122,6 @@ impl Drop for Lease {
         let mut state = self.worker.state();
         let Some(call) = state.calls.remove(&self.key) else { return };
         state.occupancy.end(self.copies.now(), call.sent, self.departure);
-        if self.departure == Departure::Answered {
-            state.last_answer = Some(Instant::now());
-        }
         if let Some((id, _)) = call.request {
             state.ended.truncate(MAX_ENDED - 1);
             state.ended.push_front(id);
