@@ -99,6 +99,9 @@ pub(super) async fn until_settled(known: &watch::Receiver<Known>, service: &str)
 /// Encoded descriptor sets, by the service that they describe.
 pub(super) type Descriptors = BTreeMap<String, Vec<u8>>;
 
+/// The idempotent methods that the log has named last, by service.
+type Logged = BTreeMap<String, Vec<String>>;
+
 /// What is known of one node.
 struct Node {
     member: Member,
@@ -152,6 +155,7 @@ impl Learner {
     pub(super) async fn run(&self) {
         let (mut members, mut nodes, mut asked) =
             (self.channel.members(), BTreeMap::<String, Node>::new(), FuturesUnordered::new());
+        let mut logged = Logged::new();
         // There are none until the directory has answered, or names are looked up.
         if !members.borrow().is_empty() {
             members.mark_changed();
@@ -164,7 +168,7 @@ impl Learner {
                     let now = members.borrow_and_update().clone();
                     self.follow(&now, &mut nodes);
                 }
-                Some((member, answer)) = asked.next() => self.learn(&member, answer, &mut nodes),
+                Some((member, answer)) = asked.next() => self.learn(&member, answer, &mut nodes, &mut logged),
                 () = sleep(FIRST_PAUSE) => {}
             }
             // Plain servers get calls if all their health checks fail.
@@ -242,7 +246,13 @@ impl Learner {
         self.health.set_problem((!is_ready).then_some(NO_NODE));
     }
 
-    fn learn(&self, asked: &Member, answer: Result<Descriptors, Status>, nodes: &mut BTreeMap<String, Node>) {
+    fn learn(
+        &self,
+        asked: &Member,
+        answer: Result<Descriptors, Status>,
+        nodes: &mut BTreeMap<String, Node>,
+        logged: &mut Logged,
+    ) {
         // If it has changed meanwhile, it is being asked again.
         let Some(node) = nodes.get_mut(&asked.name).filter(|node| !node.has_changed(asked)) else { return };
         (node.due, node.pause) = (Some(Instant::now() + node.pause), LONGEST_PAUSE.min(node.pause * 2));
@@ -272,12 +282,23 @@ impl Learner {
                 tracing::info!("{} lists no services by reflection, or wants a token for it; only methods that `safe` or `idempotent` name are repeated", asked.name);
             }
             for (service, _) in services {
-                let seen = known.services.entry(service.clone()).or_default();
-                if !std::mem::replace(&mut seen.was_asked, true) {
-                    log_service(&wardkeep_proto::text::clean(service), &self.channel.idempotent_methods(service));
-                }
+                known.services.entry(service.clone()).or_default().was_asked = true;
             }
         });
+        if is_answered {
+            self.log_idempotent_methods(&nodes[&asked.name], logged);
+        }
+    }
+
+    /// Logs the idempotent methods of a node's services, where they differ from those that were `logged` last.
+    fn log_idempotent_methods(&self, node: &Node, logged: &mut Logged) {
+        for (service, _) in node.services() {
+            let methods = self.channel.idempotent_methods(service);
+            if logged.get(service) != Some(&methods) {
+                log_service(&wardkeep_proto::text::clean(service), &methods);
+                logged.insert(service.clone(), methods);
+            }
+        }
     }
 
     /// Tells the channel and our own reflection what all nodes have said.
@@ -370,7 +391,7 @@ impl Learner {
     }
 }
 
-/// Says which methods of a new service are replicated. People are surprised if none is.
+/// Says which methods of a service are replicated. People are surprised if none is.
 fn log_service(service: &str, idempotent: &[String]) {
     let names = Vec::from_iter(idempotent.iter().filter_map(|path| path.rsplit('/').next()));
     match names[..] {

@@ -152,13 +152,15 @@ async fn what_a_ward_declares_reaches_proxies_clients_and_jobs_and_can_change_wh
         );
         up.err.says(r#"the pattern "Nothing*" matches none of its methods"#).await;
         assert!(folder.ok("ward show work").await.contains("Nothing* (matches no method)"));
+        let (mut process, through_proxy) = proxy(&["--directory", &folder.site.uri()]).await;
+        process.err.says("test.Work: idempotent methods: Do").await;
 
         folder.write(&ward("test.Work/On*"));
         assert!(folder.ok("config apply -y").await.contains("nothing restarted"));
         while !folder.ok("job ls --all -o json").await.contains(r#""repeatable":true"#) {
             folder.run("job add test.Work/Once").await;
         }
-        let (_proxy, through_proxy) = proxy(&["--directory", &folder.site.uri()]).await;
+        process.err.says("test.Work: idempotent methods: Do, Once").await;
         through_proxy.hedges("Once", &folder.site.path("race")).await;
 
         // Its first call already goes to two copies.
