@@ -76,6 +76,8 @@ struct Method {
     window: Window,
     /// When the newest call began that has been answered.
     answered: Option<Instant>,
+    /// When the latest answer has arrived.
+    answered_at: Option<Instant>,
     /// The time of the latest answer that held up no call of the ward. A long poll takes long without any harm.
     harmless: Duration,
     /// It has worked before, and now it fails or is slow.
@@ -122,6 +124,7 @@ impl State {
         let outcome = method.window.add(outcome, ending.took);
         if outcome == Outcome::Answered {
             method.answered = method.answered.max(Some(ending.began));
+            method.answered_at = Some(ending.began + ending.took);
             if !was_excuse {
                 method.harmless = ending.took;
             }
@@ -187,6 +190,7 @@ impl OutgoingCalls {
                 waiting: u32::try_from(began.len()).unwrap_or(u32::MAX),
                 longest_wait: began.first().map(|began| duration(began.elapsed())),
                 hangs,
+                since_answer: method.answered_at.map(|at| duration(at.elapsed())),
             });
         }
         v1::Dependencies { methods: dependencies, trials: trials.message() }

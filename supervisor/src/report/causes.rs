@@ -211,7 +211,9 @@ fn harm(graph: &Graph<'_>, edge: &Edge<'_>) -> bool {
     let cancelled: f64 = edge.parts().map(|part| part.cancelled_per_second).sum();
     let give_up = results.cancelled >= ENOUGH_CALLERS && cancelled > results.per_second;
     let are_all_slow = edge.parts().all(|part| part.per_second == 0.0 || part.slow_p50.is_some());
-    hangs_for.is_some_and(|wait| give_up || wait >= LONG_REQUEST && results.per_second == 0.0)
+    let mut since_answers = edge.calls.iter().filter_map(|it| to_duration(it.since_answer));
+    let answers_nothing = results.per_second == 0.0 && since_answers.all(|since| since >= LONG_REQUEST);
+    hangs_for.is_some_and(|wait| give_up || wait >= LONG_REQUEST && answers_nothing)
         || slowness.is_some_and(|it| give_up || it.lasted >= DRAINS_WITHIN && are_all_slow)
 }
 

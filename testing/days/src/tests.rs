@@ -46,6 +46,12 @@ fn the_first_request_of_a_route_is_not_hedged_after_a_hedge_that_was_wasted() {
 }
 
 #[test]
+fn pages_that_wait_behind_several_reports_are_no_alarm() {
+    let flows = [flow(Route::Page, 50, [0, 1_000, 10]), flow(Route::Report, 2, [30_100, 1, 40_000])];
+    assert_harmless(day(1, Capacity::Workers(1), &flows), |it| it.alarm.is_none());
+}
+
+#[test]
 fn a_burst_waits_and_is_no_alarm() {
     let flows = [flow(Route::Page, 60, [0, 100, 100]), flow(Route::Page, 200, [6_000, 5, 100])];
     assert_harmless(day(2, Capacity::Workers(1), &flows), |it| !it.is_worse());

@@ -223,6 +223,21 @@ fn a_service_that_refuses_or_hangs_is_named_although_it_counts_no_failure() {
 }
 
 #[test]
+fn users_who_wait_behind_long_requests_are_an_alarm_once_nothing_is_answered_for_a_minute() {
+    let seconds = |seconds| Some(duration(Duration::from_secs(seconds)));
+    for (since_answer, expected) in [(seconds(20), 0), (seconds(61), 1), (None, 1)] {
+        let mut fleet = through_proxy(shop(Well, Well, Well), &[("front", Well)]);
+        let call = &mut fleet.proxies[0].dependencies.as_mut().unwrap().methods[0];
+        call.results.as_mut().unwrap().per_second = 0.0;
+        call.hangs = true;
+        call.waiting = 6;
+        call.longest_wait = seconds(70);
+        call.since_answer = since_answer;
+        assert_eq!(alarms(&fleet).len(), expected, "{since_answer:?}");
+    }
+}
+
+#[test]
 fn a_database_that_is_a_ward_can_be_the_cause() {
     let stopped = v1::Ward { held: true, ..with_state(program("db"), v1::WardState::Stopped) };
     for (db, alarm) in [
