@@ -55,7 +55,7 @@ struct Args {
 
 fn generate(seed: u64) -> Result<Day> {
     let mut day = Day::generate(seed);
-    day.add_deadlines(seed, &Way::Control.play(&day)?.replies);
+    day.add_deadlines(seed, &Way::Yesterday.play(&day)?.replies);
     Ok(day)
 }
 

@@ -42,6 +42,10 @@ const LOOK_INTERVAL: Duration = Duration::from_secs(2);
 pub(crate) enum Way {
     #[value(skip)]
     Control,
+    /// The control without turns. Deadlines come from its replies: if they fitted the luck of the control itself, an equally good
+    /// balancer would miss more of them.
+    #[value(skip)]
+    Yesterday,
     /// `wardkeep up`.
     Up,
     /// `wardkeep proxy --member`.
@@ -71,13 +75,15 @@ impl Way {
             let site = Site::new(day.servers);
             let network = Network::default();
             let (copies, _servers) = listen(day, &site, &network);
+            let least_connections = async |step| {
+                sleep(START).await;
+                control::play(day, site.clone(), step).await
+            };
             let mut outcome = Outcome::default();
             outcome.replies = match self {
-                Self::Control | Self::Chance => {
-                    sleep(START).await;
-                    let step = if self == Self::Control { 1 } else { copies.len() - 1 };
-                    control::play(day, site.clone(), step).await
-                }
+                Self::Control => least_connections(1).await,
+                Self::Yesterday => least_connections(0).await,
+                Self::Chance => least_connections(copies.len() - 1).await,
                 Self::Up => Box::pin(up(day, &network, &copies, &mut outcome)).await?,
                 Self::Proxy => proxy(day, &network, members(day, &copies), None).await?,
             };

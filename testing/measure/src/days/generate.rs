@@ -138,7 +138,7 @@ impl Day {
         }
     }
 
-    /// On half of all days, gives some or all callers a deadline, as an owner would who has seen the `replies` of the control:
+    /// On half of all days, gives some or all callers a deadline, as an owner would who has seen the `replies` of a balancer:
     /// one to four times the route's 99th percentile.
     pub fn add_deadlines(&mut self, seed: u64, replies: &[Reply]) {
         let dice = &mut Dice::new(!seed);
