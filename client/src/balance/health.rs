@@ -220,7 +220,7 @@ impl MemberHealth {
             Standing::Probation => Class::OnProbation,
             _ if self.reported != Condition::Healthy => Class::Suspected,
             // With calls, it may only be busy. Then its load says how long it has been.
-            _ if self.is_silent && self.occupancy.open() == 0 => Class::Suspected,
+            _ if self.is_silent && !self.occupancy.may_delay_checks(at) => Class::Suspected,
             Standing::Good if self.occupancy.is_full() => Class::Full,
             Standing::Good if repeatable && is_stale && self.free_workers(at) > 0 => Class::Probe,
             Standing::Good => Class::Good,
