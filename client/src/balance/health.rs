@@ -139,8 +139,8 @@ pub(crate) struct MemberHealth {
     forgotten_at: Duration,
     load: Option<(f64, Duration)>,
     consecutive_failures: u32,
-    /// When a late call has last counted as a failure.
-    late_at: Duration,
+    /// When an expired call has last counted as a failure.
+    expired_at: Duration,
     probation: Option<Probation>,
     slow_start_since: Option<Duration>,
     asked_at: Duration,
@@ -172,8 +172,8 @@ impl MemberHealth {
                 self.is_silent = false;
             }
             Sample::Failed(_) => self.count_failure(now, Fault::Failed),
-            Sample::Overdue(took) => self.count_late_call(now, took, Fault::Slow),
-            Sample::Expired(took) => self.count_late_call(now, took, Fault::Failed),
+            Sample::Overdue(_) => self.count_failure(now, Fault::Slow),
+            Sample::Expired(took) => self.count_expired_call(now, took),
             Sample::Full(_) => {
                 self.count_failure(now, Fault::Failed);
                 self.told_load(now, 1.0);
@@ -350,10 +350,10 @@ impl MemberHealth {
     }
 
     /// Calls that have waited together count as one: they may all have been behind the same long request.
-    fn count_late_call(&mut self, now: Duration, took: Duration, fault: Fault) {
-        if now.saturating_sub(took) >= self.late_at {
-            self.late_at = now;
-            self.count_failure(now, fault);
+    fn count_expired_call(&mut self, now: Duration, took: Duration) {
+        if now.saturating_sub(took) >= self.expired_at {
+            self.expired_at = now;
+            self.count_failure(now, Fault::Failed);
         }
     }
 
