@@ -349,11 +349,12 @@ impl MemberHealth {
         (now.saturating_sub(at) < LOAD_VALID_FOR).then_some(load)
     }
 
-    /// Calls that have waited together count as one: they may all have been behind the same long request.
+    /// Calls that have waited together count as one: they may all have been behind the same long request. That also
+    /// ends by itself, so the member is only taken for slow until a probe has expired, too.
     fn count_expired_call(&mut self, now: Duration, took: Duration) {
         if now.saturating_sub(took) >= self.expired_at {
             self.expired_at = now;
-            self.count_failure(now, Fault::Failed);
+            self.count_failure(now, if self.probation.is_some() { Fault::Failed } else { Fault::Slow });
         }
     }
 
@@ -449,6 +450,18 @@ mod tests {
         let mut member = track([Sample::Expired(deadline); 20]);
         assert!(!member.record(NOW + deadline, 0, Sample::Expired(deadline)));
         assert!(member.record(NOW + deadline * 2, 0, Sample::Expired(deadline)));
+    }
+
+    #[test]
+    fn a_probation_for_missed_deadlines_is_short_until_a_probe_misses_its_own() {
+        let deadline = 100 * MS;
+        let mut member = track([]);
+        (1..=3).for_each(|call| _ = member.record(NOW + deadline * call, 0, Sample::Expired(deadline)));
+        let probed = NOW + PROBATION / 2;
+        assert_eq!(member.standing(probed), Standing::ProbeDue);
+
+        member.record(probed + deadline, 0, Sample::Expired(deadline));
+        assert_eq!(member.standing(probed + PROBATION), Standing::Probation);
     }
 
     #[test]

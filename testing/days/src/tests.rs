@@ -92,8 +92,10 @@ fn requests_at_a_copy_that_pauses_are_hedged() {
 
 #[test]
 fn a_few_missed_deadlines_take_no_member_out_of_service() {
-    let score = compare(0, &generate(200_227).unwrap(), Way::Proxy).unwrap();
-    assert!(!score.is_worse() && score.missed < score.missed_by_control * 2, "{score}");
+    for seed in [200_227, 800_289] {
+        let score = compare(seed, &generate(seed).unwrap(), Way::Proxy).unwrap();
+        assert!(!score.is_worse() && score.missed < score.missed_by_control * 2, "{score}");
+    }
 }
 
 #[test]
