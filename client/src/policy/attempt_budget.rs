@@ -64,8 +64,6 @@ pub(crate) struct AttemptBudget {
     /// By method, so that the outage of one service leaves the others of a proxy as they are.
     methods: BTreeMap<u64, MethodRecord>,
     of_new_methods: HedgeBudget,
-    /// The latest hedge of any method has not helped.
-    pub(crate) was_hedge_wasted: bool,
 }
 
 impl AttemptBudget {
@@ -77,7 +75,6 @@ impl AttemptBudget {
             levels: [LoadLevel::Full; 4],
             methods: BTreeMap::new(),
             of_new_methods: HedgeBudget::default(),
-            was_hedge_wasted: false,
         }
     }
 

@@ -1,8 +1,8 @@
 //! How much of the members' time the extra attempts of one method may take. Pure: callers pass the time.
 //!
 //! A request mostly costs the same at every member, and a loser keeps its worker. So a hedge costs the time of its whole call.
-//! Answers earn a small share of their time. A hedge that overtakes the first attempt is free, and earns the time that its call
-//! had waited. So hedges go on where members pause or hiccup, and nearly stop where requests just differ in cost.
+//! Answers earn a small share of their time. A hedge that overtakes the first attempt is free, and earns a multiple of the
+//! time that its call had waited. So hedges go on where members pause or hiccup, and nearly stop where requests just differ in cost.
 //!
 //! Times alone cannot tell a long request from a hiccup, but hedges can. After one that has not helped, calls have to take longer
 //! before they get one. Each hedge that helps brings that time closer to the delay again.
@@ -14,7 +14,12 @@ use crate::HedgeDelay;
 /// What an answer earns, as a share of its time. With the last hedge, whose cost is not known before, it stays below 5 %.
 const SHARE: f64 = 0.02;
 /// So little work harms no server. It gives quick methods their first hedges, before they have earned any.
-const OVERDRAFT: Duration = Duration::from_millis(200);
+const OVERDRAFT: Duration = Duration::from_millis(100);
+/// A hedge that helps pays for so many that do not. With fewer, calls that are just long leave nothing for those at a paused member.
+const REWARD: u32 = 3;
+/// Until a hedge has helped, calls wait for this many times as long as the last one took whose hedge has lost. Costs with a heavy
+/// tail soon put that out of reach, while a pause still lasts longer.
+const UNPROVEN_WAIT: f64 = 2.0;
 /// The largest balance, in hedges of at least 50 ms. It pays for all calls of a member that pauses, and an outage can cost that much.
 const FULL: f64 = 16.0;
 /// The factors of the learned wait after a hedge that has helped, and after one that has not.
@@ -74,25 +79,29 @@ impl HedgeBudget {
         Duration::from_secs_f64(self.learned_wait).clamp(delay, delay * MAX_DELAYS)
     }
 
-    /// Whether it can pay for the hedge of a call that has `waited` for so long. Where hedges have helped, half will do.
-    /// Otherwise calls that are just late would leave nothing for those at a paused member.
+    /// Whether it can pay for the hedge of a call that has `waited` for so long.
     pub(crate) fn allows(&mut self, now: Duration, delay: Duration, waited: Duration) -> bool {
         self.update(now);
         let full = FULL * self.wait(delay).max(HedgeDelay::COLD).as_secs_f64();
         self.balance = self.balance.min(full);
-        let advance = if self.has_helped { waited / 2 } else { waited };
-        self.balance + OVERDRAFT.as_secs_f64() >= advance.as_secs_f64().min(full)
+        self.balance + OVERDRAFT.as_secs_f64() >= waited.as_secs_f64().min(full)
     }
 
     /// A hedge has overtaken an attempt. The hedges of its call have `cost` so much, and it had `waited` for so long.
     pub(crate) fn helped(&mut self, cost: Duration, waited: Duration) {
         self.has_helped = true;
-        self.earn(cost + waited);
+        self.earn(cost + waited * REWARD);
         self.learned_wait *= self.steps().after_win;
     }
 
-    pub(crate) fn did_not_help(&mut self, delay: Duration) {
-        self.learned_wait = self.wait(delay).as_secs_f64() * self.steps().after_loss;
+    /// The first attempt has won, after the call `took` so long.
+    pub(crate) fn did_not_help(&mut self, delay: Duration, took: Duration) {
+        let wait = self.wait(delay);
+        self.learned_wait = if self.has_helped {
+            wait.as_secs_f64() * self.steps().after_loss
+        } else {
+            wait.max(took).as_secs_f64() * UNPROVEN_WAIT
+        };
     }
 
     /// Pays for the time that the call has `waited`, and for all further time until [`Self::hedge_ended`].
@@ -146,13 +155,13 @@ mod tests {
     #[test]
     fn calls_wait_longer_after_hedges_that_did_not_help_and_less_after_those_that_did() {
         let mut budget = HedgeBudget::default();
-        assert!(budget.wait(DELAY) == DELAY && budget.allows(DELAY, DELAY, DELAY));
-        budget.did_not_help(DELAY);
+        budget.helped(Duration::ZERO, Duration::ZERO);
+        budget.did_not_help(DELAY, DELAY * 3);
         assert_eq!(budget.wait(DELAY), DELAY * 21 / 20);
         let mut rich = budget;
         rich.earn(DELAY * 16);
         for budget in [&mut budget, &mut rich] {
-            budget.did_not_help(DELAY);
+            budget.did_not_help(DELAY, DELAY * 3);
             budget.helped(DELAY, DELAY);
         }
         assert!(budget.wait(DELAY) > DELAY * 4 / 3);
@@ -160,11 +169,21 @@ mod tests {
     }
 
     #[test]
-    fn a_hedge_is_paid_in_advance_until_one_has_helped() {
+    fn until_a_hedge_has_helped_only_calls_that_outlast_the_last_loss_get_one() {
         let mut budget = HedgeBudget::default();
-        assert!(!budget.allows(DELAY, DELAY, OVERDRAFT * 2));
-        budget.helped(Duration::ZERO, Duration::ZERO);
-        assert!(budget.allows(DELAY, DELAY, OVERDRAFT * 2));
+        assert!(budget.wait(DELAY) == DELAY && budget.allows(DELAY, DELAY, DELAY));
+        budget.did_not_help(DELAY, DELAY * 3);
+        assert_eq!(budget.wait(DELAY), DELAY * 6);
+        budget.did_not_help(DELAY, DELAY * 100);
+        assert_eq!(budget.wait(DELAY), DELAY * MAX_DELAYS);
+    }
+
+    #[test]
+    fn a_hedge_is_paid_in_advance_and_one_that_helps_pays_for_several() {
+        let mut budget = HedgeBudget::default();
+        assert!(!budget.allows(DELAY, DELAY, OVERDRAFT * 3));
+        budget.helped(Duration::ZERO, OVERDRAFT);
+        assert!(budget.allows(DELAY, DELAY, OVERDRAFT * 3));
     }
 
     #[test]
@@ -175,8 +194,8 @@ mod tests {
         assert!(budget.allows(DELAY * 2, DELAY, DELAY));
         assert!(!budget.allows(DELAY * 30, DELAY, DELAY));
         budget.hedge_ended(DELAY * 400);
-        assert!(!budget.allows(DEBT_HALF_LIFE, DELAY, DELAY));
-        assert!(budget.allows(DEBT_HALF_LIFE * 10, DELAY, DELAY));
+        assert!(!budget.allows(DEBT_HALF_LIFE, DELAY, OVERDRAFT / 2));
+        assert!(budget.allows(DEBT_HALF_LIFE * 10, DELAY, OVERDRAFT / 2));
     }
 
     #[test]

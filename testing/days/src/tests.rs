@@ -105,6 +105,14 @@ fn a_member_whose_check_has_waited_behind_a_request_gets_the_next_one() {
 }
 
 #[test]
+fn requests_with_a_heavy_tail_get_few_hedges() {
+    for seed in [600_243, 600_392] {
+        let score = compare(seed, &generate(seed).unwrap(), Way::Proxy).unwrap();
+        assert!(!score.is_worse(), "{score}");
+    }
+}
+
+#[test]
 fn generated_days_are_no_worse_than_behind_the_control() {
     // On these, long requests can make a healthy copy look slow.
     for (seed, way) in [(28, Way::Proxy), (37, Way::Up), (45, Way::Up), (100_115, Way::Up)] {

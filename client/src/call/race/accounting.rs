@@ -141,7 +141,7 @@ impl<M: Clone + PartialEq> Race<M> {
             }
             return;
         };
-        self.judge_hedges(winner, self.started_at(winner), budget);
+        self.judge_hedges(now, winner, self.started_at(winner), budget);
         budget.call_answered(call, now);
     }
 

@@ -68,10 +68,6 @@ impl<M: Clone + PartialEq> Race<M> {
         if best != Condition::Suspected && budget.has_queue(call) {
             return false;
         }
-        // A method that has never answered may take minutes. Only other hedges can speak for this one.
-        if best == Condition::Healthy && budget.was_hedge_wasted && budget.slow_after(call).is_none() {
-            return false;
-        }
         let hedges = budget.hedges_of(self.hedges.payer);
         self.hedges.not_before = hedges.wait(delay);
         let is_early = best == Condition::Healthy && now < self.hedges.not_before;
@@ -153,18 +149,23 @@ impl<M: Clone + PartialEq> Race<M> {
     }
 
     /// Tells the budget whether the hedges of an answered call have helped. The `winner` was sent after it had `waited` for so long.
-    pub(super) fn judge_hedges(&self, winner: u32, waited: Duration, budget: &mut AttemptBudget) {
+    pub(super) fn judge_hedges(
+        &self,
+        now: Duration,
+        winner: u32,
+        waited: Duration,
+        budget: &mut AttemptBudget,
+    ) {
         if self.hedges.cost.is_zero() {
             return;
         }
         let delay = self.adaptive_delay(budget);
         let has_helped = self.log.running.iter().any(|other| *other < winner);
-        budget.was_hedge_wasted = !has_helped;
         let hedges = budget.hedges_of(self.hedges.payer);
         if has_helped {
             hedges.helped(self.hedges.cost, waited);
         } else {
-            hedges.did_not_help(delay);
+            hedges.did_not_help(delay, now);
         }
     }
 

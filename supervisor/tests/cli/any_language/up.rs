@@ -74,11 +74,9 @@ impl Folder {
 }
 
 impl Client {
-    /// The first attempt waits until it is cancelled, so only a hedge can answer.
+    /// The first attempt waits until it is cancelled, so only a hedge can answer. It needs a fixed delay: with the adaptive one,
+    /// a stall of this machine can use up the budget.
     async fn hedges(&self, method: &'static str, file: &str) {
-        for _ in 0..30 {
-            self.call(method, "").await.unwrap();
-        }
         assert_eq!(self.call(method, &format!("race {file}")).await.unwrap().result, "won");
         until(|| fs::read_to_string(file).unwrap() == "cancelled").await;
     }
@@ -91,6 +89,7 @@ async fn a_server_without_reflection_is_hedged_and_healed_by_one_command_and_con
             "--copies 3 --safe */Do -- {} -B worker.py 127.0.0.1:{{port}} no-reflection",
             folder.python
         );
+        folder.write("[proxy]\ndelay = '200ms'");
         let (mut up, client) = folder.up(&args).await;
         assert!(up.out.next().await.contains("sent only once: all methods but */Do"), "{:?}", up.out.seen);
         client.hedges("Do", &folder.site.path("race")).await;
@@ -152,7 +151,7 @@ async fn what_a_ward_declares_reaches_proxies_clients_and_jobs_and_can_change_wh
         );
         up.err.says(r#"the pattern "Nothing*" matches none of its methods"#).await;
         assert!(folder.ok("ward show work").await.contains("Nothing* (matches no method)"));
-        let (mut process, through_proxy) = proxy(&["--directory", &folder.site.uri()]).await;
+        let (mut process, through_proxy) = proxy(&["--directory", &folder.site.uri(), "--delay", "200ms"]).await;
         process.err.says("test.Work: idempotent methods: Do").await;
 
         folder.write(&ward("test.Work/On*"));
