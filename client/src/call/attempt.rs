@@ -103,14 +103,8 @@ impl RunningAttempt {
 
     /// What becomes of the work if the attempt is cancelled.
     fn departure_of_loser(&self) -> Departure {
-        if self.link.is_node() {
-            // It stops the work, or counts it itself.
-            Departure::Ended
-        } else if self.is_alone {
-            Departure::Abandoned
-        } else {
-            Departure::Behind(self.started - self.call.started)
-        }
+        // A node stops the work, or counts it itself.
+        if self.link.is_node() { Departure::Ended } else { Departure::Abandoned }
     }
 
     /// How long this attempt may take.

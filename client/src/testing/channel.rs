@@ -256,9 +256,7 @@ impl Pilot {
         if sent.ended.is_none() {
             let took = now.saturating_sub(sent.at);
             sent.ended = Some((took, false));
-            let departure =
-                if attempt == 1 { Departure::Abandoned } else { Departure::Behind(sent.at - flight.started) };
-            self.members[*flight.race.member(attempt)].occupancy.end(now, sent.at, departure);
+            self.members[*flight.race.member(attempt)].occupancy.end(now, sent.at, Departure::Abandoned);
             let record = Record::cancelled(&flight.rules, attempt, took, won, expired);
             self.record(now, flight, attempt, took, Some(record));
             flight.actions.push(SimAction::Cancel(attempt));

@@ -32,8 +32,6 @@ pub enum Departure {
     Ended,
     /// It was cancelled, and is likely to need as long again as it has had.
     Abandoned,
-    /// It was a hedge, sent this long after an attempt that has won. So it needs this much longer.
-    Behind(Duration),
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -79,15 +77,17 @@ impl Occupancy {
         if let Ok(index) = self.open.binary_search(&sent) {
             self.open.remove(index);
         }
-        let left = match departure {
-            Departure::Answered => return self.answered(Span { sent, end: now }),
-            Departure::Ended => return,
-            Departure::Abandoned => now.saturating_sub(sent),
-            Departure::Behind(lag) => lag,
-        };
+        match departure {
+            Departure::Answered => self.answered(Span { sent, end: now }),
+            Departure::Ended => {}
+            Departure::Abandoned => self.abandoned(now, sent),
+        }
+    }
+
+    fn abandoned(&mut self, now: Duration, sent: Duration) {
         self.cancelled.retain(|request| request.end > now);
         if self.cancelled.len() < MAX_CANCELLED {
-            self.cancelled.push(Span { sent, end: now + left.min(MEMORY) });
+            self.cancelled.push(Span { sent, end: now + now.saturating_sub(sent).min(MEMORY) });
         }
     }
 
@@ -186,8 +186,8 @@ mod tests {
     fn a_loser_keeps_its_worker_until_its_time_is_over_or_a_later_request_is_answered() {
         let mut server = Occupancy::default();
         server.begin(MS * 50);
-        server.end(MS * 200, MS * 50, Departure::Behind(MS * 50));
-        assert_eq!([240, 260].map(|at| server.free(MS * at)), [0, 1]);
+        server.end(MS * 200, MS * 50, Departure::Abandoned);
+        assert_eq!([340, 360].map(|at| server.free(MS * at)), [0, 1]);
 
         server.begin(MS * 210);
         server.end(MS * 220, MS * 210, Departure::Answered);

@@ -7,7 +7,6 @@ use std::{
 };
 
 use uuid::Uuid;
-use wardkeep_proto::load::Departure;
 
 use super::{CallInProgress, Copies, Lease, State, Worker};
 use crate::{fatal_requests::hasher, process::ProcessStats, serving::upstream::Fault};
@@ -35,16 +34,12 @@ enum Condition {
 }
 
 impl State {
-    /// When the copy got this request, if it still has it.
-    fn has_since(&self, request: Uuid) -> Option<Duration> {
-        self.calls
-            .values()
-            .find(|call| call.request.is_some_and(|(id, _)| id == request))
-            .map(|call| call.sent)
+    fn works_on(&self, request: Uuid) -> bool {
+        self.calls.values().any(|call| call.request.is_some_and(|(id, _)| id == request))
     }
 
     fn has_had(&self, request: Uuid) -> bool {
-        self.has_since(request).is_some() || self.ended.contains(&request)
+        self.works_on(request) || self.ended.contains(&request)
     }
 
     fn is_silent(&self) -> bool {
@@ -99,8 +94,7 @@ impl Copies {
     pub(crate) fn have_room_for_hedge(&self, request: Uuid, workers: usize) -> bool {
         let now = self.now();
         let ready = self.ready.borrow().clone().unwrap_or_default();
-        let (own, others): (Vec<_>, Vec<_>) =
-            ready.iter().partition(|it| it.state().has_since(request).is_some());
+        let (own, others): (Vec<_>, Vec<_>) = ready.iter().partition(|it| it.state().works_on(request));
         let free =
             |copies: &[&Arc<Worker>]| copies.iter().map(|it| it.state().free_workers(now)).sum::<usize>();
         if free(&others) > 0 && free(&others) + free(&own) >= workers {
@@ -165,11 +159,7 @@ impl Copies {
                 )
             })?,
         };
-        let first_sent =
-            repeats.and_then(|request| ready.iter().find_map(|it| it.state().has_since(request)));
-        let departure =
-            first_sent.map_or(Departure::Abandoned, |at| Departure::Behind(call.sent.saturating_sub(at)));
         let method = (ready.len() > 1).then(|| path.into());
-        Some(Lease::new(self.clone(), worker.clone(), call, departure, method, left))
+        Some(Lease::new(self.clone(), worker.clone(), call, method, left))
     }
 }

@@ -43,7 +43,6 @@ impl Lease {
         copies: Arc<Copies>,
         worker: Arc<Worker>,
         call: CallInProgress,
-        departure: Departure,
         method: Option<Arc<str>>,
         left: Option<Duration>,
     ) -> Self {
@@ -66,7 +65,7 @@ impl Lease {
         let key = state.total_calls;
         state.calls.insert(key, call);
         drop(state);
-        Self { worker, key, copies, departure, trial }
+        Self { worker, key, copies, departure: Departure::Abandoned, trial }
     }
 
     /// The reply has turned out to be one that may never end.

@@ -151,7 +151,8 @@ async fn what_a_ward_declares_reaches_proxies_clients_and_jobs_and_can_change_wh
         );
         up.err.says(r#"the pattern "Nothing*" matches none of its methods"#).await;
         assert!(folder.ok("ward show work").await.contains("Nothing* (matches no method)"));
-        let (mut process, through_proxy) = proxy(&["--directory", &folder.site.uri(), "--delay", "200ms"]).await;
+        let (mut process, through_proxy) =
+            proxy(&["--directory", &folder.site.uri(), "--delay", "200ms"]).await;
         process.err.says("test.Work: idempotent methods: Do").await;
 
         folder.write(&ward("test.Work/On*"));
