@@ -44,8 +44,8 @@ async fn plain_servers_get_hedging_and_failover_and_have_metrics() {
             &a,
             "--member",
             &by_name,
-            "--delay",
-            "200ms",
+            "--config",
+            &with_fixed_delay(&lab.site),
             "--http-listen",
             "127.0.0.1:0",
         ])

@@ -74,8 +74,7 @@ impl Folder {
 }
 
 impl Client {
-    /// The first attempt waits until it is cancelled, so only a hedge can answer. It needs a fixed delay: with the adaptive one,
-    /// a stall of this machine can use up the budget.
+    /// The first attempt waits until it is cancelled, so only a hedge can answer. See [`with_fixed_delay`].
     async fn hedges(&self, method: &'static str, file: &str) {
         assert_eq!(self.call(method, &format!("race {file}")).await.unwrap().result, "won");
         until(|| fs::read_to_string(file).unwrap() == "cancelled").await;
@@ -152,7 +151,7 @@ async fn what_a_ward_declares_reaches_proxies_clients_and_jobs_and_can_change_wh
         up.err.says(r#"the pattern "Nothing*" matches none of its methods"#).await;
         assert!(folder.ok("ward show work").await.contains("Nothing* (matches no method)"));
         let (mut process, through_proxy) =
-            proxy(&["--directory", &folder.site.uri(), "--delay", "200ms"]).await;
+            proxy(&["--directory", &folder.site.uri(), "--config", &with_fixed_delay(&folder.site)]).await;
         process.err.says("test.Work: idempotent methods: Do").await;
 
         folder.write(&ward("test.Work/On*"));
