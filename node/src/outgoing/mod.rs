@@ -75,7 +75,7 @@ struct State {
 struct Method {
     window: Window,
     /// When the newest call began that has been answered.
-    answered: Option<Instant>,
+    newest_answered_began: Option<Instant>,
     /// When the latest answer has arrived.
     answered_at: Option<Instant>,
     /// The time of the latest answer that held up no call of the ward. A long poll takes long without any harm.
@@ -123,7 +123,7 @@ impl State {
         let Some(method) = self.name(name).and_then(|name| self.methods.get_mut(&name)) else { return false };
         let outcome = method.window.add(outcome, ending.took);
         if outcome == Outcome::Answered {
-            method.answered = method.answered.max(Some(ending.began));
+            method.newest_answered_began = method.newest_answered_began.max(Some(ending.began));
             method.answered_at = Some(ending.began + ending.took);
             if !was_excuse {
                 method.harmless = ending.took;
@@ -173,14 +173,14 @@ impl OutgoingCalls {
             ages.entry(&call.method).or_default().push(call.began);
         }
         methods.retain(|name, method| method.window.is_active() || ages.contains_key(&**name));
-        let latest_answered = methods.values().filter_map(|method| method.answered).max();
+        let latest_answered = methods.values().filter_map(|method| method.newest_answered_began).max();
         let mut dependencies = Vec::new();
         for (name, method) in methods {
             let results = named(name, method.window.close(now, today, MAX_FAILURE_RATE));
             let began = ages.get(&**name).map_or(&[][..], Vec::as_slice);
             let limit = method.window.baseline.limit().map_or(Duration::MAX, |limit| limit.max(HANGS_AFTER));
             // A route has no name until its first answer, so its usual time is not known. It may be a long poll.
-            let answered = if is_unnamed(name) { latest_answered } else { method.answered };
+            let answered = if is_unnamed(name) { latest_answered } else { method.newest_answered_began };
             let hanging = began.iter().filter(|began| began.elapsed() > limit && Some(**began) > answered);
             let hangs = hanging.count() >= HANGING_CALLS as usize;
             method.is_unwell = results.usual_p50.is_some()
