@@ -82,3 +82,42 @@ impl Routes {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const USUAL: Duration = Duration::from_millis(100);
+
+    /// A route that had `usual_calls` at a time now has 100. They take `slowdown` times as long, and one in `every` is lost.
+    fn is_overloaded(usual_calls: usize, slowdown: u32, every: u32, is_known: bool) -> bool {
+        let mut route = Route::default();
+        for _ in 0..100 {
+            route.answered(Duration::ZERO, USUAL, usual_calls);
+        }
+        route.calls = 100;
+        let took = USUAL * slowdown + USUAL / 2;
+        for call in 0..100 {
+            let is_lost = call % every == 0 && route.abandoned(took, true);
+            if !is_lost {
+                route.answered(Duration::ZERO, took, route.calls);
+            }
+            route.judge(is_lost, is_known);
+        }
+        route.is_overloaded
+    }
+
+    #[test]
+    fn a_route_is_overloaded_if_its_calls_are_slower_and_pile_up_and_many_are_lost() {
+        assert!(is_overloaded(2, 10, 2, false));
+        assert!(!is_overloaded(100, 10, 2, false), "long polls in a loop, whose events have become rare");
+        assert!(!is_overloaded(2, 10, 20, false), "a burst that a few callers leave");
+        assert!(!is_overloaded(2, 1, 2, false), "a burst of impatient callers at a server with room");
+    }
+
+    #[test]
+    fn once_the_ward_is_overloaded_one_loss_at_a_slower_route_is_enough() {
+        assert!(is_overloaded(100, 10, 20, true));
+        assert!(!is_overloaded(100, 1, 20, true));
+    }
+}
