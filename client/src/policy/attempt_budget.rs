@@ -172,9 +172,8 @@ impl AttemptBudget {
         record.answers = record.answers.saturating_add(1);
         record.retries.call_succeeded(now);
         record.queueing.answered(now, took);
-        if !record.queueing.has_queue() {
-            record.hedges.answered(took);
-        }
+        // The rest of a slow call's time may have passed in a queue, and is no work.
+        record.hedges.answered(took.min(record.queueing.slow_after().unwrap_or(took)));
     }
 
     pub(crate) fn call_failed(&mut self, call: CallInfo, took: Duration) {
@@ -207,5 +206,23 @@ impl AttemptBudget {
     pub(crate) fn count_for_throttle(&mut self, is_success: bool) {
         let Some(throttle) = &mut self.throttle else { return };
         if is_success { throttle.succeeded() } else { throttle.failed() }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn slow_answers_earn_hedges_but_not_for_their_time_in_a_queue() {
+        let (call, usual) = (CallInfo::default(), Duration::from_millis(100));
+        let mut budget = AttemptBudget::new(HedgingLimits::default(), None);
+        for took in [[usual; 50], [usual * 10; 50]].concat() {
+            budget.call_answered(call, took);
+        }
+        assert!(budget.has_queue(call));
+        let hedges = budget.hedges_of(Some(call));
+        assert!(hedges.allows(usual * 10, usual, usual * 4));
+        assert!(!hedges.allows(usual * 10, usual, usual * 7));
     }
 }

@@ -124,7 +124,6 @@ impl HedgeBudget {
         self.balance += time.as_secs_f64();
     }
 
-    /// A call was answered, and there is no queue.
     pub(crate) fn answered(&mut self, took: Duration) {
         self.balance += took.as_secs_f64() * SHARE;
         self.learned_wait *= AFTER_ANSWER;
