@@ -148,18 +148,18 @@ impl CopyCalls {
     /// For a copy that is about to exceed a time limit: whether it only waits for a dependency. Calls for which it has waited
     /// for too long are ended.
     pub(crate) fn excuse(&self, limit: Duration) -> bool {
-        if !self.is_held_up(limit) {
-            return false;
-        }
-        for call in self.ward().state().waiting.values() {
-            if call.copy == self.number
+        let is_held_up = self.is_held_up(limit);
+        let Some(ward) = self.ward.get() else { return false };
+        for call in ward.state().waiting.values_mut().filter(|call| call.copy == self.number) {
+            call.may_have_harmed = true;
+            if is_held_up
                 && call.is_excuse
                 && call.began.elapsed() >= limit.saturating_mul(LIMITS_UNTIL_ENDED)
             {
                 call.abort.abort();
             }
         }
-        true
+        is_held_up
     }
 
     /// Whether a dependency has failed it or kept it waiting since then.

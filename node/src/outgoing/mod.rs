@@ -91,6 +91,8 @@ struct Waiting {
     began: Instant,
     /// Its copy would have been restarted without it.
     is_excuse: bool,
+    /// Its copy came near a time limit meanwhile. Otherwise a queue that grows slowly would make any time look harmless.
+    may_have_harmed: bool,
     abort: AbortHandle,
 }
 
@@ -118,14 +120,15 @@ impl State {
 
     /// Counts a call. Returns whether it has failed, or has taken far longer than usual.
     fn end(&mut self, key: Option<u64>, name: &Arc<str>, ending: &Ending<'_>) -> bool {
-        let was_excuse = key.and_then(|key| self.waiting.remove(&key)).is_some_and(|call| call.is_excuse);
+        let call = key.and_then(|key| self.waiting.remove(&key));
+        let is_harmless = call.is_none_or(|call| !call.is_excuse && !call.may_have_harmed);
         let Some(outcome) = ending.outcome else { return false };
         let Some(method) = self.name(name).and_then(|name| self.methods.get_mut(&name)) else { return false };
         let outcome = method.window.add(outcome, ending.took);
         if outcome == Outcome::Answered {
             method.newest_answered_began = method.newest_answered_began.max(Some(ending.began));
             method.answered_at = Some(ending.began + ending.took);
-            if !was_excuse {
+            if is_harmless {
                 method.harmless = ending.took;
             }
         }

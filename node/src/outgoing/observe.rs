@@ -95,7 +95,14 @@ impl Call {
             ward.next_key += 1;
             ward.waiting.insert(
                 key,
-                Waiting { copy: copy.number, method: method.clone(), began, is_excuse: false, abort },
+                Waiting {
+                    copy: copy.number,
+                    method: method.clone(),
+                    began,
+                    is_excuse: false,
+                    may_have_harmed: false,
+                    abort,
+                },
             );
         }
         drop(ward);

@@ -84,6 +84,21 @@ async fn a_dependency_that_stays_slow_stays_an_excuse() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_dependency_that_becomes_slower_bit_by_bit_is_an_excuse() {
+    let [copy, _] = copies();
+    call(&copy, request(), LIMIT * 3 / 10, Status::ok("")).await.unwrap();
+    for tenths in [4, 5, 7] {
+        let reply = call(&copy, request(), LIMIT * tenths / 10, Status::ok(""));
+        advance(LIMIT * 3 / 8).await;
+        assert!(!copy.excuse(LIMIT));
+        reply.await.unwrap();
+    }
+    let _call = hanging(&copy, false);
+    advance(LIMIT * 9 / 10).await;
+    assert!(copy.excuse(LIMIT));
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_error_is_linked_by_a_quoted_id_or_a_request_id_and_else_only_by_time() {
     let ([copy, other], began, served) = (copies(), Instant::now(), incoming());
     let below = [(); 3].map(|()| error("the database is not there"));
