@@ -29,7 +29,7 @@ use crate::process::{Tail, output::Source, program::Program};
 /// How long a stalled ward is looked at before it is stopped.
 pub(crate) const INSPECTION_TIME: Duration = Duration::from_millis(100);
 
-/// The longest wait for the first look at a program, and for its stacks. On a busy machine, both can be late.
+/// The longest wait for the processes of a program, their sockets and their stacks. On a busy machine, all can be late.
 const LONGEST_WAIT: Duration = Duration::from_secs(1);
 
 /// Time between two looks at the output of a program that was asked for its stacks.
@@ -88,9 +88,7 @@ pub(crate) async fn program(
         })
     });
     let (mut processes, mut is_asked) = (BTreeMap::new(), false);
-    while let Ok(Some((pid, activity, signal))) =
-        timeout_at(if processes.is_empty() { last } else { soon }, results.recv()).await
-    {
+    while let Ok(Some((pid, activity, signal))) = timeout_at(last, results.recv()).await {
         processes.insert(pid, activity);
         // Only one, because the output of several would be mixed.
         is_asked = is_asked || signal.is_some_and(|signal| kill(Pid::from_raw(pid), signal).is_ok());
