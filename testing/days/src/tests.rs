@@ -114,8 +114,10 @@ fn requests_with_a_heavy_tail_get_few_hedges() {
 
 #[test]
 fn generated_days_are_no_worse_than_behind_the_control() {
-    // On these, long requests can make a healthy copy look slow.
-    for (seed, way) in [(28, Way::Proxy), (37, Way::Up), (45, Way::Up), (100_115, Way::Up)] {
+    // On these, long requests or a burst can make a healthy copy look slow.
+    for (seed, way) in
+        [(28, Way::Proxy), (37, Way::Up), (45, Way::Up), (100_115, Way::Up), (1_000_847, Way::Up)]
+    {
         let score = compare(seed, &generate(seed).unwrap(), way).unwrap();
         assert!(!score.does_harm() && !score.is_worse(), "{way:?}, {score}");
     }

@@ -160,6 +160,6 @@ impl Copies {
             })?,
         };
         let method = (ready.len() > 1).then(|| path.into());
-        Some(Lease::new(self.clone(), worker.clone(), call, method, left))
+        Some(Lease::new(self.clone(), worker.clone(), call, method, left, are_all_busy))
     }
 }

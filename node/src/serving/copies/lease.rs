@@ -33,30 +33,32 @@ struct Trial {
     /// Time until the reply began.
     answered: Option<Duration>,
     streams: bool,
-    /// Otherwise it may have waited behind a long request, and its time says nothing about the copy.
-    had_free_worker: bool,
+    /// Its time says something about the copy: it has found a free worker, and so could a call to a copy that is well. Otherwise it may
+    /// have waited behind a long request, or for a database that a burst keeps busy.
+    is_timed: bool,
 }
 
 impl Lease {
-    /// With a `method`, the call is compared with those of the other copies.
+    /// With a `method`, the call is compared with those of the other copies. `are_all_busy`: no copy that is well has a free worker.
     pub(super) fn new(
         copies: Arc<Copies>,
         worker: Arc<Worker>,
         call: CallInProgress,
         method: Option<Arc<str>>,
         left: Option<Duration>,
+        are_all_busy: bool,
     ) -> Self {
         let begun = copies.origin + call.sent;
         let deadline = left.map(|left| begun + left);
         let mut state = worker.state();
-        let had_free_worker = state.occupancy.free(call.sent) > 0;
+        let is_timed = !are_all_busy && state.occupancy.free(call.sent) > 0;
         let trial = method.map(|method| Trial {
             method,
             begun,
             deadline,
             answered: None,
             streams: call.streams,
-            had_free_worker,
+            is_timed,
         });
 
         state.total_calls += 1;
@@ -85,7 +87,7 @@ impl Lease {
 
     /// Counts the call. `outcome` gets the time that the copy has worked on it.
     pub(in crate::serving) fn count(&mut self, outcome: impl FnOnce(Duration) -> Option<Outcome>) {
-        let Some(Trial { method, begun, answered, streams, had_free_worker, .. }) = self.trial.take() else {
+        let Some(Trial { method, begun, answered, streams, is_timed, .. }) = self.trial.take() else {
             return;
         };
         let (number, worked) = (self.worker.number, begun.elapsed());
@@ -102,7 +104,7 @@ impl Lease {
         if outcome != Outcome::Cancelled {
             siblings.called(now, &number, &method, 1, (outcome == Outcome::Failed).into());
         }
-        if outcome != Outcome::Failed && !streams && had_free_worker {
+        if outcome != Outcome::Failed && !streams && is_timed {
             siblings.timed(now, &number, &method, took, outcome == Outcome::Answered);
         }
         // The next call must not go to a suspect, so this does not wait for the pool.
