@@ -44,6 +44,8 @@ async fn plain_servers_get_hedging_and_failover_and_have_metrics() {
             &a,
             "--member",
             &by_name,
+            "--workers",
+            "4",
             "--config",
             &with_fixed_delay(&lab.site),
             "--http-listen",
