@@ -11,7 +11,8 @@ use nix::{
     unistd::Pid,
 };
 use procfs::{
-    net::{self, TcpNetEntry, TcpState},
+    FromBufReadSI as _, current_system_info,
+    net::{TcpNetEntries, TcpNetEntry, TcpState},
     process::{FDTarget, Process, Task, all_processes},
 };
 use tokio::{
@@ -31,6 +32,9 @@ pub(crate) const INSPECTION_TIME: Duration = Duration::from_millis(100);
 
 /// The longest wait for the processes of a program, their sockets and their stacks. On a busy machine, all can be late.
 const LONGEST_WAIT: Duration = Duration::from_secs(1);
+
+/// Where the rows of `/proc/net/tcp` have the inode of their socket.
+const INODE_COLUMN: usize = 9;
 
 /// Time between two looks at the output of a program that was asked for its stacks.
 const OUTPUT_INTERVAL: Duration = Duration::from_millis(20);
@@ -147,7 +151,21 @@ fn tcp_sockets(own: &BTreeSet<u64>) -> Vec<TcpNetEntry> {
     if own.is_empty() {
         return Vec::new();
     }
-    [net::tcp(), net::tcp6()].into_iter().flatten().flatten().filter(|it| own.contains(&it.inode)).collect()
+    let is_own = |row: &&str| {
+        let inode = row.split_ascii_whitespace().nth(INODE_COLUMN).and_then(|it| it.parse().ok());
+        inode.is_some_and(|inode| own.contains(&inode))
+    };
+    let mut sockets = Vec::new();
+    for file in ["/proc/net/tcp", "/proc/net/tcp6"] {
+        // A busy machine has tens of thousands of rows, so only the heading and our own are parsed.
+        let table = fs::read_to_string(file).unwrap_or_default();
+        let rows = Vec::from_iter(table.lines().take(1).chain(table.lines().filter(is_own))).join("\n");
+        if let Ok(TcpNetEntries(found)) = TcpNetEntries::from_buf_read(rows.as_bytes(), current_system_info())
+        {
+            sockets.extend(found);
+        }
+    }
+    sockets
 }
 
 /// The TCP ports on which a process group listens. Blocks.
