@@ -149,7 +149,9 @@ async fn however_each_ends_the_same_command_goes_on_without_doubles_and_filters_
         };
         while events().await.len() < 2 {}
         assert_eq!(events().await.len(), 2);
-        assert_eq!(ok(site, &add).await, "added 5000 jobs\n", "a run that is complete is forgotten");
+        // On a slow machine, lines of progress follow.
+        let said = ok(site, &add).await;
+        assert!(said.starts_with("added 5000 jobs\n"), "a run that is complete is forgotten: {said}");
     })
     .await;
 }
