@@ -69,14 +69,33 @@ pub fn is_marked_safe(envelope: &HeaderMap) -> bool {
     find_header(envelope, &SAFE).is_some()
 }
 
-/// Whether one of the patterns in `once` matches a path. `/login/*` also matches `/login`.
+/// Whether one of the patterns in `once` matches a path, however that is spelled. `/login/*` also matches `/login`.
 pub fn is_excepted(once: &[String], path: &str) -> bool {
     if once.is_empty() {
         return false;
     }
-    let decoded = percent_decode_str(path).decode_utf8_lossy();
     let matches = |pattern: &str, path: &str| fits(pattern, path) || pattern.strip_suffix("/*") == Some(path);
-    once.iter().any(|pattern| matches(pattern, path) || matches(pattern, &decoded))
+    let plain = plain_spelling(path);
+    once.iter().any(|pattern| {
+        let pattern_plain = plain_spelling(pattern);
+        matches(pattern, path) || matches(&pattern_plain, &plain)
+    })
+}
+
+/// A path or a pattern without what some routers ignore: letter case, percent-encoding, doubled and final slashes, `.` and `..`,
+/// and parameters after a `;`.
+fn plain_spelling(path: &str) -> String {
+    let decoded = percent_decode_str(path).decode_utf8_lossy().to_lowercase();
+    let mut segments = Vec::new();
+    for segment in decoded.split(['/', '\\']) {
+        match segment.split(';').next().unwrap_or_default() {
+            "" | "." => {}
+            ".." => _ = segments.pop(),
+            name => segments.push(name),
+        }
+    }
+    let root = if path.starts_with('/') && !segments.is_empty() { "/" } else { "" };
+    format!("{root}{}", segments.join("/"))
 }
 
 /// Checks the patterns of `once`.
@@ -223,12 +242,25 @@ mod tests {
     }
 
     #[test]
-    fn once_matches_paths_however_they_are_encoded() {
+    fn once_matches_paths_however_they_are_spelled() {
         let once = ["/login/*".to_owned(), "*/bestätigen".to_owned()];
         assert_eq!(check_paths(&once), Ok(()));
         for path in ["/login/abc/def", "/login/", "/login", "/%6cogin/x", "/de/best%C3%A4tigen"] {
             assert!(is_excepted(&once, path), "{path}");
         }
+        let confirm = ["/Confirm/".to_owned()];
+        for path in [
+            "/confirm",
+            "//CONFIRM//",
+            "/%43onfirm",
+            "/a/../confirm/.",
+            "/confirm;jsessionid=1",
+            "/confirm%2F",
+        ] {
+            assert!(is_excepted(&confirm, path), "{path}");
+        }
+        assert!(is_excepted(&once, "//Login/a") && is_excepted(&once, "/de/BEST%C3%84TIGEN/"));
+        assert!(!is_excepted(&confirm, "/confirm/x") && !is_excepted(&confirm, "/"));
         assert!(!is_excepted(&once, "/logins") && !is_excepted(&once, "/x/login/y"));
         for wrong in ["login", "GET /login", "/login?token=*", "/users/{id}", ""] {
             assert!(check_paths(&[wrong.to_owned()]).is_err(), "{wrong}");
