@@ -234,7 +234,7 @@ pub async fn serve_protocols<L, S>(
     strangers: Strangers,
     mut listener: L,
     service: S,
-    limits: Limits,
+    mut limits: Limits,
     ending: impl Into<Ending>,
     tls: Option<Arc<dyn Tls>>,
 ) -> L
@@ -243,6 +243,9 @@ where
     S: Service<Request<Body>, Response = Response<Body>, Error = Infallible> + Clone + Send + 'static,
     S::Future: Send + 'static,
 {
+    if protocols == Protocols::GrpcAndHttp {
+        limits.header_bytes = limits.header_bytes.max(http1::MAX_HEAD_BYTES as u32);
+    }
     let (tasks, ending) = (TaskTracker::new(), ending.into());
     let end = CancellationToken::new();
     // If this future is dropped instead of stopped, its connections are dropped, too.

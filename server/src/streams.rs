@@ -11,12 +11,13 @@ use std::{
 };
 
 use bytes::Bytes;
+use chrono::Utc;
 use futures_util::{FutureExt as _, StreamExt as _, stream::FuturesUnordered};
 use h2::{
     Reason, RecvStream, SendStream,
     server::{Connection as H2Connection, SendResponse},
 };
-use http::{Request, Response};
+use http::{HeaderMap, HeaderValue, Request, Response, header};
 use http_body::Body as _;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
@@ -305,7 +306,10 @@ impl Streams {
         respond: &mut SendResponse<Bytes>,
     ) -> Option<(Limited<Body>, SendStream<Bytes>)> {
         self.resets.answered();
-        let (head, body) = response.into_parts();
+        let (mut head, body) = response.into_parts();
+        if !has_messages {
+            adapt_plain_reply(&mut head.headers);
+        }
         if head.extensions.get::<GoAway>().is_some() {
             self.leaves.cancel();
         }
@@ -313,6 +317,17 @@ impl Streams {
         let stream = respond.send_response(Response::from_parts(head, ()), ends).ok()?;
         let most = if has_messages { self.limits.message_bytes } else { usize::MAX };
         (!ends).then(|| (Limited::reply(body, most), stream))
+    }
+}
+
+/// Adds the `Date` that hyper adds in HTTP/1, and removes the offer of an upgrade, which HTTP/2 forbids.
+fn adapt_plain_reply(headers: &mut HeaderMap) {
+    headers.remove(header::CONNECTION);
+    headers.remove(header::UPGRADE);
+    if !headers.contains_key(header::DATE)
+        && let Ok(now) = HeaderValue::try_from(Utc::now().format("%a, %d %b %Y %H:%M:%S GMT").to_string())
+    {
+        headers.insert(header::DATE, now);
     }
 }
 

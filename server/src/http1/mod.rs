@@ -30,6 +30,9 @@ use crate::connections::Connection;
 /// The largest head of a request. Browsers send up to 4 KiB for each cookie.
 pub const MAX_HEAD_BYTES: usize = 64 << 10;
 
+/// The most fields in the head of a request, as in nginx.
+const MAX_FIELDS: usize = 1_000;
+
 /// A connection holds at most so much of a body in each direction.
 const MAX_BUFFER_BYTES: usize = 128 << 10;
 
@@ -97,6 +100,7 @@ where
     let mut served = http1::Builder::new()
         .header_read_timeout(None)
         .max_header_size(MAX_HEAD_BYTES)
+        .max_headers(MAX_FIELDS)
         .max_buf_size(MAX_BUFFER_BYTES)
         .title_case_headers(true)
         .serve_connection(TokioIo::new(Watched { io, activity: activity.clone() }), answer);

@@ -144,6 +144,8 @@ impl Pool {
         builder
             .allow_spaces_after_header_name_in_responses(true)
             .allow_obsolete_multiline_headers_in_responses(true);
+        // A program that prints a stray line among its headers still gets its page through, as with nginx.
+        builder.ignore_invalid_headers_in_responses(true);
         let (sender, connection) = builder.handshake(socket).await?;
         Ok(Http1 { sender, runtime: Handle::current().id(), _driver: self.drive(connection.with_upgrades()) })
     }

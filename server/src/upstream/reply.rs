@@ -66,8 +66,14 @@ pub(super) async fn envelope(
     if items(headers, &header::TRANSFER_ENCODING).any(|it| !it.eq_ignore_ascii_case(b"chunked")) {
         return Err(Failure::BadReply("its Transfer-Encoding is not just chunked".to_owned()));
     }
-    let stays_open = !request.is_upgrade && !has_item(headers, &header::CONNECTION, "close");
-    remove_hop_by_hop(headers);
+    let may_have_stray_body = mend_length(status, headers);
+    let stays_open =
+        !request.is_upgrade && !may_have_stray_body && !has_item(headers, &header::CONNECTION, "close");
+    if status == StatusCode::UPGRADE_REQUIRED {
+        remove_hop_by_hop_except_upgrade(headers);
+    } else {
+        remove_hop_by_hop(headers);
+    }
     let mut first =
         Part { status: status.as_u16().into(), headers: write_fields(headers), ..Part::default() };
     let is_events = is_event_stream(headers);
@@ -86,6 +92,27 @@ pub(super) async fn envelope(
     }
     *envelope.body_mut() = first.followed_by(body, |error| Status::unavailable(error.to_string()));
     Ok(envelope)
+}
+
+/// Leaves one `Content-Length` at most, and none in a 204, as clients of HTTP/2 demand. Returns whether a 204 has announced a body.
+fn mend_length(status: StatusCode, headers: &mut HeaderMap) -> bool {
+    if status == StatusCode::NO_CONTENT {
+        return headers.remove(header::CONTENT_LENGTH).is_some_and(|length| length != "0");
+    }
+    // hyper has made sure that they are equal.
+    let repeated = items(headers, &header::CONTENT_LENGTH).nth(1).map(HeaderValue::from_bytes);
+    if let Some(Ok(length)) = repeated {
+        headers.insert(header::CONTENT_LENGTH, length);
+    }
+    false
+}
+
+/// For the replies that have to name a protocol: 101 and 426 (RFC 9110, section 7.8).
+fn remove_hop_by_hop_except_upgrade(headers: &mut HeaderMap) {
+    let protocol = headers.remove(header::UPGRADE);
+    remove_hop_by_hop(headers);
+    headers.extend(protocol.map(|protocol| (header::UPGRADE, protocol)));
+    headers.insert(header::CONNECTION, HeaderValue::from_static("Upgrade"));
 }
 
 fn is_event_stream(headers: &HeaderMap) -> bool {
@@ -123,10 +150,7 @@ async fn upgrade(
     let upgraded = upgraded.downcast::<TokioIo<Socket>>().map_err(|_| Failure::Closed(None))?;
     let (reading, writing) = tokio::io::split(upgraded.io.into_inner().0);
     let headers = reply.headers_mut();
-    let protocol = headers.remove(header::UPGRADE);
-    remove_hop_by_hop(headers);
-    headers.extend(protocol.map(|protocol| (header::UPGRADE, protocol)));
-    headers.insert(header::CONNECTION, HeaderValue::from_static("Upgrade"));
+    remove_hop_by_hop_except_upgrade(headers);
     let first =
         Part { status: 101, headers: write_fields(headers), data: upgraded.read_buf, ..Part::default() };
     // A task of its own, so that it goes on while the caller does not read.

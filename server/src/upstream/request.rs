@@ -119,6 +119,11 @@ impl Request {
         let mut uri = Uri::from(target.map_err(|_| malformed("its path is not valid"))?);
         let content = if self.is_upgrade { None } else { Some(self.content()) };
         let has_length = content.as_ref().is_none_or(|content| content.size_hint().exact().is_some());
+        // RFC 9110, section 8.6. hyper adds only a length above 0, and strict servers answer 411 without one.
+        let is_empty = content.as_ref().is_some_and(Content::is_end_stream);
+        if is_empty && matches!(&self.first.method[..], b"POST" | b"PUT" | b"PATCH") {
+            headers.entry(header::CONTENT_LENGTH).or_insert(HeaderValue::from_static("0"));
+        }
         if is_http2 {
             headers.remove(header::EXPECT);
             uri = with_authority(uri, headers.remove(header::HOST))
