@@ -13,7 +13,7 @@ use std::{
 use chrono::Utc;
 use wardkeep_proto::Error;
 
-use crate::error::SupervisorError;
+use crate::{disk, error::SupervisorError};
 
 #[derive(Debug)]
 pub(crate) struct Epoch {
@@ -51,7 +51,13 @@ pub(crate) fn next(data_dir: Option<&Path>) -> Result<Epoch, Error> {
         Err(e) => return Err(cannot(e).into()),
     };
     let number = last.map_or(now, |last| now.max(last.saturating_add(1)));
-    replace(dir, &file, number).map_err(cannot)?;
+    match replace(dir, &file, number) {
+        // The clock alone makes the next epoch higher, unless it is set back meanwhile.
+        Err(error) if disk::is_full(dir) => {
+            tracing::warn!("the epoch is not saved: {}: {error}", file.display())
+        }
+        saved => saved.map_err(cannot)?,
+    }
     Ok(Epoch { number, _lock: Some(lock) })
 }
 

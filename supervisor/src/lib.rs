@@ -21,6 +21,7 @@ pub mod console;
 mod database;
 mod deploy;
 mod deprecated;
+mod disk;
 mod election;
 mod epoch;
 mod error;

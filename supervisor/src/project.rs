@@ -47,7 +47,10 @@ impl Project {
             )
         };
         DirBuilder::new().recursive(true).mode(0o700).create(&dir).map_err(cannot)?;
-        fs::write(dir.join(".gitignore"), "*\n").map_err(cannot)?;
+        let ignore = dir.join(".gitignore");
+        if !ignore.metadata().is_ok_and(|file| file.len() > 0) {
+            unless_full(fs::write(ignore, "*\n")).map_err(cannot)?;
+        }
         let address = File::options().create(true).append(true).open(dir.join(ADDRESS)).map_err(cannot)?;
         for _ in 0..LOCK_TRIES {
             match address.try_lock() {
@@ -81,12 +84,20 @@ impl Project {
             fs::remove_dir_all(self.links())?;
         }
         DirBuilder::new().mode(0o700).create(self.links())?;
-        fs::write(self.path(WEB), address)
+        unless_full(fs::write(self.path(WEB), address))
     }
 
     /// Lets commands in the project's folder find its supervisor.
     pub(crate) fn announce(&self, supervisor: &str) -> io::Result<()> {
-        (&self.address).write_all(format!("{supervisor}\n").as_bytes())
+        unless_full((&self.address).write_all(format!("{supervisor}\n").as_bytes()))
+    }
+}
+
+/// Ignores that the disk is full. `up` has to serve all the same, and its supervisor raises the alarm.
+fn unless_full(written: io::Result<()>) -> io::Result<()> {
+    match written {
+        Err(error) if error.kind() == io::ErrorKind::StorageFull => Ok(()),
+        written => written,
     }
 }
 

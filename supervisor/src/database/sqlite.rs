@@ -2,6 +2,8 @@
 //!
 //! A file that is damaged, was written by a newer version, or belongs to something else is refused when it is
 //! opened. It is never replaced by a new one.
+//!
+//! A file on a full disk is opened for reading. Writes fail until there is room.
 
 use std::{
     fs, io,
@@ -14,6 +16,7 @@ use rusqlite::{Connection, ErrorCode, TransactionBehavior, config::DbConfig};
 
 use crate::{
     database::{Database, Params, Row},
+    disk,
     error::StoreError,
 };
 
@@ -48,6 +51,10 @@ pub(crate) struct Sqlite {
     /// The file's path, and what identifies the file that is open, even if another one takes its path. `None`
     /// if the database is in memory.
     file: Option<(PathBuf, FileId)>,
+    /// The file, while its disk is too full to open it for writing.
+    awaits_room: Option<PathBuf>,
+    /// The rows that had been changed when the transaction began.
+    changes_before: u64,
     in_transaction: bool,
     has_read_snapshot: bool,
 }
@@ -65,6 +72,30 @@ impl Sqlite {
     /// # Errors
     /// Fails with a message of one line that says what to do.
     pub(crate) fn open(path: &Path, schema: &'static Schema) -> Result<Self, StoreError> {
+        match Self::open_for_writing(path, schema) {
+            Err(_) if is_on_full_disk(path) => Self::open_for_reading(path, schema),
+            opened => opened,
+        }
+    }
+
+    /// Needs no room on the disk. A database that does not exist yet is empty, and in memory meanwhile.
+    fn open_for_reading(path: &Path, schema: &'static Schema) -> Result<Self, StoreError> {
+        let mut db = Connection::open_in_memory()?;
+        if path.metadata().is_ok_and(|file| file.len() > 0) {
+            let file = Connection::open(path)?;
+            // The index of the write-ahead log is then in memory, and not in a further file.
+            file.pragma_update(None, "locking_mode", "EXCLUSIVE")?;
+            if !check_identity(&file, schema)? {
+                check_integrity(&file)?;
+                db = file;
+            }
+        }
+        let mut store = Self::migrated(db, schema, None)?;
+        store.awaits_room = Some(path.to_owned());
+        Ok(store)
+    }
+
+    fn open_for_writing(path: &Path, schema: &'static Schema) -> Result<Self, StoreError> {
         let db = Connection::open(path)?;
         db.busy_timeout(BUSY_TIMEOUT)?;
         let fresh = check_identity(&db, schema)?;
@@ -114,7 +145,15 @@ impl Sqlite {
             }
         }
         tx.commit()?;
-        Ok(Self { db, schema, file, in_transaction: false, has_read_snapshot: false })
+        Ok(Self {
+            db,
+            schema,
+            file,
+            awaits_room: None,
+            changes_before: 0,
+            in_transaction: false,
+            has_read_snapshot: false,
+        })
     }
 
     fn gone(&self, what: &str) -> StoreError {
@@ -125,8 +164,14 @@ impl Sqlite {
     }
 
     fn start(&mut self, sql: &str) -> Result<(), StoreError> {
+        if let Some(path) = self.awaits_room.clone().filter(|path| !is_on_full_disk(path)) {
+            // This releases the lock on the file.
+            self.db = Connection::open_in_memory()?;
+            *self = Self::open(&path, self.schema)?;
+        }
         self.check()?;
         self.execute(sql, &[])?;
+        self.changes_before = self.db.total_changes();
         self.in_transaction = true;
         Ok(())
     }
@@ -165,6 +210,10 @@ impl Database for Sqlite {
     }
 
     fn commit(&mut self) -> Result<(), StoreError> {
+        if self.awaits_room.is_some() && self.db.total_changes() != self.changes_before {
+            self.rollback();
+            return Err(disk_is_full());
+        }
         let committed = self.execute("COMMIT", &[]).inspect_err(|_| self.rollback());
         self.in_transaction = false;
         committed
@@ -191,7 +240,7 @@ impl Database for Sqlite {
     }
 
     fn is_volatile(&self) -> bool {
-        self.file.is_none()
+        self.file.is_none() && self.awaits_room.is_none()
     }
 
     /// SQLite can still write to a file that was deleted, but nobody could read it again.
@@ -260,6 +309,14 @@ fn check_integrity(db: &Connection) -> Result<(), StoreError> {
     if found == "ok" { Ok(()) } else { Err(damaged(&found.replace('\n', " "))) }
 }
 
+fn is_on_full_disk(file: &Path) -> bool {
+    file.parent().is_some_and(disk::is_full)
+}
+
+fn disk_is_full() -> StoreError {
+    StoreError("the disk is full".into())
+}
+
 fn damaged(what: &str) -> StoreError {
     StoreError(format!(
         "it is damaged ({what}); recover what is readable with `sqlite3 FILE .recover`, or move it away to start a new one"
@@ -274,7 +331,7 @@ impl From<rusqlite::Error> for StoreError {
     fn from(error: rusqlite::Error) -> Self {
         match error.sqlite_error_code() {
             Some(ErrorCode::NotADatabase | ErrorCode::DatabaseCorrupt) => damaged(&error.to_string()),
-            Some(ErrorCode::DiskFull) => StoreError("the disk is full".into()),
+            Some(ErrorCode::DiskFull) => disk_is_full(),
             Some(ErrorCode::DatabaseBusy | ErrorCode::DatabaseLocked) => {
                 StoreError("another program holds a lock on it".into())
             }
@@ -286,6 +343,24 @@ impl From<rusqlite::Error> for StoreError {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_file_that_was_opened_without_room_is_read_whole_and_written_when_there_is_room() {
+        static SCHEMA: Schema =
+            Schema { name: "test", application_id: 1, migrations: &["CREATE TABLE t (n)"] };
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("db");
+        for stored in 0..2 {
+            let mut db = Sqlite::open_for_reading(&path, &SCHEMA).unwrap();
+            assert_eq!(db.query("SELECT n FROM t", &[]).unwrap().len(), stored);
+            db.begin().unwrap();
+            db.execute("INSERT INTO t VALUES (1)", &[]).unwrap();
+            db.commit().unwrap();
+
+            let mut other = Sqlite::open(&path, &SCHEMA).unwrap();
+            assert_eq!(other.query("SELECT n FROM t", &[]).unwrap().len(), stored + 1);
+        }
+    }
 
     #[test]
     fn the_log_that_has_grown_during_an_export_shrinks_afterwards() {

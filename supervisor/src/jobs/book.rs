@@ -44,6 +44,8 @@ const WAIT_BUCKETS: &[f64] = &[0.01, 0.1, 1.0, 10.0, 60.0, 600.0, 3_600.0, 36_00
 /// See the [module](self).
 pub(crate) struct JobBook {
     store: Box<dyn Store>,
+    /// Set until the running jobs of the last supervisor have been taken over.
+    opened_at: Option<DateTime<Utc>>,
     /// `None` after writes were undone. Then it is read again.
     summary: Option<Summary>,
     /// Grows with each write, and when something else may let jobs run.
@@ -138,22 +140,42 @@ fn may_still_run(job: &v1::Job, error: &wardkeep_proto::Error, begun: bool) -> b
 impl JobBook {
     /// Takes over the jobs of a store. Those that were running when the last supervisor ended may still run.
     pub(crate) fn open(store: Box<dyn Store>, now: DateTime<Utc>) -> Result<Self, StoreError> {
-        let mut book = Self {
+        let mut book = Self::new(store, now);
+        book.take_over()?;
+        Ok(book)
+    }
+
+    /// Like [`Self::open`], but writes nothing yet. The running jobs are taken over before the first transaction.
+    pub(crate) fn new(store: Box<dyn Store>, now: DateTime<Utc>) -> Self {
+        Self {
             store,
+            opened_at: Some(now),
             summary: None,
             changes: 0,
             stopping: Vec::new(),
             waits: Histogram::new(WAIT_BUCKETS),
-        };
-        book.begin()?;
-        for mut job in book.summary()?.running.clone().into_values() {
-            (job.may_run, job.due_at) = (true, Some(timestamp(now + CONNECTING)));
+        }
+    }
+
+    /// Takes over the running jobs in a transaction of its own, unless that has been done.
+    fn take_over(&mut self) -> Result<(), StoreError> {
+        let Some(now) = self.opened_at else { return Ok(()) };
+        self.store.begin();
+        let taken = self.atomically(|book| book.mark_running_jobs(now));
+        self.commit().and(taken)?;
+        self.opened_at = None;
+        Ok(())
+    }
+
+    fn mark_running_jobs(&mut self, now: DateTime<Utc>) -> Result<(), StoreError> {
+        for mut job in self.summary()?.running.clone().into_values() {
+            job.may_run = true;
+            job.due_at = Some(timestamp(now + CONNECTING));
             // The time without a supervisor does not count against its node.
             job.missing_since = job.missing_since.and(Some(timestamp(now)));
-            book.update(JobState::Running, &mut job, now, None)?;
+            self.update(JobState::Running, &mut job, now, None)?;
         }
-        book.commit()?;
-        Ok(book)
+        Ok(())
     }
 
     fn summary(&mut self) -> Result<&mut Summary, StoreError> {
@@ -172,6 +194,7 @@ impl JobBook {
         if failpoint::disk_is_full() {
             return Err(StoreError("the disk is full".into()));
         }
+        self.take_over()?;
         self.store.begin();
         Ok(())
     }

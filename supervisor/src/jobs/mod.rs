@@ -26,7 +26,6 @@ use std::{
 };
 
 use chrono::{DateTime, TimeDelta, Utc};
-use nix::sys::statvfs::statvfs;
 use tokio::{
     sync::{broadcast, mpsc, oneshot, watch},
     time::Instant,
@@ -35,6 +34,7 @@ use tokio_util::sync::CancellationToken;
 use wardkeep_proto::{Error, v1};
 
 use crate::{
+    disk,
     error::{StoreError, SupervisorError},
     failpoint,
     histogram::Histogram,
@@ -142,7 +142,11 @@ impl Jobs {
         open: impl FnOnce() -> Result<Box<dyn store::Store>, StoreError> + Send + 'static,
     ) -> Result<Opened, Error> {
         let unusable = |what: String| SupervisorError::Jobs { what: format!("cannot use {place}: {what}") };
-        let opened = tokio::task::spawn_blocking(move || JobBook::open(open()?, Utc::now())).await;
+        let is_full = dir.as_deref().is_some_and(disk::is_full);
+        let open_book = move || {
+            if is_full { Ok(JobBook::new(open()?, Utc::now())) } else { JobBook::open(open()?, Utc::now()) }
+        };
+        let opened = tokio::task::spawn_blocking(open_book).await;
         let store = opened.map_err(|e| unusable(e.to_string()))?.map_err(|e| unusable(e.to_string()))?;
         let (requests, asked) = mpsc::channel(QUEUE);
         let (count, stats) = watch::channel(JobStats::default());
@@ -227,19 +231,12 @@ impl Jobs {
     /// A check that fails if the disk is too full for new jobs. It may block.
     pub(crate) fn room(&self) -> impl FnOnce() -> Result<(), StoreError> + use<> {
         let dir = self.dir.clone();
-        move || match dir.map(|dir| (statvfs(&*dir), dir)) {
-            // Some file systems have no size.
-            Some((Ok(disk), dir))
-                if disk.blocks() > 0
-                    && u128::from(disk.blocks_available()) * u128::from(disk.fragment_size())
-                        < RESERVE.into() =>
-            {
-                Err(StoreError(format!(
-                    "the disk is full: {} has less than {} MiB left",
-                    dir.display(),
-                    RESERVE >> 20
-                )))
-            }
+        move || match dir {
+            Some(dir) if disk::has_less_than(RESERVE, &dir) => Err(StoreError(format!(
+                "the disk is full: {} has less than {} MiB left",
+                dir.display(),
+                RESERVE >> 20
+            ))),
             _ => Ok(()),
         }
     }
