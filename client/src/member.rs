@@ -68,6 +68,10 @@ pub struct Offer {
     pub once: Vec<String>,
     /// For an HTTP ward: the names by which an entrance chooses it.
     pub hosts: Vec<String>,
+    /// For an HTTP ward: proxies keep each visitor with one copy, by a cookie of their own.
+    pub sticky: bool,
+    /// Whether it can answer, even if its health checks fail.
+    pub running: bool,
 }
 
 impl Member {
@@ -126,6 +130,8 @@ impl Member {
             repeatable: Vec::new(),
             once: Vec::new(),
             hosts: Vec::new(),
+            sticky: false,
+            running: false,
         });
         self
     }
@@ -196,6 +202,8 @@ impl Member {
             repeatable: o.repeatable,
             once: o.once,
             hosts: o.hosts,
+            sticky: o.sticky,
+            running: o.running,
         });
         let offers: Vec<Offer> = offers.collect();
         let mut up = offers.iter().filter(|offer| offer.ready).peekable();

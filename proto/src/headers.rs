@@ -46,9 +46,17 @@ pub const ENTRANCE: HeaderName = HeaderName::from_static("wardkeep-entrance");
 #[doc(hidden)]
 pub const SAFE: HeaderName = HeaderName::from_static("wardkeep-safe");
 
-/// HTTP requests with the same number go to the same member, and to the same copy.
+/// Calls with the same value go to the same member, and to the same copy.
 #[doc(hidden)]
 pub const AFFINITY: HeaderName = HeaderName::from_static("wardkeep-affinity");
+
+/// The [`AFFINITY`] of this HTTP request is a session. The value is its home, or `new`.
+#[doc(hidden)]
+pub const SESSION: HeaderName = HeaderName::from_static("wardkeep-session");
+
+/// The ID of the copy that has answered an HTTP request. Sent in the head.
+#[doc(hidden)]
+pub const COPY: HeaderName = HeaderName::from_static("wardkeep-copy");
 
 /// The status of the HTTP reply in this envelope. Sent in the head.
 #[doc(hidden)]

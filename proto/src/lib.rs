@@ -24,6 +24,8 @@
 //! * `symbols`: resolves the addresses of a stack to function names.
 #![deny(unsafe_code)]
 
+#[doc(hidden)]
+pub mod affinity;
 pub mod batched_writes;
 pub mod checked;
 pub mod context;

@@ -248,6 +248,11 @@ impl<K: Clone + Ord> Siblings<K> {
         self.add(now, member, method, Symptom::Failures, count);
     }
 
+    /// Whether a call that has taken this long counts against its member.
+    pub fn is_slow(&self, method: &str, took: Duration) -> bool {
+        self.slow_after.get(method).is_some_and(|limit| took.as_secs_f64() > *limit)
+    }
+
     /// Records how long one call took. If it was not `answered`, it would have taken longer. Only members whose calls
     /// are timed can be convicted of slowness.
     pub fn timed(&mut self, now: Time, member: &K, method: &str, took: Duration, answered: bool) {

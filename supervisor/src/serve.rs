@@ -390,6 +390,8 @@ pub fn proxy(
         file.trusted_proxies.extend(args.http.trusted_proxies);
         file.probe = args.http.probe.or(file.probe);
         file.http2 |= args.http.http2;
+        file.sticky |= args.http.sticky;
+        file.loose_affinity |= args.http.loose_affinity;
         file.member_tls |= args.member_tls;
         file.member_ca = args.member_ca.or(file.member_ca);
         file.member_cert = args.member_cert.or(file.member_cert);

@@ -3,14 +3,13 @@
 //! Each key puts the members in an order of its own, which is the same in every process. If a member joins or leaves, only
 //! the keys move that have it in first place.
 
+use wardkeep_proto::affinity::is_crowded;
 pub(crate) use wardkeep_proto::load::hash;
 
 use crate::balance::{Candidate, Choice, Class, Look, mix, pick};
 
 /// A member is overloaded if it reports this load.
 const FULL: f64 = 0.9;
-/// It is also overloaded if it has at least this many calls in progress, and more than this many times the mean of the others.
-const CROWDED: (usize, usize) = (8, 2);
 
 /// The place of a member in the order of a key. The lowest comes first.
 pub(crate) fn rank(key: u64, member: &str) -> u64 {
@@ -19,16 +18,26 @@ pub(crate) fn rank(key: u64, member: &str) -> u64 {
 
 /// Keeps the candidates in their order, except for those that are unwell or overloaded.
 pub(crate) fn choose(candidates: &mut [Candidate<'_>], looks: &[Look]) -> Choice {
-    let ((least, times), others) = (CROWDED, looks.len() - 1);
     let all: usize = looks.iter().map(|look| look.in_flight).sum();
     for (candidate, Look { in_flight: own, reported_load, .. }) in candidates.iter_mut().zip(looks) {
-        let is_overloaded =
-            *reported_load >= Some(FULL) || *own >= least && own * others > times * (all - own);
+        let is_overloaded = *reported_load >= Some(FULL) || is_crowded(*own, all, looks.len());
         if candidate.class == Class::Full {
             candidate.class = Class::Good;
         }
         // A member is probed by the calls of its own keys.
         candidate.class = candidate.class.max(if is_overloaded { Class::Suspected } else { Class::Good });
+        candidate.cost = 1.0;
+    }
+    pick::choose(candidates, 0)
+}
+
+/// Keeps the candidates in their order, except for those that cannot keep a session. Load does not move one.
+pub(crate) fn choose_for_session(
+    candidates: &mut [Candidate<'_>],
+    keeps_sessions: impl Iterator<Item = bool>,
+) -> Choice {
+    for (candidate, keeps) in candidates.iter_mut().zip(keeps_sessions) {
+        candidate.class = if keeps { Class::Good } else { Class::OnProbation };
         candidate.cost = 1.0;
     }
     pick::choose(candidates, 0)

@@ -4,7 +4,10 @@
 
 use std::time::Duration;
 
-use wardkeep_proto::load::Occupancy;
+use wardkeep_proto::{
+    affinity::{BadSessions, MAX_SILENCE},
+    load::Occupancy,
+};
 
 use crate::balance::{Asking, Class, Look, Pace, Recheck};
 
@@ -132,6 +135,8 @@ pub(crate) struct MemberHealth {
     pub(crate) reported: Condition,
     /// Its latest health check has had no answer, and no call has had one since.
     pub(crate) is_silent: bool,
+    silent_since: Duration,
+    bad_sessions: BadSessions,
     pub(crate) occupancy: Occupancy,
     overall: Pace,
     methods: Vec<OfMethod>,
@@ -156,6 +161,29 @@ impl MemberHealth {
 
     pub(crate) fn free_workers(&self, now: Duration) -> usize {
         if self.is_silent { 0 } else { self.occupancy.free(now) }
+    }
+
+    pub(crate) fn set_silent(&mut self, now: Duration, is_silent: bool) {
+        if !self.is_silent {
+            self.silent_since = now;
+        }
+        self.is_silent = is_silent;
+    }
+
+    /// Whether sessions stay with it. A suspicion is not enough to log users out.
+    pub(crate) fn keeps_sessions(&self, now: Duration) -> bool {
+        let is_long_silent = self.is_silent && now.saturating_sub(self.silent_since) > MAX_SILENCE;
+        self.probation.is_none_or(|probation| probation.until <= now) && !is_long_silent
+    }
+
+    /// Whether an attempt of a call in this session says something about the member, and not only about one user.
+    pub(crate) fn is_evidence(&mut self, sample: Sample, session: Option<u64>) -> bool {
+        match sample {
+            Sample::Failed(_) | Sample::Overdue(_) | Sample::Expired(_) | Sample::Full(_) => {
+                self.bad_sessions.counts(session)
+            }
+            Sample::Answered(_) | Sample::AtLeast(_) | Sample::Unreachable => true,
+        }
     }
 
     /// Records what an attempt of a method says about the member. Returns whether this put the member on probation.

@@ -14,7 +14,10 @@ use std::{
 
 use arc_swap::ArcSwap;
 use tokio::{sync::watch, time::Instant};
-use wardkeep_proto::patterns::{self, ANY_SERVICE};
+use wardkeep_proto::{
+    affinity::{Affinity, id},
+    patterns::{self, ANY_SERVICE},
+};
 
 use crate::{
     Member, MemberStats,
@@ -167,7 +170,7 @@ impl Members {
                 link.health().returned(self.wiring.since_created(now));
             }
             let no_ward_ready = !member.offers.is_empty() && member.offers.iter().all(|offer| !offer.ready);
-            link.health().is_silent = member.is_silent;
+            link.health().set_silent(self.wiring.since_created(now), member.is_silent);
             link.set_reported(match member.suspected && !member.is_silent {
                 _ if !member.ready || no_ward_ready => Condition::Unhealthy,
                 true => Condition::Suspected,
@@ -194,11 +197,16 @@ impl Members {
         Labels { hard: of(hard), preferred: of(preferred), same: of(same) }
     }
 
-    /// The members to ask for a method, in order. `key` is the hash of the call's affinity header. Returns `None` if no member is known.
+    /// The members to ask for a method, in order. Returns `None` if no member is known.
     ///
     /// Members that are not ready are asked only if none is ready. Then the directory is probably out of
     /// date, or has lost contact with all of them. A member that really takes no calls refuses at once.
-    pub(crate) fn order(&self, method: &str, asking: Asking, key: Option<u64>) -> Option<CallTargets> {
+    pub(crate) fn order(
+        &self,
+        method: &str,
+        asking: Asking,
+        affinity: Option<Affinity>,
+    ) -> Option<CallTargets> {
         let view = self.view.load();
         let path = method.trim_start_matches('/');
         if let [only] = &view[..]
@@ -238,8 +246,11 @@ impl Members {
         if peers.is_empty() {
             return None;
         }
-        if let Some(key) = key {
-            peers.sort_by_cached_key(|peer| affinity::rank(key, &peer.member.name));
+        if let Some(affinity) = affinity {
+            let home = affinity.home().map(|home| home.member);
+            peers.sort_by_cached_key(|Peer { member, .. }| {
+                (Some(id(&member.name)) != home, affinity::rank(affinity.key(), &member.name))
+            });
         }
         let look = |peer: &&Peer| {
             let mut health = peer.link.health();
@@ -250,8 +261,14 @@ impl Members {
         let mut candidates: Vec<_> = (peers.iter().zip(&looks).zip(costs(&looks, asking.at, turn)))
             .map(|((peer, look), cost)| Candidate { labels: &peer.labels, class: look.class, cost })
             .collect();
-        let Choice { order, equals } =
-            if key.is_some() { affinity::choose(&mut candidates, &looks) } else { choose(&candidates, turn) };
+        let Choice { order, equals } = match affinity {
+            None => choose(&candidates, turn),
+            Some(Affinity::Cache(_)) => affinity::choose(&mut candidates, &looks),
+            Some(Affinity::Session { .. }) => {
+                let keeps = peers.iter().map(|peer| peer.link.health().keeps_sessions(asking.at));
+                affinity::choose_for_session(&mut candidates, keeps)
+            }
+        };
         let chosen = order.iter().map(|i| peers[*i]);
         // Members of another version come after all equal ones, and must not lose their attempts to spare copies.
         let spare = if equals == order.len() { self.spare(chosen.clone(), path, asking) } else { Vec::new() };
@@ -381,6 +398,8 @@ mod tests {
             service: "a.B".into(),
             once: Vec::new(),
             hosts: Vec::new(),
+            sticky: false,
+            running: false,
             ward: "w".into(),
             incarnation: 1,
             ready,
@@ -404,6 +423,8 @@ mod tests {
             service: "a.B".into(),
             once: Vec::new(),
             hosts: Vec::new(),
+            sticky: false,
+            running: false,
             ward: "w".into(),
             incarnation: 1,
             ready,
@@ -450,6 +471,8 @@ mod tests {
             let offer = Offer {
                 once: Vec::new(),
                 hosts: Vec::new(),
+                sticky: false,
+                running: false,
                 service,
                 ward,
                 incarnation: 1,
@@ -546,6 +569,8 @@ mod tests {
                 service: "a.B".into(),
                 once: Vec::new(),
                 hosts: Vec::new(),
+                sticky: false,
+                running: false,
                 ward: "w".into(),
                 incarnation,
                 ready: true,

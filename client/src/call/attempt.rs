@@ -14,7 +14,7 @@ use tracing::{Instrument as _, Span, field};
 use wardkeep_proto::{
     Error, call_span,
     context::{self, RequestContext},
-    headers::{GRPC_ACCEPT_ENCODING, HEDGE, RETRY, SERVED_BY, TIED, find_header},
+    headers::{AFFINITY, GRPC_ACCEPT_ENCODING, HEDGE, RETRY, SERVED_BY, TIED, find_header},
     load::Departure,
     trace,
 };
@@ -37,7 +37,7 @@ pub(crate) struct RunningAttempt {
     pub(super) link: Arc<Subchannel>,
     pub(super) number: u32,
     /// No other attempt of the call was in progress when it started.
-    is_alone: bool,
+    pub(super) is_alone: bool,
     /// See [`HEDGE`].
     room_needed: Option<usize>,
     pub(super) started: Instant,
@@ -172,7 +172,10 @@ impl RunningAttempt {
     fn record(&self, now: Instant, record: impl FnOnce(Duration) -> Option<Record>) {
         let took = now.saturating_duration_since(self.started);
         if let Some(Record { sample, is_timed }) = record(took) {
-            self.link.record(now, self.call.method.key, sample);
+            let session = self.call.rules.session;
+            if session.is_none() || self.link.health().is_evidence(sample, session) {
+                self.link.record(now, self.call.method.key, sample);
+            }
             if is_timed {
                 self.call.method.timings.lock().unwrap_or_else(PoisonError::into_inner).record(now, took);
             }
@@ -199,6 +202,13 @@ impl RunningAttempt {
                 headers.insert(HEDGE, workers.into());
             } else if find_header(headers, &HEDGE).is_some() {
                 headers.remove(HEDGE);
+            }
+            // A node chooses among its copies by the same value.
+            if let Some(name) = &call.shared.settings.affinity
+                && link.is_node()
+                && let Some(key) = headers.get(name).cloned()
+            {
+                headers.entry(AFFINITY).or_insert(key);
             }
             if call.rules.tied.is_some() {
                 headers.insert(TIED, HeaderValue::from_static("1"));

@@ -24,8 +24,8 @@ use crate::{
     specificity,
 };
 
-/// How long an HTTP reply with a 4xx status waits for a better one. Such requests have no deadline, and the other attempt may
-/// be at a server that is frozen.
+/// How long an HTTP reply that is declined waits for a better one from a later attempt. Such requests have no deadline, and that
+/// attempt may be at a server that is frozen. For an earlier attempt it waits to the end, as the caller would without a hedge.
 const DECLINED_WAITS: Duration = Duration::from_secs(1);
 
 /// An attempt that was started, and what became of it.
@@ -85,7 +85,7 @@ pub(crate) struct RunningAttempts {
     begun: Vec<Started>,
     /// The different answers, for a quorum.
     answers: Vec<Bytes>,
-    /// The first attempt that was [declined](AttemptOutcome::Declined), and until when it waits.
+    /// The earliest attempt that was [declined](AttemptOutcome::Declined), and until when it waits.
     declined: Option<(u32, Instant)>,
     /// The status code of the reply that the caller got.
     pub(crate) delivered: Code,
@@ -122,13 +122,14 @@ impl RunningAttempts {
                 Decision::Wait => {}
                 Decision::Deliver(number) => {
                     stats.cancelled.fetch_add(self.race.running() as u64, Relaxed);
-                    return self.deliver(number);
+                    return self.deliver(self.earliest_if_declined(number));
                 }
                 Decision::GiveUp => return None,
             }
             let call = &self.call;
             let mut wake = self.race.wake_at().map(|at| call.started + at);
-            if let Some((number, until)) = self.declined {
+            let declined = self.declined.filter(|(number, _)| !self.has_running_before(*number));
+            if let Some((number, until)) = declined {
                 if until <= Instant::now() {
                     self.race.close_account(call.started.elapsed(), Some(number), &mut call.shared.budget());
                     return self.deliver(number);
@@ -142,7 +143,7 @@ impl RunningAttempts {
                 }
                 () = call.began.notified(), if call.rules.tied.is_some() => self.find_begun(),
                 Some(()) = at(wake) => {
-                    self.declined.is_none_or(|(_, until)| wake < Some(until)).then_some(Event::Due)
+                    declined.is_none_or(|(_, until)| wake < Some(until)).then_some(Event::Due)
                 }
                 Some(()) = async { suspicions.as_mut()?.changed().await.ok() }, if wake.is_some() => {
                     Some(Event::Suspicion)
@@ -160,6 +161,19 @@ impl RunningAttempts {
                 }
                 None => Decision::Wait,
             };
+        }
+    }
+
+    fn has_running_before(&self, number: u32) -> bool {
+        self.begun[..number as usize - 1].iter().any(|begun| begun.running.is_some())
+    }
+
+    /// Of the replies that are declined, the caller gets that of the earliest attempt.
+    fn earliest_if_declined(&self, number: u32) -> u32 {
+        let outcome = self.begun[number as usize - 1].end.as_ref().and_then(|end| end.outcome.as_ref());
+        match (outcome, self.declined) {
+            (Some(AttemptOutcome::Declined(..)), Some((earliest, _))) => earliest,
+            _ => number,
         }
     }
 
@@ -208,7 +222,8 @@ impl RunningAttempts {
             }
             AttemptOutcome::Good(..) => (Ending::Answered, 0),
             AttemptOutcome::Declined(..) => {
-                self.declined.get_or_insert((number, now + DECLINED_WAITS));
+                let (earliest, _) = self.declined.get_or_insert((number, now + DECLINED_WAITS));
+                *earliest = number.min(*earliest);
                 (Ending::Answered, 0)
             }
             _ => (Ending::Failed(outcome.code()), 0),

@@ -11,7 +11,7 @@ use tokio::{
     sync::watch,
     time::{Instant, timeout},
 };
-use wardkeep_proto::{headers::AFFINITY, protocol::http::is_http};
+use wardkeep_proto::{affinity::Affinity, protocol::http::is_http};
 
 use crate::{
     CallError, CallObserver, Codes, FATAL, Stats,
@@ -156,20 +156,26 @@ impl Shared {
         method(path, others.timings.clone())
     }
 
+    /// Whether a call with these headers belongs to one member.
+    pub(crate) fn affinity(&self, method: &Method, headers: &HeaderMap) -> Option<Affinity> {
+        if is_http(&method.path) {
+            return Affinity::read(headers);
+        }
+        let value = headers.get(self.settings.affinity.as_ref()?)?;
+        Some(Affinity::Cache(affinity::hash(value.as_bytes())))
+    }
+
     /// Returns the members to ask, in order. If none is known yet, it waits for the first view of the
     /// directory, or for the first look-up of names.
     pub(crate) async fn candidates(
         &self,
         method: &Method,
-        headers: &HeaderMap,
+        affinity: Option<Affinity>,
     ) -> Result<CallTargets, CallError> {
-        let value =
-            self.settings.affinity.as_ref().and_then(|name| headers.get(name).or(headers.get(AFFINITY)));
-        let key = value.map(|value| affinity::hash(value.as_bytes()));
         let order = || {
             let at = self.members.wiring.since_created(Instant::now());
             let asking = Asking { method: method.key, repeatable: method.plan.repeatable(), at };
-            self.members.order(&method.path, asking, key)
+            self.members.order(&method.path, asking, affinity)
         };
         if let Some(order) = order() {
             return Ok(order);

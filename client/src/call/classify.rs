@@ -104,6 +104,7 @@ impl RunningAttempt {
         let mut body =
             PassThrough::new(read, body, framing, peer.clone(), call.context.clone(), call.allowed);
         (body.expects_one, body.repeatable) = (call.method.plan.unary, call.method.plan.repeatable());
+        body.is_stream = call.method.streams_replies;
         body.keeps_status = call.shared.settings.keeps_statuses;
         in_flight.departure = Departure::Answered;
         (body.in_flight, body.frozen) = (Some(in_flight), self.link.until_frozen());

@@ -7,7 +7,7 @@ use http::{Response, StatusCode};
 use http_body::{Body as _, Frame};
 use http_body_util::{BodyExt as _, BodyStream, StreamBody};
 use tonic::body::Body;
-use wardkeep_proto::{framing::Framing, load::Departure, protocol::http::client_error};
+use wardkeep_proto::{error::Code, framing::Framing, load::Departure, protocol::http::client_error};
 
 use crate::{
     balance::InFlight,
@@ -46,12 +46,15 @@ impl RunningAttempt {
             }));
         }
         let reply = Response::from_parts(head, body);
+        // A copy that does not know the user redirects to a login, and does that faster than one that serves the page.
+        let is_doubtful = !self.is_alone && status.is_redirection() && status != StatusCode::NOT_MODIFIED;
         Ok(match (failure, client_error(status)) {
             (Some(error), _) => {
                 let pushback = pushback(reply.headers());
                 AttemptOutcome::Refused(error, reply, pushback)
             }
             (None, Some(code)) => AttemptOutcome::Declined(code, reply),
+            (None, None) if is_doubtful => AttemptOutcome::Declined(Code::Ok, reply),
             (None, None) => AttemptOutcome::Good(reply, Bytes::new()),
         })
     }

@@ -32,13 +32,14 @@ use tonic::{Status, body::Body};
 use uuid::Uuid;
 use wardkeep_proto::{
     Kind,
+    affinity::Affinity,
     context::{self, RequestContext},
 };
 
 use crate::{
     CallError, CallSummary, Ending, Report,
     call::identify::TIMER_SKEW,
-    policy::{CallInfo, Rules, rules},
+    policy::{CallInfo, Plan, ReplicationPolicy, Rules, rules},
 };
 
 /// Carries out a call.
@@ -62,16 +63,24 @@ pub(crate) fn call(
             shared.stats.failed_calls.fetch_add(1, Relaxed);
             context::sync_scope(context.clone(), || Status::from(error.into_error()))
         };
+        let affinity = shared.affinity(&method, &parts.headers);
+        let session = affinity.and_then(Affinity::session);
 
         // 1. What is known about the method: whether it may be repeated, its policy and its latencies. The first view
         //    of the directory may say that it may be.
         if !method.plan.repeatable() && shared.members.is_empty() {
-            let first_view = Box::pin(shared.candidates(&method, &parts.headers));
+            let first_view = Box::pin(shared.candidates(&method, affinity));
             by(deadline, pin!(first_view)).await.unwrap_or_else(|| Err(overdue())).map_err(fail)?;
             method = shared.method(&method.path);
         }
         let Method { path, plan, timings, .. } = &*method;
-        let plan = &if context.served().is_some() { plan.while_serving() } else { *plan };
+        let plan = &if session.is_some() {
+            Plan { policy: ReplicationPolicy::Single, ..*plan }
+        } else if context.served().is_some() {
+            plan.while_serving()
+        } else {
+            *plan
+        };
         let settings = &shared.settings;
 
         // 2. A request that may be sent several times is buffered. Then the members are put in order.
@@ -81,7 +90,7 @@ pub(crate) fn call(
                     true => Payload::read(body, settings.max_request_bytes, path, plan.reading).await?,
                     false => Payload::once(body, plan.retry.is_some()),
                 };
-                Ok((payload, shared.candidates(&method, &parts.headers).await?.under(plan.policy)))
+                Ok((payload, shared.candidates(&method, affinity).await?.under(plan.policy)))
             });
             by(deadline, prepare).await
         };
@@ -101,6 +110,7 @@ pub(crate) fn call(
             spread: spread(context.request_id),
             until: allowed,
             call: info,
+            session,
             ..rules::of(plan, level, settings.fatal, |percent| latencies().percentile(started, percent))
         };
         let call = Call {

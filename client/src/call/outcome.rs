@@ -82,7 +82,7 @@ pub(crate) struct Verdict {
 pub(crate) enum AttemptOutcome {
     /// A reply for the caller. For a quorum, also the bytes of its messages.
     Good(Response<Body>, Bytes),
-    /// An HTTP reply with a 4xx status. It is no error, but another attempt may have a better one.
+    /// An HTTP reply with a 4xx status, or a hedge's redirect. It is no error, but another attempt may have a better one.
     Declined(Code, Response<Body>),
     /// An error that the member returned, and the reply that carried it.
     Refused(Error, Response<Body>, Option<Pushback>),
@@ -95,7 +95,10 @@ impl AttemptOutcome {
     pub(crate) fn for_race(&self, answer: u32) -> Outcome {
         match self {
             Self::Good(..) => Outcome::Good { answer },
-            Self::Declined(code, _) => Outcome::Refused { code: *code, pushback: None, unbegun: false },
+            Self::Declined(code, _) => {
+                let code = if *code == Code::Ok { Code::FailedPrecondition } else { *code };
+                Outcome::Refused { code, pushback: None, unbegun: false }
+            }
             Self::Refused(error, reply, pushback) => {
                 // For untrusted members the header REFUSED has been removed.
                 let unbegun =

@@ -165,6 +165,8 @@ pub(crate) struct Rules {
     pub(crate) fatal: Codes,
     /// What the budget knows of the call.
     pub(crate) call: CallInfo,
+    /// The key of its session, if it has one. Another member then gets it only if the first is gone or leaving.
+    pub(crate) session: Option<u64>,
 }
 
 impl Rules {
@@ -191,6 +193,7 @@ impl Rules {
             equal: 1,
             fatal,
             call: CallInfo::default(),
+            session: None,
         }
     }
 }

@@ -183,6 +183,7 @@ impl Checks {
             }
             let has = |health| report.whole == health || report.services.values().any(|it| *it == health);
             member.ready &= report.whole.takes_calls();
+            member.offers.iter_mut().for_each(|offer| offer.running = report.whole == Health::NotServing);
             member.is_silent = !member.suspected && has(Health::Busy);
             member.suspected |= member.is_silent;
             let unready = report.services.iter().filter(|(_, health)| !health.takes_calls());

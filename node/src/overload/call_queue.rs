@@ -47,6 +47,11 @@ pub(crate) struct QueueSettings {
 }
 
 impl QueueSettings {
+    /// Whether calls wait for declared workers, and the user has set no limit for the whole ward.
+    pub(crate) fn is_only_for_workers(&self) -> bool {
+        self.workers.is_some() && self.limit == Limit::Adaptive
+    }
+
     /// A queue whose length the user has set needs no other bound.
     fn max_wait(&self) -> Duration {
         self.max_wait.unwrap_or(if self.limit == Limit::Adaptive { MAX_WAIT } else { Duration::MAX })

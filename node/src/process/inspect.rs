@@ -3,6 +3,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs,
+    net::SocketAddr,
     time::Duration,
 };
 
@@ -168,10 +169,10 @@ fn tcp_sockets(own: &BTreeSet<u64>) -> Vec<TcpNetEntry> {
     sockets
 }
 
-/// The TCP ports on which a process group listens. Blocks.
-pub(crate) fn ports(group: i32) -> BTreeSet<u16> {
+/// The TCP addresses at which a process group listens. Blocks.
+pub(crate) fn listeners(group: i32) -> BTreeSet<SocketAddr> {
     let sockets = members(group).flat_map(|process| tcp_sockets(&socket_inodes(&process)));
-    sockets.filter(|it| it.state == TcpState::Listen).map(|it| it.local_address.port()).collect()
+    sockets.filter(|it| it.state == TcpState::Listen).map(|it| it.local_address).collect()
 }
 
 fn describe(process: &Process) -> Option<Activity> {

@@ -2,13 +2,14 @@
 
 use std::{error::Error as _, ffi::OsString, fmt, future::pending, sync::Arc, time::Duration};
 
-use http::{Uri, uri::PathAndQuery};
+use http::Uri;
 use tokio::{net::TcpStream, time::timeout};
 use tonic::transport::{Channel, Endpoint};
 use tonic_health::pb::{
     HealthCheckRequest, health_check_response::ServingStatus, health_client::HealthClient,
 };
 use wardkeep_proto::{Error, endpoint::endpoint, error::Code};
+use wardkeep_server::upstream::parse_probe;
 
 use crate::{
     error::root_cause,
@@ -71,6 +72,13 @@ impl Probe {
         })
     }
 
+    /// For the copies of a program that serves HTTP.
+    pub(crate) fn of_each_copy(text: &str) -> Result<Self, String> {
+        let uri = parse_probe(text)
+            .ok_or("each copy is asked at its own port, so write a path, such as \"/healthz\"")?;
+        Ok(Self::of(Way::Http(uri, Redirects::Succeed)))
+    }
+
     /// `None` unless this is a probe for HTTP alone.
     pub(crate) fn following_redirects(mut self) -> Option<Self> {
         let [Way::Http(_, redirects)] = &mut self.ways[..] else { return None };
@@ -93,10 +101,10 @@ impl Probe {
         Ok(Self::of(Way::Command(path, words.collect())))
     }
 
-    /// The path and the query, if this is a probe for HTTP alone that follows no redirects.
-    pub(crate) fn http_path(&self) -> Option<&PathAndQuery> {
+    /// What it asks for, if this is a probe for HTTP alone that follows no redirects.
+    pub(crate) fn http_target(&self) -> Option<&Uri> {
         let [Way::Http(uri, Redirects::Succeed)] = &self.ways[..] else { return None };
-        uri.path_and_query()
+        Some(uri)
     }
 
     /// Longest time between two pulses of a healthy program.

@@ -58,6 +58,7 @@ pub struct Program {
     pub(crate) serve: Option<Serve>,
     pub(crate) workers: Option<usize>,
     pub(crate) max_wait: Option<Duration>,
+    pub(crate) stop_first: bool,
     pub(crate) describe: Option<std::sync::Arc<dyn Describe>>,
     pub(crate) protocol: Protocol,
     pub(crate) engine: Option<std::sync::Arc<dyn Engine>>,
@@ -128,6 +129,7 @@ impl Program {
             serve: None,
             workers: None,
             max_wait: None,
+            stop_first: false,
             describe: None,
             protocol: Protocol::Grpc,
             engine: None,
@@ -370,6 +372,15 @@ impl Program {
         self.with_probe(Probe::http(url))
     }
 
+    /// For a program that serves HTTP: asks each copy for this path or URL.
+    ///
+    /// # Errors
+    /// Fails if it is neither, or has a port.
+    #[doc(hidden)]
+    pub fn probe_each_copy(self, target: &str) -> Result<Self, Error> {
+        self.with_probe(Probe::of_each_copy(target))
+    }
+
     /// Lets the [HTTP probe](Self::probe_http) follow redirects to the same host, as Kubernetes does. By default, a
     /// redirect is a success.
     ///
@@ -433,6 +444,14 @@ impl Program {
     #[must_use]
     pub fn workers(mut self, workers: std::num::NonZeroU16) -> Self {
         self.workers = Some(workers.get().into());
+        self
+    }
+
+    /// Says that a program that [serves](Self::serves) cannot run twice, for example because it locks its data. A restart then
+    /// stops it first, and calls wait for the new process.
+    #[must_use]
+    pub fn stop_first(mut self) -> Self {
+        self.stop_first = true;
         self
     }
 
@@ -577,6 +596,9 @@ impl Program {
                     "command has {socket}, but the program is to listen on a port; use one of the two".into(),
                 );
             }
+            if self.stop_first && serve.copies > 1 {
+                return Err("stop_first is for a program that cannot run twice; remove it or `copies`".into());
+            }
             serve.check()?;
         }
         let Some(probe) = &self.probe else { return Ok(()) };
@@ -614,7 +636,7 @@ impl Program {
         if let Some((key, _)) = of_grpc.into_iter().find(|(_, is_set)| *is_set) {
             return Err(format!("{key} is for gRPC, but the program speaks HTTP; remove it"));
         }
-        if self.probe.as_ref().is_some_and(|probe| probe.http_path().is_none()) {
+        if self.probe.as_ref().is_some_and(|probe| probe.http_target().is_none()) {
             return Err(
                 "probe: each copy is asked at its own port, so write a path: probe = { http = \"/healthz\" }"
                     .into(),

@@ -17,6 +17,7 @@ use crate::{
     error::NodeError,
     overload::{CallInfo, CallPermit, Entry, OverLimit, QueueFull},
     request::Call,
+    results::Caller,
     ward::Live,
 };
 
@@ -66,6 +67,11 @@ pub(super) fn refuse_hedge(live: &Live, headers: &HeaderMap) -> Option<Response<
 impl Call {
     /// Takes a place in the ward, or in its queue. `None` if the ward takes any number of calls.
     pub(crate) fn arrive(&self, now: Instant) -> Option<Entry> {
+        let queue = self.live.call_queue.as_ref()?;
+        // A session cannot take the next free worker. It waits at its own copy, where it holds up no other.
+        if matches!(self.timing.caller, Some(Caller::Session(_))) && queue.settings.is_only_for_workers() {
+            return None;
+        }
         let context = self.context();
         let call = CallInfo {
             route: hash(context.method.as_bytes()),
@@ -73,7 +79,7 @@ impl Call {
             request: context.identified.then_some(context.request_id),
             timeout: context.limit(now),
         };
-        Some(self.live.call_queue.as_ref()?.arrive(now, call, self.tenant()))
+        Some(queue.arrive(now, call, self.tenant()))
     }
 
     /// Waits until the handler may start. Returns the call's permit, if its ward has a limit.

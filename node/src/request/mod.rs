@@ -40,7 +40,9 @@ use tonic::body::Body;
 use tower::Service;
 use uuid::Uuid;
 use wardkeep_proto::{
-    Error, call_span,
+    Error,
+    affinity::Affinity,
+    call_span,
     context::{self, RequestContext},
     headers,
     protocol::http::{
@@ -60,6 +62,7 @@ use crate::{
     error::NodeError,
     overload::{ConfiguredLimits, Entry, Priority, TenantTable},
     request::{dedupe::Detached, shadowed::Shadowed},
+    results::Caller,
     ward::{CallParts, Live, ReplyCache, Route},
 };
 
@@ -307,10 +310,14 @@ fn register(
     let ticket = id.and_then(|id| calls.enter((id, context.attempt), &context.method, now));
     let attempt = ticket.as_ref().map(|ticket| ticket.attempt.clone());
     let registration = Registration { _token: incarnation.work().token(), _ticket: ticket };
-    let timing = outcome::Timing::new(
-        now,
-        if context.identified { None } else { request.extensions().get().copied() },
-    );
+    let caller = if is_http(&context.method) {
+        Affinity::read(headers).and_then(Affinity::session).map(Caller::Session)
+    } else if context.identified {
+        None
+    } else {
+        request.extensions().get().copied().map(Caller::Peer)
+    };
+    let timing = outcome::Timing::new(now, caller);
     let parts = CallParts::new(Arc::new(context), access::identity(request).cloned(), None, attempt);
     let (tenant, answered) = Default::default();
     let call = Arc::new(Call { live, parts, span, is_tied, priority, tenant, answered, timing });

@@ -11,9 +11,12 @@ use std::{
 use http::HeaderMap;
 use tokio::time::Instant;
 use wardkeep_proto::{Error, error::Code};
-use wardkeep_server::peer::Peer;
 
-use crate::{outgoing::CopyCalls, request::Call, results::Outcome};
+use crate::{
+    outgoing::CopyCalls,
+    request::Call,
+    results::{Caller, Outcome},
+};
 
 /// How far a call has come.
 pub(crate) struct Timing {
@@ -22,12 +25,12 @@ pub(crate) struct Timing {
     began: AtomicU64,
     answered: AtomicU64,
     is_counted: AtomicBool,
-    /// `None` for our own clients, which spread their calls over the nodes.
-    pub(crate) caller: Option<Peer>,
+    /// `None` for our own clients, which spread all calls over the nodes but those of a session.
+    pub(crate) caller: Option<Caller>,
 }
 
 impl Timing {
-    pub(crate) fn new(arrived: Instant, caller: Option<Peer>) -> Self {
+    pub(crate) fn new(arrived: Instant, caller: Option<Caller>) -> Self {
         let (began, answered, is_counted) = Default::default();
         Self { arrived, began, answered, is_counted, caller }
     }

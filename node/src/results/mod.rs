@@ -300,12 +300,19 @@ impl Window {
     }
 }
 
+/// Somebody whose calls all go to this node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Caller {
+    Peer(Peer),
+    Session(u64),
+}
+
 /// Who the latest failures have come from.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Callers {
     #[default]
     Nobody,
-    One(Peer),
+    One(Caller),
     Several,
 }
 
@@ -328,7 +335,7 @@ impl Results {
         &mut self,
         method: &Arc<str>,
         (outcome, took): (Outcome, Duration),
-        caller: Option<Peer>,
+        caller: Option<Caller>,
         error: Option<&Error>,
     ) {
         let at = self

@@ -1,6 +1,11 @@
 //! What a copy of either kind needs while it runs: checks, time limits, and time for its last calls.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
+    pin::pin,
+    sync::Arc,
+    time::Duration,
+};
 
 use futures_util::FutureExt as _;
 use tokio::{
@@ -13,7 +18,7 @@ use super::{
     copies::Worker,
     frozen, offer,
     run::{Leave, Orders, Run},
-    upstream::{Fault, Upstream},
+    upstream::{Address, Fault, Upstream},
 };
 use crate::{
     process::{Protocol, inspect, output},
@@ -90,7 +95,8 @@ impl Checks {
 
     /// Returns when it is to be replaced because it is frozen.
     pub(super) async fn is_frozen(&self) -> String {
-        let lasted = frozen::watch(&self.worker, || self.run.route.record.rules.load().replace_frozen).await;
+        let is_wanted = || self.run.route.record.rules.load().replace_frozen;
+        let lasted = frozen::watch(&self.worker, self.run.time_for_last_calls(), is_wanted).await;
         if self.worker.group().is_some() {
             // Even SIGKILL may not reach it.
             self.worker.upstream.close();
@@ -159,19 +165,28 @@ impl Checks {
         }
     }
 
+    /// Looks where a copy listens that cannot be reached. If only its IP address differs, the next check goes there.
     async fn wrong_port(&self) -> Option<Fault> {
         let expected = &self.worker.upstream.address;
         let Some(group) = self.worker.group() else {
             return (self.worker.started.at.elapsed() >= CLOSED_PORT_AFTER)
                 .then(|| Fault::ClosedPort(expected.to_string()));
         };
-        let port = *spawn_blocking(move || inspect::ports(group)).await.ok()?.first()?;
+        let listeners = spawn_blocking(move || inspect::listeners(group)).await.ok()?;
+        if let Address::Tcp(address) = expected
+            && let Some(found) = listeners.iter().find(|it| it.port() == address.load().port())
+        {
+            address.store(Arc::new(reachable(*found)));
+            return None;
+        }
+        let port = listeners.iter().map(SocketAddr::port).min()?;
         Some(Fault::WrongPort { port, expected: expected.to_string() })
     }
 
     /// Waits for the order to leave, and then for the last calls. Returns how long the process may take to exit, or
     /// `None` as soon as it is found to be stuck.
     pub(super) async fn leave(&self, mut orders: Orders) -> Option<Duration> {
+        let mut answers = pin!(frozen::answers(&self.worker).fuse());
         loop {
             let Ok(Some(leave)) = orders.wait_for(Option::is_some).await.map(|leave| *leave) else {
                 return Some(Duration::ZERO);
@@ -179,12 +194,19 @@ impl Checks {
             if leave.is_stuck {
                 return None;
             }
-            if self.is_drained(leave) {
+            let is_drained = self.is_drained(leave);
+            // A server with one thread answers only when it has finished the call whose caller has left.
+            let may_be_working =
+                self.worker.state().abandoned_at.is_some() && leave.since.elapsed() < leave.patience;
+            if is_drained && !may_be_working {
                 return Some(
                     leave.grace.saturating_sub(leave.since.elapsed()).max(leave.grace.min(LAST_MOMENT)),
                 );
             }
-            sleep(POLL_INTERVAL).await;
+            tokio::select! {
+                () = &mut answers, if is_drained => self.worker.state().abandoned_at = None,
+                () = sleep(POLL_INTERVAL) => {}
+            }
         }
     }
 
@@ -196,4 +218,14 @@ impl Checks {
             .values()
             .all(|call| since.elapsed() >= if call.streams { grace } else { patience })
     }
+}
+
+/// The address by which this machine reaches a listener.
+fn reachable(mut listener: SocketAddr) -> SocketAddr {
+    match listener.ip() {
+        IpAddr::V4(ip) if ip.is_unspecified() => listener.set_ip(Ipv4Addr::LOCALHOST.into()),
+        IpAddr::V6(ip) if ip.is_unspecified() => listener.set_ip(Ipv6Addr::LOCALHOST.into()),
+        _ => {}
+    }
+    listener
 }

@@ -13,12 +13,17 @@ use std::{
 };
 
 use chrono::{DateTime, Utc};
+use http::HeaderValue;
 use tokio::{
     sync::{Notify, watch},
     time::{Instant, timeout},
 };
 use uuid::Uuid;
-use wardkeep_proto::{load::Occupancy, v1};
+use wardkeep_proto::{
+    affinity::{self, Affinity, BadSessions},
+    load::Occupancy,
+    v1,
+};
 use wardkeep_steward::Siblings;
 
 pub(super) use self::lease::Lease;
@@ -47,7 +52,7 @@ const READY_TIMEOUT: Duration = Duration::from_secs(30);
 /// Most lost requests that a copy remembers.
 const MAX_LOST: usize = 256;
 
-/// How long a call that all containers have failed waits to hear that they have ended.
+/// How long a call that all copies have failed waits to hear that they have ended.
 const NEWS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A container as it was when its copy began. That of a candidate is set once it has been made.
@@ -69,8 +74,9 @@ pub(super) struct Worker {
     pub(super) started: Started,
     /// The calls that it makes itself.
     pub(super) outgoing: Arc<CopyCalls>,
-    /// Notified again and again while a signal has stopped it.
+    /// Notified again and again while a signal has stopped it, or it is given up.
     pub(super) stopped: Notify,
+    id_header: OnceLock<HeaderValue>,
     state: Mutex<State>,
 }
 
@@ -92,7 +98,13 @@ pub(super) struct State {
     pub(super) usage: Usage,
     /// The part of its processor time that is in the ward's total.
     pub(super) counted_cpu: Duration,
+    /// It has answered a call without an error.
+    pub(super) has_answered: bool,
+    /// When the caller left of a call that may not be repeated. A server with one thread goes on with such a call.
+    pub(super) abandoned_at: Option<Duration>,
     pub(super) is_frozen: bool,
+    /// It has looked frozen for long enough to be replaced, and is left running for its calls.
+    pub(super) is_given_up: bool,
     /// Why its container is not ready, whatever a check would say.
     pub(super) gate: Option<Fault>,
     /// Why its container gets calls only if no other can take them.
@@ -107,6 +119,9 @@ pub(super) struct State {
     is_withheld: bool,
     /// Set while it does worse than the others.
     pub(super) avoidance: Option<super::results::Avoidance>,
+    /// The [ID](Worker::id) of the copy that it has replaced. It gets the sessions of that one.
+    pub(super) predecessor: Option<u32>,
+    bad_sessions: BadSessions,
     last_call: Option<Instant>,
     results: Window,
 }
@@ -119,11 +134,15 @@ pub(super) struct CallInProgress {
     pub(super) streams: bool,
     /// If it may be repeated: the ID of its request, and the number of the attempt.
     pub(super) request: Option<(Uuid, u32)>,
-    /// Calls with the same number go to the same copy while that is well.
-    pub(super) affinity: Option<u64>,
+    pub(super) affinity: Option<Affinity>,
 }
 
 impl State {
+    /// Whether a kill might destroy work: a caller waits for a reply, or has left a call that may not be repeated.
+    pub(super) fn has_work(&self) -> bool {
+        self.abandoned_at.is_some() || self.calls.values().any(|call| !call.streams)
+    }
+
     pub(super) fn has_just_failed(&self) -> bool {
         self.fault.as_ref().is_some_and(|(_, at)| at.elapsed() < AVOIDED_FOR)
     }
@@ -144,6 +163,7 @@ impl Worker {
             started,
             outgoing,
             stopped: Notify::new(),
+            id_header: OnceLock::new(),
             state: Mutex::default(),
         })
     }
@@ -155,6 +175,15 @@ impl Worker {
 
     pub(super) fn container(&self) -> Option<&Container> {
         if let Place::Container(_, container) = &self.place { container.get() } else { None }
+    }
+
+    /// What sessions know it by. A container outlives its node, so the number would not do.
+    pub(super) fn id(&self) -> u32 {
+        self.container().map_or(self.number as u32, |container| affinity::id(&container.id))
+    }
+
+    pub(super) fn id_header(&self) -> HeaderValue {
+        self.id_header.get_or_init(|| self.id().into()).clone()
     }
 
     /// Its number, and the name of its container.
@@ -171,6 +200,13 @@ impl Worker {
 
     pub(super) fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Completes when it is [given up](State::is_given_up).
+    pub(super) async fn until_given_up(self: Arc<Self>) {
+        while !self.state().is_given_up {
+            self.stopped.notified().await;
+        }
     }
 
     /// Records a fault in a call, and the request if it may have killed the process.
@@ -215,7 +251,6 @@ pub(crate) struct Copies {
     standings: Mutex<Standings>,
     /// All that may have calls: also candidates, and those that finish their last ones.
     workers: Mutex<Vec<Weak<Worker>>>,
-    are_containers: bool,
     /// Somebody has stopped all containers.
     pub(super) are_stopped: AtomicBool,
 }
@@ -233,17 +268,12 @@ impl Default for Copies {
             origin: Instant::now(),
             standings: Mutex::default(),
             workers: Mutex::default(),
-            are_containers: false,
             are_stopped: false.into(),
         }
     }
 }
 
 impl Copies {
-    pub(super) fn new(are_containers: bool) -> Self {
-        Self { are_containers, ..Self::default() }
-    }
-
     pub(super) fn siblings(&self) -> MutexGuard<'_, Siblings<u64>> {
         self.siblings.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -313,19 +343,22 @@ impl Copies {
         self.ready.borrow().as_ref()?.last().cloned()
     }
 
-    /// Waits until a copy is ready, or it is clear that none will be.
-    pub(super) async fn wait(&self) {
-        let is_settled = |ready: &Option<Vec<_>>| ready.as_ref().is_none_or(|ready| !ready.is_empty());
-        if !is_settled(&self.ready.borrow()) {
-            let _ = Box::pin(timeout(READY_TIMEOUT, self.ready.subscribe().wait_for(is_settled))).await;
-        }
+    /// The ID by which sessions know the newest copy.
+    pub(crate) fn newest_id(&self) -> Option<u32> {
+        self.newest().map(|worker| worker.id())
     }
 
-    /// For a call that has `tried` all copies: whether it is worth going on, because their containers are being replaced.
-    pub(super) async fn expects_other(&self, tried: &[u64]) -> bool {
-        if !self.are_containers {
-            return false;
+    /// Waits until a copy is ready, or it is clear that none will be. Returns `false` if that has taken too long.
+    pub(super) async fn wait(&self) -> bool {
+        let is_settled = |ready: &Option<Vec<_>>| ready.as_ref().is_none_or(|ready| !ready.is_empty());
+        if is_settled(&self.ready.borrow()) {
+            return true;
         }
+        Box::pin(timeout(READY_TIMEOUT, self.ready.subscribe().wait_for(is_settled))).await.is_ok()
+    }
+
+    /// For a call that has `tried` all copies: whether it is worth going on, because they are being replaced.
+    pub(super) async fn expects_other(&self, tried: &[u64]) -> bool {
         let has_news = |ready: &Option<Vec<Arc<Worker>>>| {
             ready
                 .as_ref()

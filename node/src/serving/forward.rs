@@ -16,7 +16,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use futures_util::{StreamExt as _, future::BoxFuture, stream};
+use futures_util::{FutureExt as _, StreamExt as _, future::BoxFuture, stream};
 use h2::Reason;
 use http::{HeaderMap, HeaderValue, Request, Response, StatusCode, header::CONTENT_TYPE, request::Parts};
 use http_body::{Body as _, Frame};
@@ -24,6 +24,7 @@ use http_body_util::{BodyExt as _, Full, StreamBody};
 use tonic::{Status, body::Body};
 use wardkeep_proto::{
     Error,
+    affinity::Affinity,
     context::format_timeout,
     descriptors::Method,
     error::Code,
@@ -97,13 +98,14 @@ impl Serve for Forward {
             let Some((context, progress)) = parts else {
                 return ask_newest(&copies, Request::from_parts(head, body)).await;
             };
+            let affinity = Affinity::read(&head.headers);
             prepare(&mut head.headers, &context);
             let call = Arc::new(Call {
                 head,
                 method,
                 may_repeat,
                 streams: method.is_some_and(|method| method.streams()),
-                affinity: None,
+                affinity,
                 context,
                 progress,
                 bad_request: OnceLock::new(),
@@ -154,7 +156,7 @@ struct Call {
     may_repeat: bool,
     /// See [`CallInProgress`].
     streams: bool,
-    affinity: Option<u64>,
+    affinity: Option<Affinity>,
     context: WardContext,
     progress: Arc<CallProgress>,
     /// Why a streamed request could not be read. That is not the program's fault.
@@ -207,7 +209,7 @@ impl Call {
         loop {
             // Each copy has the whole stall timeout.
             self.progress.work.pause();
-            copies.wait().await;
+            let is_in_time = copies.wait().await;
             self.progress.work.renew();
             let Self { streams, affinity, .. } = *self;
             let request =
@@ -221,18 +223,20 @@ impl Call {
             };
             let left = self.context.remaining();
             let Some(lease) = copies.lease(path, &tried, counted, left) else {
-                if Box::pin(copies.expects_other(&tried)).await {
+                if is_in_time && Box::pin(copies.expects_other(&tried)).await {
                     continue;
                 }
                 break;
             };
             let worker = lease.worker.clone();
             self.context.set_copy(worker.outgoing.clone());
-            let can_move = self.may_repeat && !matches!(payload, Payload::Stream(_));
+            let is_session = affinity.and_then(Affinity::session).is_some();
+            let can_move = self.may_repeat && !is_session && !matches!(payload, Payload::Stream(_));
             let answer = tokio::select! {
                 biased;
                 answer = self.attempt(lease, &mut payload) => answer,
                 () = copies.until_stopped(&worker, &tried), if can_move => Err(Fault::Silent),
+                () = worker.clone().until_given_up(), if streams => Err(Fault::Closed),
             };
             let fault = match answer {
                 Ok(reply) => {
@@ -244,6 +248,7 @@ impl Call {
             if let Some(status) = self.other_cause(&fault) {
                 return status.into_http();
             }
+            let has_begun = fault == Fault::Closed || fault.code().is_some();
             if fault == Fault::Refused && refusals < MAX_REFUSALS {
                 refusals += 1;
             } else {
@@ -251,10 +256,12 @@ impl Call {
                     request_id = request_id.or_else(|| self.progress.cut_off());
                 }
                 worker.failed(&fault, request_id.clone().filter(|_| fault == Fault::Closed));
-                tried.push(worker.number);
+                // A session tries its own copy again. It moves only if that has died.
+                if !(is_session && has_begun) {
+                    tried.push(worker.number);
+                }
             }
             last = Some(no_answer(worker.number, &fault));
-            let has_begun = fault == Fault::Closed || fault.code().is_some();
             is_lost |= has_begun;
             if !payload.can_be_sent() || has_begun && !self.may_repeat {
                 break;
@@ -355,8 +362,9 @@ impl Call {
             lease.answered();
         }
         let framing = Framing::of(&head.headers);
+        let given_up = self.streams.then(|| lease.worker.clone().until_given_up().boxed());
         let mut reply =
-            Reply { held: VecDeque::new(), rest: Some((body, lease)), framing, call: self.clone() };
+            Reply { held: VecDeque::new(), rest: Some((body, lease)), given_up, framing, call: self.clone() };
         while self.method.is_some_and(|method| !method.server_streaming)
             && reply.framing.begun <= 1
             && reply.framing.longest <= MAX_HELD
@@ -429,6 +437,8 @@ struct Reply {
     held: VecDeque<Frame<Bytes>>,
     /// `None` after its end.
     rest: Option<(ReplyBody, Lease)>,
+    /// Ends a stream, so that its caller need not wait while a silent copy drains.
+    given_up: Option<BoxFuture<'static, ()>>,
     framing: Framing,
     call: Arc<Call>,
 }
@@ -444,7 +454,11 @@ impl Reply {
 
     fn poll_copy(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<Frame<Bytes>>, Fault>> {
         let Some((body, lease)) = &mut self.rest else { return Poll::Ready(Ok(None)) };
-        let frame = ready!(Pin::new(body).poll_frame(cx)).ok_or(Fault::NoStatus)?;
+        let Poll::Ready(frame) = Pin::new(body).poll_frame(cx) else {
+            let Some(given_up) = &mut self.given_up else { return Poll::Pending };
+            return given_up.as_mut().poll(cx).map(|()| Err(Fault::Closed));
+        };
+        let frame = frame.ok_or(Fault::NoStatus)?;
         // The program has begun the call, whatever it says now.
         let mut frame = frame
             .map_err(Fault::from)

@@ -5,6 +5,9 @@
 //!
 //! An HTTP server has no such handshake, and many have one thread. Such a server looks frozen while it waits for a slow query.
 //! So unless a signal has stopped it, it gets more time, and all the time for which a caller waits.
+//!
+//! A gRPC server may have one thread, too. So a program of either kind is not killed while it has work. It is *given up*: the
+//! pool replaces it, and it has the usual time for its last calls.
 
 use std::time::Duration;
 
@@ -27,7 +30,8 @@ const SHOWN_AFTER: Duration = Duration::from_secs(3);
 const STEP: Duration = Duration::from_millis(500);
 
 /// Returns when the copy is frozen, and `is_wanted` says that it is to be replaced then. Returns how long it had to be.
-pub(super) async fn watch(worker: &Worker, is_wanted: impl Fn() -> bool) -> Duration {
+/// One that has work gets the time to `drain` on top of that.
+pub(super) async fn watch(worker: &Worker, drain: Duration, is_wanted: impl Fn() -> bool) -> Duration {
     loop {
         sleep(STEP).await;
         let is_silent = {
@@ -37,8 +41,12 @@ pub(super) async fn watch(worker: &Worker, is_wanted: impl Fn() -> bool) -> Dura
         if is_silent {
             tokio::select! {
                 biased;
-                () = answers(worker) => worker.state().is_frozen = false,
-                limit = rests(worker, &is_wanted) => return limit,
+                () = answers(worker) => {
+                    let mut state = worker.state();
+                    state.is_frozen = false;
+                    state.is_given_up = false;
+                }
+                limit = rests(worker, drain, &is_wanted) => return limit,
             }
         }
     }
@@ -50,7 +58,7 @@ fn is_silence(fault: &Fault) -> bool {
 }
 
 /// Returns when the copy answers a new connection, if only by refusing it.
-async fn answers(worker: &Worker) {
+pub(super) async fn answers(worker: &Worker) {
     while worker.upstream.handshake().await.is_err_and(|fault| is_silence(&fault)) {
         sleep(STEP).await;
     }
@@ -70,7 +78,7 @@ async fn cpu_at_rest(worker: &Worker) -> Option<(Option<Duration>, bool)> {
 }
 
 /// Returns when the processes of the copy have not run for too long. Returns that limit.
-async fn rests(worker: &Worker, is_wanted: impl Fn() -> bool) -> Duration {
+async fn rests(worker: &Worker, drain: Duration, is_wanted: impl Fn() -> bool) -> Duration {
     // Counted in steps, so that time in which the node itself was frozen is left out.
     let (mut before, mut lasted) = (None, Duration::ZERO);
     loop {
@@ -87,10 +95,17 @@ async fn rests(worker: &Worker, is_wanted: impl Fn() -> bool) -> Duration {
         if lasted >= FROZEN_AFTER / 2 && worker.outgoing.excuse(FROZEN_AFTER) {
             lasted = Duration::ZERO;
         }
-        worker.state().is_frozen = lasted >= SHOWN_AFTER && !may_wait;
+
+        let may_be_working = !is_stopped && worker.state().has_work();
+        worker.state().is_frozen = lasted >= SHOWN_AFTER && !may_wait && !may_be_working;
         let limit = if may_wait { ASLEEP_FOR } else { FROZEN_AFTER };
-        if lasted >= limit && is_wanted() {
+        if lasted < limit || !is_wanted() {
+            continue;
+        }
+        if !may_be_working || lasted >= limit.saturating_add(drain) {
             return limit;
         }
+        worker.state().is_given_up = true;
+        worker.stopped.notify_waiters();
     }
 }

@@ -21,7 +21,15 @@ const USUAL_LIMIT: usize = 8 << 10;
 
 /// Tells the program who calls, and removes what was meant for the node.
 pub(crate) fn prepare(sent: &mut HeaderMap, context: &WardContext) {
-    for name in [headers::CALLER, headers::CALL_ID, headers::DETACHED, headers::TIED, headers::HEDGE] {
+    for name in [
+        headers::CALLER,
+        headers::CALL_ID,
+        headers::DETACHED,
+        headers::TIED,
+        headers::HEDGE,
+        headers::AFFINITY,
+        headers::SESSION,
+    ] {
         sent.remove(name);
     }
     let caller = context.caller().and_then(|caller| caller.to_string().parse().ok());

@@ -116,7 +116,10 @@ pub(super) async fn ask_http(
     match upstream.check(host.as_deref().unwrap_or("localhost")).await {
         Ok(()) => Ok(known.unwrap_or_else(|| Arc::new(Offer::of_http(&route.ward)))),
         Err(Unwell::Failed(failure)) => Err(failure.into()),
-        Err(probe) => Err(Fault::NotReady(probe.to_string())),
+        Err(probe @ Unwell::Probe(status)) if matches!(status.as_u16(), 400..=403 | 405 | 421) => {
+            Err(Fault::RefusesProbe(probe.to_string()))
+        }
+        Err(other) => Err(Fault::NotReady(other.to_string())),
     }
 }
 

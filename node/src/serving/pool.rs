@@ -17,6 +17,7 @@ use tokio::{
     time::{Instant, sleep},
 };
 use wardkeep_proto::v1::{self, ExitKind};
+use wardkeep_steward::Restart;
 
 use self::{
     containers::{Containers, Outcome},
@@ -33,17 +34,17 @@ use super::{
     offer::Offer,
     plan::{self, Stage, Step},
     results,
-    run::{Launch, Leave, Run},
+    run::{LAST_CALLS, Launch, Leave, Run},
 };
 use crate::{
-    process::{Listen, Protocol},
+    process::Protocol,
     ward::{Ended, Handler, ServiceDescription, WardEvent, open_route},
 };
 
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// How long a copy that is replaced may work on its last calls, at least.
-const LAST_CALLS: Duration = Duration::from_secs(600);
+/// So many silent copies may finish their calls at a time. If a database hangs, each replacement falls silent, too.
+const MAX_SILENT_COPIES: usize = 8;
 
 /// How long copies go on between two incarnations. The steward may have decided that there is no next one.
 const SUCCESSOR_TIMEOUT: Duration = Duration::from_secs(60);
@@ -101,7 +102,7 @@ impl PoolHandle {
 /// Creates the pool of a ward. Run the future on the thread of the control loop.
 pub(crate) fn start(run: Arc<Run>) -> (PoolHandle, impl Future<Output = ()>) {
     let (orders, received) = mpsc::unbounded_channel();
-    let handle = PoolHandle { orders, copies: Arc::new(Copies::new(run.program.engine.is_some())) };
+    let handle = PoolHandle { orders, copies: Arc::default() };
     handle.order(Order::Start(run.clone()));
     let pool = Pool {
         containers: run.program.engine.as_ref().map(Containers::new),
@@ -162,6 +163,11 @@ impl Member {
         let is_of_generation =
             Arc::ptr_eq(&started.generation, &run.release) || self.worker.group().is_none();
         self.incarnation == run.incarnation.number && is_of_generation && is_kept
+    }
+
+    /// Whether it is to be replaced.
+    fn is_outdated(&self, run: &Run) -> bool {
+        self.worn_out.is_some() || self.is_convicted || !self.is_of(run)
     }
 
     fn is_stuck(&self) -> bool {
@@ -443,26 +449,50 @@ impl Pool {
     }
 
     fn follow_plan(&mut self) {
+        self.retire_silent_copies();
         while self.is_up() {
-            let Run { serve, spec, .. } = &*self.run;
-            let stage =
-                |it: &Member| (it.stage, it.worn_out.is_some() || it.is_convicted || !it.is_of(&self.run));
-            let (stages, exclusive) =
-                (Vec::from_iter(self.members.iter().map(stage)), matches!(serve.listen, Listen::Fixed(_)));
-            match plan::next(&stages, serve.copies, exclusive) {
+            let stages = Vec::from_iter(self.members.iter().map(|it| (it.stage, it.is_outdated(&self.run))));
+            let is_exclusive = self.run.is_exclusive();
+            match plan::next(&stages, self.run.serve.copies, is_exclusive) {
                 Some(Step::Retire(index)) => {
-                    // At a fixed address, new calls wait meanwhile.
-                    let patience = if exclusive {
-                        spec.grace
-                    } else {
-                        LAST_CALLS.max(spec.grace).max(spec.stall_timeout.unwrap_or_default())
-                    };
-                    self.retire(index, spec.grace, patience, false);
+                    // If only one can run, new calls wait meanwhile.
+                    let patience =
+                        if is_exclusive { self.run.spec.grace } else { self.run.time_for_last_calls() };
+                    self.pass_on_sessions(index);
+                    self.retire(index, self.run.spec.grace, patience, false);
                     self.publish_offer();
                 }
                 Some(Step::Start) if Instant::now() >= self.next_start => self.start_copy(),
                 _ => return,
             }
+        }
+    }
+
+    /// Gives the sessions of a copy to its replacement. At another old copy, their users would soon be logged out again.
+    fn pass_on_sessions(&self, index: usize) {
+        let leaving = &self.members[index];
+        if leaving.stage == Stage::Ready
+            && let Some(newest) = self.ready().rfind(|it| !it.is_outdated(&self.run))
+        {
+            newest.worker.state().predecessor = Some(leaving.worker.id());
+        }
+    }
+
+    /// Makes room for the replacement of each copy that looks frozen, but may still finish its calls.
+    fn retire_silent_copies(&mut self) {
+        let is_silent = |it: &Member| it.stage == Stage::Ready && it.worker.state().is_given_up;
+        while let Some(index) = self.members.iter().position(is_silent) {
+            let leaving = self.members.iter().filter(|it| it.stage == Stage::Leaving).count();
+            if leaving >= self.wanted().max(MAX_SILENT_COPIES) {
+                return;
+            }
+            self.retire(index, self.run.spec.grace, self.run.time_for_last_calls(), false);
+
+            let worker = &self.members[index].worker;
+            let text = format!(
+                "{worker} neither answers nor uses the processor; it is replaced, and may finish its calls"
+            );
+            self.report(Some(v1::CopyExit { copy: worker.number, text, ..Default::default() }));
         }
     }
 
@@ -494,8 +524,18 @@ impl Pool {
         })
     }
 
+    /// Whether a process has ended well after good work, as workers do to be started again. That is no crash.
+    fn has_recycled_itself(&self, number: u64, ended: &Ended) -> bool {
+        let has_worked = self.ready().any(|it| it.worker.number == number && it.worker.state().has_answered);
+        let is_started_again = self.is_up() && self.run.spec.restart == Restart::Permanent;
+        ended.kind == ExitKind::Done && has_worked && is_started_again
+    }
+
     fn copy_ended(&mut self, number: u64, mut ended: Ended) {
-        self.ended_in_trial(number, &ended);
+        let has_recycled_itself = self.has_recycled_itself(number, &ended);
+        if !has_recycled_itself {
+            self.ended_in_trial(number, &ended);
+        }
         self.leftovers.extend(ended.leftover.take());
         let Some(index) = self.members.iter().position(|member| member.worker.number == number) else {
             return;
@@ -503,6 +543,12 @@ impl Pool {
         let member = self.members.remove(index);
         self.publish_ready();
         let mut exit = v1::CopyExit { copy: number, ..Default::default() };
+        if has_recycled_itself {
+            let calls = member.worker.state().total_calls;
+            exit.text =
+                format!("{} was recycled: it exited without an error after call {calls}", member.worker);
+            return self.report(Some(exit));
+        }
         // A container that ends without an error has been stopped.
         if (member.stage == Stage::Leaving || self.containers.is_some()) && ended.error.is_none() {
             let recycled =
@@ -587,12 +633,13 @@ impl Pool {
             worse: self.worse.as_deref(),
             incident: self.incident.as_ref(),
         };
-        let Wording { ready, problem, is_hopeless, status } = problems::describe(&facts);
+        let Wording { ready, problem, notice, is_hopeless, status } = problems::describe(&facts);
         let to_replace = self.to_replace.filter(|_| self.is_up()).map_or(0, |(copy, _)| copy);
         let copies = v1::Copies {
             wanted: facts.wanted as u32,
             ready: ready as u32,
             problem: problem.filter(|_| self.is_up()).unwrap_or_default(),
+            notice: notice.filter(|_| self.is_up()).unwrap_or_default(),
             cannot_start: is_hopeless && self.is_up(),
             to_replace,
             release: None,
@@ -605,6 +652,9 @@ impl Pool {
         }
         if !copies.problem.is_empty() && copies.problem != self.reported.problem {
             tracing::warn!(ward = %self.run.incarnation.ward, "{}", wardkeep_proto::text::clean(&copies.problem));
+        }
+        if !copies.notice.is_empty() && copies.notice != self.reported.notice {
+            tracing::info!(ward = %self.run.incarnation.ward, "{}", wardkeep_proto::text::clean(&copies.notice));
         }
         if copies != self.reported || exit.is_some() {
             self.reported = copies.clone();

@@ -50,13 +50,13 @@ impl Run {
                 let socket = TcpSocket::new_v4()?;
                 socket.set_reuseaddr(true)?;
                 socket.bind((Ipv4Addr::LOCALHOST, 0).into())?;
-                (Address::Tcp(socket.local_addr()?), Box::new(socket))
+                (Address::tcp(socket.local_addr()?), Box::new(socket))
             }
             Listen::Fixed(address) => {
                 // gRPC's core binds with SO_REUSEPORT, and would share the calls with whoever is there already.
                 TcpListener::bind(address)
                     .map_err(|error| io::Error::other(format!("{address}: {error}")))?;
-                (Address::Tcp(address), Box::new(()))
+                (Address::tcp(address), Box::new(()))
             }
         })
     }
@@ -92,7 +92,7 @@ impl Run {
             }
             Address::Container(..) => program,
             Address::Tcp(address) => {
-                program.env("PORT", "{port}").filled("{port}", &address.port().to_string())
+                program.env("PORT", "{port}").filled("{port}", &address.load().port().to_string())
             }
         };
         let outgoing = CopyCalls::new(&self.incarnation.home.outgoing, self.incarnation.slot, number);

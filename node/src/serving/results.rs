@@ -29,6 +29,7 @@ pub(super) struct Avoidance {
     pub(super) pause: Duration,
     /// It gets its share while the others have no free worker. A few long requests can make a good copy look slow.
     pub(super) helps_out: bool,
+    pub(super) is_convicted: bool,
 }
 
 impl Avoidance {
@@ -36,10 +37,12 @@ impl Avoidance {
     pub(super) fn of(standing: Standing) -> Option<Self> {
         match standing {
             Standing::Good => None,
-            Standing::Suspected(evidence) => {
-                Some(Self { pause: TRIAL_PAUSE, helps_out: evidence.symptom == Symptom::Slowness })
-            }
-            _ => Some(Self { pause: CONVICT_PAUSE, helps_out: false }),
+            Standing::Suspected(evidence) => Some(Self {
+                pause: TRIAL_PAUSE,
+                helps_out: evidence.symptom == Symptom::Slowness,
+                is_convicted: false,
+            }),
+            _ => Some(Self { pause: CONVICT_PAUSE, helps_out: false, is_convicted: true }),
         }
     }
 }

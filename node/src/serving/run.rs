@@ -17,9 +17,12 @@ use super::{
 };
 use crate::{
     error::NodeError,
-    process::{Kept, LastWords, Probe, Program, Protocol, Serve, Tail, containers::Container},
+    process::{Kept, LastWords, Listen, Probe, Program, Protocol, Serve, Tail, containers::Container},
     ward::{Ended, Incarnation, Route, process::FailureReport},
 };
+
+/// How long a copy that is replaced may work on its last calls, at least.
+pub(super) const LAST_CALLS: Duration = Duration::from_secs(600);
 
 /// A copy is not replaced for its `max_memory` before it has been ready for this long.
 const MIN_AGE_AT_LIMIT: Duration = Duration::from_secs(10);
@@ -83,6 +86,16 @@ impl Run {
         over.or_else(|| self.serve.recycle.reason(memory, calls, age))
     }
 
+    /// How long a copy that is replaced may work on calls that are no streams.
+    pub(super) fn time_for_last_calls(&self) -> Duration {
+        LAST_CALLS.max(self.spec.grace).max(self.spec.stall_timeout.unwrap_or_default())
+    }
+
+    /// Whether two copies cannot run at the same time.
+    pub(super) fn is_exclusive(&self) -> bool {
+        self.program.stop_first || matches!(self.serve.listen, Listen::Fixed(_))
+    }
+
     pub(super) fn failure(&self) -> FailureReport<'_> {
         FailureReport { program: &self.program, incarnation: &self.incarnation }
     }
@@ -96,7 +109,7 @@ impl Run {
         if !self.program.is_http() {
             return Upstream::new(address);
         }
-        let probe = self.program.probe.as_ref().and_then(Probe::http_path).cloned();
+        let probe = self.program.probe.as_ref().and_then(Probe::http_target).cloned();
         Upstream::of_http(address, HttpSettings { is_http2: self.program.protocol == Protocol::Http2, probe })
     }
 

@@ -9,6 +9,7 @@ use std::{
     time::Duration,
 };
 
+use arc_swap::ArcSwap;
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use h2::{Ping, Reason, client::SendRequest};
@@ -47,16 +48,23 @@ const CONTAINER_CONNECT_TIMEOUT: Duration = Duration::from_millis(1_200);
 #[derive(Clone, Debug)]
 pub(super) enum Address {
     Unix(PathBuf),
-    Tcp(SocketAddr),
+    /// It changes if the process has taken its port at another address, such as `::1` for `localhost`.
+    Tcp(Arc<ArcSwap<SocketAddr>>),
     /// That of a container, which has one when it runs.
     Container(Arc<dyn Engine>, Known),
+}
+
+impl Address {
+    pub(super) fn tcp(address: SocketAddr) -> Self {
+        Self::Tcp(Arc::new(ArcSwap::from_pointee(address)))
+    }
 }
 
 impl fmt::Display for Address {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Unix(path) => write!(f, "unix:{}", path.display()),
-            Self::Tcp(address) => address.fmt(f),
+            Self::Tcp(address) => address.load().fmt(f),
             Self::Container(_, container) => match container.get().and_then(|it| it.address) {
                 Some(address) => write!(f, "port {}", address.port()),
                 None => f.write_str("any address"),
@@ -71,7 +79,7 @@ pub(super) enum Fault {
     #[error("does not listen on {0}")]
     NotListening(String),
     #[error(
-        "listens on port {port}, not on {expected}; make it listen on $WARDKEEP_ADDRESS, or set serve = {{ address = \"http://127.0.0.1:{port}\" }}"
+        "listens on port {port}, not on {expected}; make it listen on $WARDKEEP_ADDRESS, pass it {{port}}, or set serve = {{ address = \"http://127.0.0.1:{port}\" }}"
     )]
     WrongPort { port: u16, expected: String },
     #[error("does not listen on {0}; check its label, and let it listen on 0.0.0.0, not only on 127.0.0.1")]
@@ -103,6 +111,9 @@ pub(super) enum Fault {
     NotHttp(String),
     #[error("{0}")]
     NotReady(String),
+    /// Its probe is wrong, so waiting is unlikely to help.
+    #[error("{0}")]
+    RefusesProbe(String),
     #[error("{0}")]
     Undescribed(String),
 }
@@ -310,7 +321,7 @@ async fn connect(address: &Address) -> Result<Box<dyn Io>, Fault> {
 async fn open_stream(address: &Address) -> io::Result<Box<dyn Io>> {
     match address {
         Address::Unix(path) => Ok(Box::new(UnixStream::connect(path).await?)),
-        Address::Tcp(address) => connect_tcp(*address).await,
+        Address::Tcp(address) => connect_tcp(*address.load_full()).await,
         Address::Container(engine, container) => {
             engine.connect(container.get().and_then(|it| it.address).ok_or(io::ErrorKind::NotFound)?).await
         }

@@ -24,6 +24,7 @@ use tokio::{runtime::Handle, sync::mpsc, time::Instant};
 use tokio_util::task::AbortOnDropHandle;
 use tonic::body::Body;
 use wardkeep_proto::{
+    affinity::Affinity,
     descriptors::Methods,
     error::Code,
     fields::Types,
@@ -46,6 +47,10 @@ use crate::{
 /// The candidate gets one call in so many, or fewer if the ward has more copies.
 const CANARY_SHARE: usize = 10;
 
+/// The candidate gets new sessions. If it has had no call for this long, one that exists moves there, as all would in the roll.
+/// Otherwise a service whose users never change could not be deployed.
+const SESSION_MOVES_AFTER: Duration = Duration::from_secs(3);
+
 /// What a [`Tap`] does with calls.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Mode {
@@ -65,6 +70,8 @@ pub(crate) struct Sides {
     pub(crate) copies: usize,
     pub(crate) attempts: Arc<AttemptRegistry>,
     pub(crate) new: BoxedService,
+    /// The ID by which sessions know the candidate, if that is a copy.
+    pub(crate) candidate: Option<u32>,
     /// A new process of the old release.
     pub(crate) control: Option<BoxedService>,
     /// Whether `new` is another node, which has to be told who calls.
@@ -98,6 +105,8 @@ struct State {
     shadow: Tally,
     canary: Tally,
     rolled: Tally,
+    /// When the candidate last got a real call, or else when the canary had its first.
+    candidate_called_at: Option<Instant>,
     shadowable_calls: u64,
     other_calls: u64,
     /// All shadowed calls, with their repeats. No copy counts them.
@@ -187,10 +196,26 @@ impl Tap {
         })
     }
 
+    fn is_for_candidate(&self, request: &Request<Body>) -> bool {
+        let path = request.uri().path();
+        let share = 1.0 / CANARY_SHARE.max(self.sides.copies + 1) as f64;
+        let now = Instant::now();
+        let mut state = self.state();
+        let lacks_calls = now - *state.candidate_called_at.get_or_insert(now) > SESSION_MOVES_AFTER;
+
+        let is_for_candidate = match Affinity::read(request.headers()).and_then(Affinity::home) {
+            Some(home) => Some(home.copy) == self.sides.candidate || lacks_calls,
+            None => state.canary.of(self.name(path)).is_candidates_turn(share, self.is_unary(path)),
+        };
+        if is_for_candidate {
+            state.candidate_called_at = Some(now);
+        }
+        is_for_candidate
+    }
+
     fn canary(self: Arc<Self>, live: &Live, request: Request<Body>) -> BoxFuture<'static, Response<Body>> {
         let (path, tally): (_, fn(&mut State) -> &mut Tally) = (request.uri().path(), |it| &mut it.canary);
-        let share = 1.0 / CANARY_SHARE.max(self.sides.copies + 1) as f64;
-        if !self.state().canary.of(self.name(path)).is_candidates_turn(share, self.is_unary(path)) {
+        if !self.is_for_candidate(&request) {
             return self.marked(self.counted(&live.service, request, (tally, Side::Old)), "old");
         }
         let is_safe_http = is_http(path) && is_marked_safe(request.headers());

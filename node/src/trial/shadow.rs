@@ -146,14 +146,9 @@ impl Tap {
         copy.extensions.remove::<Arc<CallProgress>>();
         copy.extensions.insert(Again);
         let sent = &mut copy.headers;
-        for name in [
-            headers::REQUEST_ID,
-            headers::ATTEMPT,
-            headers::RETRY,
-            headers::DELIVERY,
-            headers::PRIORITY,
-            headers::AFFINITY,
-        ] {
+        for name in
+            [headers::REQUEST_ID, headers::ATTEMPT, headers::RETRY, headers::DELIVERY, headers::PRIORITY]
+        {
             sent.remove(name);
         }
         sent.insert(headers::SHADOW, HeaderValue::from_static("1"));

@@ -237,6 +237,7 @@ impl Ward {
             idempotent: idempotent.clone(),
             once: self.rules.once.clone(),
             hosts: self.rules.hosts.clone(),
+            sticky: self.rules.sticky,
             ..wire::ward_spec_message(&self.named_spec(), self.kind(), self.services())
         }
     }
@@ -542,6 +543,12 @@ impl ProcessWard {
     #[doc(hidden)]
     pub fn hosts(self, names: impl IntoIterator<Item: Into<String>>) -> Self {
         self.set_rules(|rules| rules.hosts.extend(names.into_iter().map(Into::into)))
+    }
+
+    /// For an HTTP program: whether proxies keep each visitor with one copy, by a cookie of their own.
+    #[doc(hidden)]
+    pub fn sticky(self, sticky: bool) -> Self {
+        self.set_rules(|rules| rules.sticky = sticky)
     }
 
     /// Sets whether a copy of a program that [serves](Program::serves) is replaced when it is frozen: it has neither

@@ -28,6 +28,7 @@ pub(crate) struct Rules {
     /// For HTTP: patterns of paths that are not safe, and the names by which an entrance chooses the ward.
     pub(crate) once: Vec<String>,
     pub(crate) hosts: Vec<String>,
+    pub(crate) sticky: bool,
 }
 
 impl Rules {
@@ -44,6 +45,7 @@ impl Rules {
                 idempotent: Vec::new(),
                 once: Vec::new(),
                 hosts: Vec::new(),
+                sticky: false,
             })
         });
         DEFAULT.clone()
@@ -55,8 +57,9 @@ impl Rules {
     }
 
     fn check_protocol(&self, is_http: bool) -> Result<(), String> {
-        if !is_http && (!self.once.is_empty() || !self.hosts.is_empty()) {
-            let key = if self.once.is_empty() { "hosts" } else { "once" };
+        let of_http =
+            [("once", !self.once.is_empty()), ("hosts", !self.hosts.is_empty()), ("sticky", self.sticky)];
+        if !is_http && let Some((key, _)) = of_http.into_iter().find(|(_, is_set)| *is_set) {
             return Err(format!("{key} is for HTTP, so it needs serve = {{ protocol = \"http\" }}"));
         }
         if is_http && (!self.safe.is_empty() || !self.idempotent.is_empty()) {

@@ -11,17 +11,21 @@ mod request;
 use std::{sync::Arc, time::Duration};
 
 use futures_util::future::BoxFuture;
-use http::{Response, StatusCode, uri::PathAndQuery};
+use http::{Response, StatusCode, Uri};
 use tokio::{sync::Notify, time::timeout};
 use tonic::{Status, body::Body};
 use tower::BoxError;
 use wardkeep_proto::tls::Io;
 
 use self::{
-    health::Silence,
+    health::Health,
     pool::{Connection, Pool, Reuse},
 };
-pub use self::{health::Unwell, reply::Subscription, request::Request};
+pub use self::{
+    health::{PROBE_IS_REDIRECTED, Unwell, parse_probe},
+    reply::Subscription,
+    request::Request,
+};
 
 /// If a server has not said `100 Continue` after this time, the caller is asked for the body anyway. curl waits as long.
 const CONTINUE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -34,8 +38,8 @@ pub type Connect = Arc<dyn Fn() -> BoxFuture<'static, Result<Box<dyn Io>, BoxErr
 pub struct Settings {
     /// It speaks HTTP/2, without an upgrade to that. WebSockets still use HTTP/1.1.
     pub is_http2: bool,
-    /// It is ready when a `GET` of this path succeeds. `None`: when it accepts connections.
-    pub probe: Option<PathAndQuery>,
+    /// It is ready when a `GET` of this succeeds: see [`parse_probe`]. `None`: when it has answered a request.
+    pub probe: Option<Uri>,
 }
 
 /// Why a server has given no reply.
@@ -75,13 +79,13 @@ impl From<hyper::Error> for Failure {
 pub struct Upstream {
     settings: Settings,
     pool: Arc<Pool>,
-    silence: Silence,
+    health: Health,
 }
 
 impl Upstream {
     /// It connects when it is first used.
     pub fn new(connect: Connect, settings: Settings) -> Arc<Self> {
-        Arc::new(Self { settings, pool: Pool::new(connect), silence: Silence::default() })
+        Arc::new(Self { settings, pool: Pool::new(connect), health: Health::default() })
     }
 
     /// Closes the connections that have no request. Some servers wait for those before they exit.
@@ -147,7 +151,7 @@ impl Upstream {
                 }
             });
         }
-        self.silence.asked(message.headers());
+        self.health.asked(message.headers());
         let mut is_lost = false;
         let reply = loop {
             let (error, unsent) = match connection.send(message).await {
@@ -175,7 +179,7 @@ impl Upstream {
                 Err(unsent) => return Err(unsent),
             };
         };
-        self.silence.answered();
+        self.health.answered();
         reply::envelope(reply, connection, request).await
     }
 }

@@ -95,7 +95,7 @@ pub(crate) async fn run(session: &Session, command: &ConfigCommand) -> Result<Ex
         ConfigCommand::Schema { kind } => return super::init::print_schema(&session.out, *kind),
     };
     let (operator, fleet) = session.fleet().await?;
-    let apply = async |target: &str, dry_run: bool| {
+    let apply = async |session: &Session, target: &str, dry_run: bool| {
         let request = session.request(ConfigRequest {
             node: if target == SUPERVISOR { String::new() } else { target.to_owned() },
             dry_run,
@@ -110,7 +110,7 @@ pub(crate) async fn run(session: &Session, command: &ConfigCommand) -> Result<Ex
     let mut outcomes = Vec::new();
     for target in choose(&fleet, targets)? {
         // Check all files before any target is changed.
-        let outcome = apply(&target, true).await;
+        let outcome = apply(session, &target, true).await;
         let named =
             |failure: Failure| Failure { message: format!("{target}: {}", failure.message), ..failure };
         outcomes.push((target.clone(), outcome.map_err(named)?));
@@ -140,7 +140,12 @@ pub(crate) async fn run(session: &Session, command: &ConfigCommand) -> Result<Ex
     let operation = Operation::new("apply_config", "configuring", change);
     let exit = change::each(session, operation, &changing, async |i| {
         let target = &changing[i];
-        let outcome = apply(target, false).await?;
+        let outcome = if fleet.wards.iter().any(|ward| ward.node == *target && ward.copies.is_some()) {
+            let change = async |session: &Session| apply(session, target, false).await;
+            super::rolling::while_copies_start(session, target, None, change).await?
+        } else {
+            apply(session, target, false).await?
+        };
         let restarted = match (outcome.restarts.len(), change.detach) {
             (0, _) => "nothing restarted".to_owned(),
             (n, true) => format!("{} to restart", count(n, "ward")),

@@ -86,13 +86,7 @@ pub(crate) fn ward(ward: &v1::Ward) -> Json {
             "cpu_cores": usage.cpu_cores,
         })),
         "calls": ward.calls.as_ref().map(call_load),
-        "copies": ward.copies.as_ref().map(|copies| json!({
-            "wanted": copies.wanted,
-            "ready": copies.ready,
-            "problem": some(&copies.problem),
-            "containers": copies.containers.as_ref().map(|it| json!({ "tag": it.tag, "stopped": it.stopped })),
-            "releases": releases::running(ward).map(release).collect::<Json>(),
-        })),
+        "copies": copies(ward),
         "blocked_requests": ward.blocked_requests.iter().map(|blocked| json!({
             "method": blocked.request.as_ref().map(|request| &request.method),
             "until": rfc3339(blocked.until),
@@ -106,6 +100,7 @@ pub(crate) fn ward(ward: &v1::Ward) -> Json {
     });
     // `json!` cannot take more fields at once.
     document["after"] = json!(spec.after);
+    document["sticky"] = json!(spec.sticky);
     document["waits_for"] = json!(some(&ward.waits_for));
     document["retry"] = json!(ward.retry.as_ref().map(retry));
     document["results"] = json!(ward.results.as_ref().map(|results| json!({
@@ -156,6 +151,18 @@ pub(crate) fn call_results(results: &v1::CallResults) -> Json {
         "avoided": results.avoided,
         "usual_p50_ms": results.usual_p50.map(|time| fraction_ms(Some(time))),
     })
+}
+
+fn copies(ward: &v1::Ward) -> Option<Json> {
+    let copies = ward.copies.as_ref()?;
+    Some(json!({
+        "wanted": copies.wanted,
+        "ready": copies.ready,
+        "problem": some(&copies.problem),
+        "notice": some(&copies.notice),
+        "containers": copies.containers.as_ref().map(|it| json!({ "tag": it.tag, "stopped": it.stopped })),
+        "releases": releases::running(ward).map(release).collect::<Json>(),
+    }))
 }
 
 /// The calls of a service: the fields of `wardkeep.v1.CallLoad`.

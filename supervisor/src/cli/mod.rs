@@ -30,6 +30,7 @@ pub(crate) mod named;
 pub(crate) mod node;
 pub(crate) mod overview;
 pub(crate) mod protobuf;
+mod rolling;
 pub(crate) mod select;
 pub(crate) mod state_dir;
 pub(crate) mod status;

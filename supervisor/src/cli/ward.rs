@@ -158,20 +158,28 @@ async fn change_wards(session: &Session, action: Action, target: &WardTarget) ->
         let (ward, path) = (wards[i], &paths[i]);
         let stops = !change.detach && matches!(action, Action::Stop | Action::Restart { .. });
         let session = session.granting(if stops { change::grace(ward) } else { Default::default() });
-        let request = session.request(WardRequest {
-            node: ward.node.clone(),
-            ward: names::short_name(ward).to_owned(),
-            reason: change.reason.clone(),
-            detach: change.detach,
-            actor: actor(),
-            force: matches!(action, Action::Restart { force: true, .. }),
-        });
-        let address = &session.supervisor;
-        let outcome = match action {
-            Action::Start => session.answer(address, operator.start_ward(request)).await?,
-            Action::Stop => session.answer(address, operator.stop_ward(request)).await?,
-            Action::Restart { .. } => session.answer(address, operator.restart_ward(request)).await?,
-            Action::Unblock => session.answer(address, operator.unblock_ward(request)).await?,
+        let mut ask = async |session: &Session| {
+            let request = session.request(WardRequest {
+                node: ward.node.clone(),
+                ward: names::short_name(ward).to_owned(),
+                reason: change.reason.clone(),
+                detach: change.detach,
+                actor: actor(),
+                force: matches!(action, Action::Restart { force: true, .. }),
+            });
+            let address = &session.supervisor;
+            match action {
+                Action::Start => session.answer(address, operator.start_ward(request)).await,
+                Action::Stop => session.answer(address, operator.stop_ward(request)).await,
+                Action::Restart { .. } => session.answer(address, operator.restart_ward(request)).await,
+                Action::Unblock => session.answer(address, operator.unblock_ward(request)).await,
+            }
+        };
+        let outcome = if ward.copies.is_some() && matches!(action, Action::Start | Action::Restart { .. }) {
+            super::rolling::while_copies_start(&session, &ward.node, Some(names::short_name(ward)), ask)
+                .await?
+        } else {
+            ask(&session).await?
         };
         let line = if change.detach {
             format!("{path}: {verb} requested")

@@ -15,7 +15,8 @@ use crate::config::{
 
 const PREFIX: &str = "wardkeep.";
 const KINDS: [&str; 3] = ["http", "grpc", "watch"];
-const OTHERS: [&str; 8] = ["safe", "idempotent", "services", "once", "hosts", "probe", "http2", "workers"];
+const OTHERS: [&str; 9] =
+    ["safe", "idempotent", "services", "once", "hosts", "probe", "http2", "workers", "sticky"];
 
 const DEPENDS_ON: &str = "com.docker.compose.depends_on";
 
@@ -108,6 +109,7 @@ impl Description {
             workers: workers.map_err(|why| format!("{PREFIX}workers: {why}"))?,
             protocol: port.map(|(protocol, _)| protocol),
             http2: is_set("http2")?,
+            sticky: is_set("sticky")?,
             probe: labels.get("probe").map(|path| (*path).to_owned()),
             safe: list("safe"),
             idempotent: list("idempotent"),
@@ -143,6 +145,7 @@ mod tests {
         assert_eq!(read("watch=True"), Some(Description::default()));
         let web = read("http= 8000;once=/login/*, /reset/*;probe=/healthz").unwrap();
         assert_eq!((web.port, web.keys.once.len(), web.problem), (Some((Protocol::Http, 8000)), 2, None));
+        assert!(read("http=80;sticky=true").unwrap().keys.sticky);
         let misspelt = read("grpc=50051;save=*/Get*").unwrap();
         assert!(!misspelt.is_ignored && misspelt.problem.unwrap().contains("no label wardkeep.save"));
         for (labels, remedy) in [
@@ -155,6 +158,7 @@ mod tests {
             ("http=80;once=login", "\"/login/*\""),
             ("http=80;probe=healthz", "write a path"),
             ("grpc=80;hosts=a.test", "HTTP"),
+            ("grpc=80;sticky=true", "HTTP"),
         ] {
             let Description { is_ignored, problem, port, .. } = read(labels).unwrap();
             assert!(

@@ -9,7 +9,10 @@ use toml::{
 use wardkeep_node::containers::Engine;
 use wardkeep_server::wire::check_name;
 
-use super::{file::WardEntry, proxy::Protocol};
+use super::{
+    file::{StopTo, WardEntry},
+    proxy::Protocol,
+};
 
 /// The command of an entry that has none, because it is about a service.
 const NO_COMMAND: &str = "the-containers-of-a-service";
@@ -20,6 +23,7 @@ pub(crate) struct Keys {
     /// `None`: it is only watched.
     pub(crate) protocol: Option<Protocol>,
     pub(crate) http2: bool,
+    pub(crate) sticky: bool,
     pub(crate) workers: Option<std::num::NonZeroU16>,
     pub(crate) probe: Option<String>,
     pub(crate) safe: Vec<String>,
@@ -67,6 +71,7 @@ impl Keys {
         // So that `config apply` sees it if a service that was only watched gets calls.
         entry.command =
             vec![name.to_owned(), if self.protocol.is_some() { "serves" } else { "is watched" }.to_owned()];
+        entry.sticky |= self.sticky;
         let serve = entry.serve.get_or_insert_default();
         serve.protocol = self.protocol;
         serve.http2 |= self.http2;
@@ -88,6 +93,20 @@ impl Keys {
         }
         Ok(entry)
     }
+}
+
+/// The keys of an entry that only say how a process is started or stopped.
+fn keys_of_processes(entry: &WardEntry) -> impl Iterator<Item = &'static str> {
+    let keys = [
+        ("dir", entry.dir.is_some()),
+        ("stop_signal", entry.stop_signal.is_some()),
+        ("stop_to", matches!(entry.stop_to, StopTo::Program)),
+        ("success_exit_status", !entry.success_exit_status.is_empty()),
+        ("proxy", entry.proxy.is_some()),
+        ("serve.address", entry.serve.as_ref().is_some_and(|serve| serve.address.is_some())),
+        ("serve.port", entry.serve.as_ref().is_some_and(|serve| serve.port)),
+    ];
+    keys.into_iter().filter_map(|(key, is_set)| is_set.then_some(key))
 }
 
 /// Lets the entries in a file do without a command.
@@ -124,6 +143,9 @@ pub(super) fn add(entries: &mut Vec<WardEntry>, services: &[Labelled]) -> Result
             return Err(format!(
                 "ward {name}: `copies`, `env`, `env_file` and `user` of a service belong in the compose file"
             ));
+        }
+        for key in keys_of_processes(&entry) {
+            tracing::warn!("ward {name}: {key} has no effect on containers; set that in the compose file");
         }
         entry.after.retain(|other| {
             services.iter().any(|it| it.name == *other) || entries.iter().any(|it| it.name == *other)

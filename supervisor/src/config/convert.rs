@@ -499,7 +499,7 @@ impl WardEntry {
         ward = with(ward, self.start_timeout, ProcessWard::start_timeout);
         ward = with(ward, self.grace, ProcessWard::grace);
         ward = ward.after(&self.after).safe(&self.safe).idempotent(&self.idempotent);
-        ward = ward.once(&self.once).hosts(&self.hosts);
+        ward = ward.once(&self.once).hosts(&self.hosts).sticky(self.sticky);
         ward = with(ward, self.quarantine_retry, ProcessWard::quarantine_retry);
         ward = with(ward, self.max_failure_rate, ProcessWard::max_failure_rate);
         ward = with(ward, self.replace_failing, ProcessWard::replace_failing);
@@ -542,6 +542,9 @@ impl WardEntry {
         };
         program = with(program, self.serve.as_ref().and_then(|serve| serve.workers), Program::workers);
         program = with(program, self.serve.as_ref().and_then(|serve| serve.max_wait), Program::max_wait);
+        if self.serve.as_ref().is_some_and(|serve| serve.stop_first) {
+            program = program.stop_first();
+        }
         program = with(program, self.engine.clone(), Program::in_containers);
         if let Some(serve) = self.serve.as_ref().filter(|serve| !serve.proto.is_empty()) {
             if serve.descriptors.is_some() {

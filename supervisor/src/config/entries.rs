@@ -52,7 +52,7 @@ pub(crate) const ON_CHANGE: [(&str, ConfigEffect, &[&str]); 26] = [
     ("ward", Refused, &["dedupe", "allow", "allow_method"]),
     ("ward", Live, &["output", "group", "restart", "manual_start", "significant"]),
     ("ward", Live, &["after", "quarantine_retry", "max_failure_rate", "replace_failing", "replace_frozen"]),
-    ("ward", Live, &["safe", "idempotent", "once", "hosts"]),
+    ("ward", Live, &["safe", "idempotent", "once", "hosts", "sticky"]),
     // The program finds its pulse timeout in its environment.
     ("ward with notify", Restarts, &["pulse_timeout"]),
     ("ward without notify", Live, &["pulse_timeout", "start_timeout", "grace", "max_memory"]),

@@ -488,6 +488,9 @@ pub struct WardEntry {
     #[serde(default, deserialize_with = "patterns")]
     #[schemars(schema_with = "schema::list")]
     pub(crate) hosts: Vec<String>,
+    /// For HTTP: keep each visitor with one copy, by a cookie of wardkeep's own. Needs `serve`.
+    #[serde(default)]
+    pub(crate) sticky: bool,
     /// Set if its copies are the containers of a compose service.
     #[serde(skip)]
     pub(crate) engine: Option<std::sync::Arc<dyn wardkeep_node::containers::Engine>>,
@@ -516,6 +519,8 @@ pub(crate) struct ServeEntry {
     pub(crate) address: Option<String>,
     /// It listens on a free port, which is in `PORT`, and not on a Unix socket.
     pub(crate) port: bool,
+    /// The program cannot run twice, so a restart stops it first. Calls wait meanwhile.
+    pub(crate) stop_first: bool,
     /// The services to offer. With `["*"]`, it needs no reflection, and gets all calls that no other ward
     /// takes. Default: all.
     pub(crate) services: Vec<String>,

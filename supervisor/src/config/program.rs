@@ -50,7 +50,7 @@ pub(super) fn env_files<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Ve
 pub(crate) struct ProbeEntry {
     /// The address of a gRPC server, as `http://host:port`.
     address: Option<String>,
-    /// A URL that has to answer a GET. For a ward that serves HTTP: a path, such as `/healthz`.
+    /// A URL that has to answer a GET. For a ward that serves HTTP: a path, such as `/healthz`, or a URL without a port, which also names the `Host`.
     http: Option<String>,
     /// A `host:port` that has to accept a connection.
     tcp: Option<String>,
@@ -82,16 +82,7 @@ impl ProbeEntry {
     /// `serves_http`: each copy is asked at its own address.
     pub(super) fn add_to(&self, program: Program, serves_http: bool) -> Result<Program, String> {
         let probed = match (&self.address, &self.http, &self.tcp, &self.command) {
-            (None, Some(url), None, None) if serves_http => {
-                let path = url.split_once("{port}").map_or(url.as_str(), |(_, path)| path);
-                if !path.starts_with('/') {
-                    return Err(
-                        "probe: each copy is asked at its own port, so write a path, such as \"/healthz\""
-                            .into(),
-                    );
-                }
-                program.probe_http(&format!("http://localhost{path}"))
-            }
+            (None, Some(url), None, None) if serves_http => program.probe_each_copy(url),
             (Some(address), None, None, None) => program.probe(address, &self.service),
             (None, ..) if !self.service.is_empty() => {
                 return Err("probe: service is for gRPC, so it needs `address`".into());

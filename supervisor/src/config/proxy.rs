@@ -63,8 +63,12 @@ pub struct ProxyFile {
     pub(crate) member_server_name: Option<String>,
     /// Whether the health of members is checked. Default: `true`.
     pub(crate) health_checks: Option<bool>,
-    /// Calls with the same value of this header go to the same member. For HTTP, also `cookie:NAME`.
+    /// Calls with the same value of this header go to the same member. For HTTP, also `cookie:NAME`, and each value is a session.
     pub(crate) affinity: Option<String>,
+    /// For HTTP: `affinity` is only for a cache. Requests are hedged and retried elsewhere, and avoid a busy server.
+    pub(crate) loose_affinity: bool,
+    /// For HTTP: keep each visitor with one server, by a cookie of wardkeep's own.
+    pub(crate) sticky: bool,
     /// Pass on calls to these gRPC services and HTTP wards only. Default: all gRPC services.
     pub(crate) services: Vec<String>,
     /// How to send calls that may be repeated. Default: `"hedged"`.
@@ -112,7 +116,7 @@ pub struct ProxyFile {
     #[serde(deserialize_with = "super::values::patterns")]
     #[schemars(schema_with = "schema::list")]
     pub(crate) trusted_proxies: Vec<String>,
-    /// For HTTP: a member is ready when a GET of this path succeeds. Default: when it accepts connections.
+    /// For HTTP: a member is ready when a GET of this path succeeds. A URL also names the `Host`. Default: when it has answered once.
     pub(crate) probe: Option<String>,
     /// For HTTP: the members speak HTTP/2, and not HTTP/1.1.
     pub(crate) http2: bool,
@@ -180,9 +184,8 @@ impl ProxyFile {
         if let Some(path) = &self.service_config {
             channel = channel.service_config(&crate::input::file(path)?);
         }
-        // The value of a cookie travels in a header of ours.
-        let affinity =
-            self.affinity.as_deref().map(|it| if it.starts_with(COOKIE) { "wardkeep-affinity" } else { it });
+        // The proxy itself marks HTTP requests.
+        let affinity = self.affinity.as_deref().filter(|it| !it.starts_with(COOKIE));
         let channel = with(channel, affinity, ReplicatedBuilder::affinity);
         Ok(with(channel, self.default_deadline, ReplicatedBuilder::default_deadline))
     }
@@ -199,16 +202,12 @@ impl ProxyFile {
 
     /// Finds keys that are for the other protocol.
     pub(crate) fn check_protocol(&self) -> Result<(), String> {
+        let lacks_http = !self.takes_http() && !self.has_labelled_ports;
         let of_http = [
-            ("once", !self.once.is_empty() && !self.takes_http()),
-            (
-                "trusted_proxies",
-                !self.trusted_proxies.is_empty() && !self.takes_http() && !self.has_labelled_ports,
-            ),
-            (
-                "affinity by a cookie",
-                self.affinity.iter().any(|it| it.starts_with(COOKIE)) && !self.takes_http(),
-            ),
+            ("once", !self.once.is_empty() && lacks_http),
+            ("trusted_proxies", !self.trusted_proxies.is_empty() && lacks_http),
+            ("affinity by a cookie", self.affinity.iter().any(|it| it.starts_with(COOKIE)) && lacks_http),
+            ("sticky", self.sticky && lacks_http),
             ("probe", self.probe.is_some() && !self.is_http()),
             ("http2", self.http2 && !self.is_http()),
         ];
@@ -228,6 +227,28 @@ impl ProxyFile {
             Some((key, _)) => Err(format!("{key} is for gRPC, but the protocol is http; remove it")),
             None => Ok(()),
         }
+    }
+
+    /// Says of each key that has no effect what to do instead.
+    pub(crate) fn unused_keys(&self) -> impl Iterator<Item = String> {
+        let has_no_members = self.members.is_empty();
+        let keys = [
+            ("probe", self.probe.is_some() && has_no_members, "it is for members; give the ward a `probe`"),
+            ("http2", self.http2 && has_no_members, "it is for members; put `http2` into the ward's `serve`"),
+            (
+                "health_checks",
+                self.health_checks.is_some() && has_no_members,
+                "it is for members; nodes check their wards",
+            ),
+            ("proto_path", !self.proto_path.is_empty() && self.proto.is_empty(), "it needs `proto`"),
+            (
+                "allow_origins",
+                !self.allow_origins.is_empty() && self.web_listen.is_none(),
+                "it needs `web_listen`",
+            ),
+        ];
+        let unused = keys.into_iter().filter(|(_, is_unused, _)| *is_unused);
+        unused.map(|(key, _, remedy)| format!("the proxy's {key} has no effect: {remedy}"))
     }
 
     /// The patterns of methods that may be repeated.

@@ -145,6 +145,8 @@ fn offers(ward: &v1::Ward, takes_calls: bool, methods: &BTreeSet<&str>) -> impl 
             repeatable: [&spec.safe[..], &spec.idempotent].concat(),
             once: spec.once.clone(),
             hosts: spec.hosts.clone(),
+            sticky: spec.sticky,
+            running: takes_calls && ward.state() == v1::WardState::Running,
         })
     })
 }

@@ -161,7 +161,7 @@ pub(crate) fn details(ward: &Ward, now: DateTime<Utc>) -> Table {
     }
     table.fact("limits", limits);
     if repeats::is_http(&spec) {
-        table.fact("protocol", "HTTP");
+        table.fact("protocol", if spec.sticky { "HTTP, with sticky sessions" } else { "HTTP" });
         table.fact("hosts", spec.hosts.join(" "));
     } else {
         table.fact("services", spec.services.join(" "));

@@ -182,6 +182,7 @@ pub(crate) async fn run(
     entrance: Option<Entrance>,
     shutdown: impl Future<Output = ()>,
 ) -> Result<(), Error> {
+    file.unused_keys().for_each(|line| tracing::warn!("{line}"));
     let identity = tls.as_ref().map(Tls::identity);
     let is_entrance = entrance.is_some();
     let is_open = !is_entrance && (file.insecure || file.web_listen.is_some() || file.is_http());

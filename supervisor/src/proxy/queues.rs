@@ -6,7 +6,10 @@ use http::Request;
 use tonic::body::Body;
 use wardkeep_client::{Member, Replicated};
 use wardkeep_node::WorkerQueue;
-use wardkeep_proto::outgoing::Reply;
+use wardkeep_proto::{
+    headers::{SESSION, find_header},
+    outgoing::Reply,
+};
 use wardkeep_server::well_formed::service_of;
 
 use crate::config::proxy::ProxyFile;
@@ -41,7 +44,8 @@ impl Queues {
 
     /// Also tells the queue how many members are ready.
     fn find(&self, channel: &Replicated, request: &Request<Body>) -> Option<WorkerQueue> {
-        if self.0.is_empty() {
+        // A session cannot take the next free worker. It waits at its own member, where it holds up no other.
+        if self.0.is_empty() || find_header(request.headers(), &SESSION).is_some() {
             return None;
         }
         let service = service_of(request);

@@ -257,9 +257,14 @@ impl Router {
 
     /// Checks a caller who needs a certificate, and names it to the nodes.
     fn identify(&self, request: &mut Request<Body>, is_for_us: bool) -> Result<(), Denied> {
-        for name in
-            [headers::ON_BEHALF_OF, headers::CALLER, headers::DELIVERY, headers::DETACHED, headers::TIED]
-        {
+        for name in [
+            headers::ON_BEHALF_OF,
+            headers::CALLER,
+            headers::DELIVERY,
+            headers::DETACHED,
+            headers::TIED,
+            headers::SESSION,
+        ] {
             request.headers_mut().remove(name);
         }
         if self.standalone.is_entrance && !is_for_us {

@@ -475,6 +475,9 @@ impl Findings {
         if let Some(problem) = ward.copies.as_ref().and_then(|copies| some(&copies.problem)) {
             return self.problems.push(it.is("copies", format!("{path}: {problem}")));
         }
+        if let Some(notice) = ward.copies.as_ref().and_then(|copies| some(&copies.notice)) {
+            self.notices.push(it.is("copies", format!("{path}: {notice}")));
+        }
         let mut copies =
             ward.results.iter().filter(|_| ward.state() == WardState::Running).flat_map(|it| &it.copies);
         if let Some(copy) = copies.find(|copy| copy.avoided) {
@@ -483,6 +486,8 @@ impl Findings {
         }
         let since = |at| date(at).map(|at| (now - at).num_milliseconds().max(0).unsigned_abs());
         match ward.state() {
+            // A rolling restart takes as long as all its copies together. The node says if one of them takes too long.
+            WardState::Starting if ward.copies.as_ref().is_some_and(|copies| copies.ready > 0) => {}
             WardState::Starting => {
                 let long = since(ward.started_at).unwrap_or_default();
                 if long > millis(spec.start_timeout).unwrap_or(SLOW_START_MS) {

@@ -25,12 +25,23 @@ def compute(seconds: float) -> None:
         time.sleep(0.05)
 
 
+def wait_for(pipe: str) -> None:
+    """Uses no processor until somebody opens this named pipe. Then removes it."""
+    os.mkfifo(pipe)
+    os.close(os.open(pipe, os.O_RDONLY))
+    os.remove(pipe)
+
+
 class Work:
     async def once(self, stream: Stream[StringValue, StringValue]) -> None:
         request = await stream.recv_message()
         match request.value.split() if request else []:
             case ["compute", seconds]:
                 compute(float(seconds))
+            case ["sleep", seconds]:
+                time.sleep(float(seconds))  # noqa: ASYNC251 It is meant to block.
+            case ["wait", file]:
+                wait_for(file)
             case ["breakpoint"]:
                 if ctypes.CDLL(None).ptrace(PTRACE_TRACEME, 0, 0, 0) == 0:
                     signal.raise_signal(signal.SIGTRAP)

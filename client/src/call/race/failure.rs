@@ -29,6 +29,11 @@ impl<M: Clone + PartialEq> Race<M> {
         if let Some(decision) = self.judge(attempt, outcome) {
             return decision;
         }
+        if self.rules.session.is_some()
+            && let Some(decision) = self.keep_session(attempt, outcome)
+        {
+            return decision;
+        }
         if self.is_transient(outcome) {
             self.rounds.transient_failures.push(attempt);
         }
@@ -91,6 +96,24 @@ impl<M: Clone + PartialEq> Race<M> {
             return self.schedule_round(now, pushback);
         }
         self.wait()
+    }
+
+    /// What follows a failed attempt of a session. `None` if its member is gone or leaving, so that another one may be asked.
+    fn keep_session(&mut self, attempt: u32, outcome: Outcome) -> Option<Decision> {
+        match outcome {
+            Outcome::Lost { never_sent: true }
+            | Outcome::Broken { unprocessed: true }
+            | Outcome::Refused { code: Code::Unavailable, unbegun: true, .. } => None,
+            Outcome::Good { .. } | Outcome::Refused { .. } => Some(Decision::Deliver(attempt)),
+            // A second try shows whether the member has died.
+            Outcome::Lost { .. } | Outcome::Broken { .. } | Outcome::Cut { .. }
+                if self.rules.repeatable && self.log.resends == 0 && !self.no_more_copies =>
+            {
+                self.log.resends += 1;
+                Some(self.again(attempt))
+            }
+            _ => Some(self.conclude()),
+        }
     }
 
     /// A full node has turned the call away. One other member gets it at once: that may have the other calls of its request. Asking

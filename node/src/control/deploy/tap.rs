@@ -64,8 +64,11 @@ impl ControlLoop {
     pub(super) fn tap_for_process(&mut self, part: &mut Part, candidate: &Candidate) -> Result<(), String> {
         let runtime = self.setup.host.home.runtime.clone();
         let copies = self.hosted(&part.order.ward)?.pool().ok_or("its ward has no copies")?.copies.clone();
-        let mut sides =
-            Sides { control: candidate.control.clone(), ..self.sides(part, candidate.service.clone())? };
+        let mut sides = Sides {
+            candidate: candidate.copies.newest_id(),
+            control: candidate.control.clone(),
+            ..self.sides(part, candidate.service.clone())?
+        };
         sides.methods.merge(&candidate.offer.methods);
         let described = Schema::read(&candidate.offer.descriptors).map_err(|error| error.to_string())?;
         let mut tapped = Tapped::start(sides, &runtime);
@@ -93,6 +96,7 @@ impl ControlLoop {
             copies: hosted.copies().map_or(1, |copies| copies.wanted as usize),
             attempts,
             new,
+            candidate: None,
             control: None,
             needs_caller: false,
             types,

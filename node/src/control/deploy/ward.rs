@@ -316,6 +316,11 @@ fn check(ward: &Ward) -> Result<(), String> {
     if ward.program().is_some_and(|program| program.protocol == Protocol::None) {
         return Err("its containers get no calls through wardkeep, so there is nothing to compare".to_owned());
     }
+    if ward.program().is_some_and(|program| program.stop_first) {
+        return Err(
+            "with stop_first, two releases cannot run side by side; use `wardkeep ward restart`".to_owned()
+        );
+    }
     match ward.serve().map(|serve| serve.listen) {
         None => Err("its ward needs `serve`".to_owned()),
         Some(Listen::Fixed(address)) => {

@@ -7,9 +7,13 @@ use std::{
 };
 
 use uuid::Uuid;
+use wardkeep_proto::affinity::{Affinity, MAX_SILENCE, is_crowded};
 
 use super::{CallInProgress, Copies, Lease, State, Worker};
 use crate::{fatal_requests::hasher, process::ProcessStats, serving::upstream::Fault};
+
+/// A copy keeps its sessions while its checks have failed for less than this. One failed check logs nobody out.
+const FAILED_CHECKS_FOR: Duration = Duration::from_secs(2);
 
 /// Whether a copy has what a call asks for. Copies differ while a new release replaces the old one.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -76,6 +80,24 @@ impl State {
         if may_test && is_due { Condition::DueForTest } else { Condition::Avoided }
     }
 
+    /// Whether it is alive and in service. If it is only suspected, its sessions decide about it.
+    fn keeps_sessions(&self) -> bool {
+        let is_out = self.unhealthy.as_ref().is_some_and(|(fault, since)| {
+            since.elapsed() > if *fault == Fault::Silent { MAX_SILENCE } else { FAILED_CHECKS_FOR }
+        });
+        let is_convicted = self.avoidance.is_some_and(|it| it.is_convicted);
+        !is_out && !is_convicted && !self.is_frozen && self.doubt.is_none()
+    }
+
+    fn condition_for_session(&self, now: Duration, may_test: bool) -> Condition {
+        match self.condition(now, None, may_test) {
+            Condition::Withheld => Condition::Withheld,
+            _ if self.keeps_sessions() => Condition::Well,
+            Condition::DueForTest => Condition::DueForTest,
+            _ => Condition::Unwell,
+        }
+    }
+
     fn free_workers(&self, now: Duration) -> usize {
         let is_well = self.condition(now, None, false) == Condition::Well && !self.is_silent();
         if is_well { self.occupancy.free(now) } else { 0 }
@@ -83,6 +105,11 @@ impl State {
 }
 
 impl Worker {
+    /// Its place in the order of a key, by rendezvous hashing: if a copy leaves, only its own keys move.
+    fn rank(&self, key: u64) -> u64 {
+        hasher([key, self.id().into()]).finish()
+    }
+
     /// Whether it is known to do no work.
     fn is_stopped(&self) -> bool {
         self.group().is_some_and(ProcessStats::is_leader_stopped) || self.state().doubt.is_some()
@@ -103,7 +130,7 @@ impl Copies {
         !own.is_empty() && !others.is_empty() && own.iter().all(|worker| worker.is_stopped())
     }
 
-    /// Completes if a signal has stopped this copy, and another one that is not among `tried` is well.
+    /// Completes if a signal has stopped this copy or it is given up, and another one that is not among `tried` is well.
     pub(in crate::serving) async fn until_stopped(&self, worker: &Worker, tried: &[u64]) {
         let can_take_over = |other: &Arc<Worker>| {
             other.number != worker.number
@@ -112,7 +139,9 @@ impl Copies {
         };
         loop {
             worker.stopped.notified().await;
-            if self.ready.borrow().iter().flatten().any(can_take_over) {
+            // If the call has silenced a second copy, it is just a long one.
+            let is_long_call = !tried.is_empty() && worker.state().is_given_up;
+            if !is_long_call && self.ready.borrow().iter().flatten().any(can_take_over) {
                 return;
             }
         }
@@ -149,14 +178,27 @@ impl Copies {
                 };
                 (state.offers(path), condition, state.occupancy.is_full(), load)
             })?,
-            // Rendezvous hashing: if a copy leaves, only its own keys move.
-            Some(key) => untried.min_by_key(|worker| {
+            Some(Affinity::Cache(key)) => {
+                let all = ready.iter().map(|worker| worker.state().calls.len()).sum();
+                untried.min_by_key(|worker| {
+                    let state = worker.state();
+                    let is_busy =
+                        state.occupancy.is_full() || is_crowded(state.calls.len(), all, ready.len());
+                    (
+                        state.offers(path),
+                        state.condition(call.sent, repeats, may_test),
+                        is_busy,
+                        worker.rank(key),
+                    )
+                })?
+            }
+            Some(Affinity::Session { key, home }) => untried.min_by_key(|worker| {
                 let state = worker.state();
-                (
-                    state.offers(path),
-                    state.condition(call.sent, repeats, false),
-                    hasher([key, worker.number]).finish(),
-                )
+                let home = home.map(|home| home.copy);
+                let is_home = home == Some(worker.id());
+                let has_inherited = home.is_some() && home == state.predecessor;
+                let condition = state.condition_for_session(call.sent, may_test && home.is_none());
+                (condition, !is_home, !has_inherited, worker.rank(key))
             })?,
         };
         let method = (ready.len() > 1).then(|| path.into());

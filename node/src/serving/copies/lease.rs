@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use tokio::time::Instant;
-use wardkeep_proto::load::Departure;
+use wardkeep_proto::{affinity::Affinity, load::Departure};
 
 use super::{CallInProgress, Copies, Worker};
 use crate::{
@@ -36,6 +36,7 @@ struct Trial {
     /// Its time says something about the copy: it has found a free worker, and so could a call to a copy that is well. Otherwise it may
     /// have waited behind a long request, or for a database that a burst keeps busy.
     is_timed: bool,
+    session: Option<u64>,
 }
 
 impl Lease {
@@ -59,6 +60,7 @@ impl Lease {
             answered: None,
             streams: call.streams,
             is_timed,
+            session: call.affinity.and_then(Affinity::session),
         });
 
         state.total_calls += 1;
@@ -87,7 +89,8 @@ impl Lease {
 
     /// Counts the call. `outcome` gets the time that the copy has worked on it.
     pub(in crate::serving) fn count(&mut self, outcome: impl FnOnce(Duration) -> Option<Outcome>) {
-        let Some(Trial { method, begun, answered, streams, is_timed, .. }) = self.trial.take() else {
+        let Some(Trial { method, begun, answered, streams, is_timed, session, .. }) = self.trial.take()
+        else {
             return;
         };
         let (number, worked) = (self.worker.number, begun.elapsed());
@@ -101,6 +104,10 @@ impl Lease {
         }
         let now = self.copies.now();
         let mut siblings = self.copies.siblings();
+        let is_bad = outcome == Outcome::Failed || is_timed && siblings.is_slow(&method, took);
+        if is_bad && !self.worker.state().bad_sessions.counts(session) {
+            return;
+        }
         if outcome != Outcome::Cancelled {
             siblings.called(now, &number, &method, 1, (outcome == Outcome::Failed).into());
         }
@@ -123,6 +130,17 @@ impl Drop for Lease {
         let mut state = self.worker.state();
         let Some(call) = state.calls.remove(&self.key) else { return };
         state.occupancy.end(self.copies.now(), call.sent, self.departure);
+        match self.departure {
+            Departure::Answered => {
+                state.has_answered = true;
+                // It has finished the abandoned call, or has further threads and can stop in order.
+                state.abandoned_at.take_if(|at| *at < call.sent);
+            }
+            Departure::Abandoned if call.request.is_none() && !call.streams => {
+                state.abandoned_at = Some(self.copies.now());
+            }
+            Departure::Abandoned | Departure::Ended => {}
+        }
         if let Some((id, _)) = call.request {
             state.ended.truncate(MAX_ENDED - 1);
             state.ended.push_front(id);

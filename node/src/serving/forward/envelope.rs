@@ -1,7 +1,6 @@
 //! Passes an HTTP request on to a copy.
 
 use std::{
-    hash::Hasher as _,
     pin::Pin,
     sync::{Arc, OnceLock, atomic::Ordering::Relaxed},
     task::{Context, Poll, ready},
@@ -9,11 +8,12 @@ use std::{
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use http::{HeaderMap, Request, Response};
+use http::{Request, Response};
 use http_body::{Body as _, Frame};
 use tonic::{Status, body::Body};
 use wardkeep_proto::{
-    headers::{AFFINITY, GRPC_STATUS, find_header},
+    affinity::Affinity,
+    headers::{COPY, GRPC_STATUS, find_header},
     protocol::http::is_excepted,
 };
 use wardkeep_server::{
@@ -24,7 +24,6 @@ use wardkeep_server::{
 use super::{Call, CallersFault, Forward, OneCopy, Payload, count_end, no_answer};
 use crate::{
     error::NodeError,
-    fatal_requests::hasher,
     serving::{
         copies::{Copies, Lease},
         headers::prepare,
@@ -41,6 +40,7 @@ impl Forward {
         let mut extensions = std::mem::take(&mut head.extensions);
         let parts: Option<(WardContext, _)> = extensions.remove().zip(extensions.remove());
         let excluded = extensions.remove().map(|OneCopy(turn)| copies.all_but(turn)).unwrap_or_default();
+        let affinity = Affinity::read(&head.headers);
         if let Some((context, _)) = &parts {
             prepare(&mut head.headers, context);
         }
@@ -70,7 +70,7 @@ impl Forward {
                 method: None,
                 may_repeat: request.is_safe,
                 streams: request.is_upgrade(),
-                affinity: affinity(&head.headers),
+                affinity,
                 head,
                 context,
                 progress,
@@ -80,12 +80,6 @@ impl Forward {
             call.run(&copies, &retries, Payload::Http(request), excluded).await
         })
     }
-}
-
-fn affinity(envelope: &HeaderMap) -> Option<u64> {
-    let mut hasher = hasher([0, 0]);
-    hasher.write(find_header(envelope, &AFFINITY)?.as_bytes());
-    Some(hasher.finish())
 }
 
 /// Sends a request to the newest copy, and counts nothing.
@@ -104,7 +98,7 @@ impl Call {
         let Some(upstream) = &lease.worker.upstream.http else {
             return Err(Fault::NotReady("speaks gRPC".to_owned()));
         };
-        let reply = match upstream.send(request).await {
+        let mut reply = match upstream.send(request).await {
             Ok(reply) => reply,
             Err(failure) => {
                 if let Failure::BadRequest(status) = &failure {
@@ -116,6 +110,7 @@ impl Call {
             }
         };
         lease.answered();
+        reply.headers_mut().insert(COPY, lease.worker.id_header());
         if find_header(reply.headers(), &GRPC_STATUS).is_some() {
             count_end(&mut lease, reply.headers());
         }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use wardkeep_proto::Error;
+use wardkeep_server::upstream::PROBE_IS_REDIRECTED;
 
 use crate::serving::{copies::Worker, upstream::Fault};
 
@@ -15,6 +16,9 @@ const SHOWN_AFTER: Duration = Duration::from_secs(2);
 
 /// The same for a copy that does not answer its checks, and has no calls. It may be finishing one that was cancelled.
 const BUSY_FOR: Duration = Duration::from_secs(60);
+
+/// After this time, operators are told what a new copy is waiting for. Most programs have started by then.
+const NOTICE_AFTER: Duration = Duration::from_secs(5);
 
 /// How long a start may take before it is a problem, if the ward has no start timeout.
 pub(crate) const SLOW_START: Duration = Duration::from_secs(60);
@@ -39,6 +43,8 @@ pub(super) struct Wording {
     /// How many copies count as ready.
     pub(super) ready: usize,
     pub(super) problem: Option<String>,
+    /// What is worth a look, but no problem yet.
+    pub(super) notice: Option<String>,
     /// The problem keeps new copies from becoming ready.
     pub(super) is_hopeless: bool,
     /// The ward's status line.
@@ -75,7 +81,30 @@ pub(super) fn describe(facts: &Facts<'_>) -> Wording {
         None if wanted <= 1 => String::new(),
         None => format!("{ready} of {wanted} copies ready"),
     };
-    Wording { ready, problem, is_hopeless, status }
+    let notice = facts.starting.iter().filter(stays).find_map(|it| waits_at_start(it)).or_else(|| {
+        let mut upstreams = facts.ready.iter().filter_map(|it| it.upstream.http.as_ref());
+        upstreams.any(|it| it.is_probe_redirected()).then(|| format!("it {PROBE_IS_REDIRECTED}"))
+    });
+    Wording { ready, problem, notice, is_hopeless, status }
+}
+
+/// What has kept a new copy from being ready for some time, and what to do about it.
+fn waits_at_start(worker: &Worker) -> Option<String> {
+    let (fault, _) = worker.state().unhealthy.clone()?;
+    if worker.started.at.elapsed() < NOTICE_AFTER {
+        return None;
+    }
+    let remedy = match fault {
+        Fault::NotListening(_) if worker.container().is_some() => {
+            "; unless it is still starting, check its label, and let it listen on 0.0.0.0"
+        }
+        Fault::NotListening(_) => {
+            "; unless it is still starting, make it listen on $WARDKEEP_ADDRESS, or pass it {port}"
+        }
+        Fault::Silent => "; unless it is still loading, its output may say what it waits for",
+        _ => "",
+    };
+    Some(format!("{worker} is not ready yet: it {fault}{remedy}"))
 }
 
 /// Why a copy has ended without being stopped.
@@ -89,6 +118,7 @@ pub(super) fn wrong_at_start(worker: &Worker, slow: Duration) -> Option<(String,
     let (shown_after, hopeless_after) = match fault {
         Fault::NotListening(_) | Fault::Silent | Fault::NotReady(_) | Fault::Closed => (slow, slow),
         Fault::WrongPort { .. } | Fault::ClosedPort(_) => (SHOWN_AFTER, slow / 3),
+        Fault::RefusesProbe(_) => (NOTICE_AFTER, slow / 3),
         _ => (SHOWN_AFTER, SHOWN_AFTER),
     };
     (since.elapsed() > shown_after).then(|| (format!("{worker} {fault}"), since.elapsed() > hopeless_after))
@@ -111,6 +141,8 @@ fn wrong_in_service(worker: &Worker) -> Option<String> {
         .filter(|(fault, since)| since.elapsed() > SHOWN_AFTER && !is_excused(fault, since));
     // Calls may find out before we do that somebody stops a container.
     let shown = if worker.container().is_some() { SHOWN_AFTER..SHOWN_FOR } else { Duration::ZERO..SHOWN_FOR };
-    let (fault, _) = unhealthy.or(state.fault.as_ref().filter(|(_, at)| shown.contains(&at.elapsed())))?;
+    // A process that is about to exit stops listening first. If it stays so, its checks say that.
+    let of_call = state.fault.as_ref().filter(|(fault, _)| !matches!(fault, Fault::NotListening(_)));
+    let (fault, _) = unhealthy.or(of_call.filter(|(_, at)| shown.contains(&at.elapsed())))?;
     Some(format!("{worker} {fault}"))
 }

@@ -290,7 +290,14 @@ fn can_start(now: &v1::Ward, before: u64) -> Result<(), String> {
     let Some(copies) = now.copies.as_ref().filter(|it| it.cannot_start && now.incarnation > before) else {
         return Ok(());
     };
-    let old = if copies.ready > 0 { ". The old copies keep serving" } else { "" };
+    let old = match copies.ready {
+        0 => "",
+        1 if copies.wanted == 1 && copies.containers.is_none() => {
+            ". The old copy keeps serving. If the program cannot run twice, set `stop_first = true` in its `serve`, \
+            or start `up` with --stop-first"
+        }
+        _ => ". The old copies keep serving",
+    };
     Err(format!("{}{old}", copies.problem))
 }
 

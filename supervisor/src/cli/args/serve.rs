@@ -191,7 +191,13 @@ pub struct HttpArgs {
     /// Believe the X-Forwarded-* headers of this address or network, such as 10.0.0.0/8. Can be repeated
     #[arg(long = "trusted-proxy", value_name = "ADDR", value_delimiter = ',', help_heading = "HTTP")]
     pub trusted_proxies: Vec<String>,
-    /// A server is ready when a GET of this path succeeds [default: when it accepts connections]
+    /// Keep each visitor with one server, by a cookie of wardkeep's own
+    #[arg(long, help_heading = "HTTP")]
+    pub sticky: bool,
+    /// Use --affinity only for a cache: hedge and retry elsewhere, and avoid a busy server
+    #[arg(long, help_heading = "HTTP")]
+    pub loose_affinity: bool,
+    /// A server is ready when a GET of this path succeeds. A URL also names the Host [default: when it has answered once]
     #[arg(long, value_name = "PATH", help_heading = "HTTP")]
     pub probe: Option<String>,
     /// The servers speak HTTP/2, and not HTTP/1.1
@@ -241,6 +247,9 @@ pub struct UpArgs {
     /// How many requests each copy handles at once. Further ones wait in one queue
     #[arg(long, value_name = "N", value_parser = crate::config::proxy::parse_workers)]
     pub workers: Option<std::num::NonZeroU16>,
+    /// At a restart, stop the command before starting it again. Calls wait meanwhile
+    #[arg(long, requires = "command")]
+    pub stop_first: bool,
     /// Name of the command's ward [default: app]
     #[arg(long, value_name = "NAME", requires = "command")]
     pub name: Option<String>,
@@ -256,12 +265,12 @@ pub struct UpArgs {
     /// Check the configuration, then exit
     #[arg(long)]
     pub check: bool,
+    /// Send calls with the same value of this header to the same copy. For HTTP, also cookie:NAME
+    #[arg(long, value_name = "HEADER")]
+    pub affinity: Option<String>,
     /// The settings of HTTP.
     #[command(flatten)]
     pub http: Box<HttpArgs>,
-    /// Send requests with the same value of this header, or of cookie:NAME, to the same copy
-    #[arg(long, value_name = "HEADER", help_heading = "HTTP")]
-    pub affinity: Option<String>,
     /// A server that listens where {port}, PORT or WARDKEEP_ADDRESS says [default: the wards of the file]
     #[arg(trailing_var_arg = true)]
     pub command: Vec<String>,

@@ -7,7 +7,9 @@ use tonic::{Status, body::Body};
 use tower::{BoxError, service_fn, util::BoxCloneSyncService};
 use wardkeep_client::{Member, ReplicatedBuilder};
 use wardkeep_proto::protocol::http::{hosts, is_http, service, ward_of};
-use wardkeep_server::upstream::{self, Connect, Failure, Settings, Unwell, Upstream};
+use wardkeep_server::upstream::{
+    self, Connect, Failure, PROBE_IS_REDIRECTED, Settings, Unwell, Upstream, parse_probe,
+};
 
 use crate::config::proxy::ProxyFile;
 
@@ -32,8 +34,7 @@ pub(crate) fn offer_http(members: &mut [Member]) -> Result<(), String> {
 /// Lets a channel talk HTTP to the members that the user has named.
 pub(crate) fn speak_http(channel: ReplicatedBuilder, file: &ProxyFile) -> Result<ReplicatedBuilder, String> {
     let path = |text: &String| {
-        let path = text.parse().ok().filter(|_| text.starts_with('/'));
-        path.ok_or_else(|| format!("the probe {text:?} is not a path such as /healthz"))
+        parse_probe(text).ok_or_else(|| format!("the probe {text:?} is not a path such as /healthz"))
     };
     let settings = Settings { is_http2: file.http2, probe: file.probe.as_ref().map(path).transpose()? };
     Ok(channel.translate_for_members(move |member: &Member, connect: Connect| {
@@ -65,9 +66,15 @@ async fn call(
 
 /// Answers `grpc.health.v1`. A server that is well answers like one that has no such service.
 async fn check(upstream: &Upstream, host: &str) -> Result<Response<Body>, BoxError> {
-    match upstream.check(host).await {
+    let was_redirected = upstream.is_probe_redirected();
+    let checked = upstream.check(host).await;
+    if !was_redirected && upstream.is_probe_redirected() {
+        tracing::warn!(host, "a member {PROBE_IS_REDIRECTED}");
+    }
+    match checked {
         Ok(()) => Ok(Status::unimplemented("").into_http()),
         Err(Unwell::Failed(failure)) => Err(error_for_channel(failure)),
+        Err(Unwell::Closes) => Err(Unwell::Closes.into()),
         Err(probe) => Ok(Status::unavailable(format!("it {probe}")).into_http()),
     }
 }

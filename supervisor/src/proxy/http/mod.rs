@@ -2,20 +2,19 @@
 //! out of its own.
 //!
 //! [`head`] checks a request and rewrites its headers. [`targets`] finds its service and its name. [`problem`] has our own
-//! replies, and [`members`] talks to servers that are no wards.
+//! replies, [`sessions`] keeps users with their copies, and [`members`] talks to servers that are no wards.
 
 mod head;
 pub(super) mod members;
 mod problem;
+mod sessions;
 mod targets;
 
 use std::{future::pending, io::Cursor, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::{FutureExt as _, future::BoxFuture};
-use http::{
-    HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, header, request::Parts,
-};
+use http::{HeaderValue, Method, Request, Response, StatusCode, request::Parts};
 use http_body::Body as _;
 use http_body_util::{BodyExt as _, BodyStream, StreamBody};
 use ipnet::IpNet;
@@ -42,10 +41,11 @@ pub(super) use self::targets::Assignment;
 use self::{
     head::Checked,
     problem::{Format, Refusal},
+    sessions::{Sessions, home_of},
     targets::Targets,
 };
 use super::route::Router;
-use crate::config::proxy::{COOKIE, ProxyFile};
+use crate::config::proxy::ProxyFile;
 
 /// A body of up to this size travels with its head, if it arrives within this time. Such a request can move on to another copy
 /// until a byte of it has been sent.
@@ -54,41 +54,12 @@ const SHORT_BODY: (u64, Duration) = (32 << 10, Duration::from_millis(100));
 /// After an upgrade: how long the program may go on sending when the caller has closed its side.
 const HALF_CLOSED_FOR: Duration = Duration::from_secs(30);
 
-/// Only the beginning of a longer value counts for affinity.
-const MAX_AFFINITY_BYTES: usize = 512;
-
-/// Where the value is by which requests stay with one copy.
-#[derive(Clone)]
-enum Affinity {
-    Header(HeaderName),
-    Cookie(String),
-}
-
-impl Affinity {
-    fn value(&self, headers: &HeaderMap) -> Option<HeaderValue> {
-        let value = match self {
-            Self::Header(name) => headers.get(name)?.as_bytes(),
-            Self::Cookie(name) => {
-                let cookies = headers.get_all(header::COOKIE).into_iter();
-                let mut cookies = cookies.flat_map(|all| all.as_bytes().split(|byte| *byte == b';'));
-                cookies.find_map(|cookie| {
-                    cookie.trim_ascii().strip_prefix(name.as_bytes())?.strip_prefix(b"=")
-                })?
-            }
-        };
-        let mut value =
-            HeaderValue::from_bytes(value[..value.len().min(MAX_AFFINITY_BYTES)].trim_ascii()).ok()?;
-        value.set_sensitive(true);
-        Some(value)
-    }
-}
-
 /// What the user has said about HTTP.
 #[derive(Clone, Default)]
 pub(super) struct Settings {
     once: Vec<String>,
     trusted_proxies: Vec<IpNet>,
-    affinity: Option<Affinity>,
+    sessions: Sessions,
 }
 
 impl Settings {
@@ -99,15 +70,8 @@ impl Settings {
             let network = text.parse().or_else(|_| text.parse::<std::net::IpAddr>().map(IpNet::from));
             network.map_err(|_| format!("the trusted proxy {text:?} is not like 127.0.0.1 or 10.0.0.0/8"))
         };
-        let affinity = match file.affinity.as_deref().map(|text| (text, text.strip_prefix(COOKIE))) {
-            Some((_, Some(""))) => return Err("affinity names no cookie; write cookie:sessionid".to_owned()),
-            Some((_, Some(cookie))) => Some(Affinity::Cookie(cookie.to_owned())),
-            // The channel says what is wrong with a name.
-            Some((header, None)) => header.parse().ok().map(Affinity::Header),
-            None => None,
-        };
         let trusted_proxies = file.trusted_proxies.iter().map(network).collect::<Result<_, _>>()?;
-        Ok(Self { once: file.once.clone(), trusted_proxies, affinity })
+        Ok(Self { once: file.once.clone(), trusted_proxies, sessions: Sessions::read(file)? })
     }
 }
 
@@ -194,7 +158,9 @@ impl Front {
         let is_safe = is_safe(&head.method, has_body, checked.is_upgrade)
             && !target.is_excepted
             && !is_excepted(&self.settings.once, head.uri.path());
-        self.label(&mut envelope, &mut head, is_safe);
+        label(&mut envelope, &mut head, is_safe);
+        let sessions = &self.settings.sessions;
+        let visit = sessions.begin(target.ward(), target.is_sticky, &head.headers, envelope.headers_mut());
         let withheld;
         (*envelope.body_mut(), withheld) = wrap(head, body, &checked).await.map_err(Refusal::unreadable)?;
 
@@ -202,30 +168,31 @@ impl Front {
         if status_in(reply.headers()).is_none() {
             return Err(self.router.error_of(reply).into());
         }
-        let reply =
+        let visit = visit.and_then(|visit| Some((visit, home_of(&reply)?)));
+        let mut reply =
             unwrap(reply, withheld).await.map_err(|status| self.router.error_of(status.into_http()))?;
+        if let Some((visit, home)) = visit {
+            sessions.end(visit, home, reply.headers_mut());
+        }
         if !reply.status().is_client_error() {
             self.targets.answered(target);
         }
         Ok(reply)
     }
+}
 
-    /// Tells the channel and the node what they need to know without opening the envelope.
-    fn label(&self, envelope: &mut Request<Body>, head: &mut Parts, is_safe: bool) {
-        if let Some(caller) = head.extensions.remove::<Caller>() {
-            envelope.extensions_mut().insert(caller);
-        }
-        let labels = envelope.headers_mut();
-        if is_safe {
-            labels.insert(headers::SAFE, HeaderValue::from_static("1"));
-        }
-        if let Some(value) = self.settings.affinity.as_ref().and_then(|it| it.value(&head.headers)) {
-            labels.insert(headers::AFFINITY, value);
-        }
-        // One of version 00, which has 55 bytes.
-        if let Some(trace) = find_header(&head.headers, &headers::TRACEPARENT).filter(|it| it.len() == 55) {
-            labels.insert(headers::TRACEPARENT, trace.clone());
-        }
+/// Tells the channel and the node what they need to know without opening the envelope.
+fn label(envelope: &mut Request<Body>, head: &mut Parts, is_safe: bool) {
+    if let Some(caller) = head.extensions.remove::<Caller>() {
+        envelope.extensions_mut().insert(caller);
+    }
+    let labels = envelope.headers_mut();
+    if is_safe {
+        labels.insert(headers::SAFE, HeaderValue::from_static("1"));
+    }
+    // One of version 00, which has 55 bytes.
+    if let Some(trace) = find_header(&head.headers, &headers::TRACEPARENT).filter(|it| it.len() == 55) {
+        labels.insert(headers::TRACEPARENT, trace.clone());
     }
 }
 
@@ -258,8 +225,13 @@ async fn wrap(head: Parts, mut body: Body, checked: &Checked) -> Result<(Body, O
         return Ok((first.followed_by(later, |status| status), Some(withheld)));
     }
     let (most, patience) = SHORT_BODY;
-    let is_short = body.size_hint().exact().is_some_and(|length| length <= most);
-    first.fill(&mut body, if is_short { usize::MAX } else { 0 }, patience).await?;
+    let limit = match body.size_hint().exact() {
+        Some(length) if length <= most => usize::MAX,
+        Some(_) => 0,
+        // If it ends in time, the program gets it with a length. Some cannot read chunks.
+        None => most as usize,
+    };
+    first.fill(&mut body, limit, patience).await?;
     Ok((first.followed_by(body, |status| status), None))
 }
 

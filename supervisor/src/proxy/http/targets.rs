@@ -14,10 +14,13 @@ use tokio::{
 use wardkeep_client::{Member, Offer};
 use wardkeep_proto::{
     Error,
-    protocol::http::{
-        hosts, is_excepted,
-        routes::{self, Routes},
-        service, ward_of,
+    protocol::{
+        http::{
+            hosts, is_excepted,
+            routes::{self, Routes},
+            service, ward_of,
+        },
+        service_of,
     },
 };
 
@@ -59,7 +62,10 @@ struct Target {
     hosts: Vec<String>,
     once: Vec<String>,
     routes: Routes,
+    is_sticky: bool,
     is_offered: bool,
+    /// A member can answer, though it may fail its checks. Its maintenance page is better than a wait.
+    is_running: bool,
     /// `None` while a member is ready for it.
     unready_since: Option<Instant>,
 }
@@ -70,8 +76,16 @@ pub(super) struct Found {
     pub(super) path: Uri,
     /// A pattern of the ward says that it is sent only once.
     pub(super) is_excepted: bool,
+    /// The ward wants sticky sessions.
+    pub(super) is_sticky: bool,
     /// Its service and its route, if that has no name yet.
     unnamed: Option<(String, String)>,
+}
+
+impl Found {
+    pub(super) fn ward(&self) -> &str {
+        ward_of(service_of(self.path.path())).unwrap_or_default()
+    }
 }
 
 /// What a request can do now.
@@ -140,7 +154,9 @@ impl Targets {
                 }
             };
         };
-        if let Some(until) = target.unready_since.and_then(waits) {
+        if !target.is_running
+            && let Some(until) = target.unready_since.and_then(waits)
+        {
             return Step::WaitUntil(until);
         }
         if !target.is_offered {
@@ -150,6 +166,7 @@ impl Targets {
         Step::Done(Ok(Found {
             path: envelope_path,
             is_excepted: is_excepted(&target.once, path),
+            is_sticky: target.is_sticky,
             unnamed: (!is_named).then(|| (service.clone(), route.to_owned())),
         }))
     }
@@ -177,7 +194,7 @@ fn misdirected(assignment: &Assignment) -> Refusal {
 
 fn of_own_node(ward: &str) -> Result<Found, Refusal> {
     let mut routes = Routes::new(&service(ward)).ok_or_else(|| misdirected(&Assignment::WayOut))?;
-    Ok(Found { path: routes.path("").0, is_excepted: false, unnamed: None })
+    Ok(Found { path: routes.path("").0, is_excepted: false, is_sticky: false, unnamed: None })
 }
 
 impl Table {
@@ -198,7 +215,15 @@ impl Table {
                 && let Some(routes) = Routes::new(service)
             {
                 let (hosts, once) = Default::default();
-                let new = Target { hosts, once, routes, is_offered: true, unready_since: None };
+                let new = Target {
+                    hosts,
+                    once,
+                    routes,
+                    is_sticky: false,
+                    is_offered: true,
+                    is_running: false,
+                    unready_since: None,
+                };
                 self.targets.insert((*service).to_owned(), new);
             }
         }
@@ -208,7 +233,9 @@ impl Table {
             target.unready_since =
                 if is_ready { None } else { target.unready_since.or(Some(Instant::now())) };
             target.is_offered = !offers.is_empty();
+            target.is_running = offers.iter().any(|(offer, _)| offer.running);
             if target.is_offered {
+                target.is_sticky = offers.iter().any(|(offer, _)| offer.sticky);
                 target.hosts = union(offers.iter().map(|(offer, _)| &offer.hosts));
                 target.once = union(offers.iter().map(|(offer, _)| &offer.once));
             }

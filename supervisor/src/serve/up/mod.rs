@@ -69,6 +69,8 @@ pub fn up(args: UpArgs, global: Global, log_args: &LogArgs) -> LocalBoxFuture<'_
             source.read().map_err(ServeError::Usage)?;
         proxy_file.trusted_proxies.extend(args.http.trusted_proxies.iter().cloned());
         proxy_file.affinity = args.affinity.clone().or(proxy_file.affinity);
+        proxy_file.sticky |= args.http.sticky;
+        proxy_file.loose_affinity |= args.http.loose_affinity;
         let tls_dir = global.tls_dir.clone().unwrap_or_default();
         let has_tls = !supervisor.0.insecure && AuthorityFile::of(&tls_dir).exists();
         let channel = proxy::check(&proxy_file, has_tls).map_err(ServeError::Usage)?;
@@ -241,11 +243,12 @@ fn source(args: &UpArgs) -> Result<Source, String> {
         return Err("--probe and --http2 are for HTTP; add --protocol http".to_owned());
     }
     let speaks = if is_http { "http" } else { "grpc" };
+    let stop_first = args.stop_first;
     let mut ward = toml::toml! {
         name = name
         command = command
         copies = copies
-        serve = { protocol = speaks, http2 = http2, port = port, proto = protos, proto_path = folders }
+        serve = { protocol = speaks, http2 = http2, port = port, stop_first = stop_first, proto = protos, proto_path = folders }
     };
     if let Some(workers) = args.workers
         && let Some(toml::Value::Table(serve)) = ward.get_mut("serve")

@@ -130,7 +130,7 @@ fn state(ward: &Ward, how: Declaring) -> Option<String> {
     Some(format!("{name} is ready{number}{once}"))
 }
 
-/// Tells each alarm of `status` once, and each notice that a ward does not run what its files say.
+/// Tells each alarm of `status` once, and each notice about the release or the copies of a ward.
 async fn tell_alarms(session: &Session, how: Declaring, texts: &mpsc::Sender<String>) {
     let (mut told, mut was_wrong) = (BTreeSet::new(), false);
     loop {
@@ -144,8 +144,9 @@ async fn tell_alarms(session: &Session, how: Declaring, texts: &mpsc::Sender<Str
             let subject = service.as_deref().unwrap_or(finding.subject.name());
             now.insert(subject.to_owned(), format!("wrong: {}{follows}", finding.text));
         }
-        let of_releases = findings.notices.iter().filter(|it| it.kind.starts_with("release"));
-        now.extend(of_releases.map(|it| (it.text.clone(), format!("worth a look: {}", it.text))));
+        let notices =
+            findings.notices.iter().filter(|it| it.kind.starts_with("release") || it.kind == "copies");
+        now.extend(notices.map(|it| (it.text.clone(), format!("worth a look: {}", it.text))));
         if fleet.wards.is_empty() {
             let remedy = match how {
                 Declaring::WithLabel => {

@@ -148,6 +148,34 @@ async fn a_frozen_copy_loses_its_streams_but_none_that_is_busy_under_a_debugger_
 }
 
 #[tokio::test]
+async fn a_silent_copy_is_replaced_and_finishes_its_call_whether_or_not_the_caller_waits() {
+    with_lab(async |lab| {
+        let waits = lab.node("waits", ONE_THREAD, ITS_SERVICE).await;
+        let leaves = lab.node("leaves", ONE_THREAD, ITS_SERVICE).await;
+        let old = leaves.call("Once", "").await.unwrap().pid;
+        let pipes = ["waits.pipe", "leaves.pipe"].map(|name| lab.site.path(name));
+        let awaited = waits.call("Once", &format!("wait {}", pipes[0]));
+        tokio::select! {
+            ended = leaves.send("Once", Request::new(format!("wait {}", pipes[1]))) => panic!("{ended:?}"),
+            () = until(|| std::fs::exists(&pipes[1]).unwrap()) => {}
+        }
+
+        for (node, client) in [("waits", &waits), ("leaves", &leaves)] {
+            lab.shows(&format!("explain {node}/work"), "neither answers").await;
+            assert_ne!(client.call("Once", "").await.unwrap().pid, old);
+        }
+        assert!(lives(old));
+        for pipe in &pipes {
+            drop(tokio::fs::OpenOptions::new().write(true).open(pipe).await.unwrap());
+            until(|| !std::fs::exists(pipe).unwrap()).await;
+        }
+        assert_eq!(awaited.await.unwrap().result, "done");
+        until(|| !lives(old)).await;
+    })
+    .await;
+}
+
+#[tokio::test]
 async fn a_slow_node_that_the_proxy_avoids_is_named_and_not_restarted() {
     with_lab(async |lab| {
         for (name, slower) in [("a", 0.0), ("b", 0.0), ("c", 1.0)] {

@@ -268,3 +268,21 @@ async fn init_writes_a_file_that_up_accepts_and_mistakes_get_one_line() {
     })
     .await;
 }
+
+#[tokio::test]
+async fn calls_with_the_same_affinity_go_to_the_same_copy() {
+    with_folder(async |folder| {
+        let args = format!("--copies 3 --affinity x-user -- {} -B worker.py unix:{{socket}}", folder.python);
+        let (_up, client) = folder.up(&args).await;
+        let mut copies = std::collections::BTreeSet::new();
+        for user in 0..30 {
+            let ask =
+                async || client.send("Once", with_header("", "x-user", &user.to_string())).await.unwrap();
+            let pid = ask().await.into_inner().pid;
+            assert_eq!(ask().await.into_inner().pid, pid);
+            copies.insert(pid);
+        }
+        assert_eq!(copies.len(), 3);
+    })
+    .await;
+}

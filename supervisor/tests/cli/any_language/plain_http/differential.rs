@@ -139,9 +139,45 @@ async fn random_requests_and_replies_pass_unchanged() {
             if expected.headers.iter().all(|(name, _)| name != "content-length") {
                 seen.headers.retain(|(name, _)| name != "content-length");
             }
+            // So may a request.
+            if expected.request_headers.iter().all(|(name, _)| name != "content-length") {
+                seen.request_headers.retain(|(name, _)| name != "content-length");
+            }
             assert_eq!(seen, expected, "seed {seed}");
             assert!(seen_body == body, "seed {seed}: the bodies differ");
         }
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn odd_messages_that_pass_nginx_pass_in_both_versions_of_http() {
+    with_folder(async |folder| {
+        folder.write(&folder.web_ward("web", ""));
+        let (_up, web) = folder.up_web("", 1).await;
+        let offer =
+            web.ask("GET /raw?426%20X%0AUpgrade:websocket%0AConnection:upgrade%0AContent-Length:2").await;
+        assert!(offer.status == 426 && offer.head.contains("upgrade: websocket"), "{offer:?}");
+        assert_eq!(web.ok("GET /raw?200%20X%0Acharset=utf-8%0AContent-Length:2").await, "ok");
+        let chunks =
+            "POST /headers HTTP/1.1\nHost: a\nConnection: close\nTransfer-Encoding: chunked\n\n2\nok\n0\n\n";
+        assert!(Raw::open(&web.0, chunks).await.reply().await.body.contains("content-length: 2\n"));
+
+        let io = TokioIo::new(TcpStream::connect(&web.0).await.unwrap());
+        let (mut sender, connection) = http2::handshake(TokioExecutor::new(), io).await.unwrap();
+        let _connection = AbortOnDropHandle::new(tokio::runtime::Handle::current().spawn(connection));
+        for (target, status, lengths) in [
+            ("raw?204%20X%0AContent-Length:2", 204, 0),
+            ("raw?200%20X%0AContent-Length:2%0AContent-Length:2", 200, 1),
+            ("raw?426%20X%0AUpgrade:websocket%0AContent-Length:2", 426, 1),
+        ] {
+            let request = Request::get(format!("http://a/{target}")).header("cookie", "a".repeat(40_000));
+            let reply = sender.send_request(request.body(Body::empty()).unwrap()).await.unwrap();
+            let seen = (reply.status().as_u16(), reply.headers().get_all("content-length").iter().count());
+            assert_eq!(seen, (status, lengths), "{target}");
+            assert!(reply.headers().contains_key("date"));
+        }
+        assert!(web.ok("POST /headers").await.contains("content-length: 0\n"));
     })
     .await;
 }

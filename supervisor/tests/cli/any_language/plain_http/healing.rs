@@ -3,7 +3,7 @@
 use super::*;
 
 /// Asks without a pause until `work` has ended. No request may fail.
-async fn under_load<T>(web: &Web, work: impl Future<Output = T>) -> T {
+pub(super) async fn under_load<T>(web: &Web, work: impl Future<Output = T>) -> T {
     let load = async {
         for number in 0.. {
             web.ok(&format!("GET /users/{number}?key=secret-key")).await;
@@ -103,15 +103,8 @@ async fn the_proxy_serves_servers_that_are_no_wards() {
     with_folder(async |folder| {
         folder.site.write("web.py", include_str!("web.py"));
         let addresses = [Site::empty().address, Site::empty().address];
-        let mut servers = Vec::from_iter(addresses.iter().map(|address| {
-            let mut python = tokio::process::Command::new(&folder.python);
-            python.args(["-B", "web.py"]).env("PORT", address.rsplit(':').next().unwrap());
-            Process::start(python.current_dir(folder.site.dir.path()))
-        }));
-        let mut command = folder.command("proxy --protocol http --listen 127.0.0.1:0");
-        command.args(addresses.iter().flat_map(|address| ["--member", address]));
-        let mut proxy = Process::start(command.stderr(Stdio::piped()));
-        let web = Web(proxy.err.word_after("serving HTTP on ").await);
+        let mut servers = Vec::from_iter(addresses.iter().map(|address| folder.web_server(address)));
+        let (_proxy, web) = folder.web_proxy("", &addresses).await;
         for server in &servers {
             while web.ask("POST /pid").await.body != server.pid().to_string() {}
         }

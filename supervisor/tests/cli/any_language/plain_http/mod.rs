@@ -2,7 +2,9 @@
 
 mod differential;
 mod healing;
+mod readiness;
 mod reverse_proxy;
+mod sessions;
 
 use std::fs;
 
@@ -94,6 +96,21 @@ impl Folder {
         let web = Web(up.out.word_after("http://").await);
         self.ready_copies(copies).await;
         (up, web)
+    }
+
+    /// Starts `web.py` as a server that is no ward.
+    fn web_server(&self, address: &str) -> Process {
+        let mut python = tokio::process::Command::new(&self.python);
+        python.args(["-B", "web.py"]).env("PORT", address.rsplit(':').next().unwrap());
+        Process::start(python.current_dir(self.site.dir.path()))
+    }
+
+    async fn web_proxy(&self, flags: &str, members: &[String]) -> (Process, Web) {
+        let mut command = self.command(format!("proxy --protocol http --listen 127.0.0.1:0 {flags}").trim());
+        command.args(members.iter().flat_map(|address| ["--member", address]));
+        let mut proxy = Process::start(command.stderr(Stdio::piped()));
+        let web = Web(proxy.err.word_after("serving HTTP on ").await);
+        (proxy, web)
     }
 
     async fn ready_copies(&self, copies: u64) {

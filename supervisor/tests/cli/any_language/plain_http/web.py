@@ -3,6 +3,7 @@
 A word in the file `flaw` makes a bad release of it.
 """
 
+import fcntl
 import hashlib
 import http.client
 import json
@@ -18,6 +19,7 @@ from http.server import BaseHTTPRequestHandler
 
 FLAW = pathlib.Path("flaw").read_text() if os.path.exists("flaw") else ""
 is_broken = False
+sessions = set()
 
 
 class Handler(BaseHTTPRequestHandler):
@@ -44,6 +46,8 @@ class Handler(BaseHTTPRequestHandler):
         if is_broken:
             self.read_body()
             return self.reply("<h1>our own page</h1>", 500)
+        if os.path.exists("maintenance"):
+            return self.reply("back soon", 503, headers=[("Retry-After", 60)])
         url = urllib.parse.urlsplit(self.path)
         action = getattr(self, "on_" + url.path.strip("/").split("/")[0], None)
         return action(url.query) if action else self.reply("no such page", 404)
@@ -63,8 +67,8 @@ class Handler(BaseHTTPRequestHandler):
             self.send_header(name, value)
         self.end_headers()
 
-    def reply(self, text, status=200, kind="text/plain"):
-        self.head(status, [("Content-Type", kind), ("Content-Length", len(text))])
+    def reply(self, text, status=200, kind="text/plain", headers=()):
+        self.head(status, [("Content-Type", kind), ("Content-Length", len(text)), *headers])
         self.wfile.write(text.encode())
 
     def at_random(self, dice):
@@ -161,6 +165,48 @@ class Handler(BaseHTTPRequestHandler):
         reply = way_out.getresponse()
         self.reply(reply.read().decode(), reply.status)
 
+    def on_enter(self, _):
+        sessions.add(session := f"sid={random.getrandbits(64):x}")
+        self.reply(str(os.getpid()), headers=[("Set-Cookie", f"{session}; Path=/")])
+
+    def on_account(self, seconds):
+        if sessions.isdisjoint(self.headers.get("Cookie", "").split("; ")):
+            return self.reply("", 302, headers=[("Location", "/enter")])
+        time.sleep(float(seconds or 0))
+        return self.on_pid("")
+
+    def on_fail(self, file):
+        with open(file, "a") as notes:
+            print(os.getpid(), file=notes)
+        self.reply("bad record", 500)
+
+    def on_first(self, query):
+        """The first request is served long after a second one has got the status in the query."""
+        try:
+            pathlib.Path(query).touch(exist_ok=False)
+        except FileExistsError:
+            pathlib.Path(query).write_text("hedged")
+            return self.reply("", int(query))
+        while not pathlib.Path(query).read_text():
+            time.sleep(0.01)
+        time.sleep(1.3)
+        return self.reply("first")
+
+    def on_health(self, _):
+        """As in a framework that is set up for production."""
+        if self.headers["Host"] != "shop.test":
+            return self.reply("unknown host", 400)
+        if self.headers["X-Forwarded-Proto"] != "https":
+            return self.reply("", 301, headers=[("Location", "https://shop.test/health")])
+        return self.reply("well")
+
+    def on_last(self, _):
+        self.on_pid("")
+        os._exit(0)
+
+    def on_raw(self, head):
+        self.wfile.write(f"HTTP/1.1 {urllib.parse.unquote(head)}\n\nok".replace("\n", "\r\n").encode())
+
     def on_users(self, _):
         user = {"name": "secret-bob" if FLAW == "name" else "secret-ann", "token": random.random()}
         self.reply(json.dumps(user), kind="application/json")
@@ -174,4 +220,12 @@ class Server(socketserver.ThreadingTCPServer):
         pass
 
 
-Server(("127.0.0.1", int(os.environ["PORT"])), Handler).serve_forever()
+if FLAW == "locks":
+    fcntl.flock(os.open("lock", os.O_CREAT), fcntl.LOCK_EX | fcntl.LOCK_NB)
+server = Server(("127.0.0.2" if FLAW == "elsewhere" else "127.0.0.1", int(os.environ["PORT"])), Handler)
+if FLAW == "import":
+    # Like gunicorn, it has opened its port before it loads the application.
+    select.select([server], [], [])
+    time.sleep(1)
+    raise ModuleNotFoundError("No module named 'shop'")
+server.serve_forever()

@@ -1,0 +1,68 @@
+//! Waits for a change that starts the copies of a program. That may take far longer than the timeout of a command.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+use wardkeep_proto::v1::{Fleet, Ward, WardState};
+
+use crate::{
+    operator::{
+        exit::{Exit, Failure},
+        session::Session,
+    },
+    report::{
+        format::one_line,
+        names::{name_of, path, short_name},
+    },
+};
+
+const LOOK_INTERVAL: Duration = Duration::from_secs(2);
+
+/// The node ends the wait long before, if a copy does not become ready. This only bounds it.
+const LONGEST_ROLL: Duration = Duration::from_secs(6 * 3_600);
+
+/// Makes a change on a node, and shows what its new copies are waiting for. `ward` is `None` if any ward may be restarted.
+///
+/// Unless the user has set a timeout, that does not run while copies are starting.
+pub(super) async fn while_copies_start<T>(
+    session: &Session,
+    node: &str,
+    ward: Option<&str>,
+    change: impl AsyncFnOnce(&Session) -> Result<T, Failure>,
+) -> Result<T, Failure> {
+    let patient = session.granting(LONGEST_ROLL);
+    tokio::select! {
+        ended = change(&patient) => ended,
+        failure = Box::pin(follow(session, node, ward)) => Err(failure),
+    }
+}
+
+/// Returns when no copies have been starting for the session's timeout.
+async fn follow(session: &Session, node: &str, ward: Option<&str>) -> Failure {
+    let mut seen_at = Instant::now();
+    let mut told = String::new();
+    loop {
+        sleep(LOOK_INTERVAL).await;
+        let fleet = session.fleet().await.map(|(_, fleet)| fleet).unwrap_or_default();
+        if let Some(starting) = starting(&fleet, node, ward) {
+            seen_at = Instant::now();
+            let notice = starting.copies.as_ref().map_or("", |copies| &copies.notice);
+            if !notice.is_empty() && notice != told {
+                session.out.progress(&format!("{}: {}", path(starting), one_line(notice)));
+                notice.clone_into(&mut told);
+            }
+        } else if !session.timeout_is_given && seen_at.elapsed() > session.timeout {
+            let waited = humantime::format_duration(session.timeout);
+            let what =
+                format!("nothing has happened for {waited}; the change goes on, see `wardkeep status`");
+            return Failure::new(Exit::Timeout, what);
+        }
+    }
+}
+
+fn starting<'a>(fleet: &'a Fleet, node: &str, ward: Option<&str>) -> Option<&'a Ward> {
+    fleet.nodes.iter().find(|it| name_of(it) == node && it.attending)?;
+    let mut meant =
+        fleet.wards.iter().filter(|it| it.node == node && ward.is_none_or(|ward| short_name(it) == ward));
+    meant.find(|it| it.state() == WardState::Starting && it.copies.is_some())
+}
