@@ -15,7 +15,7 @@ readonly PACKAGES=(
 readonly PACKAGES_OF_FULL=(
   valgrind:valgrind /usr/share/doc/libc6-dbg:libc6-dbg strip:binutils dpkg-shlibdeps:dpkg-dev
   etcd:etcd-server etcdctl:etcd-client /usr/sbin/nginx:nginx-light caddy:caddy node:nodejs git:git
-  /usr/sbin/debootstrap:debootstrap
+  /usr/sbin/debootstrap:debootstrap php:php-cli puma:puma
 )
 # shellcheck disable=SC2034 # deploy/release/build uses it.
 readonly PACKAGES_OF_RELEASE=(
