@@ -14,7 +14,8 @@ from lab import PYTHON, Lab, Load, ask
 # The flaw, what it is, and what the report must say.
 RELEASES = [
     ("exits", "exits at its start", "has failed"),
-    ("hangs", "hangs", "fails more calls"),
+    ("silent", "opens its port, and never answers", "does not answer"),
+    ("hangs", "hangs in its handlers", "fails more calls"),
     ("fails", "answers 500", "fails more calls"),
     ("flaky", "answers 500 to 5 %", "fails more calls"),
     ("writes", "answers 500 only to `POST`", "fails more calls"),

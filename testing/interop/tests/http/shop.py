@@ -35,12 +35,15 @@ def page(number):
 
 
 def application(request, start):
+    if request["REQUEST_METHOD"] == "OPTIONS" and FLAW != "silent":
+        start("204 No Content", [])
+        return []
     kind, _, number = request["PATH_INFO"][1:].partition("/")
     fails = {"fails": 1, "flaky": 0.05, "writes": kind == "orders"}.get(FLAW, 0) > random.random()
     if fails or (FLAW == "route" and kind == "pages"):
         start("500 Internal Server Error" if fails else "404 Not Found", [])
         return []
-    time.sleep({"slow": 0.05, "hangs": 60}.get(FLAW, 0.003))
+    time.sleep({"slow": 0.05, "hangs": 60, "silent": 600}.get(FLAW, 0.003))
     kind, text = (page if kind == "pages" else product)(int(number or 0))
     headers = [("Content-Type", kind), ("Set-Cookie", f"visit={secrets.token_hex()}")]
     headers.append(("Cache-Control", "public, max-age=9999" if FLAW == "cache" else "private"))
