@@ -231,7 +231,8 @@ impl HttpBody for Sending {
                 (frame, is_last)
             }
         };
-        if is_last {
+        // A body that knows its end is not polled again.
+        if is_last || this.is_end_stream() {
             // hyper sends what it polls. From here on, the attempt waits for the reply.
             this.progress.reached(AttemptPhase::Headers);
             this.payload = None;
@@ -296,6 +297,17 @@ mod tests {
         let request = template.request(progress.clone());
         assert_eq!(progress.phase(), AttemptPhase::Connect);
         assert_eq!(request.into_body().collect().await.unwrap().to_bytes(), "x");
+        assert_eq!(progress.phase(), AttemptPhase::Headers);
+    }
+
+    #[tokio::test]
+    async fn a_request_has_been_sent_with_its_last_chunk() {
+        let payload = Payload::once(Body::new(http_body_util::Full::from("x")), false);
+        let template = Template { parts: http::Request::new(()).into_parts().0, payload };
+        let progress = Arc::new(Progress::default());
+        let mut body = template.request(progress.clone()).into_body();
+        body.frame().await.unwrap().unwrap();
+        assert!(body.is_end_stream());
         assert_eq!(progress.phase(), AttemptPhase::Headers);
     }
 
