@@ -627,6 +627,7 @@ impl Pool {
             wanted: self.wanted(),
             starting: of(Stage::Starting),
             ready: of(Stage::Ready),
+            candidate: self.trial.as_ref().and_then(Trial::starting_candidate),
             slow_start: self.run.spec.start_timeout.unwrap_or(SLOW_START),
             of_containers: self.containers.as_ref().and_then(Containers::problem),
             failed_start: self.failed_start.as_deref(),

@@ -28,6 +28,8 @@ pub(super) struct Facts<'a> {
     pub(super) wanted: usize,
     pub(super) starting: Vec<&'a Worker>,
     pub(super) ready: Vec<&'a Worker>,
+    /// That of a deploy, until it is ready. If it fails, the deploy says so.
+    pub(super) candidate: Option<&'a Worker>,
     pub(super) slow_start: Duration,
     /// What the engine says is wrong.
     pub(super) of_containers: Option<String>,
@@ -81,7 +83,8 @@ pub(super) fn describe(facts: &Facts<'_>) -> Wording {
         None if wanted <= 1 => String::new(),
         None => format!("{ready} of {wanted} copies ready"),
     };
-    let notice = facts.starting.iter().filter(stays).find_map(|it| waits_at_start(it)).or_else(|| {
+    let mut new = facts.starting.iter().chain(&facts.candidate).filter(stays);
+    let notice = new.find_map(|it| waits_at_start(it)).or_else(|| {
         let mut upstreams = facts.ready.iter().filter_map(|it| it.upstream.http.as_ref());
         upstreams.any(|it| it.is_probe_redirected()).then(|| format!("it {PROBE_IS_REDIRECTED}"))
     });

@@ -14,7 +14,13 @@ use super::{
     problems::{SLOW_START, why_ended, wrong_at_start},
 };
 use crate::{
-    serving::{Offer, Run, copies::Copies, forward::Forward, plan::Stage, run::Launch},
+    serving::{
+        Offer, Run,
+        copies::{Copies, Worker},
+        forward::Forward,
+        plan::Stage,
+        run::Launch,
+    },
     ward::Ended,
 };
 
@@ -55,6 +61,13 @@ pub(super) struct Trial {
     /// With the list by which calls find it. `None` when the copies are replaced.
     candidate: Option<(Member, Arc<Copies>)>,
     control: Option<(Member, Arc<Copies>)>,
+}
+
+impl Trial {
+    pub(super) fn starting_candidate(&self) -> Option<&Worker> {
+        let (member, _) = self.candidate.as_ref()?;
+        member.ready.is_none().then_some(&*member.worker)
+    }
 }
 
 impl Pool {
