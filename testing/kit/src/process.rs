@@ -136,10 +136,7 @@ impl FullStream {
 /// others run on until that one gets a core.
 pub fn signal(pid: u32, signal: Signal) {
     kill(Pid::from_raw(pid.cast_signed()), signal).unwrap();
-    let is_running = || {
-        let mut threads = fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
-        threads.any(|thread| state(&thread.path()).is_some_and(|state| matches!(state, 'R' | 'S' | 'D')))
-    };
+    let is_running = || thread_states(pid).any(|state| matches!(state, 'R' | 'S' | 'D'));
     let mut waits = 0..30_000;
     while signal == Signal::SIGSTOP && is_running() {
         assert!(waits.next().is_some(), "process {pid} does not stop");
@@ -147,9 +144,14 @@ pub fn signal(pid: u32, signal: Signal) {
     }
 }
 
-/// Whether a process runs. A zombie does not.
+/// Whether a process runs. A zombie does not. Its first thread can be one while another still has its sockets open.
 pub fn lives(pid: u32) -> bool {
-    state(format!("/proc/{pid}").as_ref()).is_some_and(|state| state != 'Z')
+    thread_states(pid).any(|state| !matches!(state, 'Z' | 'X'))
+}
+
+fn thread_states(pid: u32) -> impl Iterator<Item = char> {
+    let threads = fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
+    threads.filter_map(|thread| state(&thread.path()))
 }
 
 /// The state of the process or thread with this folder in `/proc`.
