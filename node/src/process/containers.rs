@@ -138,6 +138,10 @@ pub struct Container {
     pub role: Role,
     /// When it last ended without being stopped, and how: "exit status 1".
     pub crash: Option<(DateTime<Utc>, String)>,
+    /// That was with the exit status 0.
+    pub is_exit_clean: bool,
+    /// The engine has sent it SIGSTOP, and no SIGCONT since.
+    pub is_stopped_by_signal: bool,
 }
 
 /// Whether a container runs.

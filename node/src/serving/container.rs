@@ -175,9 +175,14 @@ impl Observer {
         // Its network has gone, so nothing else may tell the calls that still wait.
         worker.upstream.close();
         let now = service.borrow().containers.iter().find(|it| it.id == container.id).cloned();
+        let comes_back_after_clean_exit =
+            now.as_ref().is_some_and(|it| it.is_exit_clean && it.state.is_wanted());
         let Some((_, how)) = now.and_then(|it| it.crash).filter(|(at, _)| *at >= container.started_at) else {
             return Ended::new(ExitKind::Stopped);
         };
+        if comes_back_after_clean_exit && worker.state().has_answered {
+            return Ended::new(ExitKind::Done);
+        }
         let output = run.tail.last_words(self.checks.source());
         let why = output.reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
         let error =

@@ -14,6 +14,7 @@ use std::time::Duration;
 use tokio::{task::spawn_blocking, time::sleep};
 
 use super::{
+    container::same_run,
     copies::{Place, Worker},
     upstream::Fault,
 };
@@ -72,7 +73,9 @@ async fn cpu_at_rest(worker: &Worker) -> Option<(Option<Duration>, bool)> {
             Some((stats.cpu_at_rest(group), stats.is_stopped(group)))
         }
         Place::Container(engine, container) => {
-            Some((Some(engine.usage(&container.get()?.id).await?.cpu), false))
+            let container = container.get()?;
+            let is_stopped = same_run(&engine.service().borrow(), container)?.is_stopped_by_signal;
+            Some((Some(engine.usage(&container.id).await?.cpu), is_stopped))
         }
     }
 }

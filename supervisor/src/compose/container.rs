@@ -49,6 +49,7 @@ pub(super) struct Known {
     pub(super) stops: u32,
     /// When it last ended without that, and its exit code.
     crash: Option<(DateTime<Utc>, i64)>,
+    is_stopped_by_signal: bool,
 }
 
 impl Known {
@@ -160,12 +161,20 @@ impl Known {
             "kill" if self.stops_at(attribute("signal")) => {
                 (self.stop, self.stops) = (Some((at, Instant::now())), self.stops + 1);
             }
+            "kill" => match attribute("signal").parse().ok().and_then(|it: i32| it.try_into().ok()) {
+                Some(Signal::SIGSTOP) => self.is_stopped_by_signal = true,
+                Some(Signal::SIGCONT) => self.is_stopped_by_signal = false,
+                _ => {}
+            },
             "die" if !self.is_asked_to_stop() => {
                 self.crash = Some((at, attribute("exitCode").parse().unwrap_or(-1)))
             }
             "stop" => self.crash = None,
             "restart" => self.stops = self.stops.saturating_sub(1),
-            "start" => self.start = at,
+            "start" => {
+                self.start = at;
+                self.is_stopped_by_signal = false;
+            }
             _ => {}
         }
     }
@@ -277,6 +286,8 @@ impl Known {
             check_interval: self.check_interval(),
             role,
             crash: self.crash.filter(|_| !is_removed).map(|(at, code)| (at, how(code))),
+            is_exit_clean: matches!(self.crash, Some((_, 0))),
+            is_stopped_by_signal: self.is_stopped_by_signal,
         }
     }
 }

@@ -141,3 +141,27 @@ async fn without_a_data_directory_status_says_that_the_history_is_in_memory() {
     })
     .await;
 }
+
+#[tokio::test]
+async fn a_supervisor_starts_on_a_full_disk_heals_and_writes_when_there_is_room() {
+    within(async {
+        let site = Site::new("");
+        let data = site.dir.path().join("data");
+        let Some(_tmpfs) = Tmpfs::mount(&data, "8m") else { return };
+        fs::write(data.join("filler"), vec![0; 9 << 20]).unwrap_err();
+
+        let mut supervisor = site.supervisor(&[]).await;
+        let _node = site.node().await;
+        site.runs(VICTIM, 1).await;
+        site.crash(VICTIM);
+        site.runs(VICTIM, 2).await;
+        let (code, out, _) = site.run(&["status"]).await;
+        assert!(code == 1 && out.contains("the disk is full"), "{out}");
+
+        fs::remove_file(data.join("filler")).unwrap();
+        supervisor.err.says("history: writing works again").await;
+        site.settled().await;
+        assert_eq!(site.count("event WHERE text = 'running, incarnation 2'"), 1);
+    })
+    .await;
+}

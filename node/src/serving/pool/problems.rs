@@ -17,7 +17,7 @@ const SHOWN_AFTER: Duration = Duration::from_secs(2);
 /// The same for a copy that does not answer its checks, and has no calls. It may be finishing one that was cancelled.
 const BUSY_FOR: Duration = Duration::from_secs(60);
 
-/// After this time, operators are told what a new copy is waiting for. Most programs have started by then.
+/// After this time, `status` says what a new copy is waiting for. Most programs have started by then.
 const NOTICE_AFTER: Duration = Duration::from_secs(5);
 
 /// How long a start may take before it is a problem, if the ward has no start timeout.
@@ -133,10 +133,12 @@ fn wrong_in_service(worker: &Worker) -> Option<String> {
     if state.is_frozen {
         return Some(format!("{worker} is frozen: it neither answers nor uses the processor"));
     }
-    // All its threads may be busy with calls.
-    let is_excused = |fault: &Fault, since: &Instant| {
-        *fault == Fault::Silent
-            && (!state.calls.is_empty() || state.total_calls > 0 && since.elapsed() < BUSY_FOR)
+    let is_excused = |fault: &Fault, since: &Instant| match fault {
+        // All its threads may be busy with calls.
+        Fault::Silent => !state.calls.is_empty() || state.total_calls > 0 && since.elapsed() < BUSY_FOR,
+        // It may be finishing its calls before it exits.
+        Fault::NotListening(_) => !state.calls.is_empty(),
+        _ => false,
     };
     let unhealthy = state
         .unhealthy

@@ -77,6 +77,8 @@ def healing():
         restarted(app[0], lambda: project.shell(f"docker kill {app[0]}"))
     with trouble("docker pause", "POST"):
         restarted(web[0], lambda: project.shell(f"docker pause {web[0]}") and says(f"{web[0]} is paused"))
+    with trouble("SIGSTOP", "POST", well=False):
+        restarted(app[1], lambda: project.shell(f"docker kill -s STOP {app[1]}"))
     with trouble("a container begins to fail", "POST"):
         restarted(web[1], lambda: project.shell(f"docker kill -s USR1 {web[1]}"))
     with trouble("a container becomes unhealthy", "POST", well=False):
@@ -212,6 +214,26 @@ def labels():
     assert volumes == project.inspect(names, "range .Mounts}}{{.Name}}{{end")
 
 
+def sticky():
+    project.edit(
+        "docker-compose.override.yml", 'wardkeep.http: "8000"', 'wardkeep.http: "8000", wardkeep.sticky: "true"'
+    )
+    with trouble("the label wardkeep.sticky"):
+        project.compose("up -d")
+    cookies = [until(lambda: ask("GET", "/healthz")[2].get("Set-Cookie"), "a cookie").split(";")[0] for _ in range(9)]
+
+    def homes():
+        return [
+            {ask("GET", "/healthz", headers={"Cookie": cookie})[2]["Server"] for _ in range(5)} for cookie in cookies
+        ]
+
+    before = homes()
+    assert all(len(home) == 1 for home in before) and len(set.union(*before)) > 1, before
+    with trouble("a restart of wardkeep with sessions", ".*"):
+        project.compose("restart wardkeep")
+    assert homes() == before
+
+
 def socket_proxy():
     project.edit("docker-compose.override.yml", '"/var/run/docker.sock:/var/run/docker.sock", ', "")
     lines = project.compose("run --rm --no-deps -T wardkeep up --docker", check=False)
@@ -287,7 +309,19 @@ def one_replica():
 
 PARTS = {
     part.__name__: part
-    for part in (looks, healing, compose, deploys, overtaken, in_a_row, killed, socket_proxy, labels, one_replica)
+    for part in (
+        looks,
+        healing,
+        compose,
+        deploys,
+        overtaken,
+        in_a_row,
+        killed,
+        socket_proxy,
+        labels,
+        sticky,
+        one_replica,
+    )
 }
 parser = argparse.ArgumentParser()
 parser.add_argument("--later", type=int, default=60)

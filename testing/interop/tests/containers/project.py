@@ -26,6 +26,7 @@ def sicken(*args):
     Pages.do_GET = Pages.do_POST = lambda self: self.reply(500, {})
 signal.signal(signal.SIGUSR1, fail)
 signal.signal(signal.SIGUSR2, sicken)
+Pages.version_string = lambda self: os.uname().nodename
 Pages.log_request = lambda *args: None
 print("the front is up", flush=True)
 """
