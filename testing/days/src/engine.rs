@@ -19,12 +19,15 @@ use tokio::{io::DuplexStream, sync::watch};
 use wardkeep_measure::days::PROTO;
 use wardkeep_node::{
     Describe,
-    containers::{Change, Container, Engine, Service, Usage},
+    containers::{Change, Container, Engine, Service, State, Usage},
     outgoing::CopyCalls,
 };
 use wardkeep_proto::tls::Io;
 
-use crate::network::Network;
+use crate::{
+    network::Network,
+    processes::{Phase, Process},
+};
 
 #[derive(Debug)]
 pub(crate) struct SimulatedEngine {
@@ -43,6 +46,25 @@ impl SimulatedEngine {
         };
         let service = Service { containers: copies.iter().map(container).collect(), ..Service::default() };
         Arc::new(Self { network, service: watch::Sender::new(service.into()), restarts: 0.into() })
+    }
+
+    /// Shows the exits of a copy as Docker does with `restart: always`.
+    pub(crate) async fn follow(self: Arc<Self>, copy: usize, process: Arc<Process>) {
+        let mut phase = process.phase.subscribe();
+        while phase.wait_for(|phase| *phase == Phase::Exited).await.is_ok() {
+            self.service.send_modify(|service| {
+                let container = &mut Arc::make_mut(service).containers[copy];
+                container.state = State::Restarting;
+                container.crash = Some((container.started_at, "exit status 0".to_owned()));
+                container.is_exit_clean = true;
+            });
+            process.until_not(Phase::Exited).await;
+            self.service.send_modify(|service| {
+                let container = &mut Arc::make_mut(service).containers[copy];
+                container.state = State::Running;
+                container.started_at += Duration::from_secs(1);
+            });
+        }
     }
 }
 

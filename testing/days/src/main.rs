@@ -2,10 +2,13 @@
 
 mod control;
 mod engine;
+mod habits;
 mod network;
+mod processes;
 mod score;
 #[cfg(test)]
 mod tests;
+mod visitors;
 mod way;
 
 use std::{
@@ -55,6 +58,11 @@ struct Args {
 
 fn generate(seed: u64) -> Result<Day> {
     let mut day = Day::generate(seed);
+    habits::add(&mut day, seed);
+    with_deadlines(day, seed)
+}
+
+fn with_deadlines(mut day: Day, seed: u64) -> Result<Day> {
     day.add_deadlines(seed, &Way::Yesterday.play(&day)?.replies);
     Ok(day)
 }

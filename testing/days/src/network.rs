@@ -18,7 +18,13 @@ const BACKLOG: usize = 4_096;
 const BUFFER_BYTES: usize = 1 << 20;
 
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Network(Arc<Mutex<BTreeMap<u16, mpsc::Sender<DuplexStream>>>>);
+pub(crate) struct Network(Arc<Mutex<BTreeMap<u16, Port>>>);
+
+#[derive(Debug)]
+struct Port {
+    backlog: mpsc::Sender<DuplexStream>,
+    is_closed: bool,
+}
 
 pub(crate) struct Listener(pub(crate) mpsc::Receiver<DuplexStream>);
 
@@ -27,14 +33,20 @@ impl Network {
         let mut ports = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let port = ports.len() as u16 + 1;
         let (sender, receiver) = mpsc::channel(BACKLOG);
-        ports.insert(port, sender);
+        ports.insert(port, Port { backlog: sender, is_closed: false });
         (Listener(receiver), ([127, 0, 0, 1], port).into())
+    }
+
+    pub(crate) fn set_closed(&self, address: SocketAddr, is_closed: bool) {
+        let mut ports = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        ports.entry(address.port()).and_modify(|port| port.is_closed = is_closed);
     }
 
     pub(crate) fn connect(&self, port: u16) -> io::Result<DuplexStream> {
         let (near, far) = tokio::io::duplex(BUFFER_BYTES);
         let ports = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        ports.get(&port).and_then(|it| it.try_send(far).ok()).ok_or(io::ErrorKind::ConnectionRefused)?;
+        let open = ports.get(&port).filter(|it| !it.is_closed);
+        open.and_then(|it| it.backlog.try_send(far).ok()).ok_or(io::ErrorKind::ConnectionRefused)?;
         Ok(near)
     }
 }

@@ -29,6 +29,9 @@ pub(crate) struct Score {
     pub(crate) mean: f64,
     pub(crate) p99: f64,
     pub(crate) restarts: usize,
+    pub(crate) logouts: usize,
+    /// For any reason.
+    failed_by_control: usize,
     pub(crate) alarm: Option<String>,
 }
 
@@ -58,18 +61,20 @@ impl Score {
             mean: mean.div_duration_f64(control_mean),
             p99: p99.div_duration_f64(control_p99),
             restarts: ours.restarts,
+            logouts: ours.logouts,
+            failed_by_control: control.replies.iter().filter(|reply| !reply.is_served).count(),
             alarm: ours.alarm,
         }
     }
 
     /// This must not happen on any day.
     pub(crate) fn does_harm(&self) -> bool {
-        self.lost > 0 || self.restarts > 0 || self.has_false_alarm()
+        self.lost > 0 || self.restarts > 0 || self.logouts > 0 || self.has_false_alarm()
     }
 
-    /// If several callers miss their deadlines behind the control, too, an alarm is right.
+    /// If several callers are not served behind the control, too, an alarm is right.
     fn has_false_alarm(&self) -> bool {
-        self.alarm.is_some() && self.missed_by_control < HARMED_CALLERS
+        self.alarm.is_some() && self.failed_by_control < HARMED_CALLERS
     }
 
     /// This may happen on one day in a hundred.
@@ -87,6 +92,7 @@ impl fmt::Display for Score {
             "{about}\n    mean {mean:.2}, p99 {p99:.2}, work {work:+.1} % in {extra_attempts} attempts, "
         )?;
         write!(f, "lost {lost}, missed {missed} (control {missed_by_control}), restarts {restarts}")?;
+        write!(f, ", logouts {}", self.logouts)?;
         self.alarm.iter().try_for_each(|alarm| write!(f, "\n    alarm: {alarm}"))
     }
 }
@@ -122,6 +128,7 @@ impl fmt::Display for Summary<'_> {
             self.sum(|it| it.missed_by_control)
         )?;
         writeln!(f, "  restarts          {}", self.sum(|it| it.restarts))?;
+        writeln!(f, "  logouts           {}", self.sum(|it| it.logouts))?;
         let alarms = self.sum(|it| it.alarm.is_some().into());
         writeln!(f, "  days with alarms  {alarms} ({} false)", self.sum(|it| it.has_false_alarm().into()))?;
         writeln!(f, "  wasteful days     {}", self.sum(|it| it.is_wasteful.into()))?;

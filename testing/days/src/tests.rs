@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use wardkeep_measure::days::{Capacity, Day, Order, Protocol, Request, Route, Servers};
+use wardkeep_measure::days::{Capacity, Day, Habits, Order, Protocol, Request, Route, Servers};
 
-use crate::{compare, generate, score::Score, way::Way};
+use crate::{compare, score::Score, way::Way, with_deadlines};
 
 const MS: Duration = Duration::from_millis(1);
 
@@ -19,7 +19,18 @@ fn day(copies: usize, capacity: Capacity, flows: &[Vec<Request>]) -> Day {
         Servers { protocol: Protocol::Http, copies, capacity, can_cancel: false, pause: Duration::ZERO };
     let mut requests = flows.concat();
     requests.sort_by_key(|request| request.at);
-    Day { servers, is_declared: false, has_bursts: false, requests, traits: Vec::new() }
+    Day {
+        servers,
+        habits: Habits::default(),
+        is_declared: false,
+        has_bursts: false,
+        requests,
+        traits: Vec::new(),
+    }
+}
+
+fn without_habits(seed: u64) -> Day {
+    with_deadlines(Day::generate(seed), seed).unwrap()
 }
 
 /// For both protocols, through `up` and the proxy.
@@ -93,21 +104,21 @@ fn requests_at_a_copy_that_pauses_are_hedged() {
 #[test]
 fn a_few_missed_deadlines_take_no_member_out_of_service() {
     for seed in [200_227, 800_289] {
-        let score = compare(seed, &generate(seed).unwrap(), Way::Proxy).unwrap();
+        let score = compare(seed, &without_habits(seed), Way::Proxy).unwrap();
         assert!(!score.is_worse() && score.missed < score.missed_by_control * 2, "{score}");
     }
 }
 
 #[test]
 fn a_member_whose_check_has_waited_behind_a_request_gets_the_next_one() {
-    let score = compare(0, &generate(600_576).unwrap(), Way::Proxy).unwrap();
+    let score = compare(0, &without_habits(600_576), Way::Proxy).unwrap();
     assert!(score.mean < 1.02, "{score}");
 }
 
 #[test]
 fn requests_with_a_heavy_tail_get_few_hedges() {
     for seed in [600_243, 600_392] {
-        let score = compare(seed, &generate(seed).unwrap(), Way::Proxy).unwrap();
+        let score = compare(seed, &without_habits(seed), Way::Proxy).unwrap();
         assert!(!score.is_worse(), "{score}");
     }
 }
@@ -118,7 +129,32 @@ fn generated_days_are_no_worse_than_behind_the_control() {
     for (seed, way) in
         [(28, Way::Proxy), (37, Way::Up), (45, Way::Up), (100_115, Way::Up), (1_000_847, Way::Up)]
     {
-        let score = compare(seed, &generate(seed).unwrap(), way).unwrap();
+        let score = compare(seed, &without_habits(seed), way).unwrap();
         assert!(!score.does_harm() && !score.is_worse(), "{way:?}, {score}");
+    }
+}
+
+#[test]
+fn copies_that_exit_after_good_work_and_load_slowly_lose_nothing_and_are_no_alarm() {
+    let flows = [flow(Route::Page, 100, [0, 400, 10]), flow(Route::Write, 10, [50, 3_000, 4_000])];
+    let habits = Habits { loads_for: MS * 6_000, recycles_after: Some(MS * 4_000), ..Habits::default() };
+    assert_harmless(Day { habits, ..day(3, Capacity::Unlimited, &flows) }, |it| !it.is_worse());
+}
+
+#[test]
+fn a_long_write_at_a_copy_with_one_thread_is_finished() {
+    let flows = [flow(Route::Page, 60, [0, 500, 10]), flow(Route::Write, 1, [2_100, 0, 25_000])];
+    let habits = Habits { has_one_thread: true, ..Habits::default() };
+    assert_harmless(Day { habits, ..day(3, Capacity::Workers(1), &flows) }, |it| !it.is_worse());
+}
+
+#[test]
+fn sessions_wait_for_their_copy_while_it_has_a_long_write() {
+    let flows = [flow(Route::Page, 150, [0, 200, 10]), flow(Route::Write, 1, [9_100, 0, 15_000])];
+    let habits = Habits { has_sessions: true, ..Habits::default() };
+    let day = Day { habits, ..day(3, Capacity::Workers(1), &flows) };
+    for way in [Way::Up, Way::Proxy] {
+        let score = compare(0, &day, way).unwrap();
+        assert!(!score.does_harm() && score.p99 > 0.5, "{way:?}, {score}");
     }
 }

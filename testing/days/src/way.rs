@@ -3,11 +3,11 @@
 use std::{
     convert::Infallible,
     future::pending,
-    net::SocketAddr,
     sync::{Arc, atomic::Ordering::Relaxed},
     time::Duration,
 };
 
+use http::header::{COOKIE, SET_COOKIE};
 use tokio::{
     sync::oneshot,
     task::{JoinSet, LocalSet},
@@ -31,6 +31,8 @@ use crate::{
     Result, control,
     engine::{SimulatedEngine, WorkProto},
     network::Network,
+    processes::{self, Process},
+    visitors::Visitors,
 };
 
 /// The time before the first request, in which everything starts.
@@ -61,6 +63,7 @@ pub(crate) struct Outcome {
     pub(crate) work: Duration,
     pub(crate) attempts: u64,
     pub(crate) restarts: usize,
+    pub(crate) logouts: usize,
     /// The first problem in `status`.
     pub(crate) alarm: Option<String>,
 }
@@ -74,63 +77,61 @@ impl Way {
             let _log = wardkeep_node::telemetry::init_brief("days", "off")?;
             let site = Site::new(day.servers);
             let network = Network::default();
-            let (copies, _servers) = listen(day, &site, &network);
+            let (copies, _servers) = processes::start(day, &site, &network, START);
+            let visitors = Arc::new(if day.habits.has_sessions {
+                Visitors::with_sessions_at(&copies)
+            } else {
+                Visitors::default()
+            });
             let least_connections = async |step| {
                 sleep(START).await;
-                control::play(day, site.clone(), step).await
+                control::play(day, site.clone(), copies.clone(), visitors.clone(), step).await
             };
             let mut outcome = Outcome::default();
             outcome.replies = match self {
                 Self::Control => least_connections(1).await,
                 Self::Yesterday => least_connections(0).await,
                 Self::Chance => least_connections(copies.len() - 1).await,
-                Self::Up => Box::pin(up(day, &network, &copies, &mut outcome)).await?,
-                Self::Proxy => proxy(day, &network, members(day, &copies), None).await?,
+                Self::Up => Box::pin(up(day, &network, &copies, &visitors, &mut outcome)).await?,
+                Self::Proxy => proxy(day, &network, &visitors, members(day, &copies), None).await?,
             };
             let (work, attempts) = site.finish().await;
-            Ok(Outcome { work, attempts, ..outcome })
+            Ok(Outcome { work, attempts, logouts: visitors.logouts.load(Relaxed), ..outcome })
         })
     }
 }
 
-/// Returns the addresses of the copies, and the tasks that serve them.
-fn listen(day: &Day, site: &Arc<Site>, network: &Network) -> (Vec<SocketAddr>, JoinSet<()>) {
-    let mut servers = JoinSet::new();
-    let start = |copy| {
-        let (mut listener, address) = network.listen();
-        let site = site.clone();
-        servers.spawn(async move {
-            let mut connections = JoinSet::new();
-            while let Some(io) = listener.0.recv().await {
-                while connections.try_join_next().is_some() {}
-                connections.spawn(site.clone().serve(copy, io));
-            }
-        });
-        address
-    };
-    ((0..day.servers.copies).map(start).collect(), servers)
-}
-
 /// The keys of a proxy in front of plain servers.
-fn members(day: &Day, copies: &[SocketAddr]) -> String {
-    format!("members = {:?}\n{}", Vec::from_iter(copies.iter().map(ToString::to_string)), day.keys())
+fn members(day: &Day, copies: &[Arc<Process>]) -> String {
+    format!("members = {:?}\n{}", Vec::from_iter(copies.iter().map(|it| it.address.to_string())), day.keys())
 }
 
 async fn proxy(
     day: &Day,
     network: &Network,
+    visitors: &Arc<Visitors>,
     file: String,
     node: Option<(NodeInfo, BoxedService)>,
 ) -> Result<Vec<Reply>> {
     let node = node.map(|(info, service)| (info.into(), service));
+    let file = format!("sticky = {}\n{file}", day.habits.has_sessions);
     let (port, running) = simulated_proxy(&file, &|channel| channel.connector(network.clone()), node)
         .map_err(|error| error.to_string())?;
     let protocol = day.servers.protocol;
     let send = |request: Request| {
         let port = port.clone();
+        let visitors = visitors.clone();
+        let visit = visitors.begin();
         async move {
-            let Some(message) = request.message(protocol, "localhost") else { return false };
-            caller::is_success(protocol, port.serve(message).await).await
+            let Some(mut message) = request.message(protocol, "localhost") else { return false };
+            let cookie = visit.session.as_ref().and_then(|session| session.cookie.clone());
+            message.headers_mut().extend(cookie.map(|cookie| (COOKIE, cookie)));
+
+            let reply = port.serve(message).await;
+            if let Some(copy) = reply.headers().get("copy").and_then(|it| it.to_str().ok()?.parse().ok()) {
+                visitors.answered(visit, copy, reply.headers().get(SET_COOKIE).cloned());
+            }
+            caller::is_success(protocol, reply).await
         }
     };
     let mut daemons = JoinSet::new();
@@ -143,7 +144,8 @@ async fn proxy(
 async fn up(
     day: &Day,
     network: &Network,
-    copies: &[SocketAddr],
+    copies: &[Arc<Process>],
+    visitors: &Arc<Visitors>,
     outcome: &mut Outcome,
 ) -> Result<Vec<Reply>> {
     let (listener, address) = network.listen();
@@ -151,7 +153,10 @@ async fn up(
     let supervisor =
         Supervisor::builder().simulated(listener, address, &Disk::default(), || Duration::ZERO)?;
 
-    let engine = SimulatedEngine::new(network.clone(), copies);
+    let engine = SimulatedEngine::new(network.clone(), &Vec::from_iter(copies.iter().map(|it| it.address)));
+    let _exits = JoinSet::from_iter(
+        copies.iter().enumerate().map(|(copy, it)| engine.clone().follow(copy, it.clone())),
+    );
     let mut program = Program::new("app").serves(Serve::default()).in_containers(engine.clone());
     if let Some(workers) = day.declared_workers() {
         program = program.workers(u16::try_from(workers)?.try_into()?);
@@ -170,7 +175,8 @@ async fn up(
     let (listener, address) = network.listen();
     let node = wardkeep_node::testing::bind(node, listener, address)?;
 
-    let playing = proxy(day, network, format!("directory = '{directory}'\n{keys}"), Some(node.in_process()));
+    let playing =
+        proxy(day, network, visitors, format!("directory = '{directory}'\n{keys}"), Some(node.in_process()));
     let (stop_node, stopped) = oneshot::channel::<()>();
     let mut daemons = JoinSet::new();
     daemons.spawn_local(supervisor.run_until(pending()));

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use wardkeep_client::testing::Dice;
 
-use super::{Capacity, Day, Order, Protocol, Request, Route, Servers, caller::Reply};
+use super::{Capacity, Day, Habits, Order, Protocol, Request, Route, Servers, caller::Reply};
 
 /// A day has about this many requests, and lasts between these seconds.
 const REQUESTS: f64 = 1_200.0;
@@ -109,6 +109,7 @@ impl Day {
 
         let mut day = Self {
             servers,
+            habits: Habits::default(),
             is_declared: has_workers && dice.chance(0.25),
             has_bursts: peak.is_some(),
             requests: Vec::new(),

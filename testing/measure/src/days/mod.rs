@@ -52,6 +52,19 @@ pub struct Servers {
     pub pause: Duration,
 }
 
+/// What the application does beside its requests. Only simulated days have any.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Habits {
+    /// It keeps sessions in memory, so the balancers are sticky.
+    pub has_sessions: bool,
+    /// A new process answers only after this time. The first copy begins the day as a new one.
+    pub loads_for: Duration,
+    /// When all copies have served for this long, the next one exits without an error, and is started again.
+    pub recycles_after: Option<Duration>,
+    /// A copy that works does not even answer a new connection.
+    pub has_one_thread: bool,
+}
+
 /// An HTTP route, or a gRPC method.
 #[derive(Clone, Copy, Debug, Deserialize, PartialEq, Eq, Serialize)]
 pub enum Route {
@@ -92,6 +105,8 @@ pub struct Request {
 pub struct Day {
     /// They are healthy.
     pub servers: Servers,
+    /// None of them is a fault.
+    pub habits: Habits,
     /// The balancers are told the number of workers.
     pub is_declared: bool,
     /// The generator has added bursts.

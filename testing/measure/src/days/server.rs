@@ -2,6 +2,7 @@
 
 use std::{
     convert::Infallible,
+    pin::pin,
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering::Relaxed},
@@ -14,8 +15,11 @@ use futures_util::{Stream, StreamExt as _, stream};
 use http::{HeaderMap, HeaderValue, Request, Response, header::CONTENT_TYPE};
 use http_body::Frame;
 use http_body_util::StreamBody;
-use hyper::{body::Incoming, server::conn, service::service_fn};
-use hyper_util::rt::{TokioExecutor, TokioIo};
+use hyper::{body::Incoming, service::service_fn};
+use hyper_util::{
+    rt::{TokioExecutor, TokioIo},
+    server::conn::auto,
+};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     sync::{Semaphore, mpsc},
@@ -128,22 +132,33 @@ impl Site {
         }
     }
 
-    /// Serves a connection to a copy, until its other side closes it.
+    /// Waits until a copy has a free worker.
+    pub async fn until_free(&self, copy: usize) {
+        self.until_awake(copy).await;
+        let _worker = self.workers[copy].acquire().await;
+    }
+
+    /// Serves a connection to a copy, until its other side closes it. After `finish`, it takes no more requests.
     pub async fn serve(
         self: Arc<Self>,
         copy: usize,
         io: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
+        finish: impl Future<Output = ()>,
     ) {
         let protocol = self.servers.protocol;
         let service = service_fn(move |request| self.clone().answer(copy, request));
         let io = TokioIo::new(io);
-        let _ = match protocol {
-            Protocol::Http => conn::http1::Builder::new().serve_connection(io, service).await,
-            Protocol::Grpc => {
-                let mut builder = conn::http2::Builder::new(TokioExecutor::new());
-                builder.max_concurrent_streams(None).serve_connection(io, service).await
-            }
-        };
+        let mut builder = auto::Builder::new(TokioExecutor::new());
+        builder.http2().max_concurrent_streams(None);
+        let builder = if protocol == Protocol::Http { builder.http1_only() } else { builder.http2_only() };
+
+        let mut connection = pin!(builder.serve_connection(io, service));
+        tokio::select! {
+            biased;
+            _ = &mut connection => return,
+            () = finish => connection.as_mut().graceful_shutdown(),
+        }
+        let _ = connection.await;
     }
 
     async fn answer(
@@ -155,8 +170,7 @@ impl Site {
             request.headers().get("order").and_then(|it| serde_json::from_slice::<Order>(it.as_bytes()).ok());
         let Some(order) = order else {
             // A health check needs a worker, too.
-            self.until_awake(copy).await;
-            let _worker = self.workers[copy].acquire().await;
+            self.until_free(copy).await;
             return Ok(Status::unimplemented("").into_http());
         };
         let mut parts = self.order(copy, order);
@@ -172,6 +186,7 @@ impl Site {
         let mut reply =
             Response::new(Body::new(StreamBody::new(frames.chain(stream::iter(end)).map(Ok::<_, Status>))));
         reply.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(kind));
+        reply.headers_mut().insert("copy", copy.into());
         Ok(reply)
     }
 }

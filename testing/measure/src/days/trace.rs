@@ -2,7 +2,7 @@
 
 use std::{fs, path::Path, time::Duration};
 
-use super::{Capacity, Day, Protocol, Route, Servers};
+use super::{Capacity, Day, Habits, Protocol, Route, Servers};
 
 /// How a trace is fitted to servers that finish what they have accepted.
 #[derive(Clone, Debug, clap::Args)]
@@ -62,8 +62,14 @@ impl Replay {
         let mean = (rows.iter().map(|(_, cost)| cost).sum::<f64>() / count).max(f64::EPSILON);
 
         let traits = vec![format!("a trace at {} % load", self.load)];
-        let mut day =
-            Day { servers, is_declared: self.declare, has_bursts: false, requests: Vec::new(), traits };
+        let mut day = Day {
+            servers,
+            habits: Habits::default(),
+            is_declared: self.declare,
+            has_bursts: false,
+            requests: Vec::new(),
+            traits,
+        };
         for (at, cost) in rows {
             day.add(
                 (at - first) / span * count / self.rate(),

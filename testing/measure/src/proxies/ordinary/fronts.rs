@@ -197,7 +197,7 @@ pub(in crate::proxies) async fn serve(address: &str, servers: Servers) -> Result
             accepted = listener.accept() => {
                 let (stream, _) = accepted?;
                 stream.set_nodelay(true)?;
-                connections.spawn(site.clone().serve(0, stream));
+                connections.spawn(site.clone().serve(0, stream, std::future::pending()));
             }
             Some(_) = connections.join_next() => {}
             _ = ticks.tick() => {
