@@ -1014,7 +1014,7 @@ _wardkeep() {
             return 0
             ;;
         wardkeep__subcmd__deploy)
-            opts="-l -y -o -v -h --node --label --undo --further --expect-change --shadow --requests --calls --within --warm-up --allow-unproven --share-volumes --watch --release --reason --detach --yes --supervisor --output --tls-dir --timeout --log-format --verbose --help"
+            opts="-l -y -o -v -h --node --label --undo --further --accept-changes --diff --expect-change --shadow --requests --calls --within --warm-up --allow-unproven --share-volumes --watch --release --reason --detach --yes --supervisor --output --tls-dir --timeout --log-format --verbose --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -4130,7 +4130,7 @@ _wardkeep() {
             return 0
             ;;
         wardkeep__subcmd__proxy)
-            opts="-I -n -v -o -h --config --listen --directory --member --member-tls --member-ca --member-cert --member-key --member-server-name --affinity --service --safe --idempotent --proto --proto-path --policy --attempts --service-config --http-listen --web-listen --allow-origin --allow-credentials --token-file --name --insecure --check --protocol --once --trusted-proxy --probe --http2 --log-format --verbose --supervisor --output --tls-dir --timeout --help"
+            opts="-I -n -v -o -h --config --listen --directory --member --workers --member-tls --member-ca --member-cert --member-key --member-server-name --affinity --service --safe --idempotent --proto --proto-path --policy --attempts --service-config --http-listen --web-listen --allow-origin --allow-credentials --token-file --name --insecure --check --protocol --once --trusted-proxy --sticky --loose-affinity --probe --http2 --log-format --verbose --supervisor --output --tls-dir --timeout --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -4149,6 +4149,10 @@ _wardkeep() {
                     return 0
                     ;;
                 --member)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --workers)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
@@ -5502,7 +5506,7 @@ _wardkeep() {
             return 0
             ;;
         wardkeep__subcmd__up)
-            opts="-I -v -o -h --docker --listen --copies --name --safe --idempotent --proto --proto-path --http-listen --config --check --protocol --once --trusted-proxy --probe --http2 --affinity --log-format --verbose --supervisor --output --tls-dir --timeout --help"
+            opts="-I -v -o -h --docker --listen --copies --workers --stop-first --name --safe --idempotent --proto --proto-path --http-listen --config --check --affinity --protocol --once --trusted-proxy --sticky --loose-affinity --probe --http2 --log-format --verbose --supervisor --output --tls-dir --timeout --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -5513,6 +5517,10 @@ _wardkeep() {
                     return 0
                     ;;
                 --copies)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --workers)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
@@ -5548,6 +5556,10 @@ _wardkeep() {
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
+                --affinity)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
                 --protocol)
                     COMPREPLY=($(compgen -W "grpc http" -- "${cur}"))
                     return 0
@@ -5561,10 +5573,6 @@ _wardkeep() {
                     return 0
                     ;;
                 --probe)
-                    COMPREPLY=($(compgen -f "${cur}"))
-                    return 0
-                    ;;
-                --affinity)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;

@@ -69,6 +69,7 @@ complete -c wardkeep -n "__fish_wardkeep_needs_command" -f -a "restart" -d 'Rest
 complete -c wardkeep -n "__fish_wardkeep_needs_command" -f -a "help" -d 'Print this message or the help of the given subcommand(s)'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand up" -l listen -d 'Address for callers. It may be public [default: 127.0.0.1:7600, or a free port]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand up" -l copies -d 'How many processes of the command share the calls [default: 1]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand up" -l workers -d 'How many requests each copy handles at once. Further ones wait in one queue' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand up" -l name -d 'Name of the command\'s ward [default: app]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand up" -l safe -d 'Methods without side effects, such as \'*/Get*,*/List*\'. They are hedged and repeated' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand up" -l idempotent -d 'Methods that change something, but may run more than once' -r
@@ -76,12 +77,12 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand up" -l proto -d 'A .pr
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand up" -s I -l proto-path -d 'A folder with files that those import. Can be repeated' -r -F
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand up" -l http-listen -d 'Address for the web UI and metrics, or "off" [default: 127.0.0.1:7480, or a free port]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand up" -l config -d 'Configuration file [default: wardkeep.toml]' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand up" -l affinity -d 'Send calls with the same value of this header to the same copy. For HTTP, also cookie:NAME' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand up" -l protocol -d 'What callers and servers speak [default: grpc]' -r -f -a "grpc\t'gRPC'
 http\t'HTTP, with WebSockets'"
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand up" -l once -d 'Paths whose GET changes something, such as \'/login/*\'. They are never hedged, repeated or shadowed' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand up" -l trusted-proxy -d 'Believe the X-Forwarded-* headers of this address or network, such as 10.0.0.0/8. Can be repeated' -r
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand up" -l probe -d 'A server is ready when a GET of this path succeeds [default: when it accepts connections]' -r
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand up" -l affinity -d 'Send requests with the same value of this header, or of cookie:NAME, to the same copy' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand up" -l probe -d 'A server is ready when a GET of this path succeeds. A URL also names the Host [default: when it has answered once]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand up" -l log-format -d 'Format of log lines' -r -f -a "text\t'Plain text'
 json\t'One JSON object per line'"
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand up" -l supervisor -d 'Address of the supervisor, or several with commas [default: that of `wardkeep up` in this folder, the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
@@ -93,7 +94,10 @@ name\t'Only names, one per line'"
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand up" -l tls-dir -d 'Directory with your certificate [default: ~/.config/wardkeep/tls; for root /etc/wardkeep/tls]' -r -F
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand up" -l timeout -d 'How long to wait for an answer, or for a change to take effect (500ms, 30s, 2m)' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand up" -l docker -d 'Run in a compose project, and make wards of its services that have a label such as wardkeep.http'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand up" -l stop-first -d 'At a restart, stop the command before starting it again. Calls wait meanwhile'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand up" -l check -d 'Check the configuration, then exit'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand up" -l sticky -d 'Keep each visitor with one server, by a cookie of wardkeep\'s own'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand up" -l loose-affinity -d 'Use --affinity only for a cache: hedge and retry elsewhere, and avoid a busy server'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand up" -l http2 -d 'The servers speak HTTP/2, and not HTTP/1.1'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand up" -s v -l verbose -d 'Log more; -vv logs everything'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand up" -s h -l help -d 'Print help (see more with \'--help\')'
@@ -173,6 +177,7 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l config -d 'C
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l listen -d 'Address to listen on [default: 127.0.0.1:7600]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l directory -d 'Address of the supervisor that knows the nodes [default: as --supervisor; with --member none]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l member -d 'A server: HOST:PORT, `unix:PATH`, or `dns:///HOST:PORT` for all addresses of a name. With `SERVICE=` in front, it is for that gRPC service or HTTP host only. Can be repeated' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l workers -d 'How many requests each member handles at once. Further ones wait in one queue' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l member-ca -d 'Use TLS for members, and trust the authority in this file (PEM)' -r -F
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l member-cert -d 'Certificate to show to members (PEM)' -r -F
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l member-key -d 'Key of that certificate (PEM)' -r -F
@@ -199,7 +204,7 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l protocol -d 
 http\t'HTTP, with WebSockets'"
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l once -d 'Paths whose GET changes something, such as \'/login/*\'. They are never hedged, repeated or shadowed' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l trusted-proxy -d 'Believe the X-Forwarded-* headers of this address or network, such as 10.0.0.0/8. Can be repeated' -r
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l probe -d 'A server is ready when a GET of this path succeeds [default: when it accepts connections]' -r
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l probe -d 'A server is ready when a GET of this path succeeds. A URL also names the Host [default: when it has answered once]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l log-format -d 'Format of log lines' -r -f -a "text\t'Plain text'
 json\t'One JSON object per line'"
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l supervisor -d 'Address of the supervisor, or several with commas [default: that of `wardkeep up` in this folder, the one you have joined, or http://127.0.0.1:7400; `serve node`: none]' -r
@@ -214,6 +219,8 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l member-tls -
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l allow-credentials -d 'Let those pages send cookies and other credentials'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l insecure -d 'Let everyone who reaches the proxy make calls with its rights, without TLS'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l check -d 'Check the configuration, then exit'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l sticky -d 'Keep each visitor with one server, by a cookie of wardkeep\'s own'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l loose-affinity -d 'Use --affinity only for a cache: hedge and retry elsewhere, and avoid a busy server'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -l http2 -d 'The servers speak HTTP/2, and not HTTP/1.1'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -s v -l verbose -d 'Log more; -vv logs everything'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand proxy" -s h -l help -d 'Print help (see more with \'--help\')'
@@ -665,7 +672,7 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand deploy" -l node -d 'On
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand deploy" -s l -l label -d 'Only nodes with this label, zone or machine; can be repeated' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand deploy" -l expect-change -d 'A difference that is intended: SERVICE/METHOD, or with :FIELD, :@status or :@latency; a field such as acme.Thumb.width; or @memory. Can be repeated' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand deploy" -l shadow -d 'Also shadow this unary method. Both releases then carry out each call; can be repeated' -r
-complete -c wardkeep -n "__fish_wardkeep_using_subcommand deploy" -l requests -d 'Repeat these calls during the trial: one {"method": ..., "request": ...} on each line' -r -F
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand deploy" -l requests -d 'Repeat these calls during the trial. For HTTP, a path or URL on each line; for gRPC, {"method": ..., "request": ...}' -r -F
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand deploy" -l calls -d 'How many calls have to be compared [default: 300]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand deploy" -l within -d 'How long a stage may wait for its calls [default: 2m, or 10s with --allow-unproven]' -r
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand deploy" -l warm-up -d 'Ignore the latency of a new process for this long after it starts [default: 2s]' -r
@@ -684,6 +691,8 @@ complete -c wardkeep -n "__fish_wardkeep_using_subcommand deploy" -l log-format 
 json\t'One JSON object per line'"
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand deploy" -l undo -d 'Stop the deploy in progress. If there is none, roll back the last deploy'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand deploy" -l further -d 'Undo the last deploy that has passed, even if a later one was stopped'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand deploy" -l accept-changes -d 'Accept all that has changed in the replies, and nothing that is broken'
+complete -c wardkeep -n "__fish_wardkeep_using_subcommand deploy" -l diff -d 'Show an example of each group of differences. It has contents of real replies'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand deploy" -l allow-unproven -d 'Roll out even if there are too few calls. A release that proves worse is still stopped'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand deploy" -l share-volumes -d 'Let old and new containers write to the service\'s volumes at the same time'
 complete -c wardkeep -n "__fish_wardkeep_using_subcommand deploy" -l detach -d 'Return at once, without waiting for the change to take effect'

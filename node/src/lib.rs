@@ -75,7 +75,9 @@ pub use crate::{
     ward::{OnPanic, OrderError, ProcessWard, ServiceWard, TaskWard, Ward, WardContext, WorkUnit},
 };
 #[doc(hidden)]
-pub use crate::{deprecated::*, overload::worker_queue::WorkerQueue, process::containers};
+pub use crate::{
+    deprecated::*, overload::worker_queue::WorkerQueue, process::containers, ward::rules::DeployRules,
+};
 
 #[cfg(feature = "mimalloc")]
 #[global_allocator]

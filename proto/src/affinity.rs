@@ -15,6 +15,9 @@ use crate::{
 /// A server that answers nothing keeps its sessions for this long. It may be busy, and nginx waits as long.
 pub const MAX_SILENCE: Duration = Duration::from_secs(60);
 
+/// Our cookie has this in front of the name of its ward. Browsers send a cookie to all ports of a host.
+pub const COOKIE_PREFIX: &str = "wardkeep-";
+
 /// A server is crowded if it has at least this many calls in progress, and more than this many times the mean of the others.
 const CROWDED_CALLS: usize = 8;
 const CROWDED_TIMES: usize = 2;

@@ -58,6 +58,10 @@ pub const SESSION: HeaderName = HeaderName::from_static("wardkeep-session");
 #[doc(hidden)]
 pub const COPY: HeaderName = HeaderName::from_static("wardkeep-copy");
 
+/// In the head of a 404 for an asset, once for each: the ID of a node that may have another release.
+#[doc(hidden)]
+pub const ASSET_NODE: HeaderName = HeaderName::from_static("wardkeep-asset-node");
+
 /// The status of the HTTP reply in this envelope. Sent in the head.
 #[doc(hidden)]
 pub const HTTP_STATUS: HeaderName = HeaderName::from_static("wardkeep-http-status");

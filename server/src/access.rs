@@ -59,6 +59,7 @@ pub const TABLE: &[(&str, Allowed)] = &[
     ("/wardkeep.v1.Jobs/ChangeQueue", CHANGE),
     ("/wardkeep.v1.BulkJobs/ChangeJobs", CHANGE),
     ("/wardkeep.v1.Deploys/StartDeploy", CHANGE),
+    ("/wardkeep.v1.DeployReviews/ReviewDeploy", CHANGE),
     ("/wardkeep.v1.Operator/GetError", LOOK),
     ("/wardkeep.v1.Operator/GetFleet", LOOK),
     ("/wardkeep.v1.Operator/GetTrends", LOOK),

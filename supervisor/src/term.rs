@@ -21,8 +21,9 @@ use wardkeep_proto::{
     error::Bug,
     tls::Tls,
     v1::{
-        self, bulk_jobs_server::BulkJobsServer, deploys_server::DeploysServer, jobs_server::JobsServer,
-        operator_server::OperatorServer, stewardship_server::StewardshipServer,
+        self, bulk_jobs_server::BulkJobsServer, deploy_reviews_server::DeployReviewsServer,
+        deploys_server::DeploysServer, jobs_server::JobsServer, operator_server::OperatorServer,
+        stewardship_server::StewardshipServer,
     },
 };
 use wardkeep_server::{error_buffer::ErrorBuffer, services::Services};
@@ -166,6 +167,7 @@ impl Term {
         };
         let services = Services::new()
             .with(StewardshipServer::new(attend).accept_compressed(Gzip))
+            .with(DeployReviewsServer::new(operator.clone()).accept_compressed(Gzip))
             .with(DeploysServer::new(operator.clone()).accept_compressed(Gzip))
             .with(OperatorServer::new(operator).accept_compressed(Gzip))
             .with(BulkJobsServer::new(job_api.clone()).accept_compressed(Gzip))

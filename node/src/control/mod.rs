@@ -96,6 +96,7 @@ pub(crate) async fn run(setup: Box<Setup>) -> Result<(), Error> {
         rolling_restart: VecDeque::new(),
         died: None,
         deploys: deploy::Deploys::new(),
+        release_commands: deploy::ReleaseCommands::new(),
     };
     let ended = control.run(events).await;
     // If all threads of the runtime of the wards are blocked, the server may never end.

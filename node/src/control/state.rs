@@ -174,6 +174,7 @@ pub(crate) struct ControlLoop {
     /// How the process before this one died, if it was working on requests.
     pub(crate) died: Option<v1::DeadProcess>,
     pub(crate) deploys: Deploys,
+    pub(crate) release_commands: super::deploy::ReleaseCommands,
 }
 
 /// A configuration file that was read because of a command.

@@ -25,8 +25,8 @@ pub trait Engine: fmt::Debug + Send + Sync + 'static {
     /// Does something with a container.
     fn change(&self, id: &str, change: Change) -> BoxFuture<'static, Result<(), String>>;
 
-    /// Starts a [candidate](Role::Candidate), and returns its ID.
-    fn start_candidate(&self, image: &str) -> BoxFuture<'static, Result<String, String>>;
+    /// Starts a [candidate](Role::Candidate), and returns its ID. A `command` takes the place of that of the service.
+    fn start_candidate(&self, image: &str, command: &[String]) -> BoxFuture<'static, Result<String, String>>;
 
     /// Passes on the stdout and stderr of this run of a container, until it ends.
     fn output(&self, container: &Container, to: [DuplexStream; 2]) -> BoxFuture<'static, ()>;

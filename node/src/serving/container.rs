@@ -21,7 +21,7 @@ use crate::{
     error::NodeError,
     outgoing::CopyCalls,
     process::{
-        LastWords, Protocol, Release, Started, Usage,
+        LastWords, Protocol, Release, Started, Tail, Usage,
         containers::{Change, Container, Engine, Health, Role, Service, short_id},
         output,
     },
@@ -32,7 +32,7 @@ use crate::{
 const USAGE_INTERVAL: Duration = Duration::from_secs(15);
 
 /// Time for the last output of a container that has ended, and for the news that it was stopped or removed.
-const LAST_NEWS: Duration = Duration::from_millis(400);
+pub(super) const LAST_NEWS: Duration = Duration::from_millis(400);
 
 const PIPE_BYTES: usize = 16 << 10;
 
@@ -54,6 +54,21 @@ pub(super) fn same_run<'a>(service: &'a Service, known: &Container) -> Option<&'
     let now = service.containers.iter().find(|it| it.id == known.id)?;
     let is_same = now.started_at == known.started_at && now.address == known.address && now.state.is_alive();
     is_same.then_some(now)
+}
+
+/// Keeps the output of a container in `tail`.
+pub(super) async fn read_output(
+    engine: &dyn Engine,
+    container: &Container,
+    source: output::Source<'_>,
+    tail: &Tail,
+) -> Infallible {
+    let (to_stdout, stdout) = duplex(PIPE_BYTES);
+    let (to_stderr, stderr) = duplex(PIPE_BYTES);
+    let read = |from, stream| output::read(Some(from), stream, source, tail);
+    let sent = engine.output(container, [to_stdout, to_stderr]);
+    join3(sent, read(stdout, OutputStream::Stdout), read(stderr, OutputStream::Stderr)).await;
+    pending().await
 }
 
 impl Run {
@@ -111,7 +126,7 @@ struct Observer {
 
 impl Observer {
     async fn run_candidate(self, image: String, known: Known, orders: Orders) -> Ended {
-        let started = self.engine.start_candidate(&image).await.and_then(|id| {
+        let started = self.engine.start_candidate(&image, &[]).await.and_then(|id| {
             let found = self.engine.service().borrow().containers.iter().find(|it| it.id == id).cloned();
             found.ok_or_else(|| "somebody has removed it".to_owned())
         });
@@ -149,14 +164,7 @@ impl Observer {
     async fn run(&self, container: &Container, orders: Orders) -> Ended {
         let Checks { run, worker, changed, .. } = &self.checks;
         self.engine.count_calls_in(&container.id, Arc::downgrade(&worker.outgoing));
-        let ((to_stdout, stdout), (to_stderr, stderr)) = (duplex(PIPE_BYTES), duplex(PIPE_BYTES));
-        let read = |from, stream| output::read(Some(from), stream, self.checks.source(), &run.tail);
-        let output = join3(
-            self.engine.output(container, [to_stdout, to_stderr]),
-            read(stdout, OutputStream::Stdout),
-            read(stderr, OutputStream::Stderr),
-        );
-        let mut output = Box::pin(output.then(|_| pending::<Infallible>()));
+        let mut output = Box::pin(read_output(&*self.engine, container, self.checks.source(), &run.tail));
         let mut service = self.engine.service();
         tokio::select! {
             biased;

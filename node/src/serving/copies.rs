@@ -1,7 +1,8 @@
 //! The processes of a ward as its calls see them: which take calls, and how busy each is.
 //!
-//! [`choice`] says which copy gets a call, and its [`lease`] counts it there.
+//! [`choice`] says which copy gets a call, and its [`lease`] counts it there. [`assets`] finds an asset at another release.
 
+mod assets;
 mod choice;
 mod lease;
 
@@ -29,6 +30,7 @@ use wardkeep_steward::Siblings;
 pub(super) use self::lease::Lease;
 use super::{
     offer::Offer,
+    pages::Pages,
     upstream::{Fault, Upstream},
 };
 use crate::{
@@ -117,6 +119,8 @@ pub(super) struct State {
     pub(super) broken: Option<String>,
     /// Its release is rejected, or on trial.
     is_withheld: bool,
+    /// It is not among the ready copies, but may be asked for the assets of its release.
+    pub(super) lends_assets: bool,
     /// Set while it does worse than the others.
     pub(super) avoidance: Option<super::results::Avoidance>,
     /// The [ID](Worker::id) of the copy that it has replaced. It gets the sessions of that one.
@@ -253,6 +257,9 @@ pub(crate) struct Copies {
     workers: Mutex<Vec<Weak<Worker>>>,
     /// Somebody has stopped all containers.
     pub(super) are_stopped: AtomicBool,
+    pages: Mutex<Pages>,
+    /// The IDs of nodes that may have another release, and until when.
+    asset_nodes: Mutex<(Vec<u32>, Duration)>,
 }
 
 impl Default for Copies {
@@ -269,6 +276,8 @@ impl Default for Copies {
             standings: Mutex::default(),
             workers: Mutex::default(),
             are_stopped: false.into(),
+            pages: Mutex::default(),
+            asset_nodes: Mutex::default(),
         }
     }
 }
@@ -276,6 +285,15 @@ impl Default for Copies {
 impl Copies {
     pub(super) fn siblings(&self) -> MutexGuard<'_, Siblings<u64>> {
         self.siblings.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn pages(&self) -> MutexGuard<'_, Pages> {
+        self.pages.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Whether requests for this path have lately waited like long polls.
+    pub(crate) fn has_long_polls(&self, path: &str) -> bool {
+        self.pages().is_long_poll(path, self.now())
     }
 
     /// The time for [`Self::siblings`].

@@ -5,6 +5,7 @@
 //! * [`pool`] starts and replaces copies, as [`plan`] says. A copy of a [`run`] is a [`process`] or a [`container`], and has
 //!   the same [`checks`] either way. Containers belong to compose, so they have a [`container_plan`] of their own.
 //! * [`offer`] asks a copy whether it is ready, and what it serves.
+//! * [`pages`] remembers requests for deploys, and [`release_command`] runs their migrations.
 //! * [`results`] finds a copy that does worse than the others, and [`frozen`] one that does nothing at all.
 //!
 //! The steward sees one ward. The pool replaces a copy that fails, as long as another one is ready. If none is, the
@@ -18,9 +19,11 @@ mod forward;
 mod frozen;
 mod headers;
 mod offer;
+pub(crate) mod pages;
 mod plan;
 mod pool;
 mod process;
+pub(crate) mod release_command;
 mod results;
 mod retries;
 mod run;
@@ -31,6 +34,6 @@ pub(crate) use self::{
     forward::{CallersFault, OneCopy},
     headers::{prepare, status_of},
     offer::Offer,
-    pool::{Candidate, Order, PoolHandle, Progress, SLOW_START, start},
+    pool::{Candidate, Control, Order, PoolHandle, Progress, SLOW_START, start},
     run::Run,
 };

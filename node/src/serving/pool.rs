@@ -2,6 +2,7 @@
 
 mod containers;
 mod problems;
+mod spares;
 mod trial;
 
 use std::{
@@ -22,17 +23,19 @@ use wardkeep_steward::Restart;
 use self::{
     containers::{Containers, Outcome},
     problems::{Facts, SHOWN_FOR, Wording, why_ended},
+    spares::Spare,
     trial::Trial,
 };
 pub(crate) use self::{
     problems::SLOW_START,
-    trial::{Candidate, Progress},
+    trial::{Candidate, Control, Progress},
 };
 use super::{
     copies::{Copies, Worker},
     forward::Forward,
     offer::Offer,
     plan::{self, Stage, Step},
+    release_command::ReleaseCommand,
     results,
     run::{LAST_CALLS, Launch, Leave, Run},
 };
@@ -76,6 +79,8 @@ pub(crate) enum Order {
     NoSuccessor,
     /// The fleet's restart budget allows to replace this copy.
     Replace(u64),
+    /// Run the command of a deploy.
+    Run(ReleaseCommand),
     /// Start a candidate for a deploy.
     Try(Arc<Run>, watch::Sender<Progress>),
     /// Replace the copies with those of another release.
@@ -126,6 +131,7 @@ pub(crate) fn start(run: Arc<Run>) -> (PoolHandle, impl Future<Output = ()>) {
         to_replace: None,
         allowed: None,
         trial: None,
+        spares: Vec::new(),
         reported: v1::Copies::default(),
     };
     (handle, pool.run(received))
@@ -189,7 +195,7 @@ struct Pool {
     containers: Option<Containers>,
     /// What their engine has been asked to do.
     errands: FuturesUnordered<BoxFuture<'static, Outcome>>,
-    /// Processes that have not ended even after SIGKILL.
+    /// Processes that have not ended even after SIGKILL, and release commands.
     leftovers: FuturesUnordered<BoxFuture<'static, ()>>,
     /// Applies the supervisor's limits to the route.
     limits: BoxFuture<'static, Infallible>,
@@ -211,6 +217,7 @@ struct Pool {
     /// The copy that the budget allows to replace.
     allowed: Option<u64>,
     trial: Option<Trial>,
+    spares: Vec<Spare>,
     reported: v1::Copies,
 }
 
@@ -291,6 +298,10 @@ impl Pool {
             Order::NoSuccessor => {}
             Order::Redescribed => self.containers.iter_mut().for_each(|it| it.is_redescribed = true),
             Order::Replace(copy) => self.allowed = Some(copy),
+            Order::Run(command) => {
+                self.started += 1;
+                self.leftovers.push(command.run(self.started).boxed());
+            }
             Order::Try(run, progress) => self.try_out(run, progress),
             Order::Roll(run, progress) => self.roll(run, progress),
             Order::BeginCanary => self.begin_canary(),
@@ -321,12 +332,14 @@ impl Pool {
         self.run.route.current.store(None);
         self.run.incarnation.stop();
         self.end_trial(Progress::Down);
+        self.look_at_spares();
         self.publish_ready();
         (0..self.members.len()).for_each(|index| self.retire(index, grace, grace, false));
     }
 
     fn retire(&mut self, index: usize, grace: Duration, patience: Duration, is_stuck: bool) {
         self.members[index].stage = Stage::Leaving;
+        self.members[index].worker.state().lends_assets = false;
         self.publish_ready();
         self.members[index].orders.send_replace(Some(Leave {
             since: Instant::now(),
@@ -365,6 +378,7 @@ impl Pool {
             if self.containers.is_some() { self.follow_containers() } else { self.follow_plan() }
         }
         self.look_at_trial();
+        self.look_at_spares();
         self.report(None);
         let has_started = match &self.containers {
             Some(containers) => !containers.is_restarting(),
@@ -459,7 +473,13 @@ impl Pool {
                     let patience =
                         if is_exclusive { self.run.spec.grace } else { self.run.time_for_last_calls() };
                     self.pass_on_sessions(index);
-                    self.retire(index, self.run.spec.grace, patience, false);
+                    match self.time_as_spare(index) {
+                        Some(time) => {
+                            let member = self.members.remove(index);
+                            self.keep_spare(member, None, time);
+                        }
+                        None => self.retire(index, self.run.spec.grace, patience, false),
+                    }
                     self.publish_offer();
                 }
                 Some(Step::Start) if Instant::now() >= self.next_start => self.start_copy(),
@@ -532,6 +552,7 @@ impl Pool {
     }
 
     fn copy_ended(&mut self, number: u64, mut ended: Ended) {
+        self.spare_ended(number);
         let has_recycled_itself = self.has_recycled_itself(number, &ended);
         if !has_recycled_itself {
             self.ended_in_trial(number, &ended);

@@ -1,30 +1,51 @@
-//! What is different about HTTP requests in the shadow.
-
-use std::collections::BTreeSet;
+//! What is different about HTTP requests in a trial.
 
 use bytes::Bytes;
-use http::{HeaderValue, header};
+use futures_util::stream;
+use http::{HeaderName, HeaderValue, Request, header};
+use http_body::Frame;
+use http_body_util::StreamBody;
+use tonic::body::Body;
 use wardkeep_proto::protocol::http::{
-    envelope::{Part, read_fields, write_fields},
-    is_excepted, items,
+    envelope::{Content, Part, Reader, read_fields, write_fields},
+    is_http, items,
+    visit::Visit,
 };
 
+pub(super) use self::content::{changed_lines, differences, excerpt, links};
 use super::observe::Ending;
 
-/// A request as it is shadowed.
-pub(super) struct Shadowed {
-    pub(super) envelope: Bytes,
-    /// The real request had conditions, so its reply cannot be compared with that of this one.
-    pub(super) was_conditional: bool,
+/// Reads the head of an HTTP request. The request that is returned still has all of it.
+pub(super) async fn open(request: Request<Body>) -> (Option<Visit>, Request<Body>) {
+    if !is_http(request.uri().path()) {
+        return (None, request);
+    }
+    let (head, body) = request.into_parts();
+    let mut reader = Reader::new(body);
+    let (visit, body) = match reader.next().await {
+        Ok(first) => {
+            let rest = Content::new(&Part::default(), Some(reader));
+            (Visit::of(first.clone()), first.followed_by(rest, |status| status))
+        }
+        Err(status) => (None, Body::new(StreamBody::new(stream::iter([Err::<Frame<Bytes>, _>(status)])))),
+    };
+    (visit, Request::from_parts(head, body))
 }
 
-/// `None` if a pattern in `once` excepts the request.
-pub(super) fn shadowed(envelope: &[u8], once: &[String]) -> Option<Shadowed> {
-    let mut request = Part::first_of(envelope).filter(|it| it.is_last && !is_excepted(once, it.path()))?;
-    let mut headers = read_fields(&request.headers).ok()?;
+fn conditions(visit: &Visit) -> impl Iterator<Item = &HeaderName> {
+    visit.headers.keys().filter(|name| name.as_str().starts_with("if-"))
+}
+
+/// Whether a request has conditions, so that its reply cannot be compared with that of the [`shadowed`] one.
+pub(super) fn is_conditional(visit: &Visit) -> bool {
+    conditions(visit).next().is_some()
+}
+
+/// The envelope of a request as it is shadowed.
+pub(super) fn shadowed(visit: &Visit) -> Bytes {
+    let mut headers = visit.headers.clone();
     // The files of another release have other tags and times.
-    let conditions = Vec::from_iter(headers.keys().filter(|name| name.as_str().starts_with("if-")).cloned());
-    for name in &conditions {
+    for name in conditions(visit) {
         headers.remove(name);
     }
     // We can read no other compression that browsers ask for.
@@ -33,22 +54,79 @@ pub(super) fn shadowed(envelope: &[u8], once: &[String]) -> Option<Shadowed> {
     if accepts_gzip {
         headers.insert(header::ACCEPT_ENCODING, HeaderValue::from_static("gzip"));
     }
-    request.headers = write_fields(&headers);
-    Some(Shadowed { envelope: request.framed(), was_conditional: !conditions.is_empty() })
+    Part { headers: write_fields(&headers), ..visit.first.clone() }.framed()
 }
 
-/// The names of what differs. `None` if one of the replies cannot be read.
-#[cfg(feature = "compare-http")]
-pub(super) fn differences(one: &Ending, other: &Ending) -> Option<BTreeSet<String>> {
-    use wardkeep_proto::protocol::http::compare::Reply;
-    Some(Reply::read(one.body.as_ref()?)?.differences(&Reply::read(other.body.as_ref()?)?))
+/// A header of the application's reply.
+pub(super) fn header(reply: &Ending, name: HeaderName) -> Option<String> {
+    let headers = read_fields(&Part::first_of(reply.body.as_ref()?)?.headers).ok()?;
+    Some(String::from_utf8_lossy(headers.get(name)?.as_bytes()).into_owned())
 }
 
-#[cfg(not(feature = "compare-http"))]
-pub(super) fn differences(_: &Ending, _: &Ending) -> Option<BTreeSet<String>> {
-    None
+pub(super) fn is_html(reply: &Ending) -> bool {
+    header(reply, header::CONTENT_TYPE).is_some_and(|it| it.contains("html"))
+}
+
+/// Whether this reply to a request for an asset is of no use. Single-page applications answer each unknown path with their page.
+pub(super) fn lacks_asset(reply: &Ending) -> bool {
+    if reply.is_http_success() {
+        return is_html(reply) && excerpt(reply, "").is_some_and(|it| it.trim_start().starts_with('<'));
+    }
+    !reply.http_status().is_some_and(|it| it.is_redirection())
 }
 
 pub(super) fn is_readable(reply: &Ending) -> bool {
     differences(reply, reply).is_some()
+}
+
+/// Each function returns `None` if a reply cannot be read.
+#[cfg(feature = "compare-http")]
+mod content {
+    use wardkeep_proto::protocol::http::{assets::Links, compare::Reply};
+
+    use super::{super::replies::Differences, Ending, Visit};
+
+    fn read(reply: &Ending) -> Option<Reply> {
+        Reply::read(reply.body.as_ref()?)
+    }
+
+    pub(in crate::trial) fn differences(one: &Ending, other: &Ending) -> Option<Differences> {
+        Some(read(one)?.differences(&read(other)?))
+    }
+
+    pub(in crate::trial) fn changed_lines(one: &Ending, other: &Ending) -> Option<usize> {
+        Some(read(one)?.changed_lines(&read(other)?))
+    }
+
+    pub(in crate::trial) fn excerpt(reply: &Ending, name: &str) -> Option<String> {
+        Some(read(reply)?.excerpt(name))
+    }
+
+    pub(in crate::trial) fn links(reply: &Ending, request: &Visit) -> Option<Links> {
+        read(reply)?.links(request)
+    }
+}
+
+/// Without this feature, none can.
+#[cfg(not(feature = "compare-http"))]
+mod content {
+    use wardkeep_proto::protocol::http::assets::Links;
+
+    use super::{super::replies::Differences, Ending, Visit};
+
+    pub(in crate::trial) fn differences(_: &Ending, _: &Ending) -> Option<Differences> {
+        None
+    }
+
+    pub(in crate::trial) fn changed_lines(_: &Ending, _: &Ending) -> Option<usize> {
+        None
+    }
+
+    pub(in crate::trial) fn excerpt(_: &Ending, _: &str) -> Option<String> {
+        None
+    }
+
+    pub(in crate::trial) fn links(_: &Ending, _: &Visit) -> Option<Links> {
+        None
+    }
 }

@@ -1,12 +1,21 @@
 //! The calls of a ward during a deploy. The node only sends and counts them, and its supervisor judges.
 //!
-//! [`Tap`] stands between the request path and the ward. It gives copies of calls to [`shadow`], or a share of them to
-//! the candidate. [`observe`] sees how a call ends, and [`tally`] counts. [`replies`] says in what two answers differ,
+//! [`Tap`] stands between the request path and the ward. It gives copies of calls to [`shadow`], or a share of them to the [`canary`].
+//! [`own_requests`] adds requests that no caller has made. [`ask`] sends a shadowed call, [`compare`] finds out what its replies mean, and
+//! [`assets`] whether a page still has its scripts.
+//!
+//! [`observe`] sees how a call ends, [`tally`] counts calls, and [`coverage`] distinct requests. [`replies`] says in what two answers differ,
 //! [`envelopes`] has what is different for HTTP, [`schema`] compares descriptors, and [`usage`] memory and CPU. [`candidate`] is about a whole node on trial.
 
+mod ask;
+mod assets;
+mod canary;
 pub(crate) mod candidate;
+mod compare;
+mod coverage;
 mod envelopes;
 mod observe;
+pub(crate) mod own_requests;
 mod replies;
 pub(crate) mod schema;
 mod shadow;
@@ -19,37 +28,37 @@ use std::{
 };
 
 use futures_util::future::BoxFuture;
-use http::{Request, Response};
-use tokio::{runtime::Handle, sync::mpsc, time::Instant};
+use http::{Request, Response, Uri};
+use tokio::{
+    runtime::Handle,
+    sync::{RwLock, mpsc},
+    time::Instant,
+};
 use tokio_util::task::AbortOnDropHandle;
 use tonic::body::Body;
 use wardkeep_proto::{
-    affinity::Affinity,
     descriptors::Methods,
-    error::Code,
     fields::Types,
-    headers,
-    protocol::http::{is_http, is_marked_safe},
+    protocol::http::{is_http, is_marked_safe, visit::Visit},
     v1,
 };
 use wardkeep_server::{boxed_service::BoxedService, deploys::schema::Schema};
 
 use self::{
-    observe::{Status, Whole, observed},
-    shadow::{Again, Sample},
+    ask::Again,
+    assets::Assets,
+    compare::Sample,
+    coverage::Coverage,
+    observe::observed,
     tally::{Side, Tally},
 };
 use crate::{
     attempts::AttemptRegistry,
+    serving::{Control, Copies},
     ward::{Intercept, Live, Route, WardContext},
 };
 
-/// The candidate gets one call in so many, or fewer if the ward has more copies.
-const CANARY_SHARE: usize = 10;
-
-/// The candidate gets new sessions. If it has had no call for this long, one that exists moves there, as all would in the roll.
-/// Otherwise a service whose users never change could not be deployed.
-const SESSION_MOVES_AFTER: Duration = Duration::from_secs(3);
+type Reply = BoxFuture<'static, Response<Body>>;
 
 /// What a [`Tap`] does with calls.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -58,7 +67,9 @@ pub(crate) enum Mode {
     Pass,
     Shadow,
     Canary,
-    /// The copies get the new release, or have it. All calls count for it.
+    /// The copies get the new release. All calls count for it, and the candidate keeps its sessions.
+    Rolling,
+    /// They have it.
     Rolled,
 }
 
@@ -70,10 +81,14 @@ pub(crate) struct Sides {
     pub(crate) copies: usize,
     pub(crate) attempts: Arc<AttemptRegistry>,
     pub(crate) new: BoxedService,
-    /// The ID by which sessions know the candidate, if that is a copy.
-    pub(crate) candidate: Option<u32>,
+    /// The copies of the old release. Empty unless it is a program.
+    pub(crate) pool: Arc<Copies>,
+    pub(crate) probe: Option<Uri>,
+    pub(crate) keeps_examples: bool,
+    /// Has the candidate, if that is a copy.
+    pub(crate) candidate: Option<Arc<Copies>>,
     /// A new process of the old release.
-    pub(crate) control: Option<BoxedService>,
+    pub(crate) control: Option<Control>,
     /// Whether `new` is another node, which has to be told who calls.
     pub(crate) needs_caller: bool,
     /// What both releases say.
@@ -93,6 +108,8 @@ pub(crate) struct Tap {
     sides: Sides,
     state: Mutex<State>,
     samples: mpsc::Sender<Sample>,
+    /// An own request has the candidate to itself. If other shadowed calls waited behind it, the candidate would look slower.
+    turn: RwLock<()>,
     /// The paths of the methods that are counted by name, although no descriptors have them.
     undescribed: Mutex<std::collections::BTreeSet<String>>,
 }
@@ -105,8 +122,12 @@ struct State {
     shadow: Tally,
     canary: Tally,
     rolled: Tally,
-    /// When the candidate last got a real call, or else when the canary had its first.
-    candidate_called_at: Option<Instant>,
+    coverage: Coverage,
+    assets: Assets,
+    /// A new process has not known the session of a request.
+    are_sessions_in_memory: bool,
+    /// The repeats of the node's own requests have run into a rate limit of the application.
+    is_rate_limited: bool,
     shadowable_calls: u64,
     other_calls: u64,
     /// All shadowed calls, with their repeats. No copy counts them.
@@ -120,7 +141,13 @@ impl Tap {
     /// The handle owns the task that makes shadowed calls.
     pub(crate) fn start(sides: Sides, runtime: &Handle) -> (Arc<Self>, AbortOnDropHandle<()>) {
         let (samples, queue) = mpsc::channel(shadow::QUEUE);
-        let tap = Arc::new(Self { sides, undescribed: Mutex::default(), state: Mutex::default(), samples });
+        let tap = Arc::new(Self {
+            sides,
+            undescribed: Mutex::default(),
+            state: Mutex::default(),
+            samples,
+            turn: RwLock::default(),
+        });
         (tap.clone(), AbortOnDropHandle::new(runtime.spawn(shadow::run(tap, queue))))
     }
 
@@ -129,12 +156,19 @@ impl Tap {
     }
 
     pub(crate) fn set(&self, mode: Mode) {
+        // A page of the candidate asks for its assets within moments.
+        if mode == Mode::Canary
+            && let Some(candidate) = &self.sides.candidate
+        {
+            candidate.lend_assets();
+        }
         self.state().mode = mode;
     }
 
     /// Adds the counts to a report.
     pub(crate) fn report(&self, trial: &mut v1::Trial) {
-        let state = self.state();
+        let mut state = self.state();
+        state.coverage.report(trial);
         trial.shadow = state.shadow.message();
         trial.canary = state.canary.message();
         trial.rolled = state.rolled.message();
@@ -169,89 +203,32 @@ impl Tap {
     /// Makes a call, and counts it for one side of a tally.
     fn counted(
         self: &Arc<Self>,
-        service: &BoxedService,
+        serve: impl FnOnce(Request<Body>) -> Reply,
         request: Request<Body>,
         (tally, side): (fn(&mut State) -> &mut Tally, Side),
     ) -> BoxFuture<'static, Response<Body>> {
         let (tap, path) = (self.clone(), request.uri().path());
         let (name, is_unary) = (self.name(path).to_owned(), self.is_unary(path));
         tally(&mut self.state()).of(&name).begin(side);
-        observed(left(&request), 0, service.serve(request), move |ending| {
+        observed(left(&request), 0, serve(request), move |ending| {
             let is_timed = is_unary && Instant::now() >= tap.sides.warm_at;
             tally(&mut tap.state()).of(&name).end(side, &ending, is_timed);
         })
     }
 
-    /// Tells the caller's node which release has answered, so that it can count how the caller fares with each.
-    fn marked(
-        &self,
-        reply: BoxFuture<'static, Response<Body>>,
-        side: &str,
-    ) -> BoxFuture<'static, Response<Body>> {
-        let mark = format!("{side} {}", self.sides.deploy).parse().ok();
-        Box::pin(async move {
-            let mut reply = reply.await;
-            reply.headers_mut().extend(mark.map(|mark| (headers::CANARY, mark)));
-            reply
-        })
-    }
-
-    fn is_for_candidate(&self, request: &Request<Body>) -> bool {
+    /// Whether a call is known to change nothing.
+    fn is_safe(&self, request: &Request<Body>) -> bool {
         let path = request.uri().path();
-        let share = 1.0 / CANARY_SHARE.max(self.sides.copies + 1) as f64;
-        let now = Instant::now();
-        let mut state = self.state();
-        let lacks_calls = now - *state.candidate_called_at.get_or_insert(now) > SESSION_MOVES_AFTER;
-
-        let is_for_candidate = match Affinity::read(request.headers()).and_then(Affinity::home) {
-            Some(home) => Some(home.copy) == self.sides.candidate || lacks_calls,
-            None => state.canary.of(self.name(path)).is_candidates_turn(share, self.is_unary(path)),
-        };
-        if is_for_candidate {
-            state.candidate_called_at = Some(now);
+        if is_http(path) {
+            return is_marked_safe(request.headers());
         }
-        is_for_candidate
+        self.sides.methods.get(path).is_some_and(|it| it.no_side_effects)
+            || self.sides.old.record.is_declared_safe(path)
+            || self.sides.named.iter().any(|it| it == path)
     }
 
-    fn canary(self: Arc<Self>, live: &Live, request: Request<Body>) -> BoxFuture<'static, Response<Body>> {
-        let (path, tally): (_, fn(&mut State) -> &mut Tally) = (request.uri().path(), |it| &mut it.canary);
-        if !self.is_for_candidate(&request) {
-            return self.marked(self.counted(&live.service, request, (tally, Side::Old)), "old");
-        }
-        let is_safe_http = is_http(path) && is_marked_safe(request.headers());
-        if !self.is_unary(path) || is_http(path) && !is_safe_http {
-            return self.marked(self.counted(&self.sides.new, request, (tally, Side::New)), "new");
-        }
-        let may_repeat = is_safe_http
-            || self.sides.methods.get(path).is_some_and(|method| method.idempotent)
-            || self.sides.old.record.rules.load().may_repeat(path);
-        let (old, (head, body)) = (live.service.clone(), request.into_parts());
-        Box::pin(async move {
-            let body = match Whole::read(body).await {
-                Ok(body) => body,
-                Err(body) => return old.serve(Request::from_parts(head, body)).await,
-            };
-            let request = || Request::from_parts(head.clone(), body.body());
-            let (head, reply) = self
-                .marked(self.counted(&self.sides.new, request(), (tally, Side::New)), "new")
-                .await
-                .into_parts();
-            let (status, reply) = match Status::of(&head.headers) {
-                Some(status) => (Some(status), reply),
-                None => match Whole::read(reply).await {
-                    Ok(whole) => (whole.trailers.as_ref().and_then(Status::of), whole.body()),
-                    Err(reply) => (None, reply),
-                },
-            };
-            let is_unbegun = head.headers.contains_key(headers::REFUSED);
-            let goes_to_old =
-                |it: Status| it.code == Code::Unimplemented || may_repeat && it.code != Code::Ok;
-            if is_unbegun || status.is_some_and(goes_to_old) {
-                let again = old.serve(request());
-                return again.await;
-            }
-            Response::from_parts(head, reply)
-        })
+    fn is_long_poll(&self, visit: &Visit) -> bool {
+        visit.is_long_poll() || self.sides.pool.has_long_polls(visit.path())
     }
 }
 
@@ -266,8 +243,13 @@ impl Intercept for Tap {
         match mode {
             Mode::Pass => live.service.serve(request),
             Mode::Shadow => self.sample(live, request),
-            Mode::Canary => self.canary(live, request),
-            Mode::Rolled => self.counted(&live.service, request, (|it| &mut it.rolled, Side::New)),
+            Mode::Canary => Box::pin(self.canary(live.service.clone(), request)),
+            Mode::Rolling if self.is_session_of_candidate(&request) => {
+                self.counted(|it| self.sides.new.serve(it), request, (|it| &mut it.rolled, Side::New))
+            }
+            Mode::Rolling | Mode::Rolled => {
+                self.counted(|it| live.service.serve(it), request, (|it| &mut it.rolled, Side::New))
+            }
         }
     }
 }

@@ -8,7 +8,7 @@ use std::{
 
 use bytes::Bytes;
 use futures_util::{FutureExt as _, StreamExt as _, future::BoxFuture, stream};
-use http::{HeaderMap, Response};
+use http::{HeaderMap, Response, StatusCode};
 use http_body::Frame;
 use http_body_util::{BodyExt as _, BodyStream, StreamBody};
 use tokio::time::Instant;
@@ -59,6 +59,19 @@ pub(super) struct Ending {
 }
 
 impl Ending {
+    pub(super) fn is_answer(&self) -> bool {
+        self.status.is_some_and(|status| !status.is_failure)
+    }
+
+    /// Set for an HTTP reply that was to be kept.
+    pub(super) fn http_status(&self) -> Option<StatusCode> {
+        status_in(&self.metadata)
+    }
+
+    pub(super) fn is_http_success(&self) -> bool {
+        self.is_answer() && self.http_status().is_some_and(|it| it.is_success())
+    }
+
     /// The message of a unary reply, unless it is compressed or was not kept.
     pub(super) fn message(&self) -> Option<&[u8]> {
         messages(self.body.as_deref().filter(|body| body.first() == Some(&0))?).next()

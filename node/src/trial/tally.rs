@@ -7,7 +7,10 @@ use std::{
 
 use tokio::time::Instant;
 use wardkeep_proto::{duration, error::Code, prefix, v1};
-use wardkeep_server::latency::{Latencies, bucket_of};
+use wardkeep_server::{
+    deploys::differences::is_same,
+    latency::{Latencies, bucket_of},
+};
 
 use super::observe::Ending;
 
@@ -39,7 +42,7 @@ pub(super) enum Finding {
 /// Its multiples spread evenly between 0 and 1, in step with no pattern of calls.
 const GOLDEN_RATIO: f64 = 0.618_033_988_749_895;
 
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) enum Side {
     Old,
     New,
@@ -51,12 +54,15 @@ pub(super) struct Tally(BTreeMap<String, Counts>);
 #[derive(Default)]
 pub(super) struct Counts {
     sides: [(v1::TrialCalls, Latencies); 2],
-    fields: BTreeMap<String, v1::FieldTrial>,
+    fields: Vec<v1::FieldTrial>,
     turns: u32,
     is_unary: bool,
     /// Calls that the candidate is working on.
     open: u64,
     pub(super) not_compared: u64,
+    pub(super) own_calls: u64,
+    pub(super) confirmed_failures: u64,
+    pub(super) refuted_failures: u64,
     /// The headers and details that the old release has sent.
     extras: BTreeSet<String>,
     times: TimeSeries,
@@ -98,14 +104,18 @@ impl Tally {
                 let v1::CallResults { first_bucket, buckets, .. } = latencies.message();
                 Some(v1::TrialCalls { first_bucket, buckets, ..*calls })
             });
-            let (fields, open) = (counts.fields.values().cloned().collect(), counts.open);
+            let mut fields = counts.fields.clone();
+            fields.sort_by(|one, other| one.name.cmp(&other.name));
             v1::MethodTrial {
                 name: name.clone(),
                 old,
                 new,
                 fields,
-                open: if counts.is_unary { open } else { 0 },
+                open: if counts.is_unary { counts.open } else { 0 },
                 not_compared: counts.not_compared,
+                own_calls: counts.own_calls,
+                confirmed_failures: counts.confirmed_failures,
+                refuted_failures: counts.refuted_failures,
                 buckets_in_order: counts.times.buckets.clone(),
                 timed_for: counts.times.since.map(|since| duration(since.elapsed())),
             }
@@ -151,12 +161,17 @@ impl Counts {
         }
     }
 
-    pub(super) fn field(&mut self, name: &str) -> &mut v1::FieldTrial {
-        let name = prefix(name, MAX_NAME);
-        let name =
-            if self.fields.len() < MAX_FIELDS || self.fields.contains_key(name) { name } else { "@other" };
-        let new = || v1::FieldTrial { name: name.to_owned(), reversals: Some(0), ..Default::default() };
-        self.fields.entry(name.to_owned()).or_insert_with(new)
+    /// The entry with the counts of a difference.
+    pub(super) fn field(&mut self, like: &v1::FieldTrial) -> &mut v1::FieldTrial {
+        let mut wanted = v1::FieldTrial { name: prefix(&like.name, MAX_NAME).to_owned(), ..like.clone() };
+        if self.fields.len() >= MAX_FIELDS && !self.fields.iter().any(|it| is_same(it, &wanted)) {
+            wanted = v1::FieldTrial { name: "@other".to_owned(), kind: like.kind, ..Default::default() };
+        }
+        let index = self.fields.iter().position(|it| is_same(it, &wanted)).unwrap_or_else(|| {
+            self.fields.push(v1::FieldTrial { reversals: Some(0), ..wanted });
+            self.fields.len() - 1
+        });
+        &mut self.fields[index]
     }
 
     /// The calls that the candidate has ended.
@@ -173,8 +188,8 @@ impl Counts {
     }
 
     /// What a difference in this field is, if earlier calls have settled that.
-    pub(super) fn settled(&self, name: &str) -> Option<Finding> {
-        let field = self.fields.get(name)?;
+    pub(super) fn settled(&self, like: &v1::FieldTrial) -> Option<Finding> {
+        let field = self.fields.iter().find(|it| is_same(it, like))?;
         if field.noise >= ALWAYS_NOISE_AFTER.max(self.calls()) {
             return Some(Finding::Noise);
         }
@@ -182,10 +197,10 @@ impl Counts {
     }
 
     /// Counts the findings of one call. Returns the differences that the candidate has yet to confirm.
-    pub(super) fn count_findings(&mut self, findings: BTreeMap<String, Finding>) -> Vec<String> {
+    pub(super) fn count_findings(&mut self, findings: Vec<(v1::FieldTrial, Finding)>) -> Vec<v1::FieldTrial> {
         let mut to_confirm = Vec::new();
-        for (name, finding) in findings {
-            let field = self.field(&name);
+        for (found, finding) in findings {
+            let field = self.field(&found);
             match finding {
                 Finding::Difference => field.differences += 1,
                 Finding::Noise | Finding::Reversal => field.noise += 1,
@@ -194,7 +209,7 @@ impl Counts {
                 *field.reversals.get_or_insert(0) += 1;
             }
             if field.noise == 0 && !field.confirmed {
-                to_confirm.push(name);
+                to_confirm.push(found);
             }
         }
         to_confirm

@@ -91,7 +91,8 @@ pub(crate) async fn measure(tap: Arc<Tap>, old: Arc<Copies>, new: Arc<Copies>) {
         // In the canary it has few calls, and what it uses while it is idle would count for them.
         let counts =
             is_warm && (mode == Mode::Shadow || mode == Mode::Canary && new_meter.calls < FEWEST_CALLS);
-        let old_bytes = (mode != Mode::Rolled).then(|| old_meter.measure(old.totals(&stats), counts));
+        let old_bytes = (!matches!(mode, Mode::Rolling | Mode::Rolled))
+            .then(|| old_meter.measure(old.totals(&stats), counts));
         let shadowed = tap.state().sent_to_candidate;
         let candidate =
             new.totals(&stats).into_iter().map(|it| Totals { calls: it.calls + shadowed, ..it }).collect();

@@ -551,6 +551,12 @@ impl ProcessWard {
         self.set_rules(|rules| rules.sticky = sticky)
     }
 
+    /// For a program that serves: how it is deployed.
+    #[doc(hidden)]
+    pub fn deploy_rules(self, deploy: super::rules::DeployRules) -> Self {
+        self.set_rules(|rules| rules.deploy = deploy)
+    }
+
     /// Sets whether a copy of a program that [serves](Program::serves) is replaced when it is frozen: it has neither
     /// answered a new connection nor used the processor for 10 s, and no debugger is attached. Default: `true`.
     pub fn replace_frozen(self, replace: bool) -> Self {

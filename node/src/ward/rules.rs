@@ -3,11 +3,13 @@
 use std::{
     collections::HashMap,
     sync::{Arc, LazyLock},
+    time::Duration,
 };
 
 use wardkeep_proto::{
     patterns::{self, any_matches},
     protocol::http,
+    v1::DifferenceKind,
 };
 use wardkeep_server::wire::{self, MAX_FAILURE_RATE, MOST_AFTER};
 use wardkeep_steward::{GroupSpec, MAX_DEPTH, Strategy};
@@ -29,6 +31,32 @@ pub(crate) struct Rules {
     pub(crate) once: Vec<String>,
     pub(crate) hosts: Vec<String>,
     pub(crate) sticky: bool,
+    pub(crate) deploy: DeployRules,
+}
+
+/// What a ward says about its deploys.
+#[derive(Clone, Debug, PartialEq)]
+pub struct DeployRules {
+    /// These changes need no answer of an operator.
+    pub accept_changes: Vec<DifferenceKind>,
+    /// For how long after a roll the old release serves its assets.
+    pub keep_old_assets: Duration,
+    /// The program and its arguments. Empty: none.
+    pub release_command: Vec<String>,
+    /// It is stopped after this time.
+    pub release_timeout: Duration,
+}
+
+impl Default for DeployRules {
+    fn default() -> Self {
+        Self {
+            accept_changes: Vec::new(),
+            // Enough for a page to load over a slow connection.
+            keep_old_assets: Duration::from_secs(30),
+            release_command: Vec::new(),
+            release_timeout: Duration::from_secs(600),
+        }
+    }
 }
 
 impl Rules {
@@ -46,6 +74,7 @@ impl Rules {
                 once: Vec::new(),
                 hosts: Vec::new(),
                 sticky: false,
+                deploy: DeployRules::default(),
             })
         });
         DEFAULT.clone()

@@ -44,7 +44,7 @@ impl Engine for Fake {
         async { Ok(()) }.boxed()
     }
 
-    fn start_candidate(&self, _: &str) -> BoxFuture<'static, Result<String, String>> {
+    fn start_candidate(&self, _: &str, _: &[String]) -> BoxFuture<'static, Result<String, String>> {
         unreachable!("nothing is deployed")
     }
 

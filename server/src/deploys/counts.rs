@@ -7,6 +7,7 @@ use wardkeep_proto::{
     v1::{CallResults, FieldTrial, MethodTrial, TrialCalls},
 };
 
+use super::differences::is_same;
 use crate::latency::Latencies;
 
 /// The calls of the old release and of the new one.
@@ -27,6 +28,11 @@ pub fn compared(method: &MethodTrial) -> u64 {
 /// The same of all methods.
 pub fn all_compared(methods: &[MethodTrial]) -> u64 {
     methods.iter().map(compared).fold(0, u64::saturating_add)
+}
+
+/// The part of those that callers have made. Only they bound a rate.
+pub fn compared_of_callers(methods: &[MethodTrial]) -> u64 {
+    methods.iter().map(|it| compared(it).saturating_sub(it.own_calls)).fold(0, u64::saturating_add)
 }
 
 fn histogram(calls: &TrialCalls) -> Latencies {
@@ -61,6 +67,9 @@ fn add_field(sum: &mut FieldTrial, more: &FieldTrial) {
     sum.differences = sum.differences.saturating_add(more.differences);
     sum.noise = sum.noise.saturating_add(more.noise);
     sum.confirmed |= more.confirmed;
+    // Nodes may have had the same requests.
+    sum.requests = sum.requests.max(more.requests);
+    sum.lines = sum.lines.max(more.lines);
 }
 
 /// Adds counts of the same method.
@@ -69,13 +78,16 @@ pub fn add(mut sum: MethodTrial, more: &MethodTrial) -> MethodTrial {
     add_calls(&mut sum.new, more.new.as_ref());
     sum.open = sum.open.saturating_add(more.open);
     sum.not_compared = sum.not_compared.saturating_add(more.not_compared);
+    sum.own_calls = sum.own_calls.saturating_add(more.own_calls);
+    sum.confirmed_failures = sum.confirmed_failures.saturating_add(more.confirmed_failures);
+    sum.refuted_failures = sum.refuted_failures.saturating_add(more.refuted_failures);
     // The order of calls is known only for one node.
     if more.buckets_in_order.len() > sum.buckets_in_order.len() {
         sum.buckets_in_order.clone_from(&more.buckets_in_order);
         sum.timed_for = more.timed_for;
     }
     for field in &more.fields {
-        match sum.fields.iter_mut().find(|it| it.name == field.name) {
+        match sum.fields.iter_mut().find(|it| is_same(it, field)) {
             Some(known) => add_field(known, field),
             None => sum.fields.push(field.clone()),
         }

@@ -1,6 +1,7 @@
 //! What nodes, the supervisor and its reports share about deploys. Nothing here does I/O.
 
 pub mod counts;
+pub mod differences;
 pub mod releases;
 pub mod schema;
 
@@ -46,6 +47,11 @@ pub fn is_undo(deploy: &Deploy) -> bool {
 pub fn is_watching(deploy: &Deploy) -> bool {
     deploy.stage() == DeployStage::Roll && deploy.watch_until.is_some()
 }
+
+/// Most requests that an operator may supply for HTTP, and their size together. They travel in one message.
+pub const MAX_SUPPLIED: usize = 1_000;
+/// See [`MAX_SUPPLIED`].
+pub const MAX_SUPPLIED_BYTES: usize = 2 << 20;
 
 /// The entry of `expected_changes` that accepts memory that grows.
 pub const MEMORY: &str = "@memory";

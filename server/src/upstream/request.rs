@@ -73,6 +73,11 @@ impl Request {
         self.first.path()
     }
 
+    /// The part of its envelope that has its head.
+    pub fn first(&self) -> &Part {
+        &self.first
+    }
+
     /// Whether it asks for another protocol, such as WebSocket.
     pub fn is_upgrade(&self) -> bool {
         self.is_upgrade

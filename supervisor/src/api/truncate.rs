@@ -4,6 +4,7 @@
 use prost::Message as _;
 use wardkeep_proto::v1;
 use wardkeep_server::deploys::{
+    differences::{CHANGES as KINDS_OF_CHANGES, MAX_EXAMPLE_BYTES},
     releases::{MAX_NODES, MAX_RELEASES},
     schema::MAX_CHANGES,
 };
@@ -49,7 +50,7 @@ const COPIES: usize = 512;
 
 /// Maximum number of methods in a stage of a deploy, and of fields in each.
 const TRIAL_METHODS: usize = 65;
-const TRIAL_FIELDS: usize = 33;
+const TRIAL_FIELDS: usize = 48;
 
 /// Most measurements in one series of a trial.
 const TRIAL_TIMES: usize = 1_024;
@@ -202,6 +203,13 @@ pub(crate) fn trial(trial: &mut v1::Trial) {
         usage.dependencies.truncate(MOST_DEPENDENCIES);
         usage.dependencies.iter_mut().for_each(|used| id(&mut used.service));
     }
+    trial.accepted_changes.truncate(KINDS_OF_CHANGES.len());
+    for example in &mut trial.examples {
+        [&mut example.method, &mut example.path].into_iter().for_each(sentence);
+        example.field.iter_mut().for_each(field);
+        example.old.truncate(MAX_EXAMPLE_BYTES);
+        example.new.truncate(MAX_EXAMPLE_BYTES);
+    }
     trial.schema_changes.truncate(MAX_CHANGES);
     trial.schema_changes.iter_mut().flat_map(|it| [&mut it.name, &mut it.what]).for_each(sentence);
     for methods in [&mut trial.shadow, &mut trial.canary, &mut trial.rolled] {
@@ -210,10 +218,15 @@ pub(crate) fn trial(trial: &mut v1::Trial) {
             sentence(&mut method.name);
             method.fields.truncate(TRIAL_FIELDS);
             method.buckets_in_order.truncate(TRIAL_TIMES);
-            method.fields.iter_mut().for_each(|field| id(&mut field.name));
+            method.fields.iter_mut().for_each(field);
             method.old.iter_mut().chain(&mut method.new).for_each(|calls| calls.buckets.truncate(BUCKETS));
         }
     }
+}
+
+fn field(field: &mut v1::FieldTrial) {
+    id(&mut field.name);
+    sentence(&mut field.route);
 }
 
 /// Limits a change of a ward.

@@ -142,13 +142,13 @@ pub(crate) async fn confirm(change: &Change, action: &str, targets: &[String]) -
         return Ok(());
     }
     let what = format!("{action} {}", targets.join(", "));
-    if !(io::stdin().is_terminal() && io::stderr().is_terminal()) {
+    if !has_terminal() {
         return Err(Failure::usage(format!(
             "will not {what}; that needs a confirmation, and there is no terminal to ask on: pass -y"
         )));
     }
     // After Ctrl-C this thread still waits for a key. `main` shuts the runtime down without waiting for it.
-    let answer = tokio::task::spawn_blocking(move || ask(&what)).await;
+    let answer = tokio::task::spawn_blocking(move || ask(&format!("{what}\nContinue?"))).await;
     match answer.unwrap_or_else(|panic| Err(panic.into())) {
         Ok(true) => Ok(()),
         Ok(false) => Err(Failure::usage("not confirmed; nothing was changed")),
@@ -156,9 +156,15 @@ pub(crate) async fn confirm(change: &Change, action: &str, targets: &[String]) -
     }
 }
 
-fn ask(what: &str) -> io::Result<bool> {
+/// Whether there is a terminal to ask on.
+pub(crate) fn has_terminal() -> bool {
+    io::stdin().is_terminal() && io::stderr().is_terminal()
+}
+
+/// Blocks until the operator has answered.
+pub(crate) fn ask(question: &str) -> io::Result<bool> {
     // Do not hold the lock of stderr while waiting: Ctrl-C must still be able to print its message.
-    write!(io::stderr(), "{what}\nContinue? [y/N] ")?;
+    write!(io::stderr(), "{question} [y/N] ")?;
     io::stderr().flush()?;
     let mut answer = String::new();
     io::stdin().lock().read_line(&mut answer)?;

@@ -247,7 +247,8 @@ impl Engine for ServiceEngine {
         })
     }
 
-    fn start_candidate(&self, image: &str) -> BoxFuture<'static, Result<String, String>> {
+    fn start_candidate(&self, image: &str, command: &[String]) -> BoxFuture<'static, Result<String, String>> {
+        let command = command.to_vec();
         let (compose, image, service) =
             (self.compose.clone(), image.to_owned(), self.service.borrow().clone());
         Box::pin(async move {
@@ -259,7 +260,10 @@ impl Engine for ServiceEngine {
                 .ok_or("no container of its service runs")?;
             let start = async {
                 let unique = uuid::Uuid::new_v4().simple().to_string();
-                let settings = settings::candidate(&like, compose.defaults(&like).await?, &unique[..6]);
+                let mut settings = settings::candidate(&like, compose.defaults(&like).await?, &unique[..6]);
+                if !command.is_empty() {
+                    settings.body.cmd = Some(command);
+                }
                 compose.start_new(settings, like.tag(), &image).await
             };
             start.await.map_err(|error| describe(&error))

@@ -15,8 +15,21 @@ use crate::config::{
 
 const PREFIX: &str = "wardkeep.";
 const KINDS: [&str; 3] = ["http", "grpc", "watch"];
-const OTHERS: [&str; 9] =
-    ["safe", "idempotent", "services", "once", "hosts", "probe", "http2", "workers", "sticky"];
+const OTHERS: [&str; 13] = [
+    "safe",
+    "idempotent",
+    "services",
+    "once",
+    "hosts",
+    "probe",
+    "http2",
+    "workers",
+    "sticky",
+    "accept_changes",
+    "keep_old_assets",
+    "release_command",
+    "release_timeout",
+];
 
 const DEPENDS_ON: &str = "com.docker.compose.depends_on";
 
@@ -36,6 +49,16 @@ fn truth(name: &str, value: &str) -> Result<bool, String> {
         .to_ascii_lowercase()
         .parse()
         .map_err(|_| format!("{PREFIX}{name} is {value:.40?}; write \"true\" or \"false\""))
+}
+
+/// Splits a command as Compose does.
+fn words(text: &str) -> Result<Vec<String>, String> {
+    let words = shlex::split(text)
+        .ok_or_else(|| format!("{PREFIX}release_command has a quote that is not closed"))?;
+    if words.iter().any(|word| ["&&", "||", "|", ";", ">", "<"].contains(&word.as_str())) {
+        return Err(format!("{PREFIX}release_command runs without a shell; for one, write sh -c '...'"));
+    }
+    Ok(words)
 }
 
 /// The services that a container needs while it runs. Compose 1 does not say.
@@ -105,6 +128,10 @@ impl Description {
             Vec::from_iter(items.filter(|item| !item.is_empty()).map(str::to_owned))
         };
         let workers = labels.get("workers").map(|text| crate::config::proxy::parse_workers(text)).transpose();
+        let time = |name| {
+            let time = labels.get(name).map(|text| humantime::parse_duration(text)).transpose();
+            time.map_err(|_| format!("{PREFIX}{name} is no duration; write one such as \"30s\""))
+        };
         let keys = Keys {
             workers: workers.map_err(|why| format!("{PREFIX}workers: {why}"))?,
             protocol: port.map(|(protocol, _)| protocol),
@@ -117,6 +144,10 @@ impl Description {
             once: list("once"),
             hosts: list("hosts"),
             after: Vec::new(),
+            accept_changes: list("accept_changes"),
+            keep_old_assets: time("keep_old_assets")?,
+            release_command: labels.get("release_command").map(|text| words(text)).transpose()?,
+            release_timeout: time("release_timeout")?,
         };
         keys.check(service)?;
         Ok(Self { port, keys, ..Self::default() })
@@ -158,6 +189,9 @@ mod tests {
             ("http=80;once=login", "\"/login/*\""),
             ("http=80;probe=healthz", "write a path"),
             ("grpc=80;hosts=a.test", "HTTP"),
+            ("http=80;accept_changes=all", "write any of text"),
+            ("http=80;release_command=a && b", "sh -c"),
+            ("http=80;keep_old_assets=30", "30s"),
             ("grpc=80;sticky=true", "HTTP"),
         ] {
             let Description { is_ignored, problem, port, .. } = read(labels).unwrap();

@@ -1,6 +1,6 @@
 //! The wards of `up --docker`: what the labels of a compose service say, together with its entry in the file.
 
-use std::{fmt, sync::Arc};
+use std::{fmt, sync::Arc, time::Duration};
 
 use toml::{
     Spanned,
@@ -32,6 +32,10 @@ pub(crate) struct Keys {
     pub(crate) once: Vec<String>,
     pub(crate) hosts: Vec<String>,
     pub(crate) after: Vec<String>,
+    pub(crate) accept_changes: Vec<String>,
+    pub(crate) keep_old_assets: Option<Duration>,
+    pub(crate) release_command: Option<Vec<String>>,
+    pub(crate) release_timeout: Option<Duration>,
 }
 
 /// A compose service that is a ward.
@@ -72,6 +76,9 @@ impl Keys {
         entry.command =
             vec![name.to_owned(), if self.protocol.is_some() { "serves" } else { "is watched" }.to_owned()];
         entry.sticky |= self.sticky;
+        entry.keep_old_assets = self.keep_old_assets.or(entry.keep_old_assets);
+        entry.release_command = self.release_command.clone().or(entry.release_command);
+        entry.release_timeout = self.release_timeout.or(entry.release_timeout);
         let serve = entry.serve.get_or_insert_default();
         serve.protocol = self.protocol;
         serve.http2 |= self.http2;
@@ -86,6 +93,7 @@ impl Keys {
             (&mut entry.once, &self.once),
             (&mut entry.hosts, &self.hosts),
             (&mut entry.after, &self.after),
+            (&mut entry.accept_changes, &self.accept_changes),
         ];
         for (list, more) in lists {
             list.retain(|item| !more.contains(item));

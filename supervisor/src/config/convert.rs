@@ -8,8 +8,8 @@ use std::{
 
 use humantime::format_duration;
 use wardkeep_node::{
-    Backoff, GroupSpec, Listen, NodeConfig, Priority, ProcessWard, Program, Protocol, Recycle, Restart,
-    Serve, Tenants, Ward,
+    Backoff, DeployRules, GroupSpec, Listen, NodeConfig, Priority, ProcessWard, Program, Protocol, Recycle,
+    Restart, Serve, Tenants, Ward,
 };
 use wardkeep_proto::{
     duration,
@@ -18,7 +18,7 @@ use wardkeep_proto::{
     supervisors::Supervisors,
     v1::{self, rate::Most},
 };
-use wardkeep_server::wire;
+use wardkeep_server::{deploys::differences::CHANGES, wire};
 use wardkeep_steward::{Config, MAX_DEPTH};
 
 use crate::{
@@ -500,12 +500,38 @@ impl WardEntry {
         ward = with(ward, self.grace, ProcessWard::grace);
         ward = ward.after(&self.after).safe(&self.safe).idempotent(&self.idempotent);
         ward = ward.once(&self.once).hosts(&self.hosts).sticky(self.sticky);
+        ward = ward.deploy_rules(self.deploy_rules().map_err(|what| format!("ward {}: {what}", self.name))?);
         ward = with(ward, self.quarantine_retry, ProcessWard::quarantine_retry);
         ward = with(ward, self.max_failure_rate, ProcessWard::max_failure_rate);
         ward = with(ward, self.replace_failing, ProcessWard::replace_failing);
         ward = with(ward, self.replace_frozen, ProcessWard::replace_frozen);
         let ward = Ward::from(if self.manual_start { ward.manual_start() } else { ward });
         ward.check().map(|()| ward)
+    }
+
+    fn deploy_rules(&self) -> Result<DeployRules, String> {
+        let names = CHANGES.map(|(name, _)| name);
+        if let Some(wrong) = self.accept_changes.iter().find(|it| !names.contains(&it.as_str())) {
+            return Err(format!("accept_changes has {wrong:.40?}; write any of {}", names.join(", ")));
+        }
+        if self.keep_old_assets.is_some() && !self.is_http() {
+            return Err("keep_old_assets is for HTTP, so it needs serve = { protocol = \"http\" }".to_owned());
+        }
+        if self.release_command.as_ref().is_some_and(|words| words.first().is_none_or(String::is_empty)) {
+            return Err("release_command is empty; remove it".to_owned());
+        }
+        if self.release_timeout.is_some_and(|time| time.is_zero() || self.release_command.is_none()) {
+            return Err("release_timeout needs a release_command, and must be longer than 0".to_owned());
+        }
+
+        let accepted = CHANGES.iter().filter(|(name, _)| self.accept_changes.iter().any(|it| it == name));
+        let default = DeployRules::default();
+        Ok(DeployRules {
+            accept_changes: accepted.map(|(_, kind)| *kind).collect(),
+            keep_old_assets: self.keep_old_assets.unwrap_or(default.keep_old_assets),
+            release_command: self.release_command.clone().unwrap_or_default(),
+            release_timeout: self.release_timeout.unwrap_or(default.release_timeout),
+        })
     }
 
     /// Applies the settings for memory, stopping, exit statuses, output and probes.
@@ -571,6 +597,8 @@ impl WardEntry {
                 ("replace_frozen", self.replace_frozen.is_some()),
                 ("safe", !self.safe.is_empty()),
                 ("idempotent", !self.idempotent.is_empty()),
+                ("accept_changes", !self.accept_changes.is_empty()),
+                ("release_command", self.release_command.is_some()),
             ];
             let set = keys.into_iter().find(|(_, is_set)| *is_set);
             return set.map_or(Ok(None), |(key, _)| Err(format!("{key} needs `serve = true`")));

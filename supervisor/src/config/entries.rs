@@ -26,7 +26,7 @@ use crate::{
 };
 
 /// What a change to a key does: the part of a file, the effect, and the keys that have it.
-pub(crate) const ON_CHANGE: [(&str, ConfigEffect, &[&str]); 26] = [
+pub(crate) const ON_CHANGE: [(&str, ConfigEffect, &[&str]); 27] = [
     ("node", Refused, &["name", "listen", "supervisor", "advertise", "insecure"]),
     ("node", Refused, &["machine", "zone", "labels", "output_dir", "ephemeral"]),
     (
@@ -53,6 +53,7 @@ pub(crate) const ON_CHANGE: [(&str, ConfigEffect, &[&str]); 26] = [
     ("ward", Live, &["output", "group", "restart", "manual_start", "significant"]),
     ("ward", Live, &["after", "quarantine_retry", "max_failure_rate", "replace_failing", "replace_frozen"]),
     ("ward", Live, &["safe", "idempotent", "once", "hosts", "sticky"]),
+    ("ward", Live, &["accept_changes", "keep_old_assets", "release_command", "release_timeout"]),
     // The program finds its pulse timeout in its environment.
     ("ward with notify", Restarts, &["pulse_timeout"]),
     ("ward without notify", Live, &["pulse_timeout", "start_timeout", "grace", "max_memory"]),
@@ -147,6 +148,8 @@ fn ward(entry: &WardEntry) -> Result<Entry, String> {
         "max_failure_rate": MAX_FAILURE_RATE,
         "replace_failing": true,
         "replace_frozen": true,
+        "keep_old_assets": time(wardkeep_node::DeployRules::default().keep_old_assets),
+        "release_timeout": time(wardkeep_node::DeployRules::default().release_timeout),
         "stop_signal": "SIGTERM",
         "pulse_timeout": (entry.probe.is_some() && entry.serve.is_none()).then_some("from the probe"),
         "grace": time(WardSpec::new("").grace),

@@ -491,6 +491,24 @@ pub struct WardEntry {
     /// For HTTP: keep each visitor with one copy, by a cookie of wardkeep's own. Needs `serve`.
     #[serde(default)]
     pub(crate) sticky: bool,
+    /// The changes that a deploy accepts without asking: any of `"text"`, `"values"`, `"headers"`, `"statuses"` and `"files"`.
+    /// Needs `serve`.
+    #[serde(default, deserialize_with = "patterns")]
+    #[schemars(schema_with = "schema::list")]
+    pub(crate) accept_changes: Vec<String>,
+    /// For HTTP: how long after a deploy one old copy still serves its assets with a hash in their names. Default: `"30s"`.
+    #[serde(default, with = "duration")]
+    #[schemars(schema_with = "schema::duration")]
+    pub(crate) keep_old_assets: Option<Duration>,
+    /// A command that each deploy runs once, before the new release starts, such as a migration. It has the `dir`,
+    /// the variables and the user of the new release. Needs `serve`.
+    #[serde(default, deserialize_with = "command")]
+    #[schemars(schema_with = "schema::command")]
+    pub(crate) release_command: Option<Vec<String>>,
+    /// How long the `release_command` may take. Default: `"10m"`.
+    #[serde(default, with = "duration")]
+    #[schemars(schema_with = "schema::duration")]
+    pub(crate) release_timeout: Option<Duration>,
     /// Set if its copies are the containers of a compose service.
     #[serde(skip)]
     pub(crate) engine: Option<std::sync::Arc<dyn wardkeep_node::containers::Engine>>,

@@ -12,7 +12,7 @@ use wardkeep_proto::{
 };
 use wardkeep_server::deploys::{Subject, is_undo, is_watching, releases::judge};
 
-use super::{FRESH_FOR, callers, is_admitting, place, releases, since, undo, watch};
+use super::{FRESH_FOR, callers, is_admitting, place, release_command, releases, review, since, undo, watch};
 use crate::report::{
     names::{name_of, short_name},
     releases::{is_reachable, of_ward},
@@ -151,6 +151,15 @@ impl Book {
         }
     }
 
+    /// An operator is looking at the changes of a deploy, or has decided about them.
+    pub(crate) fn review(&mut self, id: &str, accept: Option<bool>, actor: &str, now: DateTime<Utc>) {
+        let Some(index) = self.deploys.iter().position(|it| it.id == id) else { return };
+        if review::attend(&mut self.deploys[index], accept, now) {
+            let decision = if accept == Some(true) { "accepted" } else { "declined" };
+            self.record(index, &format!("its changes were {decision}"), actor);
+        }
+    }
+
     fn record(&mut self, index: usize, reason: &str, actor: &str) {
         let mut deploy = without_reports(&self.deploys[index]);
         // Until the roll, the next supervisor begins again.
@@ -248,6 +257,9 @@ impl Book {
                 self.services.get(ward).and_then(|it| releases::objection(&it.releases, deploy))
         {
             super::stop(deploy, Outcome::Aborted, why, now);
+        }
+        if (before.0, deploy.stage()) == (Stage::Prepare, Stage::Start) {
+            release_command::assign(deploy);
         }
         note_copies_outside(deploy, fleet);
         if place(deploy) != before {
@@ -404,10 +416,13 @@ fn note_copies_outside(deploy: &mut Deploy, fleet: &Fleet) {
 }
 
 fn order_for(deploy: &Deploy, target: &DeployTarget, fleet: &Fleet) -> TrialOrder {
-    let DeployRequest { candidate, undo, shadowed_methods, warm_up, share_volumes, .. } =
+    let DeployRequest { candidate, undo, shadowed_methods, warm_up, share_volumes, diff, .. } =
         deploy.request.clone().unwrap_or_default();
     let on_trial = fleet.nodes.iter().filter_map(|it| it.info.as_ref()).find(|it| it.name == candidate);
     let sources = if target.node == candidate { &deploy.targets[1..] } else { &[] };
+    let ends = deploy.targets.first().into_iter().chain(deploy.targets.last());
+    let asset_nodes =
+        ends.filter(|it| it.node != target.node && candidate.is_empty()).map(|it| it.node.clone());
     TrialOrder {
         deploy: deploy.id.clone(),
         attempt: deploy.attempt,
@@ -418,6 +433,11 @@ fn order_for(deploy: &Deploy, target: &DeployTarget, fleet: &Fleet) -> TrialOrde
         shadowed_methods,
         warm_up,
         share_volumes,
+        diff,
+        requests: Vec::new(),
+        own_requests: true,
+        release_command: release_command::order(deploy, target).into(),
+        asset_nodes: asset_nodes.collect(),
         candidate_uri: on_trial.map(|it| it.uri.clone()).unwrap_or_default(),
         candidate,
         release: deploy.release.clone(),

@@ -1,36 +1,31 @@
-//! Whether the counts of a trial show a worse release.
-//!
-//! Every test is the same. Both releases have had some calls, and some of those were bad: failed, slow or different. If the
-//! releases are alike, each bad call falls on one of them in proportion to its calls. [`odds`] says how much better a worse
-//! release explains where they fell. For alike releases that ever reaches 1,000 with a chance of about 1 in 1,000, however
-//! often it is computed (Ville's inequality). So the counts can be judged as they come.
+//! Whether the counts of a trial show a release that is broken, or one that has changed.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, slice::from_ref, time::Duration};
 
-use wardkeep_proto::v1::{Deploy, DeployStage, DeployTarget, MethodTrial, Trial, TrialCalls, TrialUsage};
+use wardkeep_proto::{
+    protocol::http::is_http,
+    v1::{Deploy, DeployStage, DeployTarget, MethodTrial, Trial, TrialCalls, TrialUsage},
+};
 use wardkeep_server::{
     deploys::{
         CALLERS, MEMORY, OF_RELEASE,
         counts::{by_chance, compared, latencies, sides, sum},
+        differences::{Group, STATUS, is_accepted, is_change},
         is_expected, is_expected_in_schema,
     },
     wire::to_duration,
 };
 
-use super::{plan::Kind, warm_up};
+use super::{
+    odds::{Bad, DOUBTFUL, SURE, weigh, weigh_all},
+    plan::Kind,
+    warm_up,
+};
 use crate::report::{
+    changes,
     format::bytes,
     services::{latency, short_method},
 };
-
-/// From these odds on, the release is worse.
-const SURE: f64 = 1_000.0;
-
-/// From these on, more calls are needed.
-const DOUBTFUL: f64 = 2.0;
-
-/// How many times as many bad calls a worse release may have. Each is taken to be as likely.
-const RATIOS: [f64; 3] = [3.0, 10.0, 100.0];
 
 /// A smaller share of additional failures or differences does not count.
 const LEAST_SHARE: f64 = 0.005;
@@ -50,8 +45,8 @@ const REMOTE_MEDIAN_MARGIN: Duration = Duration::from_millis(10);
 /// A twentieth are slow if they take twice the old p99 and this much more.
 const TAIL_MARGIN: Duration = Duration::from_millis(50);
 
-/// A confirmed difference counts once its method has had so many calls without noise in that field.
-const CALLS_WITHOUT_NOISE: u64 = 20;
+/// A site has many rare routes, and one of them is often slow by chance. A stage waits for such a route only from these odds on.
+const DOUBTFUL_FOR_A_ROUTE: f64 = 100.0;
 
 /// Stands for the old release in the roll, if it has had fewer calls of a method.
 const ASSUMED: TrialCalls =
@@ -64,33 +59,22 @@ const MEMORY_MARGIN: u64 = 32 << 20;
 /// If its growth would get there within so many seconds, the stage waits for that.
 const MEMORY_HORIZON: u64 = 60;
 
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Finding {
-    Fine,
+/// Each text is the reason that a report would give.
+#[derive(Debug, Default)]
+pub(super) struct Findings {
+    /// The deploy has to stop now.
+    pub(super) worse: Option<String>,
+    /// A reply shows that the release is broken. The shadow should find the other differences first, in case this one is intended.
+    pub(super) broken: Option<String>,
+    /// The owner has to judge a change.
+    pub(super) changed: Option<String>,
     /// More calls will tell.
-    Doubt(String),
-    /// `changes` are those that the operator could declare as intended.
-    Worse {
-        why: String,
-        changes: Vec<String>,
-    },
-}
-
-/// The number of bad calls, and of all.
-type Bad = (u64, u64);
-
-fn odds((new, of_new): Bad, (old, of_old): Bad) -> f64 {
-    let share = of_new as f64 / (of_new as f64 + of_old as f64).max(1.0);
-    let given = |ratio: f64| {
-        (new as f64 * ratio.ln() - (new as f64 + old as f64) * (share * ratio + 1.0 - share).ln()).exp()
-    };
-    RATIOS.map(given).iter().sum::<f64>() / RATIOS.len() as f64
-}
-
-/// The odds, if the share of bad calls has grown by at least `least`.
-fn weigh(new: Bad, old: Bad, least: f64) -> f64 {
-    let share = |(bad, all): Bad| bad as f64 / all.max(1) as f64;
-    if share(new) - share(old) >= least { odds(new, old) } else { 0.0 }
+    pub(super) doubt: Option<String>,
+    /// The new release has failed all calls of a method, and the old one none. They were too few to be sure.
+    pub(super) has_only_failed: bool,
+    /// See the fields of `Deploy`.
+    pub(super) unexpected_changes: Vec<String>,
+    pub(super) breaking_changes: Vec<String>,
 }
 
 /// The first bucket of calls that take longer.
@@ -103,22 +87,54 @@ fn slower_than(calls: &TrialCalls, limit: Duration) -> Bad {
     (counts().skip(first_above(limit).saturating_sub(calls.first_bucket) as usize).sum(), counts().sum())
 }
 
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum Symptom {
+    #[default]
+    Fails,
+    /// See [`Findings::has_only_failed`].
+    OnlyFails,
+    Hangs,
+    /// In the canary, where replies are not compared.
+    Refuses,
+    BreaksReplies,
+    ChangesReplies,
+    Slower,
+    WarmsUp,
+    Grows,
+    FailsCallers,
+}
+
+impl Symptom {
+    fn text(self) -> &'static str {
+        match self {
+            Self::Fails | Self::OnlyFails => "fails more calls",
+            Self::Hangs => "does not answer",
+            Self::Refuses | Self::BreaksReplies | Self::ChangesReplies => "answers differently",
+            Self::Slower => "is slower",
+            Self::WarmsUp => "is still warming up",
+            Self::Grows => "needs more and more memory",
+            Self::FailsCallers => "makes its callers fail",
+        }
+    }
+}
+
 /// One way in which a release may be worse.
 #[derive(Clone, Default)]
 struct Sign {
     odds: f64,
-    what: &'static str,
+    what: Symptom,
     /// The figures that say so, if the table of calls lacks them.
     figures: String,
-    /// The path of a method, and the name of a node. Empty: all.
+    /// The path of a method, or [`ALL_METHODS`].
     method: String,
+    /// Empty: all.
     node: String,
     /// The field that the operator can declare as changed. Empty if it cannot be intended.
     field: String,
 }
 
 impl Sign {
-    fn new(odds: f64, what: &'static str, field: &str) -> Self {
+    fn new(odds: f64, what: Symptom, field: &str) -> Self {
         Self { odds, what, field: field.to_owned(), ..Self::default() }
     }
 
@@ -133,25 +149,22 @@ impl Sign {
 
     /// "is slower (Resize on n1): ...".
     fn text(&self) -> String {
-        let place = match (self.field == MEMORY, &*self.node) {
+        let place = match (self.method == ALL_METHODS, &*self.node) {
+            (true, "") => "on all nodes".to_owned(),
             (true, node) => format!("on {node}"),
             (false, "") => short_method(&self.method).to_owned(),
             (false, node) => format!("{} on {node}", short_method(&self.method)),
         };
         let colon = if self.figures.is_empty() { "" } else { ": " };
-        format!("{} ({place}){colon}{}", self.what, self.figures)
+        format!("{} ({place}){colon}{}", self.what.text(), self.figures)
     }
 }
 
-const FAILS: &str = "fails more calls";
-const DIFFERS: &str = "answers differently";
-const SLOWER: &str = "is slower";
-const WARMS_UP: &str = "is still warming up";
-const GROWS: &str = "needs more and more memory";
+const ALL_METHODS: &str = "*";
 
-fn failures(method: &MethodTrial) -> Sign {
-    let [old, new] = sides(method);
-    Sign::new(weigh((new.failures, new.calls), (old.failures, old.calls), LEAST_SHARE), FAILS, "")
+fn failures(methods: &[MethodTrial]) -> Sign {
+    let counts = methods.iter().map(sides).map(|[old, new]| [new, old].map(|it| (it.failures, it.calls)));
+    Sign::new(weigh_all(&Vec::from_iter(counts), LEAST_SHARE), Symptom::Fails, "")
 }
 
 /// A candidate is slower only if its latest calls are, and if it is not getting faster.
@@ -162,15 +175,18 @@ fn slowness(method: &MethodTrial, median_margin: Duration) -> Vec<Sign> {
     for (time, margin, least) in [(usual.p50, median_margin, 0.5), (usual.p99, TAIL_MARGIN, 0.05)] {
         let Some(limit) = to_duration(time).map(|time| 2 * time + margin) else { continue };
         let (slow, slow_before) = (slower_than(&new, limit), slower_than(&old, limit));
-        let mut sign = Sign::new(weigh(slow, slow_before, least), SLOWER, "@latency");
+        let mut sign = Sign::new(weigh(slow, slow_before, least), Symptom::Slower, "@latency");
+        if is_http(&method.name) && sign.odds < DOUBTFUL_FOR_A_ROUTE {
+            continue;
+        }
         let slow_lately = latest.iter().filter(|bucket| u32::from(**bucket) >= first_above(limit)).count();
         if !latest.is_empty() && weigh((slow_lately as u64, latest.len() as u64), slow_before, least) == 0.0 {
             continue;
         }
         if warm_up::is_getting_faster(method) {
-            sign.what = WARMS_UP;
+            sign.what = Symptom::WarmsUp;
         }
-        if sign.what == WARMS_UP || warm_up::is_too_early(method, slow_lately) {
+        if sign.what == Symptom::WarmsUp || warm_up::is_too_early(method, slow_lately) {
             sign.odds = sign.odds.min(DOUBTFUL);
         }
         let [new, old] = [slow, slow_before].map(|(slow, all)| slow.saturating_mul(100) / all.max(1));
@@ -182,15 +198,26 @@ fn slowness(method: &MethodTrial, median_margin: Duration) -> Vec<Sign> {
 }
 
 /// Both releases have had the same requests.
-fn in_shadow(method: &MethodTrial, margin: Duration) -> Vec<Sign> {
-    let (mut signs, calls) = (vec![failures(method)], compared(method));
+fn in_shadow(deploy: &Deploy, method: &MethodTrial, margin: Duration) -> Vec<Sign> {
+    let mut fails = failures(from_ref(method));
+    if method.confirmed_failures > method.refuted_failures {
+        fails.odds = SURE;
+    }
+    let mut signs = vec![fails];
     signs.extend(slowness(method, margin));
-    for field in &method.fields {
+
+    let calls = compared(method);
+    for field in method.fields.iter().filter(|it| !is_accepted(deploy, &method.name, it)) {
         let mut odds = weigh((field.differences, calls), (by_chance(field), calls), LEAST_SHARE);
         if field.confirmed && field.noise == 0 {
-            odds = odds.max(if calls >= CALLS_WITHOUT_NOISE { SURE } else { DOUBTFUL });
+            odds = SURE;
         }
-        signs.push(Sign::new(odds, DIFFERS, &field.name));
+        let symptom = if is_change(field) { Symptom::ChangesReplies } else { Symptom::BreaksReplies };
+        let mut sign = Sign { method: field.route.clone(), ..Sign::new(odds, symptom, &field.name) };
+        if symptom == Symptom::BreaksReplies {
+            sign.figures = changes::what(&Group::of(field), is_http(&method.name));
+        }
+        signs.push(sign);
     }
     signs
 }
@@ -199,9 +226,20 @@ fn in_shadow(method: &MethodTrial, margin: Duration) -> Vec<Sign> {
 fn in_canary(method: &MethodTrial, shadow: &[MethodTrial], margin: Duration) -> Vec<Sign> {
     let [old, new] = sides(method);
     let refusals = weigh((new.refusals, new.calls), (old.refusals, old.calls), LEAST_REFUSALS);
-    let mut signs = vec![failures(method), Sign::new(refusals, DIFFERS, "@status")];
+    let mut signs = vec![failures(from_ref(method))];
+    // The shadow has compared the statuses of equal requests. These ones differ, so a few errors say less.
+    let is_shadowed = shadow.iter().any(|it| it.name == method.name && compared(it) > 0);
+    // One may be a mistyped password.
+    if refusals >= SURE || !is_shadowed && new.refusals > 1 {
+        signs.push(Sign::new(refusals, Symptom::Refuses, STATUS));
+    }
+    if new.calls > 0 && new.failures == new.calls && old.failures == 0 {
+        // Without a call of the old release, the method may always have failed.
+        let symptom = if old.calls > 0 { Symptom::OnlyFails } else { Symptom::Fails };
+        signs.push(Sign::new(DOUBTFUL, symptom, ""));
+    }
     if method.open > 0 && new.calls == 0 {
-        signs.push(Sign::new(DOUBTFUL, "does not answer", ""));
+        signs.push(Sign::new(DOUBTFUL, Symptom::Hangs, ""));
     }
     // It goes on warming up, and has too few calls here to show that.
     if !shadow.iter().any(|it| it.name == method.name && warm_up::is_getting_faster(it)) {
@@ -211,10 +249,10 @@ fn in_canary(method: &MethodTrial, shadow: &[MethodTrial], margin: Duration) -> 
 }
 
 /// The old copies end in the roll, so these calls are compared with those of another time. Only failures count.
-fn in_roll(method: &MethodTrial, deploy: &Deploy) -> Sign {
+fn in_roll(method: &MethodTrial, deploy: &Deploy) -> MethodTrial {
     let earlier = sum(deploy.shadow.iter().chain(&deploy.canary).filter(|it| it.name == method.name));
     let old = earlier.first().and_then(|it| it.old.clone()).filter(|it| it.calls >= ASSUMED.calls);
-    failures(&MethodTrial { old: old.or(Some(ASSUMED)), new: method.new.clone(), ..Default::default() })
+    MethodTrial { old: old.or(Some(ASSUMED)), new: method.new.clone(), ..Default::default() }
 }
 
 /// Memory grows steadily if each of the last three pairs of seconds has more than the one before.
@@ -232,7 +270,7 @@ fn memory(usage: &TrialUsage) -> Option<Sign> {
         return None;
     }
     let figures = format!("{} so far, and an old copy {}", bytes(now), bytes(old));
-    Some(Sign { figures, ..Sign::new(if now > limit { SURE } else { DOUBTFUL }, GROWS, MEMORY) })
+    Some(Sign { figures, ..Sign::new(if now > limit { SURE } else { DOUBTFUL }, Symptom::Grows, MEMORY) })
 }
 
 /// The release answers without an error, but a ward that calls it cannot use the answer.
@@ -243,7 +281,7 @@ fn in_caller(ward: &str, method: &MethodTrial) -> Sign {
         "{ward} has failed {} of {} calls after its replies, and {} of {} after those of the old release",
         new.failures, new.calls, old.failures, old.calls
     );
-    Sign { figures, ..Sign::new(odds, "makes its callers fail", CALLERS) }
+    Sign { figures, ..Sign::new(odds, Symptom::FailsCallers, CALLERS) }
 }
 
 fn trials(deploy: &Deploy) -> impl Iterator<Item = (&DeployTarget, &Trial)> {
@@ -258,7 +296,7 @@ fn signs(deploy: &Deploy) -> Vec<Sign> {
     let mut add = |node: &str, method: &str, signs: Vec<Sign>| {
         found.extend(signs.into_iter().map(|it| Sign {
             node: node.to_owned(),
-            method: method.to_owned(),
+            method: if it.method.is_empty() { method.to_owned() } else { it.method },
             ..it
         }));
     };
@@ -272,7 +310,7 @@ fn signs(deploy: &Deploy) -> Vec<Sign> {
         // Each candidate warms up at a time of its own.
         let is_judged = |sign: &Sign| kind == Kind::Node || !node.is_empty() || sign.field != "@latency";
         for method in shadow {
-            let signs = in_shadow(method, margin).into_iter().filter(is_judged);
+            let signs = in_shadow(deploy, method, margin).into_iter().filter(is_judged);
             add(node, &method.name, signs.filter(|it| is_open || it.odds >= SURE).collect());
         }
         for method in canary {
@@ -282,12 +320,14 @@ fn signs(deploy: &Deploy) -> Vec<Sign> {
                 in_canary(method, shadow, margin).into_iter().filter(is_judged).collect(),
             );
         }
+        let of_shadow = Some(failures(shadow)).filter(|it| is_open || it.odds >= SURE);
+        add(node, ALL_METHODS, of_shadow.into_iter().chain([failures(canary)]).collect());
     }
     for (target, trial) in trials(deploy) {
         for method in trial.rolled.iter().filter(|_| target.stage() == DeployStage::Roll) {
-            add(&target.node, &method.name, vec![in_roll(method, deploy)]);
+            add(&target.node, &method.name, vec![failures(&[in_roll(method, deploy)])]);
         }
-        add(&target.node, "", trial.usage.iter().filter_map(memory).collect());
+        add(&target.node, ALL_METHODS, trial.usage.iter().filter_map(memory).collect());
     }
     for (ward, method) in deploy.callers.iter().filter_map(|it| Some((&it.ward, it.calls.as_ref()?))) {
         add("", &method.name, vec![in_caller(ward, method)]);
@@ -296,27 +336,27 @@ fn signs(deploy: &Deploy) -> Vec<Sign> {
 }
 
 /// What the descriptors say. That needs no call.
-fn in_schema(deploy: &Deploy, expected: &[String]) -> Option<Finding> {
+fn in_schema(deploy: &Deploy, expected: &[String]) -> Option<Findings> {
     trials(deploy).find_map(|(_, trial)| {
         let breaking =
             trial.schema_changes.iter().filter(|it| it.breaks && !is_expected_in_schema(expected, &it.name));
         let breaking = Vec::from_iter(breaking);
         let (first, others) = breaking.split_first()?;
         let more = if others.is_empty() { String::new() } else { format!(", and {} more", others.len()) };
-        Some(Finding::Worse {
-            why: format!(
-                "the new release breaks its callers: `{}` {}{more}",
-                first.name.trim_start_matches('/'),
-                first.what
-            ),
-            changes: breaking.iter().map(|it| it.name.clone()).collect(),
+        let name = first.name.trim_start_matches('/');
+        let changes = Vec::from_iter(breaking.iter().map(|it| it.name.clone()));
+        Some(Findings {
+            worse: Some(format!("the new release breaks its callers: `{name}` {}{more}", first.what)),
+            unexpected_changes: changes.clone(),
+            breaking_changes: changes,
+            ..Findings::default()
         })
     })
 }
 
 /// Judges all that the nodes have reported.
-pub(crate) fn of(deploy: &Deploy) -> Finding {
-    let Some(request) = deploy.request.as_ref().filter(|it| !it.undo) else { return Finding::Fine };
+pub(super) fn of(deploy: &Deploy) -> Findings {
+    let Some(request) = deploy.request.as_ref().filter(|it| !it.undo) else { return Findings::default() };
     let expected = &request.expected_changes;
     if let Some(worse) = in_schema(deploy, expected) {
         return worse;
@@ -327,37 +367,41 @@ pub(crate) fn of(deploy: &Deploy) -> Finding {
             && !is_expected(expected, &it.method, &it.field)
             && !expected.contains(&it.change())
     });
-    if let Some(sure) = found.iter().find(|it| it.odds >= SURE) {
-        // With those that are about to be sure, so that the operator need not try once for each.
-        let intended =
-            found.iter().filter(|it| !it.field.is_empty() && !sure.field.is_empty() && it.what != WARMS_UP);
-        let mut changes = Vec::from_iter(intended.map(Sign::change));
-        changes.sort();
-        changes.dedup();
-        return Finding::Worse { why: format!("the new release {}", sure.text()), changes };
+    let reason = |sign: &Sign| format!("the new release {}", sign.text());
+    let sure = || found.iter().filter(|it| it.odds >= SURE);
+    let worse = sure().find(|it| !matches!(it.what, Symptom::BreaksReplies | Symptom::ChangesReplies));
+    let changed = sure().find(|it| it.what == Symptom::ChangesReplies);
+
+    // If the owner is asked anyway, a further change needs no certainty.
+    let doubt =
+        found.iter().find(|it| it.odds < SURE && (changed.is_none() || it.what != Symptom::ChangesReplies));
+    let doubt = doubt.map(|sign| match sign.what {
+        Symptom::WarmsUp | Symptom::Grows => reason(sign),
+        _ => format!("too few calls to tell whether {}", reason(sign)),
+    });
+
+    // With those that are about to be sure, so that the operator need not try once for each.
+    let may_be_intended = worse.is_none_or(|it| !it.field.is_empty());
+    let intended =
+        || found.iter().filter(|it| may_be_intended && !it.field.is_empty() && it.what != Symptom::WarmsUp);
+    Findings {
+        worse: worse.map(reason),
+        broken: sure().find(|it| it.what == Symptom::BreaksReplies).map(reason),
+        changed: changed.map(reason),
+        doubt,
+        has_only_failed: found.iter().any(|it| it.what == Symptom::OnlyFails),
+        unexpected_changes: entries(intended()),
+        breaking_changes: entries(intended().filter(|it| it.what != Symptom::ChangesReplies)),
     }
-    match found.first() {
-        None => Finding::Fine,
-        Some(sign) if [WARMS_UP, GROWS].contains(&sign.what) => {
-            Finding::Doubt(format!("the new release {}", sign.text()))
-        }
-        Some(sign) => {
-            Finding::Doubt(format!("too few calls to tell whether the new release {}", sign.text()))
-        }
-    }
+}
+
+fn entries<'a>(signs: impl Iterator<Item = &'a Sign>) -> Vec<String> {
+    BTreeSet::from_iter(signs.map(Sign::change)).into_iter().collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_failure_weighs_more_the_fewer_calls_the_candidate_has_had() {
-        let needed = |new, old| (1..).find(|&bad| weigh((bad, new), (0, old), LEAST_SHARE) >= SURE);
-        assert_eq!((needed(300, 300), needed(30, 270)), (Some(12), Some(4)));
-        assert!(odds((30, 100), (270, 900)) < 1.0 && odds((0, 0), (0, 0)) == 1.0);
-        assert!(odds((u64::MAX, u64::MAX), (0, u64::MAX)) >= SURE);
-    }
 
     #[test]
     fn only_memory_that_grows_steadily_beyond_three_times_the_old_is_worse() {

@@ -6,7 +6,8 @@
 //! needs none of the old files.
 //!
 //! [`plan`] has the order of the stages, [`progress`] says when one is over, and [`evidence`] whether the counts show a
-//! worse release, also for its [`callers`]. [`watch`] keeps a deploy open after its roll.
+//! worse release, also for its [`callers`]. [`watch`] keeps a deploy open after its roll. [`review`] waits for the owner's
+//! word on changes, and [`release_command`] orders a migration.
 //!
 //! [`book`] has all deploys of a fleet and the [`releases`] of its services, and says what to record and to order.
 //! [`undo`] decides what an undo is about.
@@ -16,9 +17,12 @@ mod callers;
 mod evidence;
 #[cfg(test)]
 mod fleet_simulation;
+mod odds;
 mod plan;
 mod progress;
+mod release_command;
 mod releases;
+mod review;
 #[cfg(test)]
 mod simulation;
 pub(crate) mod undo;
@@ -31,16 +35,19 @@ use chrono::{DateTime, Utc};
 use prost_types::Timestamp;
 use wardkeep_proto::{
     date, timestamp,
-    v1::{Deploy, DeployOutcome as Outcome, DeployRequest, DeployStage as Stage, DeployTarget, Trial},
+    v1::{
+        Coverage, Deploy, DeployOutcome as Outcome, DeployRequest, DeployStage as Stage, DeployTarget,
+        ReleaseCommandState, Trial,
+    },
 };
 use wardkeep_server::deploys::{
-    counts::{new_calls, sum},
+    counts::{compared_of_callers, new_calls, sum},
     is_undo, is_watching,
     releases::is_same,
 };
 
 use self::{
-    evidence::Finding,
+    evidence::Findings,
     plan::{Kind, Plan},
     progress::Progress,
 };
@@ -98,7 +105,10 @@ fn begin_attempt(deploy: &mut Deploy, now: DateTime<Utc>) {
 
 /// Goes on with the deploy of an earlier supervisor. Its nodes have stopped their candidates, or will now.
 pub(crate) fn resume(deploy: &mut Deploy, now: DateTime<Utc>) {
-    if deploy.stage() < Stage::Roll {
+    if deploy.stage() < Stage::Roll && deploy.supplied_requests > 0 {
+        let why = "the supervisor has restarted, and does not store the file of requests; deploy again";
+        stop(deploy, Outcome::Aborted, why.to_owned(), now);
+    } else if deploy.stage() < Stage::Roll {
         begin_attempt(deploy, now);
     }
     deploy.stage_since = Some(timestamp(now));
@@ -138,6 +148,7 @@ fn needed(deploy: &Deploy) -> impl Iterator<Item = &DeployTarget> {
 
 fn enter(deploy: &mut Deploy, stage: Stage, current: usize, now: DateTime<Utc>) {
     deploy.set_stage(stage);
+    deploy.asks_until = None;
     (deploy.current, deploy.stage_since) = (current as u32, Some(timestamp(now)));
     let is_for_all = matches!(stage, Stage::Prepare | Stage::Back | Stage::End)
         || stage == Stage::Shadow && Kind::of(deploy) == Kind::Node;
@@ -157,6 +168,7 @@ pub(crate) fn advance(deploy: &mut Deploy, now: DateTime<Utc>, is_forgotten: imp
         _ if is_watching(deploy) => {}
         _ => {
             add_up(deploy);
+            release_command::update(deploy, now);
             if let Err(Stop(outcome, why)) = go_on(deploy, now) {
                 stop(deploy, outcome, why, now);
             }
@@ -165,8 +177,14 @@ pub(crate) fn advance(deploy: &mut Deploy, now: DateTime<Utc>, is_forgotten: imp
     before != place(deploy)
 }
 
-fn place(deploy: &Deploy) -> (Stage, u32, u32, bool) {
-    (deploy.stage(), deploy.current, deploy.attempt, deploy.watch_until.is_some())
+fn place(deploy: &Deploy) -> (Stage, u32, u32, bool, ReleaseCommandState) {
+    (
+        deploy.stage(),
+        deploy.current,
+        deploy.attempt,
+        deploy.watch_until.is_some(),
+        release_command::state(deploy),
+    )
 }
 
 fn add_up(deploy: &mut Deploy) {
@@ -177,6 +195,7 @@ fn add_up(deploy: &mut Deploy) {
     let trials = || deploy.targets.iter().filter_map(|target| target.trial.as_ref());
     (deploy.shadow, deploy.canary) =
         (sum(trials().flat_map(|it| &it.shadow)), sum(trials().flat_map(|it| &it.canary)));
+    deploy.coverage = trials().filter_map(|it| it.coverage).reduce(add_coverage);
     if let Some(compared) = trials().find(|it| it.schemas_compared) {
         deploy.schemas_compared = true;
         deploy.schema_changes.clone_from(&compared.schema_changes);
@@ -188,14 +207,25 @@ fn add_up(deploy: &mut Deploy) {
     }
 }
 
+/// `later` is that of the later candidate. Nodes may have had the same requests.
+fn add_coverage(sum: Coverage, later: Coverage) -> Coverage {
+    Coverage {
+        distinct_requests: sum.distinct_requests.max(later.distinct_requests),
+        pages: sum.pages.max(later.pages),
+        incomplete: later.incomplete,
+        unknown_sessions: sum.unknown_sessions.saturating_add(later.unknown_sessions),
+        writes: sum.writes.zip(later.writes).map(|(sum, more)| sum.saturating_add(more)),
+    }
+}
+
 fn go_on(deploy: &mut Deploy, now: DateTime<Utc>) -> Result<(), Stop> {
     let plan = Plan::of(deploy);
     if is_undo(deploy) {
         leave_out_lost_nodes(deploy, now);
     }
     check_nodes(deploy, now)?;
-    let doubt = judge(deploy)?;
-    deploy.doubt = doubt.clone().unwrap_or_default();
+    let findings = judge(deploy)?;
+    deploy.doubt = findings.doubt.clone().unwrap_or_default();
     let is_interrupted = needed(deploy).any(|it| it.trial.as_ref().is_some_and(|it| it.interrupted));
     if deploy.stage() < Stage::Roll && is_interrupted {
         if deploy.attempt >= MAX_ATTEMPTS {
@@ -204,18 +234,10 @@ fn go_on(deploy: &mut Deploy, now: DateTime<Utc>) -> Result<(), Stop> {
         begin_attempt(deploy, now);
         return Ok(());
     }
-    if !have_obeyed(deploy, now)? {
+    if !have_obeyed(deploy, now)? || !is_stage_over(deploy, &plan, &findings, now)? {
         return Ok(());
     }
-    let current = deploy.current as usize;
-    let age = since(deploy.targets.get(current).and_then(|it| it.reached_at), now);
-    match progress::of(deploy, &plan, age, doubt.as_deref()) {
-        Progress::Waiting => return Ok(()),
-        Progress::Done => {}
-        Progress::Unproven(_) if plan.allow_unproven => deploy.unproven = true,
-        Progress::Unproven(why) => return Err(Stop(Outcome::NotProven, why)),
-    }
-    let (stage, current) = plan.kind.next(deploy.stage(), current, deploy.targets.len());
+    let (stage, current) = plan.kind.next(deploy.stage(), deploy.current as usize, deploy.targets.len());
     if deploy.stage() == Stage::Prepare {
         order_targets(deploy);
     }
@@ -231,6 +253,54 @@ fn go_on(deploy: &mut Deploy, now: DateTime<Utc>) -> Result<(), Stop> {
     Ok(())
 }
 
+/// Fails if the stage has shown a difference that nobody accepts, or has had too few calls.
+fn is_stage_over(
+    deploy: &mut Deploy,
+    plan: &Plan,
+    findings: &Findings,
+    now: DateTime<Utc>,
+) -> Result<bool, Stop> {
+    let age = since(deploy.targets.get(deploy.current as usize).and_then(|it| it.reached_at), now);
+    let progress = progress::of(deploy, plan, age, findings.doubt.as_deref());
+    // While callers get none of its replies, there is time to find all differences.
+    let is_shadow = deploy.stage() == Stage::Shadow;
+    if let Some(why) = &findings.broken
+        && (!is_shadow || progress != Progress::Waiting || progress::has_looked_around(deploy, plan, age))
+    {
+        return Err(reject(deploy, findings, why));
+    }
+
+    let may_lack_proof = plan.allow_unproven && !findings.has_only_failed;
+    match (&findings.changed, &progress) {
+        (None, _) => deploy.asks_until = None,
+        (Some(_), Progress::Waiting) if is_shadow && deploy.asks_until.is_none() => {}
+        (Some(why), Progress::Unproven(lack)) if !may_lack_proof && deploy.asks_until.is_none() => {
+            return Err(reject(deploy, findings, &format!("{why}, and is not proven: {lack}")));
+        }
+        (Some(why), _) => {
+            return if review::ask(deploy, now) { Ok(false) } else { Err(reject(deploy, findings, why)) };
+        }
+    }
+
+    match progress {
+        Progress::Waiting => return Ok(false),
+        Progress::Done => {}
+        Progress::Unproven(_) if may_lack_proof => deploy.unproven = true,
+        Progress::Unproven(why) => return Err(Stop(Outcome::NotProven, why)),
+    }
+    if is_shadow {
+        deploy.quiet = compared_of_callers(&deploy.shadow) < plan.calls && progress::is_covered(deploy, plan);
+    }
+    Ok(true)
+}
+
+/// Notes what would have let the release pass.
+fn reject(deploy: &mut Deploy, findings: &Findings, why: &str) -> Stop {
+    deploy.unexpected_changes.clone_from(&findings.unexpected_changes);
+    deploy.breaking_changes.clone_from(&findings.breaking_changes);
+    Stop(Outcome::Worse, why.to_owned())
+}
+
 /// Notes what the nodes have found in their files. One that runs the new release already can prove nothing, so it goes last.
 fn order_targets(deploy: &mut Deploy) {
     for target in &mut deploy.targets {
@@ -242,7 +312,11 @@ fn order_targets(deploy: &mut Deploy) {
             .zip(trial.new_release.as_ref())
             .is_some_and(|(old, new)| is_same(old, new));
     }
-    deploy.targets.sort_by_key(|target| target.unchanged);
+    deploy.targets.sort_by_key(|target| (release_command::reported(target).is_none(), target.unchanged));
+
+    let rules = || deploy.targets.iter().filter_map(|it| Some(&it.trial.as_ref()?.accepted_changes));
+    let of_first = rules().next().into_iter().flatten().copied();
+    deploy.accepted_changes = of_first.filter(|kind| rules().all(|rule| rule.contains(kind))).collect();
 }
 
 /// One node must not bring the undone release back to all others. If no node can even begin, nothing is undone.
@@ -264,17 +338,11 @@ fn leave_out_lost_nodes(deploy: &mut Deploy, now: DateTime<Utc>) {
 }
 
 /// Fails if the release is worse. Returns what may be wrong with it.
-fn judge(deploy: &mut Deploy) -> Result<Option<String>, Stop> {
-    if is_admitting(deploy) {
-        return Ok(None);
-    }
-    match evidence::of(deploy) {
-        Finding::Worse { why, changes } => {
-            deploy.unexpected_changes = changes;
-            Err(Stop(Outcome::Worse, why))
-        }
-        Finding::Doubt(doubt) => Ok(Some(doubt)),
-        Finding::Fine => Ok(None),
+fn judge(deploy: &mut Deploy) -> Result<Findings, Stop> {
+    let findings = if is_admitting(deploy) { Findings::default() } else { evidence::of(deploy) };
+    match &findings.worse {
+        Some(why) => Err(reject(deploy, &findings, why)),
+        None => Ok(findings),
     }
 }
 
@@ -299,6 +367,16 @@ fn check_nodes(deploy: &Deploy, now: DateTime<Utc>) -> Result<(), Stop> {
             }
             Some(Trial { obstacle, .. }) if !obstacle.is_empty() => {
                 return Err(Stop(Outcome::Aborted, format!("node {node} cannot go on: {obstacle}")));
+            }
+            Some(trial)
+                if deploy.supplied_requests > 0
+                    && trial.stage() == Stage::Shadow
+                    && trial.coverage.is_none() =>
+            {
+                return Err(Stop(
+                    Outcome::Aborted,
+                    format!("node {node} cannot send HTTP requests of a file; upgrade it first"),
+                ));
             }
             _ if since(*heard_at, now) > SILENCE => {
                 return Err(Stop(Outcome::Aborted, format!("node {node} does not answer")));

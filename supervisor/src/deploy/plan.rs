@@ -12,7 +12,7 @@ use wardkeep_server::{
 };
 
 /// So many equal replies bound the share of differences below 1 %.
-const CALLS: u32 = 300;
+pub(super) const CALLS: u32 = 300;
 const WITHIN: Duration = Duration::from_secs(120);
 const WARM_UP: Duration = Duration::from_secs(2);
 

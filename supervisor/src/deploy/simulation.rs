@@ -3,7 +3,7 @@
 use fastrand::Rng;
 use wardkeep_proto::{
     duration,
-    v1::{FieldTrial, MethodTrial},
+    v1::{DifferenceKind, FieldTrial, MethodTrial},
 };
 use wardkeep_server::{latency::bucket_of, wire::to_duration};
 
@@ -99,9 +99,15 @@ impl Node {
             let answers = old.call(0, counts, false, rng).zip(new.call(0, counts, true, rng));
             counts.not_compared += u64::from(answers.is_none());
             if let Some((first, theirs)) = answers.filter(|(first, theirs)| first != theirs) {
-                counts
-                    .fields
-                    .resize(1, FieldTrial { name: "width".into(), reversals: Some(0), ..Default::default() });
+                counts.fields.resize(
+                    1,
+                    FieldTrial {
+                        name: "width".into(),
+                        kind: DifferenceKind::Values.into(),
+                        reversals: Some(0),
+                        ..Default::default()
+                    },
+                );
                 let field = &mut counts.fields[0];
                 if let Some(other) = (0..3).map(|_| old.answer(rng)).find(|again| *again != first) {
                     field.noise += 1;
@@ -237,6 +243,35 @@ fn a_wrong_answer_is_seen_behind_noise_in_the_same_field() {
         let mut run = Run::new(seed, true, |_, old| Conduct { wrong: 0.3, ..old });
         run.nodes.iter_mut().for_each(|node| node.live_share = 0.3);
         assert_eq!(run.finish(), Outcome::Worse, "seed {seed}");
+    }
+}
+
+#[test]
+fn a_change_waits_for_one_answer_while_the_operator_is_there_and_reaches_no_caller_before() {
+    for (answer, outcome) in
+        [(Some(true), Outcome::Passed), (Some(false), Outcome::Worse), (None, Outcome::Worse)]
+    {
+        let mut run = Run::new(0, true, |_, old| Conduct { wrong: 1.0, ..old });
+        run.deploy.request.as_mut().unwrap().ask = true;
+        while run.seconds() < 300 {
+            run.tick(None);
+            review::attend(&mut run.deploy, None, run.now);
+        }
+        assert!(run.deploy.asks_until.is_some() && run.nodes.iter().all(|node| node.harmed == 0));
+
+        review::attend(&mut run.deploy, answer, run.now);
+        assert_eq!((run.finish(), run.deploy.attempt), (outcome, 1), "{answer:?}");
+    }
+}
+
+#[test]
+fn accepting_changes_or_a_lack_of_proof_lets_no_failure_pass() {
+    for failures in [[1.0, 0.0], [0.0, 1.0]] {
+        let mut run = Run { calls_per_tick: 2, ..Run::new(0, true, |_, old| Conduct { failures, ..old }) };
+        let request = run.deploy.request.as_mut().unwrap();
+        request.accept_changes = true;
+        request.allow_unproven = true;
+        assert_ne!(run.finish(), Outcome::Passed, "{failures:?}");
     }
 }
 

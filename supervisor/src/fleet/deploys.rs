@@ -95,15 +95,24 @@ impl Fleet {
         let release =
             self.nodes.get(&*request.candidate).map(|it| it.info.release.clone()).unwrap_or_default();
         request.actor.clone_from(&actor);
+        let supplied = std::mem::take(&mut request.requests);
+        let supplied_requests = supplied.len() as u32;
         let begun = deploy::begin(new_id().to_string(), request, targets, now);
         let id = begun.id.clone();
+        self.deploy_contents.begin(&id, supplied);
         self.deploys.begin(
-            v1::Deploy { methods: methods.into_iter().collect(), release, ..begun },
+            v1::Deploy { methods: methods.into_iter().collect(), release, supplied_requests, ..begun },
             &cause.reason,
             &actor,
         );
         self.carry_out_deploys();
         Ok(id)
+    }
+
+    pub(crate) fn review_deploy(&mut self, request: &v1::ReviewRequest, actor: &str) -> v1::Review {
+        self.deploys.review(&request.deploy, request.accept, actor, self.deploy_time());
+        self.carry_out_deploys();
+        v1::Review { examples: self.deploy_contents.examples(&request.deploy) }
     }
 
     /// Fails while it takes part in a deploy.
@@ -196,6 +205,7 @@ impl Fleet {
         }
         self.next_look_at_deploys = Some(Instant::now() + INTERVAL);
         self.snapshots.counters_changed |= self.deploys.deploys().iter().any(is_running);
+        self.deploy_contents.follow(self.deploys.deploys());
         self.deploys.advance(&self.snapshots.latest(), self.deploy_time());
         self.carry_out_deploys();
     }
@@ -263,7 +273,10 @@ impl Fleet {
         self.next_look_at_deploys = None;
     }
 
-    fn order_trial(&mut self, node: &str, order: v1::TrialOrder) {
+    fn order_trial(&mut self, node: &str, mut order: v1::TrialOrder) {
+        if order.stage() == Stage::Shadow {
+            order.requests = self.deploy_contents.requests(&order.deploy);
+        }
         let cause = Cause::because(format!("stage {} of a deploy", word(order.stage())));
         self.command(node, Kind::Trial(order.into()), &cause);
     }
@@ -279,7 +292,8 @@ impl Fleet {
         }
     }
 
-    pub(crate) fn trial_reported(&mut self, node: &str, trial: v1::Trial) {
+    pub(crate) fn trial_reported(&mut self, node: &str, mut trial: v1::Trial) {
+        self.deploy_contents.add_examples(&trial.deploy, std::mem::take(&mut trial.examples));
         self.deploys.heard(node, trial, self.deploy_time());
         self.carry_out_deploys();
     }

@@ -173,4 +173,5 @@ pub(crate) enum OperatorRequest {
     Unblock(WardId),
     /// The sender gets the ID of the deploy.
     Deploy(Box<v1::DeployRequest>, oneshot::Sender<String>),
+    ReviewDeploy(v1::ReviewRequest, oneshot::Sender<v1::Review>),
 }

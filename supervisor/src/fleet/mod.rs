@@ -17,6 +17,7 @@
 pub(crate) mod clock;
 pub(crate) mod decision;
 pub(crate) mod departures;
+mod deploy_contents;
 pub(crate) mod deploys;
 pub(crate) mod details;
 pub(crate) mod effects;
@@ -127,6 +128,7 @@ impl Fleet {
             pending_restarts: PendingRestarts::default(),
             rollouts: Rollouts::default(),
             deploys: Book::recall(&state.decisions, began),
+            deploy_contents: Default::default(),
             next_look_at_deploys: None,
             names: Names::default(),
             namesakes: Namesakes::default(),

@@ -58,6 +58,10 @@ impl Fleet {
                 let _ = id.send(self.start_deploy(*request, cause, actor)?);
                 return Ok(None);
             }
+            OperatorRequest::ReviewDeploy(request, review) => {
+                let _ = review.send(self.review_deploy(&request, &actor));
+                return Ok(None);
+            }
             OperatorRequest::StartGroup(name) => {
                 let known = self.steward.group(&name, self.now()).map(|view| view.spec.name.clone());
                 let group = known.ok_or(SupervisorError::NoSuchGroup(name))?;

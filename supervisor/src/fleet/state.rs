@@ -63,6 +63,7 @@ pub(crate) struct Fleet {
     pub(crate) pending_restarts: PendingRestarts,
     pub(crate) rollouts: Rollouts,
     pub(crate) deploys: Book,
+    pub(crate) deploy_contents: super::deploy_contents::DeployContents,
     pub(crate) next_look_at_deploys: Option<Instant>,
     pub(crate) names: Names,
     pub(crate) namesakes: Namesakes,

@@ -1,23 +1,28 @@
 //! The calls of a deploy as a table: the old and the new release side by side.
 
-use wardkeep_proto::v1::Deploy;
+use std::cmp::Reverse;
+
+use wardkeep_proto::v1::{Deploy, MethodTrial};
 use wardkeep_server::{
-    deploys::counts::{compared, sides},
+    deploys::counts::{add, compared, sides},
     wire::to_duration,
 };
 
 use crate::{
     operator::table::{Cell, Table},
     report::{
-        format::{bytes, rough},
+        format::{bytes, count, rough},
         proof::{dependencies, differences, p99},
         services::{latency, short_method},
     },
 };
 
+/// The rows of one stage, unless all are wanted.
+pub(crate) const FEW_ROWS: usize = 8;
+
 /// The calls, what the processes use, and what the neighbours get. A table without rows is left out.
-pub(crate) fn tables(deploy: &Deploy) -> Vec<Table> {
-    [calls(deploy), usage(deploy), outgoing(deploy), callers(deploy)]
+pub(crate) fn tables(deploy: &Deploy, most_rows: usize) -> Vec<Table> {
+    [calls(deploy, most_rows), usage(deploy), outgoing(deploy), callers(deploy)]
         .into_iter()
         .filter(|table| !table.rows.is_empty())
         .collect()
@@ -62,11 +67,26 @@ fn callers(deploy: &Deploy) -> Table {
     table
 }
 
-fn calls(deploy: &Deploy) -> Table {
+/// Each method with its name. If there are many, those without failures and with the fewest calls share a row.
+fn rows(methods: &[MethodTrial], most: usize) -> Vec<(String, MethodTrial)> {
+    let mut shown = methods.to_vec();
+    let mut rest = Vec::new();
+    if shown.len() > most {
+        shown.sort_by_key(|it| Reverse(it.new.as_ref().map(|new| (new.failures, new.calls))));
+        rest = shown.split_off(most - 1);
+    }
+    let mut rows = Vec::from_iter(shown.into_iter().map(|it| (short_method(&it.name), it)));
+    if !rest.is_empty() {
+        rows.push((count(rest.len(), "other"), rest.iter().fold(MethodTrial::default(), add)));
+    }
+    rows
+}
+
+fn calls(deploy: &Deploy, most: usize) -> Table {
     let heading = ["STAGE", "METHOD", "CALLS (OLD)", "FAILED (OLD)", "P99 (OLD)", "REPLIES THAT DIFFER"];
     let mut table = Table::new(heading).optional(&["P99 (OLD)", "STAGE", "FAILED (OLD)"]);
     for (stage, methods) in [("shadow", &deploy.shadow), ("canary", &deploy.canary)] {
-        for method in methods {
+        for (name, method) in &rows(methods, most) {
             let [old, new] = sides(method);
             let differences = match differences(deploy, method) {
                 _ if stage == "canary" => String::new(),
@@ -76,7 +96,7 @@ fn calls(deploy: &Deploy) -> Table {
             };
             table.row([
                 stage.into(),
-                short_method(&method.name).into(),
+                name.into(),
                 both(new.calls.to_string(), old.calls.to_string()),
                 both(new.failures.to_string(), old.failures.to_string()),
                 both(p99(&new), p99(&old)),

@@ -24,7 +24,7 @@ const MIN_TEXT: usize = 20;
 const MAX_WORD: usize = 24;
 
 impl Tone {
-    fn escape(self) -> Option<&'static str> {
+    pub(crate) fn escape(self) -> Option<&'static str> {
         match self {
             Self::Plain => None,
             Self::Good => Some("\u{1b}[32m"),

@@ -3,7 +3,7 @@
 use chrono::{DateTime, Utc};
 use wardkeep_proto::{
     date,
-    v1::{Deploy, DeployOutcome as Outcome, DeployStage as Stage, DeployTarget},
+    v1::{Deploy, DeployOutcome as Outcome, DeployStage as Stage, DeployTarget, ReleaseCommandState},
 };
 use wardkeep_server::deploys::{
     Subject,
@@ -34,6 +34,32 @@ pub(crate) fn awaited(deploy: &Deploy) -> impl Iterator<Item = &str> {
     deploy.targets.iter().filter(|it| it.reached_at.is_none()).map(|it| it.node.as_str())
 }
 
+/// Whether its `release_command` has been ordered, and is not known to have ended.
+pub(crate) fn is_migrating(deploy: &Deploy) -> bool {
+    deploy.release_command.as_ref().is_some_and(|it| it.state() == ReleaseCommandState::Running)
+}
+
+/// What has become of the `release_command` of a deploy that has ended.
+pub(crate) fn release_command(deploy: &Deploy) -> Option<String> {
+    let command = deploy.release_command.as_ref()?;
+    let node = &command.node;
+    Some(match command.state() {
+        ReleaseCommandState::Succeeded if deploy.outcome() == Outcome::Passed => {
+            format!("The release_command has run on {node}. An undo does not take it back.")
+        }
+        ReleaseCommandState::Succeeded => {
+            format!("The release_command has run on {node}. Neither this stop nor an undo takes it back.")
+        }
+        ReleaseCommandState::Failed => {
+            "What the release_command has done so far is not taken back.".to_owned()
+        }
+        ReleaseCommandState::Running | ReleaseCommandState::Unspecified => format!(
+            "The outcome of the release_command on {node} is unknown. It is neither repeated nor taken back: see `wardkeep ward logs {}`.",
+            quoted(subject(deploy))
+        ),
+    })
+}
+
 /// What it is doing, or how it has ended, in one line.
 pub(crate) fn state(deploy: &Deploy) -> String {
     let node = deploy.targets.get(deploy.current as usize).map_or("", |it| &it.node);
@@ -42,11 +68,15 @@ pub(crate) fn state(deploy: &Deploy) -> String {
         all @ 2.. if !is_of_node => format!("{node} ({} of {all})", deploy.current + 1),
         _ => node.to_owned(),
     };
+    if deploy.asks_until.is_some() {
+        return "waiting for an operator to judge the changes".to_owned();
+    }
     match (deploy.stage(), deploy.outcome()) {
         (Stage::Prepare | Stage::Unspecified, _) if deploy.attempt > 1 => {
             "starting again, because the supervisor was unavailable".to_owned()
         }
         (Stage::Prepare | Stage::Unspecified, _) => "preparing the nodes".to_owned(),
+        (Stage::Start, _) if is_migrating(deploy) => format!("running the release_command on {node}"),
         (Stage::Start, _) => format!("starting the new release on {place}"),
         (Stage::Shadow, _) => format!("shadowing calls on {place}"),
         (Stage::Canary, _) => format!("giving it a share of the calls on {place}"),
@@ -105,6 +135,7 @@ pub(crate) fn progress(deploy: &Deploy, now: DateTime<Utc>) -> String {
     let (shadowed, compared) = (new_calls(&deploy.shadow), all_compared(&deploy.shadow));
     let so_far = match deploy.stage() {
         Stage::Prepare => format!("waiting for {} to read the files", list(awaited(deploy), MAX_NAMED)),
+        Stage::Start if is_migrating(deploy) => "waiting for the release_command to end".to_owned(),
         Stage::Start => format!("waiting for the new release to become ready on {node}"),
         Stage::Shadow if shadowed == 0 => {
             "no call has been compared yet; --requests FILE supplies some".to_owned()

@@ -4,6 +4,7 @@
 
 pub(crate) mod alarms;
 pub(crate) mod causes;
+pub(crate) mod changes;
 pub(crate) mod containers;
 pub(crate) mod deploys;
 pub(crate) mod figures;

@@ -1,22 +1,26 @@
 //! What the calls of a deploy show, and what they do not.
 
-use std::collections::BTreeMap;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    slice::from_ref,
+};
 
 use wardkeep_proto::{
     fields::SHAPE,
     protocol::http::is_http,
-    v1::{DependencyUse, Deploy, MethodTrial, SchemaChange, TrialCalls},
+    v1::{DependencyUse, Deploy, DifferenceKind, FieldTrial, MethodTrial, SchemaChange, TrialCalls},
 };
 use wardkeep_server::{
     deploys::{
-        counts::{add, bound, compared, is_noise, latencies, sides},
-        is_expected, is_expected_in_schema,
+        counts::{add, bound, compared, compared_of_callers, is_noise, latencies, sides},
+        differences::is_accepted,
+        is_expected_in_schema,
     },
     wire::to_duration,
 };
 
 use crate::report::{
-    format::{list, rough, some},
+    format::{count, list, rough, some},
     services::{latency, short_method},
 };
 
@@ -26,39 +30,52 @@ const MAX_NAMED: usize = 6;
 /// A sentence names a dependency that gets this many times its calls. Less may be chance in the mix of methods.
 const MORE_LOAD: f64 = 2.0;
 
+/// A route gets a line if its calls bound a share below this.
+const TELLING_BOUND: f64 = 0.1;
+
 /// The p99 of some calls. Empty if none was timed.
 pub(crate) fn p99(calls: &TrialCalls) -> String {
     to_duration(latencies(calls).p99).map(latency).unwrap_or_default()
 }
 
+/// The numbers of lines say nothing to a reader.
+fn label(field: &FieldTrial) -> String {
+    if field.kind() == DifferenceKind::Text { "`@text`".to_owned() } else { format!("`{}`", field.name) }
+}
+
 /// The fields in which the old release has disagreed with itself.
 fn noise_in(method: &MethodTrial) -> Option<String> {
     let noisy = method.fields.iter().filter(|it| it.noise > 0 && !it.name.ends_with(SHAPE));
-    some(&list(noisy.map(|it| format!("`{}`", it.name)), MAX_NAMED)).map(str::to_owned)
+    some(&list(BTreeSet::from_iter(noisy.map(label)), MAX_NAMED)).map(str::to_owned)
 }
 
 /// The fields in which the replies of a method differ: "9 in `width`; noise in `id`".
 pub(crate) fn differences(deploy: &Deploy, method: &MethodTrial) -> String {
-    let expected = deploy.request.as_ref().map_or(&[][..], |it| &it.expected_changes);
-    let real = method.fields.iter().filter(|it| it.differences > 0 && !is_noise(it)).map(|it| {
-        let note = if is_expected(expected, &method.name, &it.name) { " (expected)" } else { "" };
-        format!("{} in `{}`{note}", it.differences, it.name)
-    });
+    let mut by_label = BTreeMap::<String, u64>::new();
+    for field in method.fields.iter().filter(|it| it.differences > 0 && !is_noise(it)) {
+        let note = if is_accepted(deploy, &method.name, field) { " (expected)" } else { "" };
+        let replies = by_label.entry(label(field) + note).or_default();
+        // One reply may differ in several lines.
+        *replies = replies.saturating_add(field.differences).min(compared(method));
+    }
+    let real = by_label.iter().map(|(label, replies)| format!("{replies} in {label}"));
     let noise = noise_in(method).map(|it| format!("noise in {it}"));
     Vec::from_iter(some(&list(real, MAX_NAMED)).map(str::to_owned).into_iter().chain(noise)).join("; ")
 }
 
 /// For each kind of bad call, the share that the calls of a method leave possible: differences and failures. `None`
-/// without calls.
+/// without calls of callers, and in a quiet deploy.
 pub(crate) fn bounds(deploy: &Deploy, path: &str) -> [Option<f64>; 2] {
     let of = |all: &[MethodTrial]| all.iter().filter(|it| it.name == path).fold(MethodTrial::default(), add);
-    let (shadow, expected) =
-        (of(&deploy.shadow), deploy.request.as_ref().map_or(&[][..], |it| &it.expected_changes));
+    let shadow = of(&deploy.shadow);
     let [_, all] = sides(&add(of(&deploy.canary), &shadow));
-    let real = shadow.fields.iter().filter(|it| !is_noise(it) && !is_expected(expected, path, &it.name));
+    let real = shadow.fields.iter().filter(|it| !is_noise(it) && !is_accepted(deploy, path, it));
     let differences = real.fold(0, |sum: u64, it| sum.saturating_add(it.differences));
-    [(differences, compared(&shadow)), (all.failures, all.calls)]
-        .map(|(bad, calls)| (calls > 0).then(|| bound(bad, calls)))
+    [
+        (differences, compared_of_callers(from_ref(&shadow))),
+        (all.failures, all.calls.saturating_sub(shadow.own_calls)),
+    ]
+    .map(|(bad, calls)| (calls > 0 && !deploy.quiet).then(|| bound(bad, calls)))
 }
 
 /// The methods of which the new release has had a call, and those of which it has had none.
@@ -83,8 +100,7 @@ fn about_method(deploy: &Deploy, path: &str) -> String {
     let percent = |share: f64| rough(share * 100.0);
     let shadow = deploy.shadow.iter().find(|it| it.name == path);
     let mut apart = Vec::from_iter(shadow.and_then(noise_in).map(|_| "noise"));
-    let expected = deploy.request.as_ref().map_or(&[][..], |it| &it.expected_changes);
-    if shadow.is_some_and(|method| method.fields.iter().any(|it| is_expected(expected, path, &it.name))) {
+    if shadow.is_some_and(|method| method.fields.iter().any(|it| is_accepted(deploy, path, it))) {
         apart.push("expected changes");
     }
     let apart =
@@ -118,13 +134,44 @@ pub(crate) fn dependencies(deploy: &Deploy) -> Vec<DependencyUse> {
     by_service.into_values().collect()
 }
 
+/// What a quiet deploy rests on, and whether writes were tried.
+fn coverage(deploy: &Deploy) -> Vec<String> {
+    let Some(coverage) = deploy.coverage else { return Vec::new() };
+    let mut lines = Vec::new();
+    if deploy.quiet {
+        let requests = count(coverage.distinct_requests, "distinct request");
+        let more = if deploy.supplied_requests == 0 { " To try others, pass --requests FILE." } else { "" };
+        lines.push(format!(
+            "The service is quiet, so this rests on {requests}, and says nothing about the rest.{more}"
+        ));
+    }
+    if !deploy.quiet && coverage.distinct_requests > 0 {
+        lines.push(format!("The shadow has had {}.", count(coverage.distinct_requests, "distinct request")));
+    }
+    if coverage.unknown_sessions > 0 {
+        let requests = count(coverage.unknown_sessions, "request");
+        lines.push(format!("Not compared: {requests} whose session or token the new process has refused."));
+    }
+    lines.extend(coverage.writes.map(|writes| match writes {
+        0 => "No write was tried.".to_owned(),
+        _ => format!("The canary has tried {}.", count(writes, "write")),
+    }));
+    lines
+}
+
 /// What the calls of a deploy prove, and what they do not.
 pub(crate) fn proof(deploy: &Deploy) -> Vec<String> {
     let (tried, others) = tried(deploy);
-    let mut lines = Vec::from_iter(tried.iter().map(|path| about_method(deploy, path)));
+    // A site has many rare routes, of which there is nothing to say.
+    let says_something =
+        |path: &&&str| !is_http(path) || bounds(deploy, path).iter().flatten().any(|it| *it < TELLING_BOUND);
+    let mut lines =
+        Vec::from_iter(tried.iter().filter(says_something).map(|path| about_method(deploy, path)));
     if !lines.is_empty() {
         lines.insert(0, "With 95% confidence, for calls like these:".to_owned());
     }
+    lines.extend(coverage(deploy));
+    lines.extend(some(&deploy.doubt).map(|doubt| format!("Left open: {doubt}.")));
     if deploy.shadow.iter().any(|method| compared(method) > 0) {
         lines.push(
             "The old release answered first, so a cache that both releases share can hide a difference."

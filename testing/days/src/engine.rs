@@ -83,7 +83,7 @@ impl Engine for SimulatedEngine {
         ready(Ok(())).boxed()
     }
 
-    fn start_candidate(&self, _: &str) -> BoxFuture<'static, Result<String, String>> {
+    fn start_candidate(&self, _: &str, _: &[String]) -> BoxFuture<'static, Result<String, String>> {
         ready(Err("a day has no deploys".to_owned())).boxed()
     }
 

@@ -1,9 +1,10 @@
 //! The node's part of deploys. The supervisor says in which stage each has to be, and the node reports how far it is.
 //!
 //! [`ward`] carries out the stages of a program, and [`node`] those of a node that is on trial. [`tap`] connects a
-//! ward's calls to either kind of candidate.
+//! ward's calls to either kind of candidate. [`release_command`] comes before a candidate.
 
 mod node;
+mod release_command;
 mod tap;
 mod ward;
 
@@ -12,6 +13,7 @@ use std::{collections::BTreeMap, time::Duration};
 use tokio::{sync::watch, task::JoinSet, time::Instant};
 use wardkeep_proto::v1::{self, DeployStage as Stage, node_message::Kind as Up};
 
+pub(crate) use self::release_command::ReleaseCommands;
 use self::{tap::Tapped, ward::Version};
 use crate::{
     config::NodeConfig,
@@ -22,6 +24,8 @@ use crate::{
 };
 
 const REPORT_INTERVAL: Duration = Duration::from_millis(250);
+
+const NOT_PREPARED: &str = "it has not read its files yet";
 
 /// By the name of the ward. That of the node itself is empty.
 pub(crate) type Deploys = BTreeMap<String, Part>;
@@ -162,6 +166,16 @@ impl ControlLoop {
         self.deploys = all;
     }
 
+    /// Lets proxies look for assets at other nodes, until the time for old assets has passed after the last call of this.
+    fn name_asset_nodes(&mut self, order: &v1::TrialOrder) {
+        if let Ok(hosted) = self.hosted(&order.ward)
+            && let Some(pool) = hosted.pool()
+        {
+            let lasts = hosted.ward.rules.deploy.keep_old_assets.saturating_add(4 * REPORT_INTERVAL);
+            pool.copies.set_asset_nodes(&order.asset_nodes, lasts);
+        }
+    }
+
     /// Looks how far each part is, and reports that.
     pub(crate) fn continue_deploys(&mut self) {
         let (mut all, now) = (std::mem::take(&mut self.deploys), self.now());
@@ -179,12 +193,19 @@ impl ControlLoop {
             }
             if self.welcomed && (now >= part.next_report || reached != part.report.reached) {
                 part.next_report = now + REPORT_INTERVAL;
-                let v1::TrialOrder { deploy, attempt, ward, stage, .. } = part.order.clone();
-                let mut trial = v1::Trial { deploy, attempt, ward, stage, ..part.report.clone() };
+                let order = &part.order;
+                let mut trial = v1::Trial {
+                    deploy: order.deploy.clone(),
+                    attempt: order.attempt,
+                    ward: order.ward.clone(),
+                    stage: order.stage,
+                    ..part.report.clone()
+                };
                 if let Some(tapped) = &part.tapped {
                     tapped.tap.report(&mut trial);
                 }
                 self.send(Up::Trial(trial));
+                self.name_asset_nodes(order);
             }
         }
         self.deploys = all;

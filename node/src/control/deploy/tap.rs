@@ -11,7 +11,7 @@ use super::Part;
 use crate::{
     control::ControlLoop,
     serving::Candidate,
-    trial::{Mode, Sides, Tap, candidate, schema, usage},
+    trial::{Mode, Sides, Tap, candidate, own_requests, schema, usage},
     ward::Route,
 };
 
@@ -65,7 +65,7 @@ impl ControlLoop {
         let runtime = self.setup.host.home.runtime.clone();
         let copies = self.hosted(&part.order.ward)?.pool().ok_or("its ward has no copies")?.copies.clone();
         let mut sides = Sides {
-            candidate: candidate.copies.newest_id(),
+            candidate: Some(candidate.copies.clone()),
             control: candidate.control.clone(),
             ..self.sides(part, candidate.service.clone())?
         };
@@ -77,6 +77,18 @@ impl ControlLoop {
         tapped.tasks.push(AbortOnDropHandle::new(runtime.spawn(measure)));
         part.tapped = Some(tapped);
         Ok(())
+    }
+
+    /// Tries the candidate of an HTTP ward with requests of the node's own, for as long as calls are shadowed.
+    pub(super) fn make_own_requests(&self, part: &mut Part) {
+        let is_http = part.new.as_ref().and_then(|new| new.ward.program()).is_some_and(|it| it.is_http());
+        if is_http
+            && part.order.own_requests
+            && let Some(tapped) = &mut part.tapped
+        {
+            let requests = own_requests::begin(tapped.tap.clone(), std::mem::take(&mut part.order.requests));
+            tapped.tasks.push(AbortOnDropHandle::new(self.setup.host.home.runtime.spawn(requests)));
+        }
     }
 
     /// What the old release says, for a candidate at `new`.
@@ -95,6 +107,9 @@ impl ControlLoop {
             old: route,
             copies: hosted.copies().map_or(1, |copies| copies.wanted as usize),
             attempts,
+            pool: hosted.pool().map(|pool| pool.copies.clone()).unwrap_or_default(),
+            probe: hosted.ward.program().and_then(|it| it.probe.as_ref()?.http_target().cloned()),
+            keeps_examples: part.order.diff,
             new,
             candidate: None,
             control: None,

@@ -9,7 +9,7 @@ use wardkeep_server::{
     deploys::releases::is_same,
 };
 
-use super::Part;
+use super::{NOT_PREPARED, Part, Role};
 use crate::{
     config::NodeConfig,
     control::{ControlLoop, check_ward},
@@ -25,10 +25,10 @@ const MAX_SETBACKS: u32 = 2;
 /// What a ward is before or after a deploy.
 #[derive(Clone)]
 pub(super) struct Version {
-    ward: Ward,
+    pub(super) ward: Ward,
     /// What the node's file says about it.
     entry: Option<Entry>,
-    releases: OwnReleases,
+    pub(super) releases: OwnReleases,
 }
 
 impl ControlLoop {
@@ -42,11 +42,11 @@ impl ControlLoop {
 
     pub(super) fn begin_stage(&mut self, part: &mut Part) -> Result<(), String> {
         let name = part.order.ward.clone();
-        let not_prepared = "it has not read its files yet";
         match part.order.stage() {
             Stage::Prepare => {
                 let version = self.version(&name)?;
                 check(&version.ward)?;
+                self.check_release_command(&part.order)?;
                 if self.applying.is_some() || self.hosted(&name)?.outdated {
                     return Err(
                         "its configuration is being applied; finish `wardkeep config apply` first".to_owned()
@@ -60,21 +60,21 @@ impl ControlLoop {
                     None => self.prepare(part, None)?,
                 }
             }
-            Stage::Start => {
-                part.tried_at = Some(Instant::now());
-                self.order_pool(part, &part.new.clone().ok_or(not_prepared)?, Order::Try)?;
-            }
+            Stage::Start => self.continue_start(part)?,
             stage @ (Stage::Shadow | Stage::Canary) => {
                 let mode = if stage == Stage::Shadow { Mode::Shadow } else { Mode::Canary };
                 if let Some(pool) = self.hosted(&name)?.pool().filter(|_| mode == Mode::Canary) {
                     pool.order(Order::BeginCanary);
                 }
                 part.set_mode(if part.report.interrupted { Mode::Pass } else { mode });
+                if stage == Stage::Shadow {
+                    self.make_own_requests(part);
+                }
                 part.report.reached = true;
             }
             Stage::Roll => {
-                part.set_mode(Mode::Rolled);
-                let new = part.new.clone().ok_or(not_prepared)?;
+                part.set_mode(Mode::Rolling);
+                let new = part.new.clone().ok_or(NOT_PREPARED)?;
                 part.old = Some(self.version(&name)?);
                 self.switch(part, new)?;
             }
@@ -158,6 +158,9 @@ impl ControlLoop {
             .into_iter()
             .chain(new.releases.good.get().and_then(|it| it.image()).map(str::to_owned))
             .collect();
+        let rules = &new.ward.rules.deploy;
+        part.report.accepted_changes = rules.accept_changes.iter().map(|kind| (*kind).into()).collect();
+        part.report.release_command = (!rules.release_command.is_empty()).then(Default::default);
         part.new = Some(new);
         part.report.reached = !is_mixed;
         // Copies that were started since the files have changed must not count as old ones.
@@ -199,7 +202,7 @@ impl ControlLoop {
     }
 
     /// Gives the ward's pool an order about a version.
-    fn order_pool(
+    pub(super) fn order_pool(
         &mut self,
         part: &mut Part,
         version: &Version,
@@ -239,6 +242,11 @@ impl ControlLoop {
         if let Some(read) = part.reading.try_join_next() {
             self.prepare(part, Some(read.map_err(|error| error.to_string())??))?;
         }
+        let is_starting =
+            part.role() == Role::Ward && part.order.stage() == Stage::Start && !part.report.interrupted;
+        if is_starting && part.tried_at.is_none() {
+            self.continue_start(part)?;
+        }
         let Some(progress) = part.progress.as_ref().map(|it| it.borrow().clone()) else { return Ok(()) };
         let stage = part.order.stage();
         if self.is_overtaken(part) {
@@ -260,7 +268,12 @@ impl ControlLoop {
                 part.report.reached = true;
             }
             Progress::Begun | Progress::Ready(..) => {}
-            Progress::Rolled => part.report.reached = true,
+            Progress::Rolled => {
+                if stage == Stage::Roll {
+                    part.set_mode(Mode::Rolled);
+                }
+                part.report.reached = true;
+            }
             Progress::Failed(_) | Progress::Hindered(_) if is_earlier && part.setbacks < MAX_SETBACKS => {
                 part.setbacks += 1;
                 self.replace_others(part)?;

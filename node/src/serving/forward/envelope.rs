@@ -4,17 +4,18 @@ use std::{
     pin::Pin,
     sync::{Arc, OnceLock, atomic::Ordering::Relaxed},
     task::{Context, Poll, ready},
+    time::Duration,
 };
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use http::{Request, Response};
+use http::{Request, Response, StatusCode};
 use http_body::{Body as _, Frame};
 use tonic::{Status, body::Body};
 use wardkeep_proto::{
     affinity::Affinity,
-    headers::{COPY, GRPC_STATUS, find_header},
-    protocol::http::is_excepted,
+    headers::{COPY, GRPC_STATUS, SHADOW, find_header},
+    protocol::http::{assets, envelope::Part, is_excepted, status_in, visit::Visit},
 };
 use wardkeep_server::{
     upstream::{Failure, Request as HttpRequest, Subscription},
@@ -27,6 +28,7 @@ use crate::{
     serving::{
         copies::{Copies, Lease},
         headers::prepare,
+        pages::{LONG_POLL, is_personal},
         upstream::Fault,
     },
     ward::WardContext,
@@ -77,7 +79,17 @@ impl Forward {
                 bad_request: OnceLock::new(),
                 is_open: false.into(),
             });
-            call.run(&copies, &retries, Payload::Http(request), excluded).await
+            let safe = request.is_safe.then(|| request.first().clone());
+            let begun = copies.now();
+            let reply = call.clone().run(&copies, &retries, Payload::Http(request), excluded).await;
+            let Some(first) = safe else { return reply };
+
+            let is_missing = status_in(reply.headers()) == Some(StatusCode::NOT_FOUND);
+            if is_missing && assets::is_hashed(first.path()) && !call.is_shadowed() {
+                return Box::pin(copies.find_asset(&call.head.headers, &first, reply)).await;
+            }
+            call.remember(&copies, first, &reply, begun);
+            reply
         })
     }
 }
@@ -89,6 +101,36 @@ async fn ask_newest(copies: &Copies, request: &mut HttpRequest) -> Response<Body
 }
 
 impl Call {
+    fn is_shadowed(&self) -> bool {
+        find_header(&self.head.headers, &SHADOW).is_some()
+    }
+
+    /// Notes a safe request for the next deploy.
+    fn remember(&self, copies: &Copies, first: Part, reply: &Response<Body>, begun: Duration) {
+        if !status_in(reply.headers()).is_some_and(|it| it.is_success() || it == StatusCode::NOT_MODIFIED) {
+            return;
+        }
+        if assets::is_hashed(first.path()) {
+            copies.pages().served_asset(first.path());
+            return;
+        }
+        if self.is_shadowed() {
+            return;
+        }
+
+        let now = copies.now();
+        let is_whole = reply.body().size_hint().exact().is_some();
+        if now - begun >= LONG_POLL {
+            copies.pages().has_waited(first.path(), now);
+        } else if is_whole
+            && copies.pages().takes_look(now)
+            && let Some(visit) = Visit::of(first)
+        {
+            let is_personal = is_personal(&visit, self.affinity, &self.head.headers);
+            copies.pages().succeeded(&visit, is_personal, now);
+        }
+    }
+
     /// Sends the request to one copy.
     pub(super) async fn attempt_http(
         self: &Arc<Self>,

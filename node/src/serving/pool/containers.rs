@@ -341,6 +341,9 @@ impl Pool {
         let Some(index) = copy.filter(|_| matches!(change, Change::Restart | Change::Remove)) else { return };
         let (worker, run) = (self.members[index].worker.clone(), self.run.clone());
         let grace = if is_paused || worker.state().is_frozen { Duration::ZERO } else { run.spec.grace };
+        if change == Change::Remove {
+            self.pass_on_sessions(index);
+        }
         self.retire(index, grace, if trouble.is_some() { grace } else { LAST_CALLS.max(grace) }, false);
         self.publish_offer();
         if let Some((what, container)) = trouble.filter(|_| change == Change::Restart).zip(worker.container())

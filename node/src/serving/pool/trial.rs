@@ -1,7 +1,8 @@
 //! The pool's part of a deploy: it runs a candidate beside its copies, or replaces them with another release.
 //!
 //! A ward with one copy also gets a *control*: a second process of the old release, which takes no real calls. What differs
-//! from one process to the next, such as the order of a set, then shows as noise.
+//! from one process to the next, such as the order of a set, then shows as noise. So does each HTTP ward, for the requests that
+//! must not be repeated at a copy that serves.
 
 use std::{sync::Arc, time::Duration};
 
@@ -36,7 +37,15 @@ pub(crate) struct Candidate {
     pub(crate) offer: Arc<Offer>,
     /// Has only its process.
     pub(crate) copies: Arc<Copies>,
-    pub(crate) control: Option<BoxedService>,
+    pub(crate) control: Option<Control>,
+}
+
+/// See the [module](self).
+#[derive(Clone)]
+pub(crate) struct Control {
+    pub(crate) service: BoxedService,
+    /// Empty when it has ended.
+    pub(crate) copies: Arc<Copies>,
 }
 
 /// How far the pool has come with an order of a deploy.
@@ -61,6 +70,8 @@ pub(super) struct Trial {
     /// With the list by which calls find it. `None` when the copies are replaced.
     candidate: Option<(Member, Arc<Copies>)>,
     control: Option<(Member, Arc<Copies>)>,
+    /// The copies get a release whose candidate has passed. Otherwise they may leave a rejected one.
+    has_passed: bool,
 }
 
 impl Trial {
@@ -81,14 +92,19 @@ impl Pool {
                 for member in control.iter().map(|(member, _)| member).chain([&member]) {
                     member.worker.outgoing.set_shadowed(true);
                 }
-                self.trial =
-                    Some(Trial { run, progress, candidate: Some((member, Arc::default())), control });
+                self.trial = Some(Trial {
+                    run,
+                    progress,
+                    candidate: Some((member, Arc::default())),
+                    control,
+                    has_passed: false,
+                });
             }
             Err(ended) => _ = progress.send_replace(failed(&ended)),
         }
     }
 
-    /// `None` if there are several copies, or if a new process might have the candidate's files.
+    /// `None` if the copies can take its place, or if a new process might have the candidate's files.
     fn start_control(&mut self, candidate: &Member) -> Option<(Member, Arc<Copies>)> {
         let (old, what) = match self.ready().next().map(|it| &it.worker.started.release) {
             Some(running) if self.containers.is_some() => {
@@ -96,7 +112,8 @@ impl Pool {
             }
             _ => (self.run.release.get()?, Launch::Process),
         };
-        if self.wanted() > 1 || old.has_place_of(&candidate.worker.started.release) || !old.is_intact() {
+        let is_needed = self.wanted() <= 1 || self.run.program.is_http();
+        if !is_needed || old.has_place_of(&candidate.worker.started.release) || !old.is_intact() {
             return None;
         }
         Some((self.launch(&self.run.clone(), what).ok()?, Arc::default()))
@@ -113,7 +130,21 @@ impl Pool {
         if let Some((member, _)) = self.trial.as_ref().and_then(|trial| trial.candidate.as_ref()) {
             member.worker.outgoing.set_shadowed(false);
         }
-        self.end_control();
+        // An old container has to give up its name in the roll, so the control keeps the old assets instead.
+        if self.containers.is_none() || self.time_for_old_assets().is_none() {
+            self.end_control();
+        }
+    }
+
+    /// For how long a copy that is replaced stays as a spare. Only the last one of the old release does.
+    pub(super) fn time_as_spare(&self, index: usize) -> Option<Duration> {
+        let is_in_roll = self.trial.as_ref().is_some_and(|it| it.has_passed);
+        let old = self.ready().filter(|it| !it.is_of(&self.run)).map(|it| it.worker.number);
+        if is_in_roll && old.eq([self.members[index].worker.number]) {
+            self.time_for_old_assets()
+        } else {
+            None
+        }
     }
 
     fn end_control(&mut self) {
@@ -132,17 +163,29 @@ impl Pool {
             progress.send_replace(Progress::Down);
             return;
         }
-        self.end_control();
-        let fits =
-            |trial: &mut Trial| Arc::ptr_eq(&trial.run.release, &run.release) && self.containers.is_none();
-        let candidate = self.trial.take_if(fits).and_then(|trial| trial.candidate);
+        let fits = |trial: &&mut Trial| Arc::ptr_eq(&trial.run.release, &run.release);
+        let candidate = self.trial.as_mut().filter(fits).and_then(|trial| trial.candidate.take());
+        let has_passed = candidate.is_some();
+        let control = self.trial.as_mut().and_then(|trial| trial.control.take());
         self.end_trial(Progress::Down);
-        candidate.iter().for_each(|(member, _)| member.worker.outgoing.set_shadowed(false));
-        self.members.extend(candidate.map(|(member, _)| Member { ready: None, ..member }));
+        self.look_at_spares();
+
+        if let Some((member, list)) = control {
+            self.keep_spare(member, Some(list), self.time_for_old_assets().unwrap_or_default());
+        }
+        if let Some((member, list)) = candidate {
+            member.worker.outgoing.set_shadowed(false);
+            if self.containers.is_some() {
+                // Its sessions and its pages need it until the service has containers of its release.
+                self.keep_spare(member, Some(list), Duration::ZERO);
+            } else {
+                self.members.push(Member { ready: None, ..member });
+            }
+        }
         (self.run, self.failed_start, self.incident) = (run.clone(), None, None);
         (self.next_start, self.pause) = (Instant::now(), FIRST_PAUSE);
         self.last_failures = [None; 2];
-        self.trial = Some(Trial { run, progress, candidate: None, control: None });
+        self.trial = Some(Trial { run, progress, candidate: None, control: None, has_passed });
         if self.run.route.current.load().is_some() {
             self.open();
         }
@@ -186,7 +229,7 @@ impl Pool {
         if has_more_to_roll.is_some() && wanted == 0 {
             return self.end_trial(Progress::Hindered("its containers have been stopped".to_owned()));
         }
-        let Some(Trial { run, progress, candidate, control }) = &mut self.trial else { return };
+        let Some(Trial { run, progress, candidate, control, .. }) = &mut self.trial else { return };
         if !is_up || run.incarnation.number != self.run.incarnation.number {
             return self.end_trial(Progress::Down);
         }
@@ -216,7 +259,10 @@ impl Pool {
                     copies.set(Some(vec![member.worker.clone()]));
                     Arc::new(Forward::new(copies.clone(), run.route.record.clone()))
                 };
-                let control = ready_control.map(|(member, copies)| open(member, copies));
+                let control = ready_control.map(|(member, copies)| Control {
+                    service: open(member, copies),
+                    copies: copies.clone(),
+                });
                 let candidate =
                     Candidate { service: open(member, copies), offer, copies: copies.clone(), control };
                 progress.send_replace(Progress::Ready(Arc::new(candidate)));
@@ -226,6 +272,7 @@ impl Pool {
                 && has_more_to_roll != Some(true) =>
             {
                 progress.send_replace(Progress::Rolled);
+                self.start_time_of_spares();
             }
             _ => {}
         }

@@ -3,11 +3,13 @@
 //! The service of an HTTP ward is `http+WARD`, and the path of a call is `/http+WARD/GET/users/{id}`. No gRPC service has
 //! a `+` in its name.
 
+pub mod assets;
 #[cfg(feature = "compare-http")]
 pub mod compare;
 pub mod envelope;
 pub mod hosts;
 pub mod routes;
+pub mod visit;
 
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header};
 use percent_encoding::percent_decode_str;

@@ -1,10 +1,12 @@
-//! The service that begins deploys.
+//! The services that begin deploys and review them.
 
 use std::time::Duration;
 
+use prost::Message as _;
 use tokio::{sync::oneshot, time::sleep};
 use tonic::{Request, Response};
 use wardkeep_proto::{Error, v1};
+use wardkeep_server::deploys::{MAX_SUPPLIED, MAX_SUPPLIED_BYTES};
 
 use super::{Api, cause_and_actor, find_ward};
 use crate::{
@@ -54,6 +56,20 @@ impl v1::deploys_server::Deploys for Api {
                 "a node on trial has no watch and no named release, because it cannot go back".to_owned()
             );
         }
+        let bytes: usize = wanted.requests.iter().map(|it| it.encoded_len()).sum();
+        if wanted.requests.len() > MAX_SUPPLIED || bytes > MAX_SUPPLIED_BYTES {
+            return bad(format!(
+                "it may supply {MAX_SUPPLIED} requests with {} MiB at most",
+                MAX_SUPPLIED_BYTES >> 20
+            ));
+        }
+        if wanted
+            .requests
+            .iter()
+            .any(|it| !matches!(&*it.method, "GET" | "HEAD") || !it.target.starts_with('/'))
+        {
+            return bad("each request that it supplies has to be a GET or HEAD of a path".to_owned());
+        }
         truncate::id(&mut wanted.release_name);
         let lists =
             wanted.nodes.iter_mut().chain(&mut wanted.shadowed_methods).chain(&mut wanted.expected_changes);
@@ -67,5 +83,17 @@ impl v1::deploys_server::Deploys for Api {
         let (id, fleet) = (id.await.unwrap_or_default(), self.fleet_now().await?);
         let deploy = fleet.deploys.iter().find(|deploy| deploy.id == id).cloned();
         Ok(Response::new(deploy.ok_or_else(|| Error::from(SupervisorError::ShuttingDown))?))
+    }
+}
+
+#[tonic::async_trait]
+impl v1::deploy_reviews_server::DeployReviews for Api {
+    async fn review_deploy(&self, request: Request<v1::ReviewRequest>) -> Answer<v1::Review> {
+        let wanted = request.into_inner();
+        let (cause, actor) = cause_and_actor("", &wanted.actor);
+        let (reviewed, review) = oneshot::channel();
+        let request = OperatorRequest::ReviewDeploy(wanted, reviewed);
+        self.ask(|answer| FleetMessage::Operator { request, cause, actor, answer }).await??;
+        Ok(Response::new(review.await.unwrap_or_default()))
     }
 }

@@ -8,6 +8,8 @@ use crate::cli::args::{change::Change, list::OfNodes};
 
 /// Arguments of `deploy`.
 #[derive(Args, Clone, Debug, Default)]
+// The command that a report suggests may be added to one that has some of its flags.
+#[command(args_override_self = true)]
 pub struct DeployArgs {
     /// The ward to deploy: a program with `serve`. Without it, --node names a node that was started with WARDKEEP_TRIAL=1
     #[arg(value_name = "WARD", required_unless_present = "node")]
@@ -16,18 +18,24 @@ pub struct DeployArgs {
     #[command(flatten)]
     pub of: OfNodes,
     /// Stop the deploy in progress. If there is none, roll back the last deploy
-    #[arg(long, conflicts_with_all = ["expect_change", "shadow", "requests", "calls", "within", "warm_up", "allow_unproven", "watch", "release"])]
+    #[arg(long, conflicts_with_all = ["accept_changes", "diff", "expect_change", "shadow", "requests", "calls", "within", "warm_up", "allow_unproven", "watch", "release"])]
     pub undo: bool,
     /// Undo the last deploy that has passed, even if a later one was stopped
     #[arg(long, requires = "undo")]
     pub further: bool,
+    /// Accept all that has changed in the replies, and nothing that is broken
+    #[arg(long)]
+    pub accept_changes: bool,
+    /// Show an example of each group of differences. It has contents of real replies
+    #[arg(long, conflicts_with = "detach")]
+    pub diff: bool,
     /// A difference that is intended: SERVICE/METHOD, or with :FIELD, :@status or :@latency; a field such as acme.Thumb.width; or @memory. Can be repeated
     #[arg(long, value_name = "CHANGE")]
     pub expect_change: Vec<String>,
     /// Also shadow this unary method. Both releases then carry out each call; can be repeated
     #[arg(long, value_name = "SERVICE/METHOD")]
     pub shadow: Vec<String>,
-    /// Repeat these calls during the trial: one {"method": ..., "request": ...} on each line
+    /// Repeat these calls during the trial. For HTTP, a path or URL on each line; for gRPC, {"method": ..., "request": ...}
     #[arg(long, value_name = "FILE", conflicts_with = "detach")]
     pub requests: Option<PathBuf>,
     /// How many calls have to be compared [default: 300]

@@ -153,7 +153,7 @@ pub enum Command {
         after_help = "The new release is what a restart would pick up: new files, a moved link, an edited node \
         file. It first gets shadowed calls, then a small share of real calls as a canary, node by node.\n\
         Exits with 0 if it has passed, 1 if it was stopped, 8 if there were too few calls.\n\n\
-        Examples:\n  wardkeep deploy thumbs\n  wardkeep deploy thumbs --expect-change acme.Thumbs/Resize:width\n  \
+        Examples:\n  wardkeep deploy thumbs\n  wardkeep deploy thumbs --diff\n  wardkeep deploy thumbs -y --accept-changes\n  \
         wardkeep deploy thumbs --release v1.4 --watch 10m\n  wardkeep deploy thumbs --undo\n  wardkeep deploy --node shop-4"
     )]
     Deploy(DeployArgs),

@@ -6,7 +6,7 @@ use wardkeep_proto::v1::{Deploy, DeployOutcome, DeployStage, MethodTrial, TrialU
 use wardkeep_server::deploys::counts::{latencies, sides};
 
 use crate::report::{
-    deploys,
+    changes, deploys,
     format::{fraction_ms, rfc3339, some},
     proof::{bounds, dependencies, tried},
     words::word,
@@ -21,7 +21,7 @@ fn method(method: &MethodTrial) -> Json {
     let fields = method
         .fields
         .iter()
-        .map(|it| json!({ "field": it.name, "differences": it.differences, "noise": it.noise }));
+        .map(|it| json!({ "field": it.name, "kind": word(it.kind()), "differences": it.differences, "noise": it.noise }));
     json!({ "method": protocol::name(&method.name), "old": old, "new": new, "not_compared": method.not_compared, "fields": fields.collect::<Json>() })
 }
 
@@ -57,6 +57,14 @@ pub(crate) fn document(deploy: &Deploy) -> Json {
         let [old, new] = sides(calls).map(|side| json!({ "calls": side.calls, "failures": side.failures }));
         Some(json!({ "ward": it.ward, "method": protocol::name(&calls.name), "old": old, "new": new }))
     });
+    let changes = changes::of(deploy).into_iter().map(|it| {
+    let methods = Vec::from_iter(it.methods.iter().map(|path| protocol::name(path)));
+    json!({ "verdict": word(it.verdict), "kind": word(it.group.kind), "text": it.text(deploy), "methods": methods, "requests": it.requests })
+});
+    let release_command = deploy.release_command.as_ref().map(|it| {
+        let is_unknown = deploy.stage() == DeployStage::End && deploys::is_migrating(deploy);
+        json!({ "node": it.node, "state": if is_unknown { "unknown".to_owned() } else { word(it.state()) } })
+    });
     json!({
         "id": deploy.id,
         "ward": some(&request.ward),
@@ -76,6 +84,12 @@ pub(crate) fn document(deploy: &Deploy) -> Json {
         "bounds": bounds.collect::<Json>(),
         "not_tried": not_tried,
         "unexpected_changes": deploy.unexpected_changes,
+        "breaking_changes": deploy.breaking_changes,
+        "changes": changes.collect::<Json>(),
+        "quiet": deploy.quiet,
+        "distinct_requests": deploy.coverage.map(|it| it.distinct_requests),
+        "writes": deploy.coverage.and_then(|it| it.writes),
+        "release_command": release_command,
         "not_back": deploy.not_back,
         "from_release": (deploy.from_release > 0).then_some(deploy.from_release),
         "to_release": (deploy.to_release > 0).then_some(deploy.to_release),

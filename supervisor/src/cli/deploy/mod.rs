@@ -1,30 +1,29 @@
 //! `deploy`: asks the supervisor for a deploy, shows how it goes on, and reports its verdict.
 
+mod changes;
 mod document;
 mod expected;
+mod follow;
+mod http_requests;
+mod report;
 mod requests;
 
-use std::time::Duration;
-
-use tokio::{
-    sync::watch,
-    time::{Instant, sleep},
-};
+use tokio::sync::watch;
 use wardkeep_proto::{
     duration,
-    v1::{
-        Deploy, DeployOutcome, DeployRequest, DeployStage, Fleet, GetFleetRequest,
-        deploys_client::DeploysClient,
-    },
+    v1::{Deploy, DeployOutcome, DeployRequest, DeployStage, Fleet, deploys_client::DeploysClient},
 };
-use wardkeep_server::deploys::{Subject, is_undo};
+use wardkeep_server::deploys::is_undo;
 
 pub(crate) use self::document::document;
-use self::requests::Supplied;
+use self::{follow::follow, report::report, requests::Supplied};
 use crate::{
-    cli::{args::DeployArgs, change::confirm, method::split},
+    cli::{
+        args::DeployArgs,
+        change::{confirm, has_terminal},
+        method::split,
+    },
     operator::{
-        deploy_table,
         exit::{Exit, Failure},
         out::Out,
         resolve,
@@ -32,16 +31,11 @@ use crate::{
     },
     report::{
         containers, deploys,
-        format::{count, list, now, one_line, quoted},
+        format::{count, one_line},
         names::{name_of, short_name},
-        proof, repeats,
+        repeats,
     },
 };
-
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
-
-/// How often a long stage says how far it is.
-const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Runs `deploy`. Exit codes: 0 passed, 1 stopped, 6 not all nodes are back, 8 not proven.
 ///
@@ -49,19 +43,27 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 /// Fails if the deploy is refused, or at Ctrl-C.
 pub(crate) async fn run(session: &Session, args: &DeployArgs) -> Result<Exit, Failure> {
     let (_, fleet) = session.fleet().await?;
-    let (request, scope) = request(&fleet, args)?;
+    let (mut request, scope) = request(&fleet, args)?;
+    request.ask = !args.change.yes && !args.change.detach && !session.out.format.is_json() && has_terminal();
     expected::check(session, &fleet, &request).await?;
-    let mut supplied = match &args.requests {
-        Some(file) => Some(Supplied::read(session, file, &request.shadowed_methods).await?),
-        None => None,
-    };
+    let mut supplied = None;
+    // Those of HTTP go with the request.
+    if request.requests.is_empty()
+        && let Some(file) = &args.requests
+    {
+        supplied = Some(Supplied::read(session, file, &request.shadowed_methods).await?);
+    }
     confirm(
         &args.change,
         if args.undo { "undo the deploy of" } else { "deploy" },
         std::slice::from_ref(&scope),
     )
     .await?;
+    let http_requests = request.requests.len();
     let mut deploy = start(session, request).await?;
+    if deploy.supplied_requests as usize != http_requests {
+        session.out.note("this supervisor ignores --requests for HTTP; upgrade it");
+    }
     session.out.progress(&scope);
     if !args.change.detach {
         let (seen, stages) = watch::channel(deploy.clone());
@@ -76,7 +78,8 @@ pub(crate) async fn run(session: &Session, args: &DeployArgs) -> Result<Exit, Fa
             never = supply => match never {},
         };
     }
-    let mut text = report(&deploy, supplied.as_ref().map(Supplied::summary), &session.out);
+    let examples = changes::examples(session, &deploy).await;
+    let mut text = report(&deploy, args, &examples, supplied.as_ref().map(Supplied::summary), &session.out);
     if deploy.stage() == DeployStage::End && fleet.wards.iter().any(|ward| containers::of(ward).is_some()) {
         text += &about_compose(
             &deploy,
@@ -86,6 +89,9 @@ pub(crate) async fn run(session: &Session, args: &DeployArgs) -> Result<Exit, Fa
     }
     let mut document = document(&deploy);
     document["schema"] = "wardkeep.deploy/v1".into();
+    if args.diff {
+        document["examples"] = examples.iter().map(changes::Example::document).collect();
+    }
     session.out.result(&document, [&deploy.id], &text)?;
     let has_stopped_it = args.undo && !is_undo(&deploy) && deploy.not_back.is_empty();
     Ok(if args.change.detach || has_stopped_it { Exit::Ok } else { exit(&deploy) })
@@ -109,7 +115,7 @@ pub(crate) async fn ward(
         ..Default::default()
     };
     let deploy = follow(session, &watch::Sender::new(start(session, request).await?)).await?;
-    session.out.progress(report(&deploy, None, &session.out).trim_end());
+    session.out.progress(report(&deploy, &DeployArgs::default(), &[], None, &session.out).trim_end());
     match exit(&deploy) {
         Exit::Ok => Ok(()),
         exit => Err(Failure::new(
@@ -161,6 +167,8 @@ fn request(fleet: &Fleet, args: &DeployArgs) -> Result<(DeployRequest, String), 
     let mut request = DeployRequest {
         undo: args.undo,
         further: args.further,
+        accept_changes: args.accept_changes,
+        diff: args.diff,
         shadowed_methods: paths(&args.shadow)?,
         calls: args.calls.unwrap_or_default(),
         within: args.within.map(duration),
@@ -192,6 +200,11 @@ fn request(fleet: &Fleet, args: &DeployArgs) -> Result<(DeployRequest, String), 
     request.ward = wards.first().map(|ward| short_name(ward).to_owned()).unwrap_or_default();
     let is_http = wards.iter().filter_map(|ward| ward.spec.as_ref()).any(repeats::is_http);
     request.expected_changes = expected(is_http.then_some(&request.ward))?;
+    if is_http && let Some(file) = &args.requests {
+        let once =
+            Vec::from_iter(wards.iter().filter_map(|it| it.spec.as_ref()).flat_map(|it| it.once.clone()));
+        request.requests = http_requests::read(file, &once).map_err(|why| Failure::usage(one_line(&why)))?;
+    }
     if chosen.is_some() || wanted.contains('/') {
         request.nodes = wards.iter().map(|ward| ward.node.clone()).collect();
     }
@@ -214,111 +227,4 @@ async fn start(session: &Session, request: DeployRequest) -> Result<Deploy, Fail
         })
     };
     session.answer(&session.supervisor, started).await
-}
-
-/// Follows a deploy to its end, also over a change of supervisor, and keeps `seen` up to date.
-async fn follow(session: &Session, seen: &watch::Sender<Deploy>) -> Result<Deploy, Failure> {
-    let (id, command) = (seen.borrow().id.clone(), deploys::command(&seen.borrow()));
-    let follow = async {
-        let (mut operator, mut said, mut said_at) = (None, String::new(), Instant::now());
-        loop {
-            let polled = async {
-                let operator = match &mut operator {
-                    Some(operator) => operator,
-                    None => operator.insert(session.operator().await?),
-                };
-                session
-                    .answer(&session.supervisor, operator.poll_fleet(session.request(GetFleetRequest {})))
-                    .await
-            };
-            let fleet = match polled.await {
-                Ok(fleet) => fleet,
-                Err(lost) => {
-                    let (again, fleet) = session.reconnect(&lost).await;
-                    operator = Some(again);
-                    fleet
-                }
-            };
-            let at = now(&fleet);
-            let Some(deploy) = fleet.deploys.into_iter().find(|deploy| deploy.id == id) else {
-                let why = "the supervisor has restarted without a history, so the nodes go back; give it a --data-dir";
-                return Err(Failure::new(Exit::Failed, why));
-            };
-            if deploy.stage() == DeployStage::End {
-                return Ok(deploy);
-            }
-            let state = one_line(&deploys::state(&deploy));
-            if deploy.to_release > 0 && seen.borrow().to_release == 0 {
-                deploys::warnings(&deploy).iter().for_each(|it| session.out.progress(&one_line(it)));
-            }
-            if state != said {
-                session.out.progress(&format!("{state} ..."));
-                (said, said_at) = (state, Instant::now());
-            } else if said_at.elapsed() >= PROGRESS_INTERVAL {
-                session.out.progress(&format!("  {}", one_line(&deploys::progress(&deploy, at))));
-                said_at = Instant::now();
-            }
-            seen.send_replace(deploy);
-            sleep(POLL_INTERVAL).await;
-        }
-    };
-    tokio::select! {
-        ended = follow => ended,
-        _ = tokio::signal::ctrl_c() => {
-            let what = format!("interrupted; the deploy goes on, as `wardkeep status` shows. To stop it: {command} --undo");
-            Err(Failure::new(Exit::Interrupted, what))
-        }
-    }
-}
-
-fn report(deploy: &Deploy, supplied: Option<String>, out: &Out) -> String {
-    if deploy.stage() != DeployStage::End {
-        return out
-            .paragraph(&format!("{}: {}", deploys::subject(deploy), one_line(&deploys::state(deploy))), 0);
-    }
-    let mut text: String =
-        deploy_table::tables(deploy).iter().map(|table| format!("\n{}", table.render(out))).collect();
-    if !text.is_empty() {
-        text.push('\n');
-    }
-    let mut lines = Vec::from_iter(supplied);
-    lines.extend(proof::schema_changes(deploy));
-    lines.extend(proof::without_types(deploy));
-    if deploy.outcome() == DeployOutcome::Passed && !is_undo(deploy) {
-        lines.extend(proof::proof(deploy));
-        lines.extend(deploys::warnings(deploy));
-        let idle = deploy.targets.iter().filter(|it| {
-            it.shadow_calls + it.canary_calls == 0 && matches!(Subject::of(deploy), Subject::Ward(_))
-        });
-        lines.extend(
-            Some(list(idle.map(|it| &it.node), 5))
-                .filter(|it| !it.is_empty())
-                .map(|it| format!("No calls on: {it}")),
-        );
-    }
-    lines.push(deploys::verdict(deploy));
-    let paragraph =
-        |line: &String| out.paragraph(one_line(line).trim_start(), if line.starts_with(' ') { 2 } else { 0 });
-    text.extend(lines.iter().map(paragraph));
-    // Commands are not wrapped, so that they can be copied.
-    if !deploy.unexpected_changes.is_empty() {
-        let known = deploy.request.iter().flat_map(|it| &it.expected_changes);
-        let flag = |change: &String| {
-            format!(
-                " --expect-change {}",
-                quoted(&one_line(&expected::written(change, Subject::of(deploy).name())))
-            )
-        };
-        let flags: String = known.chain(&deploy.unexpected_changes).map(flag).collect();
-        text += &format!("If the change is intended: {}{flags}\n", deploys::command(deploy));
-        if deploy.unexpected_changes.iter().any(|it| it.ends_with(":@latency")) {
-            text += &format!("If it needs longer to warm up: {} --warm-up 1m\n", deploys::command(deploy));
-        }
-    } else if deploy.outcome() == DeployOutcome::NotProven {
-        text += &out.paragraph(
-            "Supply calls with --requests FILE, wait longer with --within or --warm-up, or pass --allow-unproven.",
-            0,
-        );
-    }
-    text
 }

@@ -1,4 +1,4 @@
-//! `deploy --requests`: the command calls the nodes itself, so the supervisor never sees a request.
+//! `deploy --requests` for gRPC: the command calls the nodes itself, so the supervisor never sees a request.
 
 use std::{
     collections::{HashMap, hash_map::Entry},

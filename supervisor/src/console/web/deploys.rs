@@ -11,9 +11,9 @@ use super::page::{listed, state, text, time};
 use crate::{
     operator::deploy_table,
     report::{
-        deploys,
+        changes, deploys,
         format::{now, one_line, some},
-        words::Tone,
+        words::{Tone, word},
     },
 };
 
@@ -39,7 +39,8 @@ pub(super) fn list(fleet: &Fleet) -> Markup {
                     @if let Some(reason) = some(&request.reason) { ": " (text(reason)) }
                 } }
             }
-            @for table in deploy_table::tables(deploy) { (listed(&table)) }
+            @for change in changes::of(deploy) { p { (word(change.verdict)) ": " (text(&change.text(deploy))) } }
+            @for table in deploy_table::tables(deploy, deploy_table::FEW_ROWS) { (listed(&table)) }
         }
     }
 }

@@ -2,8 +2,9 @@
 //! out of its own.
 //!
 //! [`head`] checks a request and rewrites its headers. [`targets`] finds its service and its name. [`problem`] has our own
-//! replies, [`sessions`] keeps users with their copies, and [`members`] talks to servers that are no wards.
+//! replies, [`sessions`] keeps users with their copies, [`assets`] finds the release of a page, and [`members`] talks to servers that are no wards.
 
+mod assets;
 mod head;
 pub(super) mod members;
 mod problem;
@@ -26,6 +27,7 @@ use wardkeep_proto::{
     error::ERROR_ID_KEY,
     headers::{self, find_header},
     protocol::http::{
+        assets::is_hashed,
         check_paths,
         envelope::{Content, Part, Reader, malformed, read_fields, write_fields},
         is_excepted, is_safe, status_in,
@@ -158,13 +160,21 @@ impl Front {
         let is_safe = is_safe(&head.method, has_body, checked.is_upgrade)
             && !target.is_excepted
             && !is_excepted(&self.settings.once, head.uri.path());
+        let is_asset = is_safe && is_hashed(head.uri.path());
         label(&mut envelope, &mut head, is_safe);
         let sessions = &self.settings.sessions;
-        let visit = sessions.begin(target.ward(), target.is_sticky, &head.headers, envelope.headers_mut());
+        let mut visit =
+            sessions.begin(target.ward(), target.is_sticky, &head.headers, envelope.headers_mut());
         let withheld;
         (*envelope.body_mut(), withheld) = wrap(head, body, &checked).await.map_err(Refusal::unreadable)?;
 
-        let reply = self.router.send_envelope(envelope, calls).await;
+        let reply = if is_asset {
+            // Another release may answer, and that must not move a session.
+            visit = None;
+            Box::pin(assets::send(&self.router, envelope, calls)).await
+        } else {
+            self.router.send_envelope(envelope, calls).await
+        };
         if status_in(reply.headers()).is_none() {
             return Err(self.router.error_of(reply).into());
         }

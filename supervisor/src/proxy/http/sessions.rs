@@ -12,7 +12,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, Response, header};
 use tonic::body::Body;
 use wardkeep_client::Winner;
 use wardkeep_proto::{
-    affinity::{self, Affinity, Home},
+    affinity::{self, Affinity, COOKIE_PREFIX, Home},
     headers::{AFFINITY, COPY, find_header},
     load::hash,
 };
@@ -26,10 +26,7 @@ const MAX_KEY_BYTES: usize = 512;
 /// A session is forgotten when so many others have been used since, or up to twice as many. That takes 18 MiB at most.
 const MIN_REMEMBERED: usize = 400_000;
 
-/// Our cookie has this in front of the name of its ward. Browsers send a cookie to all ports of a host.
-const COOKIE_PREFIX: &str = "wardkeep-";
-
-/// It begins with so many random hex digits. They tell the users of a copy apart, and are too few to track one.
+/// Our cookie begins with so many random hex digits. They tell the users of a copy apart, and are too few to track one.
 const USER_DIGITS: usize = 4;
 
 /// It outlasts the browser, as a login may.

@@ -127,11 +127,11 @@ async fn a_wrong_release_reaches_no_caller_and_the_old_one_outlives_its_processe
         let node = lab.thumbs("n").await;
         let load = Load::on(&[&node], "Resize");
         lab.release("v2", "wrong 0.3");
-        let hint = ":@latency --expect-change acme.Thumbs/Resize:width\n";
+        let hint = " --accept-changes\n";
         lab.ends(
-            DEPLOY,
+            &format!("{DEPLOY} --diff"),
             1,
-            &["answers differently", "in `width`; noise in `id`, `made_at`", "No caller got", hint],
+            &["answers differently", "in `width`; noise in `id`, `made_at`", "No caller got", "-   \"width\": 5", hint],
         )
         .await;
         assert_eq!(load.answers(), ["v1"]);
@@ -359,6 +359,45 @@ async fn a_deploy_goes_on_after_its_supervisor_is_killed_and_goes_back_after_a_n
         let a = lab.thumbs("a").await;
         assert_eq!(lab.reaches(DeployStage::End, None).await.outcome(), DeployOutcome::Aborted);
         assert_eq!([a.thumb("Resize").await, b.thumb("Resize").await], ["v1"; 2]);
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_release_command_runs_once_in_the_fleet_whatever_is_killed_meanwhile() {
+    with_thumbs(async |lab| {
+        let script = "basename $(pwd -P) >> ../runs; echo adding a column; until [ -e code ]; do sleep 0.1; done; exit $(cat code)";
+        let keys = format!("release_command = ['sh', '-c', '{script}']");
+        lab.thumbs_with("a", &keys).await;
+        lab.thumbs_with("b", &keys).await;
+        let deploy = format!("{DEPLOY} --allow-unproven --within 1s");
+
+        lab.release("v2", "none 0");
+        lab.site.write("v2/code", "3");
+        lab.ends(&deploy, 1, &["| adding a column", "release_command: sh", "is not taken back"]).await;
+
+        lab.release("v3", "none 0");
+        lab.ok(&format!("{deploy} --detach")).await;
+        until(|| lab.site.lines("runs").len() == 2).await;
+        lab.processes.remove(0).killed().await;
+        lab.processes.insert(0, daemon(&["supervisor", "--config", &lab.site.path("supervisor.toml")]));
+        assert_eq!(lab.reaches(DeployStage::Start, None).await.attempt, 2);
+        lab.site.write("v3/code", "0");
+        assert_eq!(lab.reaches(DeployStage::End, None).await.outcome(), DeployOutcome::Passed);
+
+        lab.release("v4", "none 0");
+        lab.ok(&format!("{deploy} --detach")).await;
+        until(|| lab.site.lines("runs").len() == 3).await;
+        lab.processes.remove(0).killed().await;
+        lab.processes.remove(0).killed().await;
+        lab.processes.insert(0, daemon(&["supervisor", "--config", &lab.site.path("supervisor.toml")]));
+        lab.thumbs_with("a", &format!("{keys}\nrelease_timeout = '1s'")).await;
+        let ended = lab.reaches(DeployStage::End, None).await;
+        assert_eq!(ended.outcome(), DeployOutcome::Aborted, "{}", ended.why);
+        lab.shows("status -o json", r#""release_command":{"node":"a","state":"unknown"}"#).await;
+        assert_eq!(lab.site.lines("runs"), ["v2", "v3", "v4"]);
+
+        lab.ends(&deploy, 1, &["it was stopped after 1s"]).await;
     })
     .await;
 }

@@ -3,17 +3,26 @@
 //!
 //! The first reply is the measure: a header or a field that only the second has is no difference. No name has any content in it.
 
+mod html;
 mod json;
 mod text;
 
-use std::{collections::BTreeSet, io::Read};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io::Read,
+};
 
 use flate2::read::{MultiGzDecoder, ZlibDecoder};
 use http::{HeaderMap, header};
 use prost::Message as _;
+use url::Url;
 
-use super::envelope::{Part, read_fields};
-use crate::{fields::SHAPE, framing::messages};
+use super::{
+    assets::Links,
+    envelope::{Part, read_fields},
+    visit::Visit,
+};
+use crate::{fields::SHAPE, framing::messages, v1::DifferenceKind as Kind};
 
 const STATUS: &str = "@status";
 const REPLY: &str = "@reply";
@@ -88,11 +97,19 @@ impl Reply {
         cookies
     }
 
-    /// The names of what is different in another reply. They follow the rules of [`fields`](crate::fields).
-    pub fn differences(&self, other: &Self) -> BTreeSet<String> {
+    /// What is different in another reply. The names follow the rules of [`fields`](crate::fields).
+    pub fn differences(&self, other: &Self) -> BTreeMap<String, Kind> {
         if self.status != other.status {
-            return [STATUS.to_owned()].into();
+            return [(STATUS.to_owned(), Kind::Statuses)].into();
         }
+        let mut found = all_of(Kind::Headers, self.differences_in_headers(other));
+        if self.content != other.content {
+            found.extend(self.differences_in_content(other));
+        }
+        found
+    }
+
+    fn differences_in_headers(&self, other: &Self) -> BTreeSet<String> {
         let mut found = BTreeSet::new();
         for name in COMPARED {
             let (ours, theirs) = (self.values(name), other.values(name));
@@ -110,22 +127,84 @@ impl Reply {
         if self.media_type() != other.media_type() {
             found.insert("@headers.content-type".to_owned());
         }
-        if self.content != other.content {
-            found.extend(self.differences_in_content(&other.content));
-        }
         found
     }
 
-    fn differences_in_content(&self, other: &[u8]) -> BTreeSet<String> {
-        if self.media_type().ends_with("json")
-            && let Some(found) = json::differences(&self.content, other)
-        {
-            return found;
+    fn differences_in_content(&self, other: &Self) -> BTreeMap<String, Kind> {
+        let in_json = if self.is_json() { json::differences(&self.content, &other.content) } else { None };
+        let is_text = in_json.is_none() && self.is_text();
+        if (200..300).contains(&self.status) && other.is_empty() && !self.is_empty() {
+            let name = if is_text { text::TEXT } else { REPLY };
+            return all_of(Kind::Empty, [name.to_owned(), format!("{name}{SHAPE}")]);
         }
-        let is_text = self.media_type().starts_with("text/")
-            || str::from_utf8(&self.content).is_ok_and(|text| !text.contains('\0'));
-        if is_text { text::differences(&self.content, other) } else { [REPLY.to_owned()].into() }
+        match in_json {
+            Some(found) => found,
+            None if is_text => all_of(Kind::Text, text::differences(&self.content, &other.content)),
+            None => all_of(Kind::Files, [REPLY.to_owned()]),
+        }
     }
+
+    fn is_json(&self) -> bool {
+        self.media_type().ends_with("json")
+    }
+
+    fn is_html(&self) -> bool {
+        self.media_type().contains("html")
+    }
+
+    fn is_text(&self) -> bool {
+        self.media_type().starts_with("text/")
+            || str::from_utf8(&self.content).is_ok_and(|text| !text.contains('\0'))
+    }
+
+    fn is_empty(&self) -> bool {
+        match self.content.trim_ascii() {
+            b"" => true,
+            b"[]" | b"null" => self.is_json(),
+            content => self.is_html() && html::is_blank(content),
+        }
+    }
+
+    fn text(&self) -> String {
+        text::without_noise(&String::from_utf8_lossy(&self.content))
+    }
+
+    /// How many lines of text are different in another reply.
+    pub fn changed_lines(&self, other: &Self) -> usize {
+        text::changed_lines(&self.text(), &other.text())
+    }
+
+    /// The part that a difference with this name is about. Unlike the name, it has content in it.
+    pub fn excerpt(&self, name: &str) -> String {
+        match name.trim_end_matches(SHAPE).strip_prefix("@headers.") {
+            Some("set-cookie") => {
+                Vec::from_iter(self.cookies().iter().map(|(name, flag)| format!("{name} {flag}"))).join("\n")
+            }
+            Some(header) => self.values(header).join("\n"),
+            None if self.is_json() => json::excerpt(&self.content, name).unwrap_or_else(|| self.text()),
+            None if self.is_text() => self.text(),
+            None => format!(
+                "{} bytes with the hash {:016x}",
+                self.content.len(),
+                crate::load::hash(&self.content)
+            ),
+        }
+    }
+
+    /// What it leads a browser to, as the reply to this request.
+    pub fn links(&self, request: &Visit) -> Option<Links> {
+        let host = request.headers.get(header::HOST)?.to_str().ok()?;
+        let url = Url::parse(&format!("http://{host}{}", request.path())).ok()?;
+        if (300..400).contains(&self.status) {
+            let location = url.join(self.headers.get(header::LOCATION)?.to_str().ok()?).ok()?;
+            return Some(Links { redirect: html::target_at(&url, &location), ..Links::default() });
+        }
+        self.is_html().then(|| html::links(&self.content, &url))
+    }
+}
+
+fn all_of(kind: Kind, names: impl IntoIterator<Item = String>) -> BTreeMap<String, Kind> {
+    names.into_iter().map(|name| (name, kind)).collect()
 }
 
 fn decompressed(decoder: impl Read) -> Option<Vec<u8>> {
@@ -146,7 +225,7 @@ mod tests {
     }
 
     fn names(one: &Reply, other: &Reply) -> String {
-        Vec::from_iter(one.differences(other)).join(" ")
+        Vec::from_iter(one.differences(other).into_keys()).join(" ")
     }
 
     #[test]
@@ -182,8 +261,30 @@ mod tests {
         assert_eq!(of(r#"{"a":1,"b":1}"#, r#"{"a":"1"}"#), "a a.@shape b b.@shape");
         assert_eq!(of(r#"{"tags":["x","y"]}"#, r#"{"tags":["y","x"]}"#), "tags.@order");
         assert_eq!(of(r#"{"jane@example.com":{"age":1}}"#, r#"{"jane@example.com":{"age":2}}"#), "{id}.age");
+        assert_eq!(of(r#"[{"a":1,"b":1}]"#, r#"[{"a":1},{"a":2}]"#), "@reply b b.@shape");
         assert_eq!(of("[1,2]", "[1,2,3]"), "@reply");
         assert_eq!(of(r#"{"a":1}"#, "oops"), "@reply");
+    }
+
+    #[test]
+    fn an_empty_page_and_a_lost_field_are_told_from_other_text_and_values() {
+        for (media_type, one, other, kind) in [
+            ("text/html", "<p>a</p>", "<p>b</p>", Kind::Text),
+            ("text/html", "<p>a</p>", "<p></p>", Kind::Empty),
+            ("application/json", "[1]", "[]", Kind::Empty),
+            ("application/json", r#"{"a":1}"#, r#"{"a":null}"#, Kind::Values),
+            ("application/json", r#"{"a":1}"#, r#"{"a":"1"}"#, Kind::LostField),
+            ("application/json", r#"{"a":1}"#, r#"{"b":1}"#, Kind::LostField),
+            ("application/json", r#"{"17":1}"#, r#"{"18":1}"#, Kind::Values),
+            ("image/png", "\0a", "\0b", Kind::Files),
+        ] {
+            let [old, new] = [one, other].map(|it| reply(200, &format!("content-type:{media_type}"), it));
+            assert_eq!(
+                BTreeSet::from_iter(old.differences(&new).into_values()),
+                [kind].into(),
+                "{one} {other}"
+            );
+        }
     }
 
     #[test]

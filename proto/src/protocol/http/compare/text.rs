@@ -1,10 +1,13 @@
 //! Compares text by its lines, which are named by their numbers. Tokens, nonces, dates and times of day are left out.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 
-use crate::fields::{SHAPE, values::is_other_size};
+use crate::{
+    fields::{SHAPE, values::is_other_size},
+    protocol::http::assets::without_hashes,
+};
 
-const TEXT: &str = "@text";
+pub(super) const TEXT: &str = "@text";
 
 /// If more lines differ, the text differs as a whole.
 const MAX_LINES: usize = 12;
@@ -12,11 +15,8 @@ const MAX_LINES: usize = 12;
 /// A word of so many letters and digits is a token. With letters alone, it needs twice as many.
 const TOKEN_BYTES: usize = 16;
 
-/// The length of the hash in the name of a script or a style sheet, which changes with each build.
-const ASSET_HASH_BYTES: usize = 8;
-
-/// What stands in front of a nonce, in HTML and in a content security policy.
-const BEFORE_NONCE: [&str; 3] = ["nonce=\"", "nonce='", "'nonce-"];
+/// What stands in front of a nonce or the digest of a script, in HTML and in a content security policy.
+const BEFORE_NONCE: [&str; 6] = ["nonce=\"", "nonce='", "'nonce-", "sha256-", "sha384-", "sha512-"];
 
 /// `9` stands for a digit, and `f` for a hex digit. Further digits that follow are part of it.
 const FORMS: [&str; 5] =
@@ -48,9 +48,21 @@ pub(super) fn differences(one: &[u8], other: &[u8]) -> BTreeSet<String> {
     found
 }
 
-/// The text with `*` in place of each token, nonce, date and time of day.
+/// How many lines were changed, added or removed.
+pub(super) fn changed_lines(one: &str, other: &str) -> usize {
+    let mut surplus = HashMap::<&str, isize>::new();
+    one.lines().for_each(|line| *surplus.entry(line).or_default() += 1);
+    other.lines().for_each(|line| *surplus.entry(line).or_default() -= 1);
+    let removed: isize = surplus.values().filter(|count| **count > 0).sum();
+    let added: isize = surplus.values().filter(|count| **count < 0).sum();
+    removed.max(-added).unsigned_abs()
+}
+
+/// The text with `*` in place of each token, nonce, date, time of day and hash of an asset.
 pub(super) fn without_noise(text: &str) -> String {
-    let (mut kept, mut rest) = (String::with_capacity(text.len()), text);
+    let text = without_hashes(text);
+    let mut kept = String::with_capacity(text.len());
+    let mut rest = text.as_str();
     while let Some(first) = rest.chars().next() {
         let word = rest.bytes().take_while(u8::is_ascii_alphanumeric).count();
         let noise = noise_at(&kept, rest, word);
@@ -79,13 +91,9 @@ fn noise_at(before: &str, rest: &str, word: usize) -> Option<usize> {
         let ends_with_digit = more + 1 == after.len() && after[more].is_ascii_digit();
         return Some(form.len() + more + usize::from(ends_with_digit));
     }
-    let (letters, after) = rest.split_at(word);
-    let digits = letters.bytes().filter(u8::is_ascii_digit).count();
+    let digits = rest[..word].bytes().filter(u8::is_ascii_digit).count();
     let is_token = word >= TOKEN_BYTES && digits > 0 && digits < word || word >= 2 * TOKEN_BYTES;
-    let is_asset_hash = word >= ASSET_HASH_BYTES
-        && before.ends_with(['.', '-'])
-        && (after.starts_with(".js") || after.starts_with(".css"));
-    (is_token || is_asset_hash).then_some(word)
+    is_token.then_some(word)
 }
 
 fn has_form(text: &str, form: &str) -> bool {

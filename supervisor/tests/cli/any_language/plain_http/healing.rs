@@ -90,8 +90,8 @@ async fn restarts_and_deploys_lose_no_request_and_reports_have_no_contents() {
 
             folder.site.write("flaw", "name");
             let (code, report) = folder.run("deploy web -y").await;
-            assert!(code == 1 && report.contains("--expect-change 'GET /users/{id}:name'"), "{report}");
-            assert!(!report.contains("secret") && !report.contains(":token"), "{report}");
+            assert!(code == 1 && report.contains("`name` differs on 1 route: GET /users/{id}"), "{report}");
+            assert!(!report.contains("secret") && !report.contains("`token` differs"), "{report}");
         })
         .await;
     })

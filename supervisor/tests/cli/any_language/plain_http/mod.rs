@@ -1,5 +1,6 @@
 //! HTTP services behind `wardkeep up` and the proxy. The program is `web.py`.
 
+mod deploys;
 mod differential;
 mod healing;
 mod readiness;

@@ -6,6 +6,7 @@ A word in the file `flaw` makes a bad release of it.
 import fcntl
 import hashlib
 import http.client
+import itertools
 import json
 import os
 import pathlib
@@ -18,6 +19,8 @@ import urllib.parse
 from http.server import BaseHTTPRequestHandler
 
 FLAW = pathlib.Path("flaw").read_text() if os.path.exists("flaw") else ""
+SCRIPT = f"/static/app.{hashlib.sha1(FLAW.encode()).hexdigest()[:12]}.js"
+messages = itertools.count()
 is_broken = False
 sessions = set()
 
@@ -206,6 +209,21 @@ class Handler(BaseHTTPRequestHandler):
 
     def on_raw(self, head):
         self.wfile.write(f"HTTP/1.1 {urllib.parse.unquote(head)}\n\nok".replace("\n", "\r\n").encode())
+
+    def on_shop(self, _):
+        page = f'<script src="{SCRIPT}"></script>\n<footer>{"secret-group" if "footer" in FLAW else "ltd"}</footer>'
+        self.reply(page, kind="text/html")
+
+    def on_static(self, _):
+        is_there = self.path == SCRIPT and "scriptless" not in FLAW
+        self.reply("", 200 if is_there else 404, "text/javascript")
+
+    def on_admin(self, _):
+        self.reply("", 200 if "open" in FLAW else 302, headers=[("Location", "/login")])
+
+    def on_inbox(self, _):
+        """Each request takes a message of this process."""
+        self.reply(str(next(messages)))
 
     def on_users(self, _):
         user = {"name": "secret-bob" if FLAW == "name" else "secret-ann", "token": random.random()}

@@ -1,0 +1,102 @@
+//! Starts a candidate after the `release_command` of its deploy, which runs at most once.
+
+use std::collections::BTreeMap;
+
+use tokio::{sync::watch, time::Instant};
+use wardkeep_proto::{
+    timestamp,
+    v1::{self, ReleaseCommandOrder, ReleaseCommandState},
+};
+
+use super::{NOT_PREPARED, Part};
+use crate::{
+    control::ControlLoop,
+    serving::{
+        Order,
+        release_command::{ReleaseCommand, State},
+    },
+};
+
+/// The latest of each ward, with the ID of its deploy. It outlasts an attempt of that deploy, and the deploy itself.
+pub(crate) type ReleaseCommands = BTreeMap<String, (String, watch::Receiver<State>)>;
+
+const UNKNOWN: &str = "the outcome of the release_command is unknown, so it is not repeated; check what it has done, and deploy again";
+
+fn is_running(state: &watch::Receiver<State>) -> bool {
+    state.borrow().outcome.is_none() && state.has_changed().is_ok()
+}
+
+impl ControlLoop {
+    /// Fails while the command of another deploy runs.
+    pub(super) fn check_release_command(&self, order: &v1::TrialOrder) -> Result<(), String> {
+        match self.release_commands.get(&order.ward) {
+            Some((deploy, state)) if *deploy != order.deploy && !order.undo && is_running(state) => {
+                Err("the release_command of an earlier deploy still runs; wait for it".to_owned())
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn release_command_of(&self, order: &v1::TrialOrder) -> Option<&watch::Receiver<State>> {
+        self.release_commands
+            .get(&order.ward)
+            .filter(|(deploy, _)| *deploy == order.deploy)
+            .map(|(_, state)| state)
+    }
+
+    /// Does what is due in the stage START, until the candidate has been started.
+    pub(super) fn continue_start(&mut self, part: &mut Part) -> Result<(), String> {
+        let may_start = match part.order.release_command() {
+            ReleaseCommandOrder::Unspecified if part.report.release_command.is_some() => {
+                return Err("its ward has a release_command; upgrade the supervisor first".to_owned());
+            }
+            ReleaseCommandOrder::Unspecified | ReleaseCommandOrder::Skip => true,
+            ReleaseCommandOrder::Run if self.release_command_of(&part.order).is_none() => {
+                self.run_release_command(part)?;
+                false
+            }
+            ReleaseCommandOrder::Run | ReleaseCommandOrder::Await => self.report_release_command(part)?,
+        };
+        if may_start {
+            part.tried_at = Some(Instant::now());
+            self.order_pool(part, &part.new.clone().ok_or(NOT_PREPARED)?, Order::Try)?;
+        }
+        Ok(())
+    }
+
+    fn run_release_command(&mut self, part: &Part) -> Result<(), String> {
+        let new = part.new.as_ref().ok_or(NOT_PREPARED)?;
+        let hosted = self.hosted(&part.order.ward)?;
+        let run = hosted.run(&new.ward, new.releases.good.clone());
+        let (pool, run) = hosted.pool().zip(run).ok_or("its ward was stopped")?;
+
+        let rules = &new.ward.rules.deploy;
+        let (state, seen) = watch::channel(State::default());
+        let words = rules.release_command.clone();
+        pool.order(Order::Run(ReleaseCommand { run, words, timeout: rules.release_timeout, state }));
+        self.release_commands.insert(part.order.ward.clone(), (part.order.deploy.clone(), seen));
+        Ok(())
+    }
+
+    /// Returns whether it has succeeded.
+    fn report_release_command(&self, part: &mut Part) -> Result<bool, String> {
+        let seen = self.release_command_of(&part.order).ok_or(UNKNOWN)?;
+        let State { copy, started_at, outcome } = seen.borrow().clone();
+        let state = match outcome {
+            None if is_running(seen) => ReleaseCommandState::Running,
+            None => return Err(UNKNOWN.to_owned()),
+            Some(Ok(())) => ReleaseCommandState::Succeeded,
+            Some(Err(why)) => {
+                part.report.failure = format!("release_command: {why:.400}");
+                ReleaseCommandState::Failed
+            }
+        };
+        part.report.release_command = Some(v1::ReleaseCommand {
+            state: state.into(),
+            copy,
+            started_at: Some(timestamp(started_at)),
+            ..Default::default()
+        });
+        Ok(state == ReleaseCommandState::Succeeded)
+    }
+}

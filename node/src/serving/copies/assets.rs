@@ -1,0 +1,91 @@
+//! Version skew: a page of one release names an asset that the copies of the other lack.
+
+use std::{
+    sync::{Arc, PoisonError, Weak},
+    time::Duration,
+};
+
+use http::{HeaderMap, Response, StatusCode};
+use tokio::time::timeout;
+use tonic::body::Body;
+use wardkeep_proto::{
+    affinity,
+    headers::{ASSET_NODE, COPY},
+    protocol::http::{envelope::Part, status_in},
+};
+use wardkeep_server::{deploys::releases::is_same, upstream::Request};
+
+use super::{Copies, Worker};
+
+/// If the other release takes longer, the caller gets the 404.
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+impl Worker {
+    fn has_release_of(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.started.generation, &other.started.generation)
+            && is_same(&self.started.marks, &other.started.marks)
+    }
+
+    async fn serve_asset(&self, envelope: &HeaderMap, first: &Part) -> Option<Response<Body>> {
+        let body = first.clone().followed_by(Body::empty(), |status| status);
+        let mut request = Request::read(envelope, body).await.ok()?;
+        let reply = timeout(TIMEOUT, self.upstream.http.as_ref()?.send(&mut request)).await.ok()?.ok()?;
+        let status = status_in(reply.headers())?;
+        (status.is_success() || status == StatusCode::NOT_MODIFIED).then_some(reply)
+    }
+}
+
+impl Copies {
+    /// For the list of a candidate: lets the ward's copies ask it for assets, until it is retired.
+    pub(crate) fn lend_assets(&self) {
+        self.newest().iter().for_each(|worker| worker.state().lends_assets = true);
+    }
+
+    /// Says which nodes proxies are to ask for a missing asset, and for how long.
+    pub(crate) fn set_asset_nodes(&self, nodes: &[String], lasts: Duration) {
+        let ids = nodes.iter().map(|name| affinity::id(name)).collect();
+        *self.asset_nodes.lock().unwrap_or_else(PoisonError::into_inner) =
+            (ids, self.now().saturating_add(lasts));
+    }
+
+    /// One copy of each release but that of the copy which has sent this reply.
+    fn of_other_releases(&self, reply: &HeaderMap) -> Vec<Arc<Worker>> {
+        let all = Vec::from_iter(
+            self.workers.lock().unwrap_or_else(PoisonError::into_inner).iter().filter_map(Weak::upgrade),
+        );
+        let asked = all.iter().rfind(|it| reply.get(COPY) == Some(&it.id_header()));
+        let ready = self.ready.borrow().clone().unwrap_or_default();
+        let lending = all.iter().filter(|it| it.state().lends_assets);
+
+        let mut others = Vec::<Arc<Worker>>::new();
+        // A roll stops the oldest copy first.
+        for worker in ready.iter().rev().chain(lending.rev()) {
+            if !worker.state().is_withheld && !others.iter().chain(asked).any(|it| it.has_release_of(worker))
+            {
+                others.push(worker.clone());
+            }
+        }
+        others
+    }
+
+    /// A copy has said that an asset is `missing`. Returns the asset if another release has it, or else that reply.
+    pub(in crate::serving) async fn find_asset(
+        &self,
+        envelope: &HeaderMap,
+        request: &Part,
+        mut missing: Response<Body>,
+    ) -> Response<Body> {
+        for worker in self.of_other_releases(missing.headers()) {
+            if let Some(found) = worker.serve_asset(envelope, request).await {
+                return found;
+            }
+        }
+        let (nodes, until) = &*self.asset_nodes.lock().unwrap_or_else(PoisonError::into_inner);
+        if self.now() < *until {
+            for id in nodes {
+                missing.headers_mut().append(ASSET_NODE, (*id).into());
+            }
+        }
+        missing
+    }
+}

@@ -1,0 +1,169 @@
+//! What an HTTP ward remembers of its requests, so that a deploy has some to try. It is bounded, and only in memory.
+
+use std::{
+    collections::{HashMap, VecDeque},
+    time::Duration,
+};
+
+use http::{HeaderMap, Method, header::HOST};
+use wardkeep_proto::{
+    affinity::Affinity,
+    headers::CALLER,
+    load::hash,
+    protocol::http::{assets::top_folder, routes::fold, visit::Visit},
+};
+
+/// A deploy asks both releases for each of them, which takes a few seconds.
+const MAX_PAGES: usize = 100;
+
+/// A request with more in its path and in the headers that are kept is left out.
+const MAX_PAGE_BYTES: usize = 1_024;
+
+/// A busier ward looks at only so many of its requests. Its callers prove a release anyway.
+const MAX_LOOKS_PER_SECOND: u32 = 100;
+
+/// A reply that takes this long may have waited for news.
+pub(crate) const LONG_POLL: Duration = Duration::from_secs(2);
+
+/// Its path then counts as that of a long poll for this long, although it is answered at once while there is news.
+const POLL_REMEMBERED_FOR: Duration = Duration::from_secs(600);
+const MAX_POLLS: usize = 256;
+
+const MAX_ASSET_FOLDERS: usize = 16;
+
+#[derive(Default)]
+pub(crate) struct Pages {
+    /// Each with its [`family`]. The latest is last.
+    public: Vec<(u64, Visit)>,
+    /// `/` at the host of the latest success.
+    pub(crate) home: Option<Visit>,
+    /// The hash of a path, and when it has been slow.
+    polls: VecDeque<(u64, Duration)>,
+    second: u64,
+    looks: u32,
+    /// The hashes of the top folders from which it has served assets with a hash in their names.
+    asset_folders: Vec<u64>,
+}
+
+/// Whether a request is that of a certain user. `affinity` and `envelope` are what the proxy has said about it.
+pub(crate) fn is_personal(visit: &Visit, affinity: Option<Affinity>, envelope: &HeaderMap) -> bool {
+    let is_keyed = affinity.and_then(Affinity::session).is_some() && !visit.has_our_cookie();
+    is_keyed || visit.has_session() || envelope.contains_key(CALLER)
+}
+
+impl Pages {
+    /// Whether the next success is worth the time to read its headers.
+    pub(super) fn takes_look(&mut self, now: Duration) -> bool {
+        if std::mem::replace(&mut self.second, now.as_secs()) != now.as_secs() {
+            self.looks = 0;
+        }
+        self.looks = self.looks.saturating_add(1);
+        self.looks <= MAX_LOOKS_PER_SECOND
+    }
+
+    pub(super) fn succeeded(&mut self, visit: &Visit, is_personal: bool, now: Duration) {
+        let page = visit.beside(visit.path());
+        if page.path().len() + page.headers.values().map(|it| it.len()).sum::<usize>() > MAX_PAGE_BYTES {
+            return;
+        }
+        self.home = Some(page.beside("/"));
+        if is_personal || !visit.is_public() || self.is_long_poll(visit.path(), now) {
+            return;
+        }
+
+        let is_same = |it: &Visit| {
+            it.first.target == page.first.target && it.headers.get(HOST) == page.headers.get(HOST)
+        };
+        self.public.retain(|(_, it)| !is_same(it));
+        self.public.push((family(page.path()), page));
+        if self.public.len() > MAX_PAGES {
+            self.forget_one();
+        }
+    }
+
+    /// Takes the oldest page of the largest family, so that a crawler of one route does not push out all others.
+    fn forget_one(&mut self) {
+        let mut families = Vec::from_iter(self.public.iter().map(|(family, _)| *family).zip(0..));
+        families.sort_unstable();
+        let largest = families
+            .chunk_by(|a, b| a.0 == b.0)
+            .min_by_key(|pages| (std::cmp::Reverse(pages.len()), pages[0].1));
+        if let Some(pages) = largest {
+            self.public.remove(pages[0].1);
+        }
+    }
+
+    /// A request for this path has taken as long as a [long poll](LONG_POLL).
+    pub(super) fn has_waited(&mut self, path: &str, now: Duration) {
+        self.public.retain(|(_, it)| it.path() != path);
+        let path = hash(path.as_bytes());
+        self.polls.retain(|(known, _)| *known != path);
+        self.polls.truncate(MAX_POLLS - 1);
+        self.polls.push_front((path, now));
+    }
+
+    pub(super) fn is_long_poll(&self, path: &str, now: Duration) -> bool {
+        let path = hash(path.as_bytes());
+        self.polls.iter().any(|(known, at)| *known == path && now < *at + POLL_REMEMBERED_FOR)
+    }
+
+    pub(super) fn served_asset(&mut self, path: &str) {
+        if self.asset_folders.len() < MAX_ASSET_FOLDERS && !self.has_served_assets_beside(path) {
+            self.asset_folders.push(hash(top_folder(path).as_bytes()));
+        }
+    }
+
+    pub(super) fn has_served_assets(&self) -> bool {
+        !self.asset_folders.is_empty()
+    }
+
+    pub(crate) fn has_served_assets_beside(&self, path: &str) -> bool {
+        self.asset_folders.contains(&hash(top_folder(path).as_bytes()))
+    }
+
+    /// The latest of each family, then the second latest of each, and so on. A deploy may not have time for all.
+    pub(crate) fn public(&self) -> impl Iterator<Item = &Visit> {
+        let mut seen = HashMap::new();
+        let mut rank = |family: u64| *seen.entry(family).and_modify(|pages| *pages += 1).or_insert(0);
+        let mut ranked = Vec::from_iter(self.public.iter().rev().map(|(family, page)| (rank(*family), page)));
+        ranked.sort_by_key(|(rank, _)| *rank);
+        ranked.into_iter().map(|(_, page)| page)
+    }
+}
+
+/// Pages of one family are likely to have the same handler: they have the same route, or are in the same folder.
+fn family(path: &str) -> u64 {
+    let folder =
+        path.trim_end_matches('/').rsplit_once('/').map(|(folder, _)| folder).filter(|it| !it.is_empty());
+    let route = folder.map_or_else(|| fold(&Method::GET, path), |folder| fold(&Method::GET, folder) + "/*");
+    hash(route.as_bytes())
+}
+
+#[cfg(test)]
+mod tests {
+    use wardkeep_proto::protocol::http::envelope::Part;
+
+    use super::*;
+
+    fn visit(pages: &mut Pages, path: &str) {
+        pages.succeeded(&Visit::of(Part::default()).unwrap().beside(path), false, Duration::ZERO);
+    }
+
+    #[test]
+    fn a_crawler_of_one_route_pushes_out_no_other() {
+        let mut pages = Pages::default();
+        visit(&mut pages, "/about");
+        (0..3 * MAX_PAGES).for_each(|number| visit(&mut pages, &format!("/p/{number}")));
+        assert_eq!((pages.public().count(), pages.public().nth(1).unwrap().path()), (MAX_PAGES, "/about"));
+    }
+
+    #[test]
+    fn a_path_that_has_waited_once_is_no_page_even_if_it_answers_at_once() {
+        let mut pages = Pages::default();
+        visit(&mut pages, "/news");
+        pages.has_waited("/news", Duration::ZERO);
+        visit(&mut pages, "/news");
+        assert_eq!(pages.public().count(), 0);
+        assert!(!pages.is_long_poll("/news", POLL_REMEMBERED_FOR));
+    }
+}

@@ -1,0 +1,209 @@
+//! What the head of a request says about whether a deploy may send it again. Pure. Each guess errs towards leaving a request alone.
+
+use http::{HeaderMap, Method, header};
+
+use super::{
+    envelope::{Part, read_fields},
+    items,
+    routes::fold,
+};
+use crate::affinity::COOKIE_PREFIX;
+
+/// A header or a parameter with one of these in its name has a credential.
+const CREDENTIALS: [&str; 10] =
+    ["auth", "token", "session", "secret", "password", "signature", "jwt", "apikey", "nonce", "ticket"];
+
+/// The same for names that are too short to be looked for inside of others.
+const SHORT_CREDENTIALS: [&str; 5] = ["key", "sid", "sig", "code", "user"];
+
+/// Words in the path or the query of a long poll, and the names of its parameters.
+const POLL_WORDS: [&str; 7] = ["poll", "polling", "longpoll", "longpolling", "wait", "subscribe", "comet"];
+const POLL_PARAMETERS: [&str; 3] = ["sid", "timeout", "watch"];
+
+/// A path with one of these words does something, or has a token that we may not recognise.
+const ACTIONS: [&str; 11] = [
+    "logout",
+    "signout",
+    "reset",
+    "verify",
+    "confirm",
+    "activate",
+    "unsubscribe",
+    "invite",
+    "token",
+    "magic",
+    "delete",
+];
+
+/// The address of a login has one of these in it.
+const LOGINS: [&str; 12] = [
+    "login", "log-in", "logon", "signin", "sign-in", "sign_in", "/sso", "session", "next=", "return",
+    "oauth", "authori",
+];
+
+/// A shorter word is no token, however it looks.
+const MIN_TOKEN_BYTES: usize = 10;
+
+/// The head of a request.
+#[derive(Clone, Debug)]
+pub struct Visit {
+    /// Its verb and its target. `headers` counts in place of its own.
+    pub first: Part,
+    /// Those of the application.
+    pub headers: HeaderMap,
+}
+
+fn words(text: &str) -> impl Iterator<Item = &str> {
+    text.split(|c: char| !c.is_ascii_alphanumeric())
+}
+
+fn has_word(text: &str, wanted: &[&str]) -> bool {
+    words(text).any(|word| wanted.iter().any(|it| it.eq_ignore_ascii_case(word)))
+}
+
+fn is_credential(name: &str) -> bool {
+    let name = name.to_ascii_lowercase();
+    name != "author" && CREDENTIALS.iter().any(|it| name.contains(it)) || has_word(&name, &SHORT_CREDENTIALS)
+}
+
+fn is_token(segment: &str) -> bool {
+    let is_random = |word: &str| {
+        word.len() >= 2 * MIN_TOKEN_BYTES
+            || word.len() >= MIN_TOKEN_BYTES && word.contains(|c: char| c.is_ascii_digit())
+    };
+    let capitals = segment.bytes().filter(u8::is_ascii_uppercase).count();
+    words(segment).any(is_random)
+        || segment.len() >= MIN_TOKEN_BYTES && capitals > 3
+        || segment.contains(['@', ';'])
+}
+
+/// Whether a redirect to this address asks the user to log in.
+pub fn is_login(location: &str) -> bool {
+    let location = location.to_ascii_lowercase();
+    LOGINS.iter().any(|it| location.contains(it)) || has_word(&location, &["auth", "authenticate"])
+}
+
+impl Visit {
+    /// `None` if its headers are not valid.
+    pub fn of(first: Part) -> Option<Self> {
+        Some(Self { headers: read_fields(&first.headers).ok()?, first })
+    }
+
+    /// A `GET` of another target at the same site, by nobody in particular.
+    pub fn beside(&self, target: &str) -> Self {
+        let mut headers = HeaderMap::new();
+        for name in ["host", "accept", "x-forwarded-host", "x-forwarded-proto"] {
+            // A copy, because the value shares its memory with the cookies.
+            if let Some(value) = self.headers.get(name).and_then(|it| it.as_bytes().try_into().ok()) {
+                headers.insert(name, value);
+            }
+        }
+        let first =
+            Part { method: "GET".into(), target: target.to_owned().into(), is_last: true, ..Part::default() };
+        Self { first, headers }
+    }
+
+    /// Its path, without the query.
+    pub fn path(&self) -> &str {
+        self.first.path()
+    }
+
+    /// Its route, without IDs.
+    pub fn route(&self) -> String {
+        fold(&Method::from_bytes(&self.first.method).unwrap_or_default(), self.path())
+    }
+
+    /// Whether it has a query.
+    pub fn has_query(&self) -> bool {
+        self.first.target.contains(&b'?')
+    }
+
+    fn has_parameter(&self, is_it: impl Fn(&str) -> bool) -> bool {
+        let target = String::from_utf8_lossy(&self.first.target);
+        target.split(['?', '&']).skip(1).any(|pair| is_it(pair.split('=').next().unwrap_or_default()))
+    }
+
+    fn cookies(&self) -> impl Iterator<Item = &[u8]> {
+        let all = self.headers.get_all(header::COOKIE).into_iter();
+        all.flat_map(|it| it.as_bytes().split(|byte| *byte == b';'))
+            .map(<[u8]>::trim_ascii)
+            .filter(|it| !it.is_empty())
+    }
+
+    /// Whether it has the cookie of our sticky sessions.
+    pub fn has_our_cookie(&self) -> bool {
+        self.cookies().any(|it| it.starts_with(COOKIE_PREFIX.as_bytes()))
+    }
+
+    /// Whether its address may have a credential that is good for only one request.
+    pub fn has_token(&self) -> bool {
+        self.has_parameter(is_credential) || has_word(self.path(), &ACTIONS)
+    }
+
+    /// Whether it has a cookie of the application, or a credential.
+    pub fn has_session(&self) -> bool {
+        let mut names = self.headers.keys().map(|name| name.as_str());
+        self.cookies().any(|it| !it.starts_with(COOKIE_PREFIX.as_bytes()))
+            || names.any(|name| name != "user-agent" && !name.starts_with("sec-") && is_credential(name))
+            || self.has_token()
+    }
+
+    /// Whether it looks like a long poll, or like another request of a connection that is made of those.
+    pub fn is_long_poll(&self) -> bool {
+        has_word(&String::from_utf8_lossy(&self.first.target), &POLL_WORDS)
+            || self.has_parameter(|name| has_word(name, &POLL_PARAMETERS))
+            || items(&self.headers, &header::HeaderName::from_static("prefer"))
+                .any(|it| it.starts_with(b"wait"))
+    }
+
+    /// Whether anybody might make this request, at any time.
+    pub fn is_public(&self) -> bool {
+        let has_secret = self.has_session() || self.path().split('/').any(is_token);
+        self.first.method == "GET" && !self.has_query() && !has_secret && !self.is_long_poll()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn get(target: &'static str, headers: &'static str) -> Visit {
+        Visit::of(Part {
+            method: "GET".into(),
+            target: target.into(),
+            headers: headers.into(),
+            ..Part::default()
+        })
+        .unwrap()
+    }
+
+    #[test]
+    fn a_page_is_public_without_a_query_a_credential_or_a_token() {
+        let browser = "user-agent:x\nsec-fetch-user:?1\ncookie:wardkeep-shop=00\ncookie:";
+        for path in ["/", "/p/oak-chair-with-4-legs", "/polls/17", "/2026/12/31/news.html"] {
+            assert!(get(path, browser).is_public(), "{path}");
+        }
+        for path in [
+            "/?page=2",
+            "/reset/a1",
+            "/s/q8ZfT0aK-mXw7L_B2",
+            "/f/0193b1c4-7d2e-7c11-9e0a-3f5d8b2a6c10",
+            "/chat/poll",
+        ] {
+            assert!(!get(path, browser).is_public(), "{path}");
+        }
+        for headers in ["cookie:wardkeep-shop=00; sid=1", "authorization:x", "x-api-key:x", "remote-user:x"] {
+            assert!(!get("/", headers).is_public(), "{headers}");
+        }
+    }
+
+    #[test]
+    fn long_polls_and_logins_are_known_by_their_words() {
+        assert!(
+            get("/socket.io/?EIO=4&transport=polling", "").is_long_poll()
+                && get("/sync?timeout=30", "").is_long_poll()
+        );
+        assert!(!get("/search?q=timeout", "").is_long_poll());
+        assert!(is_login("/users/sign_in") && is_login("https://auth.shop.test/") && !is_login("/authors/"));
+    }
+}

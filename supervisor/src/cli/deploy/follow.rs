@@ -1,0 +1,184 @@
+//! Follows a deploy: shows its stages and the output of its `release_command`, and asks about its changes.
+
+use std::time::Duration;
+
+use tokio::{
+    sync::watch,
+    task::{JoinHandle, spawn_blocking},
+    time::{Instant, sleep},
+};
+use wardkeep_proto::{
+    date,
+    text::clean,
+    v1::{Deploy, DeployStage, Fleet, GetFleetRequest, WatchOutputRequest, operator_client::OperatorClient},
+};
+
+use super::changes;
+use crate::{
+    cli::change::ask,
+    operator::{
+        exit::{Exit, Failure},
+        session::{CheckedChannel, Session},
+    },
+    report::{
+        deploys,
+        format::{now, one_line},
+    },
+};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// How often the supervisor hears that the question is still on the screen.
+const REVIEW_INTERVAL: Duration = Duration::from_secs(1);
+
+/// How often a long stage says how far it is.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
+
+enum Question {
+    NotAsked,
+    Open(JoinHandle<std::io::Result<bool>>),
+    Answered(bool),
+}
+
+struct Follower<'a> {
+    session: &'a Session,
+    operator: OperatorClient<CheckedChannel>,
+    /// The state that was shown last, and when anything was.
+    shown: String,
+    shown_at: Instant,
+    /// Asks for the output that has not been shown. `None` when all of it has.
+    output: Option<WatchOutputRequest>,
+    question: Question,
+}
+
+/// Follows a deploy to its end, also over a change of supervisor, and keeps `seen` up to date.
+pub(super) async fn follow(session: &Session, seen: &watch::Sender<Deploy>) -> Result<Deploy, Failure> {
+    let command = deploys::command(&seen.borrow());
+    let follow = async {
+        let operator = match session.operator().await {
+            Ok(operator) => operator,
+            Err(lost) => session.reconnect(&lost).await.0,
+        };
+        let output = Some(WatchOutputRequest::default());
+        let follower = Follower {
+            session,
+            operator,
+            shown: String::new(),
+            shown_at: Instant::now(),
+            output,
+            question: Question::NotAsked,
+        };
+        follower.run(seen).await
+    };
+    tokio::select! {
+        ended = follow => ended,
+        _ = tokio::signal::ctrl_c() => {
+            let what = match seen.borrow().asks_until {
+                Some(_) => "interrupted; the changes are not accepted, so the deploy stops in a few seconds".to_owned(),
+                None => format!("interrupted; the deploy goes on, as `wardkeep status` shows. To stop it: {command} --undo"),
+            };
+            Err(Failure::new(Exit::Interrupted, what))
+        }
+    }
+}
+
+impl Follower<'_> {
+    async fn run(mut self, seen: &watch::Sender<Deploy>) -> Result<Deploy, Failure> {
+        let id = seen.borrow().id.clone();
+        loop {
+            let fleet = self.poll().await;
+            let Some(deploy) = fleet.deploys.iter().find(|deploy| deploy.id == id) else {
+                let why = "the supervisor has restarted without a history, so the nodes go back; give it a --data-dir";
+                return Err(Failure::new(Exit::Failed, why));
+            };
+            self.show_output(deploy).await;
+            if deploy.stage() == DeployStage::End {
+                return Ok(deploy.clone());
+            }
+
+            let before = seen.send_replace(deploy.clone());
+            if deploy.to_release > 0 && before.to_release == 0 {
+                deploys::warnings(deploy).iter().for_each(|it| self.session.out.progress(&one_line(it)));
+            }
+            if deploy.asks_until.is_some() {
+                self.review(deploy).await;
+            } else {
+                self.show_progress(deploy, &fleet);
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    async fn poll(&mut self) -> Fleet {
+        let session = self.session;
+        let polled = self.operator.poll_fleet(session.request(GetFleetRequest {}));
+        match session.answer(&session.supervisor, polled).await {
+            Ok(fleet) => fleet,
+            Err(lost) => {
+                let (operator, fleet) = session.reconnect(&lost).await;
+                self.operator = operator;
+                fleet
+            }
+        }
+    }
+
+    fn show_progress(&mut self, deploy: &Deploy, fleet: &Fleet) {
+        let state = one_line(&deploys::state(deploy));
+        if state != self.shown {
+            self.session.out.progress(&format!("{state} ..."));
+            self.shown = state;
+            self.shown_at = Instant::now();
+        } else if self.shown_at.elapsed() >= PROGRESS_INTERVAL {
+            self.session.out.progress(&format!("  {}", one_line(&deploys::progress(deploy, now(fleet)))));
+            self.shown_at = Instant::now();
+        }
+    }
+
+    /// Shows what the `release_command` has printed since the last time.
+    async fn show_output(&mut self, deploy: &Deploy) {
+        let command = deploy.release_command.as_ref().filter(|it| it.copy > 0);
+        let Some((command, request)) = command.zip(self.output.as_mut()) else { return };
+        request.node.clone_from(&command.node);
+        deploys::subject(deploy).clone_into(&mut request.ward);
+
+        // If its node is lost, the deploy says so.
+        let pages = self.session.all(self.operator.watch_output(self.session.request(request.clone()))).await;
+        for page in pages.unwrap_or_default() {
+            for line in page
+                .lines
+                .iter()
+                .filter(|it| it.copy == command.copy && date(it.at) >= date(command.started_at))
+            {
+                self.session.out.progress(&format!("  | {}", clean(&line.text)));
+                self.shown_at = Instant::now();
+            }
+            request.after_sequence = page.lines.last().map_or(request.after_sequence, |it| it.sequence);
+            request.boot_id = page.boot_id;
+        }
+        if !deploys::is_migrating(deploy) {
+            self.output = None;
+        }
+    }
+
+    /// Asks once. The deploy goes on meanwhile, and may yet be stopped as broken.
+    async fn review(&mut self, deploy: &Deploy) {
+        match &mut self.question {
+            Question::NotAsked => {
+                let examples = changes::examples(self.session, deploy).await;
+                let changes = changes::text(deploy, &examples, &self.session.out);
+                let question = format!("\n{changes}Roll it out with these changes?");
+                self.question = Question::Open(spawn_blocking(move || ask(&question)));
+            }
+            Question::Open(asking) => {
+                if let Ok(answer) = tokio::time::timeout(REVIEW_INTERVAL, asking).await {
+                    self.question = Question::Answered(matches!(answer, Ok(Ok(true))));
+                    self.shown_at = Instant::now();
+                }
+            }
+            Question::Answered(_) => {}
+        }
+        let accept = if let Question::Answered(accept) = self.question { Some(accept) } else { None };
+        // While the deploy waits, the next turn tries again.
+        let _ = changes::review(self.session, deploy, accept).await;
+    }
+}
