@@ -206,13 +206,6 @@ impl Worker {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Completes when it is [given up](State::is_given_up).
-    pub(super) async fn until_given_up(self: Arc<Self>) {
-        while !self.state().is_given_up {
-            self.stopped.notified().await;
-        }
-    }
-
     /// Records a fault in a call, and the request if it may have killed the process.
     pub(super) fn failed(&self, fault: &Fault, lost: Option<v1::RequestId>) {
         let mut state = self.state();

@@ -40,6 +40,7 @@ use wardkeep_server::{
 
 use super::{
     copies::{CallInProgress, Copies, Lease},
+    frozen::until_stream_is_lost,
     headers::{are_odd, are_refusable, prepare, remove_odd_details, status_of},
     retries::Retries,
     upstream::{Fault, ReplyBody},
@@ -236,7 +237,7 @@ impl Call {
                 biased;
                 answer = self.attempt(lease, &mut payload) => answer,
                 () = copies.until_stopped(&worker, &tried), if can_move => Err(Fault::Silent),
-                () = worker.clone().until_given_up(), if streams => Err(Fault::Closed),
+                () = until_stream_is_lost(worker.clone(), self.may_repeat), if streams => Err(Fault::Closed),
             };
             let fault = match answer {
                 Ok(reply) => {
@@ -362,7 +363,8 @@ impl Call {
             lease.answered();
         }
         let framing = Framing::of(&head.headers);
-        let given_up = self.streams.then(|| lease.worker.clone().until_given_up().boxed());
+        let given_up =
+            self.streams.then(|| until_stream_is_lost(lease.worker.clone(), self.may_repeat).boxed());
         let mut reply =
             Reply { held: VecDeque::new(), rest: Some((body, lease)), given_up, framing, call: self.clone() };
         while self.method.is_some_and(|method| !method.server_streaming)

@@ -9,7 +9,7 @@
 //! A gRPC server may have one thread, too. So a program of either kind is not killed while it has work. It is *given up*: the
 //! pool replaces it, and it has the usual time for its last calls.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use tokio::{task::spawn_blocking, time::sleep};
 
@@ -49,6 +49,21 @@ pub(super) async fn watch(worker: &Worker, drain: Duration, is_wanted: impl Fn()
                 }
                 limit = rests(worker, drain, &is_wanted) => return limit,
             }
+        }
+    }
+}
+
+/// Returns when a stream has waited long enough for a copy that is given up. One that may not be repeated waits as long as behind nginx.
+pub(super) async fn until_stream_is_lost(worker: Arc<Worker>, may_repeat: bool) {
+    loop {
+        while !worker.state().is_given_up {
+            worker.stopped.notified().await;
+        }
+        if !may_repeat {
+            sleep(ASLEEP_FOR - FROZEN_AFTER).await;
+        }
+        if worker.state().is_given_up {
+            return;
         }
     }
 }

@@ -149,6 +149,13 @@ fn a_long_write_at_a_copy_with_one_thread_is_finished() {
 }
 
 #[test]
+fn token_streams_behind_a_long_write_are_finished() {
+    let flows = [flow(Route::Write, 1, [100, 0, 20_000]), flow(Route::Chat, 3, [200, 100, 100])];
+    let habits = Habits { has_one_thread: true, ..Habits::default() };
+    assert_harmless(Day { habits, ..day(1, Capacity::Workers(1), &flows) }, |it| !it.is_worse());
+}
+
+#[test]
 fn sessions_wait_for_their_copy_while_it_has_a_long_write() {
     let flows = [flow(Route::Page, 150, [0, 200, 10]), flow(Route::Write, 1, [9_100, 0, 15_000])];
     let habits = Habits { has_sessions: true, ..Habits::default() };
