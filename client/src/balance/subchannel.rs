@@ -10,10 +10,7 @@ use std::{
 };
 
 use http::HeaderMap;
-use tokio::{
-    sync::{Notify, watch},
-    time::Instant,
-};
+use tokio::{sync::watch, time::Instant};
 use uuid::Uuid;
 use wardkeep_proto::{
     headers::{LOAD, find_header},
@@ -69,8 +66,8 @@ pub(crate) struct Subchannel {
     pub(crate) attempts: AtomicU64,
     /// The member was removed, or has another address now.
     pub(crate) has_left: AtomicBool,
-    /// Set if its health is checked. Notified again and again while the member is frozen.
-    pub(crate) frozen: OnceLock<Arc<Notify>>,
+    /// Set if its health is checked. Again and again while the member is frozen, it says for how long.
+    pub(crate) frozen: OnceLock<watch::Sender<Duration>>,
     /// Whether the member is a wardkeep node. The directory or one of its replies has said so.
     is_node: AtomicBool,
     /// Created when it is first needed.
@@ -150,10 +147,13 @@ impl Subchannel {
         }))
     }
 
-    /// Completes when the member is found to be frozen. `None` if its health is not checked.
-    pub(crate) fn until_frozen(&self) -> Option<BoxFuture<()>> {
+    /// Completes when the member is found to be frozen, and has been silent for so long. `None` if its health is not checked.
+    pub(crate) fn until_frozen(&self, patience: Duration) -> Option<BoxFuture<()>> {
         let frozen = self.frozen.get()?.clone();
-        Some(Box::pin(async move { frozen.notified().await }))
+        Some(Box::pin(async move {
+            let mut silence = frozen.subscribe();
+            while silence.changed().await.is_ok() && *silence.borrow() < patience {}
+        }))
     }
 
     /// How long a channel of the user may take to start sending before another member is asked.

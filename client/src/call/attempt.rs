@@ -276,11 +276,17 @@ impl RunningAttempt {
         })
     }
 
+    /// How long a stream without a message waits for a frozen member. It may be in the queue of a server with one thread, so one that
+    /// cannot be repeated has as long as nginx gives it.
+    pub(super) fn patience_at_start(&self) -> Duration {
+        if self.call.method.plan.repeatable() { Duration::ZERO } else { Duration::from_secs(60) }
+    }
+
     /// Completes if the member freezes while the call is known to be a stream. A unary call waits for its
     /// deadline: a server with one thread looks frozen while it computes the answer.
     async fn until_stream_is_frozen(&self) -> Option<()> {
         let is_stream = || self.call.method.streams_replies || self.progress.phase() < AttemptPhase::Headers;
-        is_stream().then(|| self.link.until_frozen())??.await;
+        is_stream().then(|| self.link.until_frozen(self.patience_at_start()))??.await;
         is_stream().then_some(())
     }
 

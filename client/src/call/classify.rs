@@ -104,10 +104,12 @@ impl RunningAttempt {
         let mut body =
             PassThrough::new(read, body, framing, peer.clone(), call.context.clone(), call.allowed);
         (body.expects_one, body.repeatable) = (call.method.plan.unary, call.method.plan.repeatable());
-        body.is_stream = call.method.streams_replies;
+        if call.method.streams_replies {
+            body.frozen_at_start = self.link.until_frozen(self.patience_at_start());
+        }
         body.keeps_status = call.shared.settings.keeps_statuses;
         in_flight.departure = Departure::Answered;
-        (body.in_flight, body.frozen) = (Some(in_flight), self.link.until_frozen());
+        (body.in_flight, body.frozen) = (Some(in_flight), self.link.until_frozen(std::time::Duration::ZERO));
         Ok(AttemptOutcome::Good(Response::from_parts(head, Body::new(body)), Bytes::new()))
     }
 

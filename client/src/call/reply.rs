@@ -49,9 +49,9 @@ pub(crate) struct PassThrough {
     context: Arc<RequestContext>,
     /// Counts the reply as in flight at its member until it ends.
     pub(crate) in_flight: Option<InFlight>,
-    /// The descriptors say that the reply is a stream.
-    pub(crate) is_stream: bool,
-    /// Ends a stream when it completes.
+    /// Ends a reply without a message when it completes. Set if the descriptors say that it is a stream.
+    pub(crate) frozen_at_start: Option<BoxFuture<()>>,
+    /// The same for a stream that has had a message.
     pub(crate) frozen: Option<BoxFuture<()>>,
 }
 
@@ -76,7 +76,7 @@ impl PassThrough {
             allowed,
             context,
             in_flight: None,
-            is_stream: false,
+            frozen_at_start: None,
             frozen: None,
         }
     }
@@ -147,8 +147,9 @@ impl http_body::Body for PassThrough {
         let Some(rest) = this.rest.as_mut() else { return Poll::Ready(None) };
         let Poll::Ready(frame) = Pin::new(&mut *rest).poll_frame(cx) else {
             // A server with one thread may send its headers, and then look frozen while it works on a unary call.
-            let is_stream = this.is_stream || !this.expects_one && this.framing.begun > 0;
-            if is_stream && this.frozen.as_mut().is_some_and(|frozen| frozen.as_mut().poll(cx).is_ready()) {
+            let is_flowing = !this.expects_one && this.framing.begun > 0;
+            let frozen = if is_flowing { &mut this.frozen } else { &mut this.frozen_at_start };
+            if frozen.as_mut().is_some_and(|frozen| frozen.as_mut().poll(cx).is_ready()) {
                 return Poll::Ready(Some(Err(this.broken(FROZEN.to_owned()))));
             }
             ready!(this.deadline.as_mut().poll(cx));

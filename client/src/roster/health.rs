@@ -53,7 +53,9 @@ async fn follow_whole(roster: &Arc<Roster>, link: &Weak<Subchannel>) {
         } else if is_silent && answered.elapsed() >= FROZEN_AFTER && !link.is_alive().await {
             // Its calls get hedges now, even if those take the last free worker. Its next answer changes the list, which ends this.
             link.set_reported(Condition::Unhealthy);
-            link.frozen.get().into_iter().for_each(|frozen| frozen.notify_waiters());
+            if let Some(frozen) = link.frozen.get() {
+                frozen.send_replace(answered.elapsed());
+            }
         }
         drop(link);
         sleep(INTERVAL).await;

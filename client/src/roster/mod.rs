@@ -71,7 +71,7 @@ impl Roster {
         }
         self.source.send_replace(list.source());
         for link in self.members.unlisted().iter().filter(|_| self.checks_health) {
-            if link.frozen.set(Arc::default()).is_ok() {
+            if link.frozen.set(Default::default()).is_ok() {
                 self.members.wiring.tasks.run(health::follow(self.clone(), Arc::downgrade(link)));
             }
         }
