@@ -172,7 +172,10 @@ fn slowness(method: &MethodTrial, median_margin: Duration) -> Vec<Sign> {
     let [old, new] = sides(method);
     let (usual, latest) = (latencies(&old), warm_up::latest(method));
     let mut signs = Vec::new();
-    for (time, margin, least) in [(usual.p50, median_margin, 0.5), (usual.p99, TAIL_MARGIN, 0.05)] {
+    // On a busy machine, many calls of the old release are above the first limit, too, and one of them lifts the last.
+    let limits =
+        [(usual.p50, median_margin, 0.5), (usual.p50, TAIL_MARGIN, 0.5), (usual.p99, TAIL_MARGIN, 0.05)];
+    for (time, margin, least) in limits {
         let Some(limit) = to_duration(time).map(|time| 2 * time + margin) else { continue };
         let (slow, slow_before) = (slower_than(&new, limit), slower_than(&old, limit));
         let mut sign = Sign::new(weigh(slow, slow_before, least), Symptom::Slower, "@latency");
@@ -402,6 +405,24 @@ fn entries<'a>(signs: impl Iterator<Item = &'a Sign>) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_slow_page_shows_although_the_times_of_the_old_release_scatter() {
+        let calls = |times: &[(u64, u32)]| {
+            let mut buckets = vec![0; 80];
+            for (millis, count) in times {
+                buckets[first_above(Duration::from_millis(*millis)) as usize] = *count;
+            }
+            Some(TrialCalls { calls: 47, buckets, ..Default::default() })
+        };
+        let old = calls(&[(1, 25), (15, 21), (100, 1)]);
+        let is_slower = |new| {
+            slowness(&MethodTrial { old: old.clone(), new, ..Default::default() }, MEDIAN_MARGIN)
+                .iter()
+                .any(|it| it.odds >= SURE)
+        };
+        assert!(is_slower(calls(&[(200, 47)])) && !is_slower(old.clone()));
+    }
 
     #[test]
     fn only_memory_that_grows_steadily_beyond_three_times_the_old_is_worse() {

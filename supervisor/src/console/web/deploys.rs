@@ -39,7 +39,7 @@ pub(super) fn list(fleet: &Fleet) -> Markup {
                     @if let Some(reason) = some(&request.reason) { ": " (text(reason)) }
                 } }
             }
-            @for change in changes::of(deploy) { p { (word(change.verdict)) ": " (text(&change.text(deploy))) } }
+            @for change in changes::of(deploy) { p { (word(change.verdict)) ": " (text(change.text(deploy))) } }
             @for table in deploy_table::tables(deploy, deploy_table::FEW_ROWS) { (listed(&table)) }
         }
     }
