@@ -25,6 +25,11 @@ pub trait Engine: fmt::Debug + Send + Sync + 'static {
     /// Does something with a container.
     fn change(&self, id: &str, change: Change) -> BoxFuture<'static, Result<(), String>>;
 
+    /// Looks at what a deploy of the image with this name would do. Without a name, it is that of the service.
+    fn plan_deploy(&self, _image: Option<String>) -> BoxFuture<'static, Result<DeployPlan, String>> {
+        Box::pin(async { Err("its engine cannot deploy".to_owned()) })
+    }
+
     /// Starts a [candidate](Role::Candidate), and returns its ID. A `command` takes the place of that of the service.
     fn start_candidate(&self, image: &str, command: &[String]) -> BoxFuture<'static, Result<String, String>>;
 
@@ -60,6 +65,17 @@ pub enum Change {
     Replace(String),
     /// Stop and remove it, but not its volumes. Its successor gets its name.
     Remove,
+}
+
+/// What a deploy will do.
+#[derive(Clone, Debug)]
+pub struct DeployPlan {
+    /// The name of the new image.
+    pub name: String,
+    /// Its ID.
+    pub image: String,
+    /// Where it differs from `docker compose up -d`, in sentences.
+    pub notes: Vec<String>,
 }
 
 /// A compose service.
@@ -101,9 +117,7 @@ impl Service {
         if !self.containers.iter().any(|it| it.state.is_wanted()) {
             return Err("none of its containers runs; start them with compose".to_owned());
         }
-        if self.tagged.is_none() && !is_undo {
-            return Err(format!("there is no image {}; build or pull it", self.tag));
-        }
+
         match self.writable.as_ref().filter(|_| !is_undo && !share_volumes) {
             Some(path) => Err(format!(
                 "the new release would write to the volume at {path} beside the old one, before it has passed; if that is safe, add --share-volumes"
@@ -134,6 +148,12 @@ pub struct Container {
     pub health: Health,
     /// The time between two runs of that. Zero if it has none.
     pub check_interval: Duration,
+    /// How long its quickest recent run has taken.
+    pub check_time: Duration,
+    /// When it is last known to have passed. That may have been in an earlier run.
+    pub passed_check_at: Option<DateTime<Utc>>,
+    /// A service that is back from a restart. This one uses its network, or has asked to be restarted with it.
+    pub needs_restart_after: Option<String>,
     /// Who has made it.
     pub role: Role,
     /// When it last ended without being stopped, and how: "exit status 1".
@@ -162,6 +182,8 @@ pub enum State {
     Crashed,
     /// It has crashed more often than its restart policy allows.
     GivenUp,
+    /// It has ended in order, although nobody has stopped it. It may be a task, which must not run again.
+    Ended,
     /// Somebody has stopped it, or may have.
     Stopped,
 }
@@ -211,6 +233,8 @@ pub struct Usage {
     pub cpu: Duration,
     /// In bytes, without files that are cached.
     pub memory: u64,
+    /// The bytes that it has read and written since its start.
+    pub disk: u64,
 }
 
 /// The ID of an image or a container, as `docker` shows it.

@@ -11,6 +11,7 @@ use tokio::{
 use wardkeep_proto::v1::{ExitKind, OutputStream};
 
 use super::{
+    activity::{self, Activity},
     checks::{CHECK_INTERVAL, Checks},
     copies::{Known, Place, Worker},
     offer,
@@ -86,6 +87,9 @@ impl Run {
         let place = Place::Container(engine.clone(), container.clone());
         let address = Address::Container(engine.clone(), container.clone());
         let worker = Worker::new(number, place, self.upstream(address), origin, outgoing);
+        if self.program.protocol == Protocol::None {
+            worker.state().activity = Activity::Unknown;
+        }
         Observer {
             checks: Checks { settings: offer::Settings::of(&self.program), run: self, worker, changed },
             engine,
@@ -166,6 +170,7 @@ impl Observer {
         self.engine.count_calls_in(&container.id, Arc::downgrade(&worker.outgoing));
         let mut output = Box::pin(read_output(&*self.engine, container, self.checks.source(), &run.tail));
         let mut service = self.engine.service();
+        let is_watched = run.program.protocol == Protocol::None;
         tokio::select! {
             biased;
             () = service.wait_for(|service| same_run(service, container).is_none()).map(drop) => {}
@@ -176,6 +181,7 @@ impl Observer {
             never = &mut output => match never {},
             never = self.checks.repeat() => match never {},
             never = self.judge() => match never {},
+            never = activity::watch(&*self.engine, container, worker), if is_watched => match never {},
             never = self.measure(container) => match never {},
         }
         changed.notify_one();

@@ -29,6 +29,7 @@ use wardkeep_steward::Siblings;
 
 pub(super) use self::lease::Lease;
 use super::{
+    activity::Activity,
     offer::Offer,
     pages::Pages,
     upstream::{Fault, Upstream},
@@ -105,6 +106,7 @@ pub(super) struct State {
     /// When the caller left of a call that may not be repeated. A server with one thread goes on with such a call.
     pub(super) abandoned_at: Option<Duration>,
     pub(super) is_frozen: bool,
+    pub(super) activity: Activity,
     /// It has looked frozen for long enough to be replaced, and is left running for its calls.
     pub(super) is_given_up: bool,
     /// Why its container is not ready, whatever a check would say.

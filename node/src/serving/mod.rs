@@ -11,6 +11,7 @@
 //! The steward sees one ward. The pool replaces a copy that fails, as long as another one is ready. If none is, the
 //! incarnation has failed. At a restart, the next incarnation takes over the copies and replaces them one by one.
 
+mod activity;
 mod checks;
 mod container;
 mod container_plan;

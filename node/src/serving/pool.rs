@@ -1,13 +1,17 @@
 //! Keeps the copies of one ward running, from one incarnation to the next.
 
+mod backoff;
 mod containers;
+mod kind;
 mod problems;
+mod processes;
 mod spares;
 mod trial;
 
 use std::{
     convert::Infallible,
     future::pending,
+    ops::RangeInclusive,
     sync::{Arc, atomic::Ordering::Relaxed},
     time::Duration,
 };
@@ -15,13 +19,14 @@ use std::{
 use futures_util::{FutureExt as _, StreamExt as _, future::BoxFuture, stream::FuturesUnordered};
 use tokio::{
     sync::{Notify, mpsc, watch},
-    time::{Instant, sleep},
+    time::Instant,
 };
 use wardkeep_proto::v1::{self, ExitKind};
 use wardkeep_steward::Restart;
 
 use self::{
-    containers::{Containers, Outcome},
+    backoff::Backoff,
+    kind::{Kind, Outlook},
     problems::{Facts, SHOWN_FOR, Wording, why_ended},
     spares::Spare,
     trial::Trial,
@@ -34,7 +39,7 @@ use super::{
     copies::{Copies, Worker},
     forward::Forward,
     offer::Offer,
-    plan::{self, Stage, Step},
+    plan::Stage,
     release_command::ReleaseCommand,
     results,
     run::{LAST_CALLS, Launch, Leave, Run},
@@ -46,16 +51,11 @@ use crate::{
 
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// So many silent copies may finish their calls at a time. If a database hangs, each replacement falls silent, too.
-const MAX_SILENT_COPIES: usize = 8;
-
 /// How long copies go on between two incarnations. The steward may have decided that there is no next one.
 const SUCCESSOR_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The pause before the next start doubles with each copy that fails within [`STABLE_AFTER`] of being ready.
-const FIRST_PAUSE: Duration = Duration::from_millis(100);
-
-const LONGEST_PAUSE: Duration = Duration::from_secs(10);
+const PAUSES: RangeInclusive<Duration> = Duration::from_millis(100)..=Duration::from_secs(10);
 
 const STABLE_AFTER: Duration = Duration::from_secs(1);
 
@@ -110,8 +110,8 @@ pub(crate) fn start(run: Arc<Run>) -> (PoolHandle, impl Future<Output = ()>) {
     let handle = PoolHandle { orders, copies: Arc::default() };
     handle.order(Order::Start(run.clone()));
     let pool = Pool {
-        containers: run.program.engine.as_ref().map(Containers::new),
-        errands: FuturesUnordered::new(),
+        outlook: Outlook::default(),
+        is_redescribed: false,
         run,
         phase: Phase::Down,
         end: None,
@@ -122,8 +122,7 @@ pub(crate) fn start(run: Arc<Run>) -> (PoolHandle, impl Future<Output = ()>) {
         limits: pending().boxed(),
         changed: Arc::default(),
         started: 0,
-        next_start: Instant::now(),
-        pause: FIRST_PAUSE,
+        backoff: Backoff::default(),
         failed_start: None,
         last_failures: [None; 2],
         incident: None,
@@ -191,10 +190,9 @@ struct Pool {
     /// The oldest first.
     members: Vec<Member>,
     processes: FuturesUnordered<BoxFuture<'static, (u64, Ended)>>,
-    /// Set if the copies are containers.
-    containers: Option<Containers>,
-    /// What their engine has been asked to do.
-    errands: FuturesUnordered<BoxFuture<'static, Outcome>>,
+    outlook: Outlook,
+    /// See [`Order::Redescribed`].
+    is_redescribed: bool,
     /// Processes that have not ended even after SIGKILL, and release commands.
     leftovers: FuturesUnordered<BoxFuture<'static, ()>>,
     /// Applies the supervisor's limits to the route.
@@ -202,8 +200,7 @@ struct Pool {
     changed: Arc<Notify>,
     /// Number of copies so far.
     started: u64,
-    next_start: Instant,
-    pause: Duration,
+    backoff: Backoff,
     /// Why the latest copy has not become ready.
     failed_start: Option<String>,
     /// When the last two copies failed that had been ready. The latest is first.
@@ -224,33 +221,26 @@ struct Pool {
 impl Pool {
     async fn run(mut self, mut orders: mpsc::UnboundedReceiver<Order>) {
         let mut is_hosted = true;
-        let mut service = self.run.program.engine.as_ref().map(|engine| engine.service());
+        let mut kind = kind::of(&self.run);
         while is_hosted || !self.members.is_empty() {
-            let pause = self.containers.as_ref().map_or(LOOK_INTERVAL, Containers::look_interval);
             tokio::select! {
-                Some(()) = async { service.as_mut()?.changed().await.ok() } => {}
-                Some(outcome) = self.errands.next() => self.errand_ended(outcome),
+                () = kind.news(self.phase == Phase::Down) => {}
                 order = orders.recv(), if is_hosted => {
                     is_hosted = order.is_some();
-                    self.obey(order.unwrap_or(Order::Stop(self.run.spec.grace)));
+                    self.obey(order.unwrap_or(Order::Stop(self.run.spec.grace)), &mut *kind);
+                    self.outlook = kind.outlook(&self);
                 }
                 Some((number, ended)) = self.processes.next() => self.copy_ended(number, ended),
                 Some(()) = self.leftovers.next() => {}
                 () = self.changed.notified() => {}
-                () = sleep(pause), if self.phase != Phase::Down => {}
                 never = &mut self.limits => match never {},
             }
-            self.settle();
+            self.settle(&mut *kind);
         }
     }
 
     fn is_up(&self) -> bool {
         matches!(self.phase, Phase::Starting | Phase::Running)
-    }
-
-    /// How many copies should run.
-    fn wanted(&self) -> usize {
-        self.containers.as_ref().map_or(self.run.serve.copies, Containers::wanted)
     }
 
     fn ready(&self) -> impl DoubleEndedIterator<Item = &Member> {
@@ -262,19 +252,19 @@ impl Pool {
         let _ = self.run.incarnation.home.events.send(event);
     }
 
-    fn obey(&mut self, order: Order) {
+    fn obey(&mut self, order: Order, kind: &mut dyn Kind) {
         match order {
             Order::Start(run) => {
                 let takes_over = self.phase != Phase::Down;
                 (self.run, self.phase, self.failed_start, self.incident) = (run, Phase::Starting, None, None);
-                (self.next_start, self.pause) = (Instant::now(), FIRST_PAUSE);
+                self.backoff = Backoff::default();
                 if takes_over {
                     self.open();
                 }
-                self.containers.iter_mut().for_each(|containers| containers.begin(takes_over));
+                kind.begin(takes_over && !std::mem::take(&mut self.is_redescribed));
             }
             Order::HandOver { grace, stuck }
-                if self.is_up() && (self.ready().next().is_some() || self.containers.is_some()) =>
+                if self.is_up() && (self.ready().next().is_some() || self.outlook.restarts_in_place) =>
             {
                 (self.phase, self.end) =
                     (Phase::HandingOver(Instant::now()), Some(Ended::new(ExitKind::Stopped)));
@@ -293,10 +283,10 @@ impl Pool {
                 self.stop(grace, Ended::new(ExitKind::Stopped))
             }
             Order::NoSuccessor if matches!(self.phase, Phase::HandingOver(_)) => {
-                self.obey(Order::Stop(self.run.spec.grace))
+                self.stop(self.run.spec.grace, Ended::new(ExitKind::Stopped))
             }
             Order::NoSuccessor => {}
-            Order::Redescribed => self.containers.iter_mut().for_each(|it| it.is_redescribed = true),
+            Order::Redescribed => self.is_redescribed = true,
             Order::Replace(copy) => self.allowed = Some(copy),
             Order::Run(command) => {
                 self.started += 1;
@@ -351,8 +341,11 @@ impl Pool {
 
     fn publish_ready(&self) {
         let takes_calls = |member: &&Member| !member.worker.state().takes_no_calls;
-        let ready = Vec::from_iter(self.ready().filter(takes_calls).map(|member| member.worker.clone()));
-        let is_hopeless = ready.is_empty() && self.containers.as_ref().is_some_and(|it| !it.holds_calls());
+        let mut ready = Vec::from_iter(self.ready().filter(takes_calls).map(|member| member.worker.clone()));
+        if ready.is_empty() {
+            ready.clone_from(&self.outlook.stand_ins);
+        }
+        let is_hopeless = ready.is_empty() && !self.outlook.holds_calls;
         self.copies.set((self.phase != Phase::Down && !is_hopeless).then_some(ready));
     }
 
@@ -367,24 +360,21 @@ impl Pool {
     }
 
     /// Does what is due, and reports what has changed.
-    fn settle(&mut self) {
+    fn settle(&mut self, kind: &mut dyn Kind) {
         if matches!(self.phase, Phase::HandingOver(since) if since.elapsed() > SUCCESSOR_TIMEOUT) {
-            self.obey(Order::NoSuccessor);
+            self.obey(Order::NoSuccessor, kind);
         }
         let incarnation = self.run.incarnation.clone();
         if self.is_up() {
             self.look_at_copies();
             self.judge_copies();
-            if self.containers.is_some() { self.follow_containers() } else { self.follow_plan() }
         }
+        kind.follow(self);
+        self.outlook = kind.outlook(self);
         self.look_at_trial();
         self.look_at_spares();
         self.report(None);
-        let has_started = match &self.containers {
-            Some(containers) => !containers.is_restarting(),
-            None => self.ready().next().is_some_and(|oldest| oldest.incarnation == incarnation.number),
-        };
-        if self.phase == Phase::Starting && has_started {
+        if self.phase == Phase::Starting && self.outlook.has_started {
             self.phase = Phase::Running;
             incarnation.report_ready();
         }
@@ -456,36 +446,10 @@ impl Pool {
             copy,
             text: format!(
                 "{evidence}; it is {}",
-                if self.containers.is_some() { "restarted" } else { "replaced" }
+                if self.outlook.restarts_in_place { "restarted" } else { "replaced" }
             ),
             ..Default::default()
         }));
-    }
-
-    fn follow_plan(&mut self) {
-        self.retire_silent_copies();
-        while self.is_up() {
-            let stages = Vec::from_iter(self.members.iter().map(|it| (it.stage, it.is_outdated(&self.run))));
-            let is_exclusive = self.run.is_exclusive();
-            match plan::next(&stages, self.run.serve.copies, is_exclusive) {
-                Some(Step::Retire(index)) => {
-                    // If only one can run, new calls wait meanwhile.
-                    let patience =
-                        if is_exclusive { self.run.spec.grace } else { self.run.time_for_last_calls() };
-                    self.pass_on_sessions(index);
-                    match self.time_as_spare(index) {
-                        Some(time) => {
-                            let member = self.members.remove(index);
-                            self.keep_spare(member, None, time);
-                        }
-                        None => self.retire(index, self.run.spec.grace, patience, false),
-                    }
-                    self.publish_offer();
-                }
-                Some(Step::Start) if Instant::now() >= self.next_start => self.start_copy(),
-                _ => return,
-            }
-        }
     }
 
     /// Gives the sessions of a copy to its replacement. At another old copy, their users would soon be logged out again.
@@ -495,35 +459,6 @@ impl Pool {
             && let Some(newest) = self.ready().rfind(|it| !it.is_outdated(&self.run))
         {
             newest.worker.state().predecessor = Some(leaving.worker.id());
-        }
-    }
-
-    /// Makes room for the replacement of each copy that looks frozen, but may still finish its calls.
-    fn retire_silent_copies(&mut self) {
-        let is_silent = |it: &Member| it.stage == Stage::Ready && it.worker.state().is_given_up;
-        while let Some(index) = self.members.iter().position(is_silent) {
-            let leaving = self.members.iter().filter(|it| it.stage == Stage::Leaving).count();
-            if leaving >= self.wanted().max(MAX_SILENT_COPIES) {
-                return;
-            }
-            self.retire(index, self.run.spec.grace, self.run.time_for_last_calls(), false);
-
-            let worker = &self.members[index].worker;
-            let text = format!(
-                "{worker} neither answers nor uses the processor; it is replaced, and may finish its calls"
-            );
-            self.report(Some(v1::CopyExit { copy: worker.number, text, ..Default::default() }));
-        }
-    }
-
-    fn start_copy(&mut self) {
-        match self.launch(&self.run.clone(), Launch::Process) {
-            Ok(member) => self.members.push(member),
-            Err(ended) => {
-                self.ended_in_trial(self.started, &ended);
-                let exit = v1::CopyExit { copy: self.started, ..Default::default() };
-                self.copy_failed(&format!("copy {}", self.started), exit, None, ended);
-            }
         }
     }
 
@@ -570,8 +505,7 @@ impl Pool {
                 format!("{} was recycled: it exited without an error after call {calls}", member.worker);
             return self.report(Some(exit));
         }
-        // A container that ends without an error has been stopped.
-        if (member.stage == Stage::Leaving || self.containers.is_some()) && ended.error.is_none() {
+        if (member.stage == Stage::Leaving || ended.kind == ExitKind::Stopped) && ended.error.is_none() {
             let recycled =
                 |why| v1::CopyExit { text: format!("{} was recycled: {why}", member.worker), ..exit };
             return self.report(member.worn_out.map(recycled));
@@ -603,7 +537,7 @@ impl Pool {
         ready_since: Option<Instant>,
         ended: Ended,
     ) {
-        if self.is_up() && self.ready().next().is_none() && self.containers.is_none() {
+        if self.is_up() && self.ready().next().is_none() && !self.outlook.restarts_in_place {
             self.stop(self.run.spec.grace, ended);
             return self.report(Some(exit));
         }
@@ -611,7 +545,7 @@ impl Pool {
         let error = ended.error.map(|error| error.at(&of.home.node, &of.ward, of.number));
         error.iter().for_each(|error| of.home.error_buffer.write(error));
         let what = why_ended(error.as_ref());
-        let then = if self.containers.is_some() { "" } else { ", and is replaced" };
+        let then = if self.outlook.restarts_in_place { "" } else { ", and is replaced" };
         exit.text = format!("{name} has failed{then}: {what:.400}");
         if ready_since.is_none() {
             self.failed_start = Some(format!("new copies fail to start: {what:.400}"));
@@ -627,9 +561,9 @@ impl Pool {
             self.incident = Some((format!("it has failed within the last minute: {what:.400}"), now));
         }
         if ready_since.is_some_and(|since| now - since > STABLE_AFTER) {
-            self.pause = FIRST_PAUSE;
+            self.backoff.failures = 0;
         } else {
-            (self.next_start, self.pause) = (now + self.pause, LONGEST_PAUSE.min(self.pause * 2));
+            self.backoff.fail(now, PAUSES);
         }
         exit.error = error.map(|error| error.into_proto());
         self.publish_offer();
@@ -645,12 +579,12 @@ impl Pool {
         let of =
             |stage| Vec::from_iter(self.members.iter().filter(|it| it.stage == stage).map(|it| &*it.worker));
         let facts = Facts {
-            wanted: self.wanted(),
+            wanted: self.outlook.wanted,
             starting: of(Stage::Starting),
             ready: of(Stage::Ready),
             candidate: self.trial.as_ref().and_then(Trial::starting_candidate),
             slow_start: self.run.spec.start_timeout.unwrap_or(SLOW_START),
-            of_containers: self.containers.as_ref().and_then(Containers::problem),
+            of_containers: self.outlook.problem.clone(),
             failed_start: self.failed_start.as_deref(),
             worse: self.worse.as_deref(),
             incident: self.incident.as_ref(),
@@ -667,7 +601,7 @@ impl Pool {
             release: None,
             releases: None,
             keep_failing: self.copies_keep_failing(),
-            containers: self.containers.as_ref().map(Containers::message),
+            containers: self.outlook.report.clone(),
         };
         if self.is_up() {
             self.run.incarnation.set_status(status);

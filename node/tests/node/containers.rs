@@ -91,6 +91,13 @@ async fn containers_are_healed_unless_they_were_stopped_or_the_fault_is_elsewher
         until_copies(&handle, |it| it.ready == 2).await;
 
         engine.edit(|service| {
+            service.containers[0] =
+                Container { health: Health::Failing("importing".to_owned()), ..running("a") }
+        });
+        until_copies(&handle, |it| it.problem.contains("has not been healthy since it started")).await;
+        engine.edit(|service| service.containers[0].state = State::Stopped);
+
+        engine.edit(|service| {
             service.waits_for = Some("disk, which is unhealthy".to_owned());
             service.containers[1].health = Health::Failing("no disk".to_owned());
         });

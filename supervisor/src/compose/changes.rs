@@ -10,10 +10,9 @@ use bollard::{
     Docker,
     container::LogOutput,
     errors::Error,
-    models::{ContainerCreateBody, ImageConfig, NetworkConnectRequest, NetworkingConfig},
+    models::{ContainerCreateBody, NetworkConnectRequest, NetworkingConfig},
     query_parameters::{
         CreateContainerOptions, LogsOptions, RemoveContainerOptions, RenameContainerOptions, StatsOptions,
-        StopContainerOptions,
     },
 };
 use chrono::{DateTime, Utc};
@@ -24,20 +23,18 @@ use tokio::{
     time::sleep,
 };
 use wardkeep_node::{
-    containers::{Change, Container, Engine, Role, Service, State, Usage},
+    containers::{Change, Container, DeployPlan, Engine, Role, Service, State, Usage},
     outgoing::CopyCalls,
 };
 
 use super::{
     Compose,
     container::{Known, REPLACES},
-    is_absent,
-    settings::{self, Settings},
+    defaults::Defaults,
+    settings::{self, Image, Settings},
+    unless_absent,
 };
 use crate::launcher::docker::{REQUEST_TIMEOUT, describe};
-
-/// How long a candidate may take to stop. It has finished its calls, and must be gone before we are killed ourselves.
-const CANDIDATE_STOP_SECONDS: i32 = 2;
 
 /// How many lines are read of what a container has written before we looked.
 const EARLIER_LINES: &str = "200";
@@ -54,8 +51,16 @@ pub(super) struct ServiceEngine {
     pub(super) service: watch::Receiver<Arc<Service>>,
 }
 
-fn unless_absent(answer: Result<(), Error>) -> Result<(), Error> {
-    answer.or_else(|error| if is_absent(&error) { Ok(()) } else { Err(error) })
+impl ServiceEngine {
+    /// A container that has the settings of the service.
+    fn model(&self) -> Result<Known, String> {
+        let service = self.service.borrow().clone();
+        let mut running =
+            service.containers.iter().filter(|it| it.role == Role::Member && it.state.is_wanted());
+        running
+            .find_map(|it| self.compose.known(&it.id))
+            .ok_or_else(|| "none of its containers runs; start them with compose".to_owned())
+    }
 }
 
 impl Compose {
@@ -70,16 +75,29 @@ impl Compose {
 
     async fn change(&self, container: &Known, change: Change) -> Result<(), Error> {
         let id = container.id();
+        let renews = self.project().role(container) == Role::Member && !matches!(change, Change::Replace(_));
         let changed = match change {
             Change::Start => unless_absent(self.patient(container).start_container(id, None).await),
             Change::Restart => unless_absent(self.restart(container).await),
             Change::Remove => self.remove(container).await,
-            Change::Replace(image) => {
-                let settings = settings::successor(container, self.defaults(container).await?, &image);
-                self.start_new(settings, container.tag(), &image).await.map(drop)
-            }
+            Change::Replace(image) => self.start_successor(container, &image).await,
         };
-        self.inspect(id).await.and(changed)
+        let inspected = self.inspect(id).await;
+        if let Some(service) = container.service().filter(|_| renews && changed.is_ok()) {
+            let mut project = self.project();
+            project.renewed_at.insert(service.to_owned(), Utc::now());
+            project.publish();
+        }
+        inspected.and(changed)
+    }
+
+    async fn start_successor(&self, old: &Known, id: &str) -> Result<(), Error> {
+        let deployed = old.service().and_then(|service| self.project().deployed.get(service).cloned());
+        let deployed = deployed.as_ref().filter(|(image, _)| image == id).map(|(_, name)| name.as_str());
+        let name = deployed.or(settings::earlier_name(old, id)).unwrap_or(old.tag());
+        let image = Image { id, name, digest: &self.digest_for_compose(old, id).await? };
+        let settings = settings::successor(old, &self.defaults(old, id).await?, &image);
+        self.start_new(settings, name, id).await.map(drop)
     }
 
     async fn restart(&self, container: &Known) -> Result<(), Error> {
@@ -105,8 +123,7 @@ impl Compose {
 
     async fn remove(&self, container: &Known) -> Result<(), Error> {
         let (id, docker) = (container.id(), self.patient(container));
-        let t = container.is_candidate().then_some(CANDIDATE_STOP_SECONDS);
-        unless_absent(docker.stop_container(id, Some(StopContainerOptions { t, signal: None })).await)?;
+        unless_absent(docker.stop_container(id, None).await)?;
         // `v` would remove its anonymous volumes.
         let options = RemoveContainerOptions { force: true, v: false, link: false };
         unless_absent(docker.remove_container(id, Some(options)).await)?;
@@ -136,19 +153,24 @@ impl Compose {
         Ok(())
     }
 
-    /// Removes the candidates of an earlier process, and the containers that it was about to remove.
+    /// Removes the containers that an earlier process was about to remove. Its candidates may take long to stop, so they are only noted.
     pub(super) async fn clean_up(&self) -> Result<(), Error> {
         let left = {
-            let project = self.project();
+            let mut project = self.project();
+            project.left_candidates =
+                project.containers.values().filter(|it| it.is_candidate()).cloned().collect();
             let is_replaced = |old: &Known| {
                 let is_successor =
                     |it: &Known| it.label(REPLACES) == Some(old.id()) && it.state() == State::Running;
                 !old.state().is_wanted() && project.containers.values().any(is_successor)
             };
-            Vec::from_iter(
-                project.containers.values().filter(|it| it.is_candidate() || is_replaced(it)).cloned(),
-            )
+            Vec::from_iter(project.containers.values().filter(|it| is_replaced(it)).cloned())
         };
+        self.remove_all(left).await;
+        self.rename_successors().await
+    }
+
+    pub(super) async fn remove_all(&self, left: Vec<Known>) {
         for removed in
             futures_util::future::join_all(left.iter().map(|container| self.remove(container))).await
         {
@@ -156,13 +178,10 @@ impl Compose {
                 tracing::warn!("a container of a deploy is left behind: {}", describe(&error))
             });
         }
-        self.rename_successors().await
     }
 
-    async fn defaults(&self, container: &Known) -> Result<ImageConfig, Error> {
-        let image =
-            self.docker.inspect_image(container.inspected.image.as_deref().unwrap_or_default()).await?;
-        Ok(image.config.unwrap_or_default())
+    async fn defaults(&self, old: &Known, image: &str) -> Result<Defaults, Error> {
+        Ok(Defaults { old: self.defaults_of(old.image()).await?, new: self.defaults_of(image).await? })
     }
 
     /// Makes and starts a container, and returns its ID. If that fails, none is left.
@@ -247,20 +266,21 @@ impl Engine for ServiceEngine {
         })
     }
 
+    fn plan_deploy(&self, image: Option<String>) -> BoxFuture<'static, Result<DeployPlan, String>> {
+        let compose = self.compose.clone();
+        let old = self.model();
+        Box::pin(async move { compose.plan_deploy(&old?, image).await })
+    }
+
     fn start_candidate(&self, image: &str, command: &[String]) -> BoxFuture<'static, Result<String, String>> {
         let command = command.to_vec();
-        let (compose, image, service) =
-            (self.compose.clone(), image.to_owned(), self.service.borrow().clone());
+        let (compose, image, like) = (self.compose.clone(), image.to_owned(), self.model());
         Box::pin(async move {
-            let running =
-                service.containers.iter().filter(|it| it.role == Role::Member && it.state.is_wanted());
-            let like = running
-                .filter_map(|it| compose.known(&it.id))
-                .next()
-                .ok_or("no container of its service runs")?;
+            let like = like?;
             let start = async {
                 let unique = uuid::Uuid::new_v4().simple().to_string();
-                let mut settings = settings::candidate(&like, compose.defaults(&like).await?, &unique[..6]);
+                let mut settings =
+                    settings::candidate(&like, &compose.defaults(&like, &image).await?, &unique[..6]);
                 if !command.is_empty() {
                     settings.body.cmd = Some(command);
                 }
@@ -290,7 +310,13 @@ impl Engine for ServiceEngine {
             // The names of cgroup v2 and v1. Unlike `docker stats`, this leaves out all cached files, which only grow.
             let own =
                 ["anon", "total_rss"].iter().find_map(|name| memory.stats.as_ref()?.get(*name).copied());
+            let transfers =
+                stats.blkio_stats.and_then(|it| it.io_service_bytes_recursive).unwrap_or_default();
+            let transfers = transfers
+                .iter()
+                .filter(|it| matches!(it.op.as_deref(), Some("read" | "write" | "Read" | "Write")));
             Some(Usage {
+                disk: transfers.filter_map(|it| it.value).sum(),
                 tasks: stats.pids_stats.and_then(|it| it.current?.try_into().ok()).unwrap_or(1),
                 cpu: Duration::from_nanos(stats.cpu_stats?.cpu_usage?.total_usage?),
                 memory: own.or(memory.usage).unwrap_or_default(),

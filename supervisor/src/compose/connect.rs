@@ -46,6 +46,11 @@ pub(super) async fn engine() -> Result<Docker, String> {
     }
 }
 
+pub(super) async fn is_podman(docker: &Docker) -> bool {
+    let components = docker.version().await.ok().and_then(|it| it.components);
+    components.iter().flatten().any(|it| it.name.starts_with("Podman"))
+}
+
 /// Its ID, and the name of its compose project.
 pub(super) async fn own_container(docker: &Docker) -> Result<(String, String), String> {
     let mounts = std::fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();

@@ -8,7 +8,7 @@ use std::{
 
 use bollard::models::{
     ContainerInspectResponse, ContainerState, ContainerStateStatusEnum as Status, EndpointSettings,
-    HealthStatusEnum, RestartPolicyNameEnum,
+    HealthStatusEnum, HealthcheckResult, RestartPolicyNameEnum,
 };
 use chrono::{DateTime, Utc};
 use nix::sys::signal::Signal;
@@ -21,6 +21,7 @@ use crate::launcher::docker::ORDERLY_EXITS;
 pub(super) const PROJECT: &str = "com.docker.compose.project";
 pub(super) const SERVICE: &str = "com.docker.compose.service";
 pub(super) const ONE_OFF: &str = "com.docker.compose.oneoff";
+pub(super) const NUMBER: &str = "com.docker.compose.container-number";
 pub(super) const VERSION: &str = "com.docker.compose.version";
 
 /// The labels that a deploy gives its containers begin with this.
@@ -28,7 +29,7 @@ pub(super) const OURS: &str = "wardkeep.deploy.";
 pub(super) const CANDIDATE: &str = "wardkeep.deploy.candidate";
 /// The ID of the container whose place it takes.
 pub(super) const REPLACES: &str = "wardkeep.deploy.replaces";
-/// The name of the image in the compose file. After an undo, that names another image than the container's.
+/// The name of the image in the compose file, or of `--image`. After an undo, that names another image than the container's.
 pub(super) const TAG: &str = "wardkeep.deploy.tag";
 
 /// The engine's defaults.
@@ -50,9 +51,21 @@ pub(super) struct Known {
     /// When it last ended without that, and its exit code.
     crash: Option<(DateTime<Utc>, i64)>,
     is_stopped_by_signal: bool,
+    /// When it last became healthy.
+    healthy_at: Option<DateTime<Utc>>,
 }
 
 impl Known {
+    #[cfg(test)]
+    pub(super) fn of(inspected: serde_json::Value) -> Self {
+        Self { inspected: serde_json::from_value(inspected).unwrap(), ..Self::default() }
+    }
+
+    /// The ID of its image.
+    pub(super) fn image(&self) -> &str {
+        self.inspected.image.as_deref().unwrap_or_default()
+    }
+
     pub(super) fn id(&self) -> &str {
         self.inspected.id.as_deref().unwrap_or_default()
     }
@@ -77,17 +90,24 @@ impl Known {
         self.labels()?.get(name).map(String::as_str)
     }
 
-    /// `None` for a container of `compose run`.
+    /// `None` for a container of `compose run` or of a hook, and for one that only has the labels of its image.
     pub(super) fn service(&self) -> Option<&str> {
-        self.label(SERVICE).filter(|_| self.label(ONE_OFF) != Some("True") || self.is_candidate())
+        let is_replica = self.label(NUMBER).is_some() && self.label(ONE_OFF) != Some("True");
+        self.label(SERVICE).filter(|_| is_replica || self.is_candidate())
     }
 
     pub(super) fn is_candidate(&self) -> bool {
         self.label(CANDIDATE).is_some()
     }
 
+    pub(super) fn compose_version(&self) -> Option<(u32, u32)> {
+        let mut numbers =
+            self.label(VERSION)?.trim_start_matches('v').split('.').map_while(|it| it.parse().ok());
+        numbers.next().zip(numbers.next())
+    }
+
     pub(super) fn is_of_compose_v1(&self) -> bool {
-        self.label(VERSION).is_some_and(|version| version.starts_with("1."))
+        matches!(self.compose_version(), Some((1, _)))
     }
 
     pub(super) fn tag(&self) -> &str {
@@ -127,7 +147,7 @@ impl Known {
         self.of_state(|it| it.status)
     }
 
-    fn started_at(&self) -> DateTime<Utc> {
+    pub(super) fn started_at(&self) -> DateTime<Utc> {
         self.of_state(|it| it.started_at.as_ref()?.parse().ok()).unwrap_or_default()
     }
 
@@ -170,6 +190,7 @@ impl Known {
                 self.crash = Some((at, attribute("exitCode").parse().unwrap_or(-1)))
             }
             "stop" => self.crash = None,
+            "health_status: healthy" => self.healthy_at = Some(at),
             "restart" => self.stops = self.stops.saturating_sub(1),
             "start" => {
                 self.start = at;
@@ -203,6 +224,26 @@ impl Known {
             && self.stop.is_none_or(|(at, _)| at < self.start)
             && !runs_on
             && self.check_interval().is_zero()
+    }
+
+    /// Whether it was seen to end although nobody had stopped it.
+    pub(super) fn has_ended_by_itself(&self) -> bool {
+        self.status() == Some(Status::EXITED) && self.crash.is_some_and(|(at, _)| at >= self.started_at())
+    }
+
+    /// The last few runs of its `HEALTHCHECK`: when each began, how long it took, and whether it passed.
+    fn checks(&self) -> impl Iterator<Item = (DateTime<Utc>, Duration, bool)> {
+        let read = |check: &HealthcheckResult| {
+            let start: DateTime<Utc> = check.start.as_ref()?.parse().ok()?;
+            let end: DateTime<Utc> = check.end.as_ref()?.parse().ok()?;
+            Some((start, (end - start).to_std().ok()?, check.exit_code == Some(0)))
+        };
+        self.inspected
+            .state
+            .iter()
+            .filter_map(|it| it.health.as_ref()?.log.as_ref())
+            .flatten()
+            .filter_map(read)
     }
 
     fn check_interval(&self) -> Duration {
@@ -284,6 +325,13 @@ impl Known {
             state: self.state(),
             health: self.health(),
             check_interval: self.check_interval(),
+            check_time: self.checks().map(|(_, took, _)| took).min().unwrap_or_default(),
+            passed_check_at: self
+                .checks()
+                .filter_map(|(at, _, has_passed)| has_passed.then_some(at))
+                .chain(self.healthy_at)
+                .max(),
+            needs_restart_after: None,
             role,
             crash: self.crash.filter(|_| !is_removed).map(|(at, code)| (at, how(code))),
             is_exit_clean: matches!(self.crash, Some((_, 0))),
@@ -306,7 +354,7 @@ mod tests {
             "HostConfig": { "RestartPolicy": { "Name": "on-failure", "MaximumRetryCount": 2 } },
             "RestartCount": events.matches("die").count().saturating_sub(1),
         });
-        let mut known = Known { inspected: serde_json::from_value(inspected).unwrap(), ..Known::default() };
+        let mut known = Known::of(inspected);
         for (action, value) in events.split(' ').map(|event| event.split_once(':').unwrap_or((event, ""))) {
             let attributes = ["signal", "exitCode"].map(|name| (name.to_owned(), value.to_owned()));
             known.note(action, Utc::now(), &attributes.into());

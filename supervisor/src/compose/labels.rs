@@ -7,7 +7,7 @@ use std::{
 
 use wardkeep_node::containers::Engine;
 
-use super::container::OURS;
+use super::container::{Known, OURS};
 use crate::config::{
     containers::{Keys, Labelled},
     proxy::Protocol,
@@ -61,18 +61,42 @@ fn words(text: &str) -> Result<Vec<String>, String> {
     Ok(words)
 }
 
-/// The services that a container needs while it runs. Compose 1 does not say.
-pub(super) fn dependencies(labels: &HashMap<String, String>) -> Vec<String> {
-    let items = labels.get(DEPENDS_ON).into_iter().flat_map(|list| list.split(','));
-    let lasting = items.filter(|item| !item.is_empty() && !item.contains(":service_completed_successfully"));
-    let mut names = Vec::from_iter(lasting.filter_map(|item| item.split(':').next()).map(str::to_owned));
+/// An entry of `depends_on`.
+pub(super) struct Dependency<'a> {
+    pub(super) service: &'a str,
+    /// That service has to run to its end first.
+    pub(super) is_task: bool,
+    /// `restart: true`
+    pub(super) restarts: bool,
+}
+
+/// Compose 1 notes none.
+pub(super) fn depends_on(container: &Known) -> impl Iterator<Item = Dependency<'_>> {
+    container.label(DEPENDS_ON).unwrap_or_default().split_terminator(',').map(|item| {
+        let mut parts = item.split(':');
+        Dependency {
+            service: parts.next().unwrap_or_default(),
+            is_task: parts.next() == Some("service_completed_successfully"),
+            restarts: parts.next() == Some("true"),
+        }
+    })
+}
+
+/// The services that a container needs while it runs.
+pub(super) fn dependencies(container: &Known) -> Vec<String> {
+    let mut names =
+        Vec::from_iter(depends_on(container).filter(|it| !it.is_task).map(|it| it.service.to_owned()));
     names.sort();
     names
 }
 
 impl Description {
-    /// `None` if the service has no label of ours, or says that it is not to be watched.
-    pub(super) fn read(service: &str, labels: &HashMap<String, String>) -> Option<Self> {
+    /// `None` if the service has no label of ours, or says that it is not to be watched. After a mistake, it serves as `before`.
+    pub(super) fn read(
+        service: &str,
+        labels: &HashMap<String, String>,
+        before: Option<&Self>,
+    ) -> Option<Self> {
         let ours = labels.iter().filter(|(name, _)| !name.starts_with(OURS));
         let ours = BTreeMap::from_iter(
             ours.filter_map(|(name, value)| Some((name.strip_prefix(PREFIX)?, value.trim()))),
@@ -87,9 +111,16 @@ impl Description {
                 OTHERS.join(", .")
             )
         });
-        Some(match Self::parse(service, &ours) {
-            Ok(description) => Self { problem: unknown, ..description },
-            Err(why) => {
+        Some(match (Self::parse(service, &ours), before.filter(|it| it.port.is_some())) {
+            (Ok(description), _) => Self { problem: unknown, ..description },
+            (Err(why), Some(before)) => {
+                let problem = format!(
+                    "its new labels cannot work, so the old ones apply until wardkeep restarts: {}",
+                    unknown.unwrap_or(why)
+                );
+                Self { problem: Some(problem), ..before.clone() }
+            }
+            (Err(why), None) => {
                 let problem =
                     format!("its labels cannot work, so it is left alone: {}", unknown.unwrap_or(why));
                 Self { is_ignored: true, problem: Some(problem), ..Self::default() }
@@ -167,6 +198,7 @@ mod tests {
         Description::read(
             "web",
             &pairs.map(|(name, value)| (format!("{PREFIX}{name}"), value.to_owned())).collect(),
+            None,
         )
     }
 

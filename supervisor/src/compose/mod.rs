@@ -2,19 +2,24 @@
 //!
 //! [`connect`] finds the engine and the project. This file follows the engine's events, and [`project`] keeps what they say.
 //! [`container`] and [`labels`] read one container and one service. [`changes`] does what a ward's pool asks for, and
-//! [`settings`] describes the containers that a deploy makes.
+//! [`settings`] describes the containers that a deploy makes, with [`defaults`] for what comes from their image. [`plan`] says what a deploy
+//! will not do, [`images`] keeps the images that it needs, and [`neighbours`] finds the services that a restart leaves behind.
 //!
 //! Events only say which container to inspect, and whether it was asked to stop. So a lost one cannot leave a wrong state behind.
 
 mod changes;
 mod connect;
 mod container;
+mod defaults;
+mod images;
 mod labels;
+mod neighbours;
+mod plan;
 mod project;
 mod settings;
 
 use std::{
-    collections::{BTreeMap, BTreeSet, HashMap},
+    collections::{BTreeMap, HashMap},
     convert::Infallible,
     net::IpAddr,
     pin::pin,
@@ -23,13 +28,10 @@ use std::{
 };
 
 use bollard::{
-    Docker,
-    errors::Error,
-    models::{EventMessage, EventMessageTypeEnum as Kind},
-    query_parameters::{EventsOptions, ListContainersOptions, ListImagesOptions},
+    Docker, errors::Error, models::EventMessageTypeEnum as Kind, query_parameters::ListContainersOptions,
 };
 use chrono::{DateTime, Utc};
-use futures_util::StreamExt as _;
+use futures_util::{Stream, StreamExt as _};
 use tokio::{
     sync::{Notify, watch},
     time::{Instant, sleep, timeout_at},
@@ -38,7 +40,13 @@ use wardkeep_node::outgoing::CopyCalls;
 
 pub(crate) use self::labels::Description;
 use self::{changes::ServiceEngine, container::PROJECT, project::Project};
-use crate::{config::containers::Labelled, launcher::docker::describe};
+use crate::{
+    config::containers::Labelled,
+    launcher::docker::{
+        describe,
+        events::{self, Event},
+    },
+};
 
 /// The stream of events is opened anew at this interval, in case it has died silently. All containers are listed then.
 const RENEW_INTERVAL: Duration = Duration::from_secs(30);
@@ -86,6 +94,10 @@ fn is_absent(error: &Error) -> bool {
     matches!(error, Error::DockerResponseServerError { status_code: 404, .. })
 }
 
+fn unless_absent(answer: Result<(), Error>) -> Result<(), Error> {
+    answer.or_else(|error| if is_absent(&error) { Ok(()) } else { Err(error) })
+}
+
 impl Compose {
     /// Reads the project, and cleans up after a deploy that was cut off.
     ///
@@ -94,13 +106,13 @@ impl Compose {
     pub(crate) async fn open() -> Result<Arc<Self>, String> {
         let docker = connect::engine().await?;
         let (own_id, name) = connect::own_container(&docker).await?;
-        let project = Mutex::new(Project::new(own_id));
+        let project = Mutex::new(Project::new(own_id, connect::is_podman(&docker).await));
         let compose =
             Arc::new(Self { docker, name, project, asking: Default::default(), has_stale: Notify::new() });
         let read = async {
             compose.look_at_all().await?;
             // The engine remembers its last events. They tell a container that was killed from one that was stopped.
-            let mut past = pin!(compose.docker.events(Some(compose.events_until(Some(Utc::now())))));
+            let mut past = pin!(compose.events_until(Some(Utc::now())));
             while let Some(event) = past.next().await {
                 compose.project().note(&event?);
             }
@@ -113,6 +125,11 @@ impl Compose {
 
     fn project(&self) -> MutexGuard<'_, Project> {
         self.project.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// What an operator has to know about the engine.
+    pub(crate) fn warning(&self) -> Option<&'static str> {
+        self.project().is_podman.then_some("Podman is not supported: its events do not tell a stop from a crash, so containers that end are not started again")
     }
 
     /// What the labels of each service say, by its name.
@@ -151,7 +168,8 @@ impl Compose {
 
     /// Keeps the project up to date.
     pub(crate) async fn follow(&self) -> Infallible {
-        tokio::join!(self.follow_events(), self.refresh()).0
+        let candidates = std::mem::take(&mut self.project().left_candidates);
+        tokio::join!(self.follow_events(), self.refresh(), self.keep_images(), self.remove_all(candidates)).0
     }
 
     async fn follow_events(&self) -> Infallible {
@@ -172,21 +190,14 @@ impl Compose {
         }
     }
 
-    fn events_until(&self, until: Option<DateTime<Utc>>) -> EventsOptions {
-        let text = |at: DateTime<Utc>| at.format("%s.%f").to_string();
-        let filters = HashMap::from([("event".to_owned(), EVENTS.map(str::to_owned).into())]);
-        EventsOptions {
-            since: Some(text(self.project().last_event)),
-            until: until.map(text),
-            filters: Some(filters),
-        }
+    fn events_until(&self, until: Option<DateTime<Utc>>) -> impl Stream<Item = Result<Event, Error>> + use<> {
+        events::read(&self.docker, &[("event", &EVENTS)], Some(self.project().last_event), until)
     }
 
     async fn follow_stream(&self, failing_since: &mut Option<Instant>) -> Result<(), Error> {
         // The stream begins with the events that we have missed.
         self.look_at_all().await?;
-        let (mut events, renewal) =
-            (pin!(self.docker.events(Some(self.events_until(None)))), Instant::now() + RENEW_INTERVAL);
+        let (mut events, renewal) = (pin!(self.events_until(None)), Instant::now() + RENEW_INTERVAL);
         loop {
             let Ok(event) = timeout_at(renewal.min(Instant::now() + SHOWN_AFTER), events.next()).await else {
                 self.note_answer(failing_since);
@@ -210,13 +221,14 @@ impl Compose {
     }
 
     /// Takes an event in at once. Whatever it asks to be inspected must not hold up the news that a container is being stopped.
-    fn handle(&self, event: &EventMessage) {
-        let actor = event.actor.clone().unwrap_or_default();
-        let (attributes, mut project) = (actor.attributes.unwrap_or_default(), self.project());
-        let id = match event.typ {
+    fn handle(&self, event: &Event) {
+        let mut project = self.project();
+        let id = match event.kind {
             Some(Kind::IMAGE) => None,
-            Some(Kind::CONTAINER) if attributes.get(PROJECT) == Some(&self.name) => actor.id,
-            Some(Kind::NETWORK) => attributes.get("container").filter(|id| project.has(id)).cloned(),
+            Some(Kind::CONTAINER) if event.attributes.get(PROJECT) == Some(&self.name) => {
+                Some(event.id.clone())
+            }
+            Some(Kind::NETWORK) => event.attributes.get("container").filter(|id| project.has(id)).cloned(),
             _ => None,
         };
         if let Some(id) = &id {
@@ -225,10 +237,10 @@ impl Compose {
         if !project.note(event) {
             return;
         }
-        project.are_images_stale |= event.typ == Some(Kind::IMAGE);
-        match event.action.as_deref() {
+        project.are_images_stale |= event.kind == Some(Kind::IMAGE);
+        match event.action.as_str() {
             // The engine may be slow to inspect a container that it stops.
-            Some("kill") => project.publish(),
+            "kill" => project.publish(),
             _ => project.stale.extend(id),
         }
         self.has_stale.notify_one();
@@ -286,27 +298,6 @@ impl Compose {
             self.look_at_images().await?;
         }
         self.project().publish();
-        Ok(())
-    }
-
-    /// Finds out which images there are, and which one the tag of each service names.
-    pub(crate) async fn look_at_images(&self) -> Result<(), Error> {
-        let _in_order = self.asking.lock().await;
-        // An earlier release may have become the parent of another image.
-        let listed =
-            self.docker.list_images(Some(ListImagesOptions { all: true, ..Default::default() })).await?;
-        let (tags, mut tagged) = (self.project().tags(), BTreeMap::new());
-        for tag in tags {
-            let id = match self.docker.inspect_image(&tag).await {
-                Err(error) if is_absent(&error) => None,
-                answer => answer?.id,
-            };
-            tagged.insert(tag, id);
-        }
-        let mut project = self.project();
-        (project.images, project.tagged) =
-            (Arc::new(BTreeSet::from_iter(listed.into_iter().map(|it| it.id))), tagged);
-        project.publish();
         Ok(())
     }
 }

@@ -7,19 +7,20 @@ use std::{
     time::Duration,
 };
 
-use bollard::models::{ContainerInspectResponse, ContainerSummary, EventMessage};
+use bollard::models::{ContainerInspectResponse, ContainerSummary};
 use chrono::{DateTime, Utc};
 use tokio::{sync::watch, time::Instant};
 use wardkeep_node::{
-    containers::{Health, Role, Service, State},
+    containers::{Container, Health, Role, Service, State},
     outgoing::CopyCalls,
 };
 
 use super::{
     container::{Known, REPLACES, SERVICE},
-    labels::{Description, dependencies},
+    labels::{Description, dependencies, depends_on},
     settings,
 };
+use crate::launcher::docker::events::Event;
 
 /// A service without containers stays a ward for so long. Compose may be about to make new ones.
 const KEPT_FOR: Duration = Duration::from_secs(60);
@@ -34,6 +35,15 @@ struct Published {
 #[derive(Debug, Default)]
 pub(super) struct Project {
     own_id: String,
+    pub(super) is_podman: bool,
+    /// Those of an earlier process, until their removal begins.
+    pub(super) left_candidates: Vec<Known>,
+    /// When we have last restarted or replaced a container of each service.
+    pub(super) renewed_at: BTreeMap<String, DateTime<Utc>>,
+    /// The ID and the name of the image of each service's latest deploy.
+    pub(super) deployed: BTreeMap<String, (String, String)>,
+    /// Each service that can be deployed, with the ID of each image that it runs.
+    pub(super) running_images: watch::Sender<BTreeSet<(String, String)>>,
     /// By ID.
     pub(super) containers: BTreeMap<String, Known>,
     /// The labelled ones, by name.
@@ -58,9 +68,14 @@ pub(super) struct Project {
 }
 
 impl Project {
-    pub(super) fn new(own_id: String) -> Self {
+    pub(super) fn new(own_id: String, is_podman: bool) -> Self {
         // The engine takes 0 for "from now on".
-        Self { own_id, last_event: DateTime::from_timestamp_nanos(1_000_000_000), ..Self::default() }
+        Self {
+            own_id,
+            is_podman,
+            last_event: DateTime::from_timestamp_nanos(1_000_000_000),
+            ..Self::default()
+        }
     }
 
     pub(super) fn own(&self) -> Option<&Known> {
@@ -98,20 +113,15 @@ impl Project {
     }
 
     /// Returns false if it has been noted before.
-    pub(super) fn note(&mut self, event: &EventMessage) -> bool {
-        let at = DateTime::from_timestamp_nanos(event.time_nano.unwrap_or_default());
+    pub(super) fn note(&mut self, event: &Event) -> bool {
+        let at = event.at;
         // A new stream begins with the last event of the one before. Others may be a little out of order.
         if at == self.last_event {
             return false;
         }
         self.last_event = self.last_event.max(at);
-        let actor = event.actor.clone().unwrap_or_default();
-        if let Some(known) = actor.id.and_then(|id| self.containers.get_mut(&id)) {
-            known.note(
-                event.action.as_deref().unwrap_or_default(),
-                at,
-                &actor.attributes.unwrap_or_default(),
-            );
+        if let Some(known) = self.containers.get_mut(&event.id) {
+            known.note(&event.action, at, &event.attributes);
         }
         true
     }
@@ -152,7 +162,23 @@ impl Project {
         }
     }
 
-    fn containers_of<'a>(&'a self, service: &'a str) -> impl Iterator<Item = &'a Known> {
+    /// `None` if the service has no labels that work.
+    pub(super) fn description(&self, service: &str) -> Option<&Description> {
+        self.services.get(service).map(|it| &it.description.0).filter(|it| !it.is_ignored)
+    }
+
+    /// The containers of all services, with the name of each one's. Without candidates, and without our own.
+    pub(super) fn replicas(&self) -> impl Iterator<Item = (&str, &Known)> {
+        let others = self.containers.values().filter(|it| !it.is_candidate() && it.id() != self.own_id);
+        others.filter_map(|it| Some((it.service()?, it)))
+    }
+
+    /// Whether another service waits for this one to run to its end.
+    pub(super) fn is_task(&self, service: &str) -> bool {
+        self.containers.values().flat_map(depends_on).any(|it| it.is_task && it.service == service)
+    }
+
+    pub(super) fn containers_of<'a>(&'a self, service: &'a str) -> impl Iterator<Item = &'a Known> {
         self.containers.values().filter(move |it| it.service() == Some(service))
     }
 
@@ -169,6 +195,10 @@ impl Project {
         self.addresses =
             running.flat_map(|it| it.addresses().map(|(_, ip)| (ip, it.id().to_owned()))).collect();
         self.read_labels();
+        let deployable =
+            self.replicas().filter(|(name, _)| self.description(name).is_some_and(|it| it.port.is_some()));
+        let images = deployable.map(|(name, it)| (name.to_owned(), it.image().to_owned())).collect();
+        self.running_images.send_if_modified(|known| std::mem::replace(known, images) != *known);
         for (name, sender) in &self.senders {
             let now =
                 self.services.get(name).map(|it| self.describe(name, &it.description.0)).unwrap_or_default();
@@ -181,8 +211,8 @@ impl Project {
         }
         let described = |(name, published): (&String, &Published)| {
             let (mut description, before) = (published.description.0.clone(), self.descriptions.borrow());
-            description.keys.after = match self.newest(name).and_then(Known::labels) {
-                Some(labels) => dependencies(labels),
+            description.keys.after = match self.newest(name) {
+                Some(newest) => dependencies(newest),
                 None => before.get(name).map(|it| it.keys.after.clone()).unwrap_or_default(),
             };
             description.keys.after.retain(|other| self.services.contains_key(other));
@@ -200,8 +230,9 @@ impl Project {
         let newest = names.into_iter().filter_map(|name| Some((name, self.newest(name)?)));
         let read = |(name, newest): (&str, &Known)| {
             let known = self.services.get(name).map(|it| &it.description).filter(|(_, id)| id == newest.id());
-            let description =
-                known.map(|(it, _)| it.clone()).or_else(|| Description::read(name, newest.labels()?));
+            let description = known
+                .map(|(it, _)| it.clone())
+                .or_else(|| Description::read(name, newest.labels()?, self.description(name)));
             (name.to_owned(), description.map(|it| (it, newest.id().to_owned())))
         };
         let read = BTreeMap::from_iter(newest.map(read));
@@ -218,7 +249,8 @@ impl Project {
             .as_ref()
             .or(self.port_problems.get(name))
             .or(self.engine_problem.as_ref())
-            .cloned();
+            .cloned()
+            .or_else(|| self.neighbour_left_behind(name));
         let Some(newest) = self.newest(name).filter(|_| !description.is_ignored) else {
             return Service { problem, ..Service::default() };
         };
@@ -230,7 +262,11 @@ impl Project {
             it.is_candidate() || it.labels().is_some_and(|it| it.keys().any(|it| it.starts_with("wardkeep.")))
         };
         let labelled = self.containers_of(name).filter(is_labelled);
-        let mut containers = Vec::from_iter(labelled.map(|it| it.describe(self.role(it), &networks, port)));
+        let mut containers = Vec::from_iter(labelled.map(|it| Container {
+            state: self.state_of(it, name, description),
+            needs_restart_after: self.restarted_neighbour(it).map(str::to_owned),
+            ..it.describe(self.role(it), &networks, port)
+        }));
         containers.sort_by(|one, other| one.name.cmp(&other.name));
         Service {
             containers,
@@ -242,9 +278,20 @@ impl Project {
                 .needed_by(newest, description)
                 .into_iter()
                 .find_map(|other| self.trouble_of(&other)),
-            exclusive: settings::exclusive(newest, self.containers.values()),
+            exclusive: settings::exclusive(newest, self.containers.values(), self.own()),
             writable: settings::writable(newest),
             is_of_compose_v1: newest.is_of_compose_v1(),
+        }
+    }
+
+    /// What the end of a container means depends on its service.
+    fn state_of(&self, container: &Known, service: &str, description: &Description) -> State {
+        let is_missed = container.has_ended_by_itself() && !self.is_task(service);
+        match container.state() {
+            State::Crashed | State::Stopped if self.is_podman => State::Stopped,
+            State::Stopped if is_missed && description.port.is_some() => State::Crashed,
+            State::Stopped if is_missed => State::Ended,
+            state => state,
         }
     }
 
@@ -254,7 +301,7 @@ impl Project {
             let watched = self.services.iter().filter(|(_, it)| it.description.0.port.is_none());
             return watched.map(|(name, _)| name.clone()).collect();
         }
-        container.labels().map(dependencies).unwrap_or_default()
+        dependencies(container)
     }
 
     /// "db, which is unhealthy", unless one of its containers is well.
@@ -274,3 +321,6 @@ impl Project {
         Some(format!("{service}, which {}", all.first()?))
     }
 }
+
+#[cfg(test)]
+mod tests;

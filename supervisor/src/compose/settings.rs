@@ -3,23 +3,37 @@
 //! The engine shows the settings of a container with the defaults of its image in them. Those are taken out, so that the new
 //! image's apply.
 
-use std::collections::{BTreeMap, HashMap};
-
-use bollard::models::{
-    ContainerCreateBody, EndpointSettings, HealthConfig, HostConfig, ImageConfig, Mount, MountType,
+use std::{
+    collections::{BTreeMap, HashMap},
+    net::Ipv4Addr,
 };
+
+use bollard::models::{ContainerCreateBody, EndpointSettings, HealthConfig, HostConfig, Mount, MountType};
 use wardkeep_node::containers::short_id;
 
-use super::container::{CANDIDATE, Known, ONE_OFF, PROJECT, REPLACES, SERVICE, TAG};
+use super::{
+    container::{CANDIDATE, Known, NUMBER, ONE_OFF, PROJECT, REPLACES, SERVICE, TAG},
+    defaults::{self, Defaults, USER_OF_IMAGE},
+};
 
 const OF_COMPOSE: &str = "com.docker.compose.";
-const NUMBER: &str = "com.docker.compose.container-number";
-/// Compose 2 and later recreate a container if this is not the ID of the image that its tag names.
+/// Compose 2 and later recreate a container if this is not the digest of the image that its tag names.
 const IMAGE: &str = "com.docker.compose.image";
 /// They also do if this has changed. In Compose 1, it includes the ID of the image, and only the compose file has the rest.
 const CONFIG_HASH: &str = "com.docker.compose.config-hash";
 /// The image and the hash with which Compose 1 has made the container.
 const ORIGINAL: &str = "wardkeep.deploy.original";
+
+/// The ID and the name of the image of the container that it has replaced.
+const EARLIER: &str = "wardkeep.deploy.earlier";
+
+/// The image of a successor.
+pub(super) struct Image<'a> {
+    pub(super) id: &'a str,
+    pub(super) name: &'a str,
+    /// See [`IMAGE`].
+    pub(super) digest: &'a str,
+}
 
 /// A container to make.
 pub(super) struct Settings {
@@ -30,8 +44,33 @@ pub(super) struct Settings {
     pub(super) networks: BTreeMap<String, EndpointSettings>,
 }
 
+/// The name that the image with this ID had for the service, before a deploy made `container`.
+pub(super) fn earlier_name<'a>(container: &'a Known, image: &str) -> Option<&'a str> {
+    container.label(EARLIER)?.strip_prefix(image)?.strip_prefix(' ')
+}
+
+/// Whether the compose file gives it a MAC address. Engines before 28 derive theirs from the IP address, as `ours` shows. Later ones
+/// make up a local one, which cannot be told from a chosen one.
+pub(super) fn has_own_mac(container: &Known, ours: Option<&Known>) -> Option<bool> {
+    let underived = |container: &Known| {
+        container.networks().find_map(|(_, it)| {
+            let [a, b, c, d] = it.ip_address.as_ref()?.parse::<Ipv4Addr>().ok()?.octets();
+            it.mac_address
+                .clone()
+                .filter(|mac| !mac.is_empty() && *mac != format!("02:42:{a:02x}:{b:02x}:{c:02x}:{d:02x}"))
+        })
+    };
+    let Some(mac) = underived(container) else { return Some(false) };
+    let is_local = u8::from_str_radix(mac.get(..2)?, 16).ok()? & 2 != 0;
+    (!is_local || underived(ours?).is_none()).then_some(true)
+}
+
 /// Why no second container can run beside this one. The text follows "because".
-pub(super) fn exclusive<'a>(container: &Known, mut all: impl Iterator<Item = &'a Known>) -> Option<String> {
+pub(super) fn exclusive<'a>(
+    container: &Known,
+    mut all: impl Iterator<Item = &'a Known>,
+    ours: Option<&Known>,
+) -> Option<String> {
     let host = container.inspected.host_config.as_ref()?;
     let is_fixed = |port: &Option<String>| port.as_ref().is_some_and(|it| !it.is_empty() && it != "0");
     let mut bindings =
@@ -48,6 +87,9 @@ pub(super) fn exclusive<'a>(container: &Known, mut all: impl Iterator<Item = &'a
     let mut wishes = container.networks().filter_map(|(_, it)| it.ipam_config.as_ref());
     if wishes.any(|it| is_fixed(&it.ipv4_address) || is_fixed(&it.ipv6_address)) {
         return Some("it has a fixed address; remove `ipv4_address` and `ipv6_address`".to_owned());
+    }
+    if has_own_mac(container, ours) == Some(true) {
+        return Some("it has a fixed MAC address; remove `mac_address`".to_owned());
     }
     if host.network_mode.as_ref().is_some_and(|mode| mode == "host" || mode.starts_with("container:")) {
         return Some("it has no network of its own; remove `network_mode`".to_owned());
@@ -90,8 +132,9 @@ fn own_health_check(check: HealthConfig, default: HealthConfig) -> HealthConfig 
     }
 }
 
-/// What the compose file says. `image` is that of `old`.
-fn of_service(old: &Known, image: ImageConfig) -> ContainerCreateBody {
+/// What the compose file says.
+fn of_service(old: &Known, defaults: &Defaults) -> ContainerCreateBody {
+    let image = defaults.old.clone();
     let config = old.inspected.config.clone().unwrap_or_default();
     let mut labels = config.labels.unwrap_or_default();
     // Compose also puts its labels on the images that it builds.
@@ -100,18 +143,20 @@ fn of_service(old: &Known, image: ImageConfig) -> ContainerCreateBody {
     labels.retain(|name, value| {
         name.starts_with(OF_COMPOSE) || name.starts_with("wardkeep.") || !is_of_image(name, value)
     });
-    labels.insert(TAG.to_owned(), old.tag().to_owned());
+    if defaults::possible_user(old).is_none() {
+        labels.insert(USER_OF_IMAGE.to_owned(), "true".to_owned());
+    }
     // With an entrypoint of its own, a container does not get the command of its image.
     let entrypoint = unless_default(config.entrypoint, &image.entrypoint);
     let check = config.healthcheck.map(|it| own_health_check(it, image.healthcheck.unwrap_or_default()));
     ContainerCreateBody {
         hostname: config.hostname.filter(|name| name != short_id(old.id())),
         domainname: config.domainname,
-        user: unless_default(config.user, &image.user),
+        user: defaults::user(old, defaults).map(str::to_owned),
         exposed_ports: without(config.exposed_ports, &image.exposed_ports),
         tty: config.tty,
         open_stdin: config.open_stdin,
-        env: without(config.env, &image.env),
+        env: Some(defaults::split_variables(old, &defaults.old).0.to_vec()),
         cmd: if entrypoint.is_some() { config.cmd } else { unless_default(config.cmd, &image.cmd) },
         entrypoint,
         healthcheck: check.filter(|it| *it != HealthConfig::default()),
@@ -158,20 +203,18 @@ fn networks(old: &Known, aliases: impl Fn(&String) -> bool) -> BTreeMap<String, 
     old.networks().map(|(name, endpoint)| (name.clone(), wish(endpoint))).collect()
 }
 
-/// A container that takes the place of `old`, with the image that has the ID `image`. `defaults` are those of the old image.
-pub(super) fn successor(old: &Known, defaults: ImageConfig, image: &str) -> Settings {
+/// A container that takes the place of `old`.
+pub(super) fn successor(old: &Known, defaults: &Defaults, image: &Image<'_>) -> Settings {
     let mut body = of_service(old, defaults);
     let labels = body.labels.get_or_insert_default();
     labels.insert(REPLACES.to_owned(), old.id().to_owned());
-    labels.entry(IMAGE.to_owned()).and_modify(|id| image.clone_into(id));
+    labels.insert(TAG.to_owned(), image.name.to_owned());
+    labels.insert(EARLIER.to_owned(), format!("{} {}", old.image(), old.tag()));
+    labels.entry(IMAGE.to_owned()).and_modify(|digest| image.digest.clone_into(digest));
     if old.is_of_compose_v1() {
-        let made_with = format!(
-            "{} {}",
-            old.inspected.image.as_deref().unwrap_or_default(),
-            old.label(CONFIG_HASH).unwrap_or_default()
-        );
+        let made_with = format!("{} {}", old.image(), old.label(CONFIG_HASH).unwrap_or_default());
         let original = labels.entry(ORIGINAL.to_owned()).or_insert(made_with).clone();
-        let hash = original.strip_prefix(image).map_or("unknown", str::trim);
+        let hash = original.strip_prefix(image.id).map_or("unknown", str::trim);
         labels.insert(CONFIG_HASH.to_owned(), hash.to_owned());
     }
     let name = format!("{}_{}", short_id(old.id()), old.final_name());
@@ -179,7 +222,7 @@ pub(super) fn successor(old: &Known, defaults: ImageConfig, image: &str) -> Sett
 }
 
 /// A container like `old` that only we can find, as those of `compose run` are. `unique` is for its name.
-pub(super) fn candidate(old: &Known, defaults: ImageConfig, unique: &str) -> Settings {
+pub(super) fn candidate(old: &Known, defaults: &Defaults, unique: &str) -> Settings {
     let mut body = of_service(old, defaults);
     // Other proxies find containers by their labels.
     let mut labels: HashMap<_, _> = body.labels.take().unwrap_or_default();
@@ -213,27 +256,29 @@ mod tests {
             "NetworkSettings": { "Networks": { "shop_default": { "Aliases": ["web", "0123456789ab"], "IPAddress": "10.0.0.2" } } },
         });
         change(&mut inspected);
-        let mut known = Known::default();
-        known.inspected = serde_json::from_value(inspected).unwrap();
-        known
+        Known::of(inspected)
     }
 
-    fn defaults() -> ImageConfig {
+    fn defaults() -> Defaults {
         let check = json!({ "Test": ["CMD", "old"] });
         let config = json!({ "Env": ["VERSION=1"], "Cmd": ["old.py"], "Healthcheck": check, "Labels": { "built": "1", PROJECT: "shop" } });
-        serde_json::from_value(config).unwrap()
+        Defaults { old: serde_json::from_value(config).unwrap(), new: Default::default() }
     }
 
     #[test]
     fn a_successor_has_the_settings_of_the_service_and_the_defaults_of_its_own_image() {
-        let Settings { name, body, networks } = successor(&web(|_| {}), defaults(), "sha256:new");
+        let Settings { name, body, networks } = successor(
+            &web(|_| {}),
+            &defaults(),
+            &Image { id: "sha256:index", name: "shop:2", digest: "sha256:new" },
+        );
         assert_eq!(name, "0123456789ab_shop-web-2");
         assert_eq!(json!(networks), json!({ "shop_default": { "Aliases": ["web"] } }));
         let expected = json!({
             "User": "app", "Env": ["DB=db"], "Healthcheck": { "Interval": 5 },
             "Labels": {
                 PROJECT: "shop", SERVICE: "web", NUMBER: "2", IMAGE: "sha256:new", CONFIG_HASH: "hash",
-                TAG: "shop", REPLACES: "0123456789abcdef",
+                TAG: "shop:2", EARLIER: "sha256:old shop", REPLACES: "0123456789abcdef",
             },
             "HostConfig": {
                 "RestartPolicy": { "Name": "always" },
@@ -246,7 +291,7 @@ mod tests {
     #[test]
     fn no_name_of_its_service_leads_to_a_candidate() {
         let old = web(|it| it["Config"]["Hostname"] = "web".into());
-        let Settings { body, networks, .. } = candidate(&old, defaults(), "1");
+        let Settings { body, networks, .. } = candidate(&old, &defaults(), "1");
         assert_eq!((body.hostname, json!(networks)), (None, json!({ "shop_default": { "Aliases": [] } })));
         assert_eq!(
             (&*body.labels.unwrap()[ONE_OFF], body.host_config.unwrap().restart_policy),
@@ -256,7 +301,9 @@ mod tests {
 
     #[test]
     fn a_service_that_cannot_run_twice_says_why() {
-        let why = |change: fn(&mut Value)| exclusive(&web(change), [].iter()).unwrap_or_default();
+        let why = |change: fn(&mut Value)| {
+            exclusive(&web(change), [].iter(), Some(&web(|_| {}))).unwrap_or_default()
+        };
         assert_eq!(
             why(|it| it["HostConfig"]["PortBindings"] = json!({ "80/tcp": [{ "HostPort": "" }] })),
             ""
@@ -271,6 +318,16 @@ mod tests {
             it["NetworkSettings"]["Networks"]["shop_default"]["IPAMConfig"] =
                 json!({ "IPv4Address": "10.0.0.2" })
         };
+        assert_eq!(
+            why(|it| it["NetworkSettings"]["Networks"]["shop_default"]["MacAddress"] =
+                "02:42:0a:00:00:02".into()),
+            ""
+        );
+        assert!(
+            why(|it| it["NetworkSettings"]["Networks"]["shop_default"]["MacAddress"] =
+                "02:00:00:00:00:07".into())
+            .contains("mac_address")
+        );
         assert!(why(fix).contains("fixed address"));
         assert_eq!(writable(&web(|_| {})).as_deref(), Some("/cache"));
     }

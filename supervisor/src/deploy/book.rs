@@ -416,7 +416,7 @@ fn note_copies_outside(deploy: &mut Deploy, fleet: &Fleet) {
 }
 
 fn order_for(deploy: &Deploy, target: &DeployTarget, fleet: &Fleet) -> TrialOrder {
-    let DeployRequest { candidate, undo, shadowed_methods, warm_up, share_volumes, diff, .. } =
+    let DeployRequest { candidate, undo, shadowed_methods, warm_up, share_volumes, diff, image, .. } =
         deploy.request.clone().unwrap_or_default();
     let on_trial = fleet.nodes.iter().filter_map(|it| it.info.as_ref()).find(|it| it.name == candidate);
     let sources = if target.node == candidate { &deploy.targets[1..] } else { &[] };
@@ -434,6 +434,7 @@ fn order_for(deploy: &Deploy, target: &DeployTarget, fleet: &Fleet) -> TrialOrde
         warm_up,
         share_volumes,
         diff,
+        image,
         requests: Vec::new(),
         own_requests: true,
         release_command: release_command::order(deploy, target).into(),

@@ -306,6 +306,8 @@ fn order_targets(deploy: &mut Deploy) {
     for target in &mut deploy.targets {
         let Some(trial) = &target.trial else { continue };
         target.in_place = trial.in_place;
+        target.image.clone_from(&trial.image);
+        target.notes.clone_from(&trial.notes);
         target.unchanged = trial
             .old_release
             .as_ref()

@@ -6,13 +6,19 @@ use std::{
     future::ready,
     net::{Ipv4Addr, Ipv6Addr},
     sync::Arc,
+    time::Duration,
 };
 
 use futures_util::{FutureExt as _, future::BoxFuture};
 use http::{Request, Response};
-use tokio::{net::TcpListener, sync::watch, task::JoinSet};
+use tokio::{
+    net::TcpListener,
+    sync::watch,
+    task::JoinSet,
+    time::{Instant, timeout_at},
+};
 use tokio_util::sync::{CancellationToken, DropGuard};
-use tonic::{Status, body::Body, transport::server::TcpConnectInfo};
+use tonic::{Code, Status, body::Body, transport::server::TcpConnectInfo};
 use wardkeep_client::{Member, Offer, Replicated};
 use wardkeep_proto::{
     patterns::ANY_SERVICE,
@@ -30,6 +36,9 @@ use super::{
     threads::Threads,
 };
 use crate::{compose::Compose, config::proxy::Protocol};
+
+/// For so long after a port has got its wards, gRPC calls wait until those have said what they serve.
+const WAIT_FOR_START: Duration = Duration::from_secs(30);
 
 /// What all ports share.
 pub(super) struct Ports {
@@ -50,6 +59,7 @@ struct Wards {
 /// Where the calls to a port go.
 struct Targets {
     wards: Wards,
+    since: Instant,
     front: Option<Arc<Front>>,
     members: watch::Receiver<Arc<[Member]>>,
 }
@@ -66,6 +76,7 @@ impl Ports {
         let (ports, limits) = (Arc::new(self), Limits { connections: MAX_HTTP_CONNECTIONS, ..limits });
         let (mut descriptions, mut members) = (ports.compose.descriptions(), ports.channel.members());
         let (mut open, mut servers) = (BTreeMap::<u16, Open>::new(), JoinSet::new());
+        let mut claims = BTreeMap::<u16, Claims>::new();
         loop {
             let mut wanted = BTreeMap::<u16, Wards>::new();
             for (name, description) in descriptions.borrow_and_update().iter() {
@@ -75,9 +86,16 @@ impl Ports {
                     .push(name.clone());
             }
             open.retain(|port, _| wanted.contains_key(port));
+            claims.retain(|port, _| wanted.contains_key(port));
+            let known = members.borrow_and_update().clone();
             let mut problems = BTreeMap::new();
-            for (port, wards) in wanted {
-                problems.extend(without_hosts(port, &wards.of_http, &members.borrow_and_update()));
+            for (port, mut wards) in wanted {
+                problems.extend(share_port(
+                    port,
+                    &mut wards.of_http,
+                    claims.entry(port).or_default(),
+                    &known,
+                ));
                 if let Some(open) = open.get(&port) {
                     if open.targets.borrow().wards != wards {
                         open.targets.send_replace(ports.targets(wards));
@@ -119,7 +137,7 @@ impl Ports {
         let assignment = Assignment::Entrance { wards: wards.of_http.clone(), node: None };
         let front = (!wards.of_http.is_empty())
             .then(|| Front::new(self.router.clone(), &self.channel, assignment, self.settings.clone()));
-        Targets { wards, front, members: self.channel.members() }
+        Targets { wards, since: Instant::now(), front, members: self.channel.members() }
     }
 
     async fn serve_port(
@@ -155,6 +173,20 @@ impl Ports {
         }
         match admit(&targets.wards.of_grpc, &targets.members.borrow(), &request) {
             Ok(()) => self.router.call_from(request, calls.as_ref()),
+            Err(refusal) if refusal.code() == Code::Unavailable => {
+                let wards = targets.wards.of_grpc.clone();
+                let mut members = targets.members.clone();
+                let deadline = targets.since + WAIT_FOR_START;
+                let router = self.router.clone();
+                Box::pin(async move {
+                    while let Ok(Ok(())) = timeout_at(deadline, members.changed()).await {
+                        if admit(&wards, &members.borrow(), &request).is_ok() {
+                            return router.call_from(request, calls.as_ref()).await;
+                        }
+                    }
+                    refusal.into_http()
+                })
+            }
             Err(refusal) => ready(refusal.into_http()).boxed(),
         }
     }
@@ -173,16 +205,39 @@ fn offers(members: &[Member]) -> impl Iterator<Item = &Offer> + Clone {
     members.iter().flat_map(|member| &member.offers)
 }
 
-/// The problem of each ward that cannot be told from another on its port.
-fn without_hosts(port: u16, wards: &[String], members: &[Member]) -> Vec<(String, String)> {
-    let lacks_hosts = |ward: &&String| offers(members).any(|it| it.ward == **ward && it.hosts.is_empty());
-    let lacking = Vec::from_iter(wards.iter().filter(lacks_hosts));
-    let problem = |ward: &&String| {
-        let why =
-            format!("it shares port {port} with {}; give one of them the label wardkeep.hosts", lacking[0]);
-        ((*ward).clone(), why)
-    };
-    lacking.iter().skip(1).map(problem).collect()
+/// The `hosts` with which each HTTP ward already serves on a port.
+type Claims = BTreeMap<String, Vec<String>>;
+
+/// Takes out the HTTP wards that might get the requests of one that already serves. Returns the problem of each that cannot be told from another.
+fn share_port(
+    port: u16,
+    wards: &mut Vec<String>,
+    claims: &mut Claims,
+    members: &[Member],
+) -> Vec<(String, String)> {
+    let known = Claims::from_iter(
+        offers(members).filter(|it| wards.contains(&it.ward)).map(|it| (it.ward.clone(), it.hosts.clone())),
+    );
+    claims.retain(|ward, hosts| wards.contains(ward) && known.get(ward).is_none_or(|now| now == hosts));
+    // Of wards that start together, none is the first.
+    if claims.is_empty() && known.len() < wards.len() {
+        return Vec::new();
+    }
+
+    let mut problems = Vec::new();
+    wards.retain(|ward| {
+if claims.contains_key(ward) { return true; }
+let Some(hosts) = known.get(ward) else { return false };
+let clashes = |(other, its_hosts): &(&String, &Vec<String>)| *other != ward && (*its_hosts == hosts || its_hosts.iter().any(|host| hosts.contains(host)));
+let Some((other, _)) = claims.iter().chain(&known).find(clashes) else {
+claims.insert(ward.clone(), hosts.clone());
+return true;
+};
+let why = format!("it shares port {port} with {other}; give one of them the label wardkeep.hosts, with names of its own");
+problems.push((ward.clone(), why));
+!claims.contains_key(other)
+});
+    problems
 }
 
 /// Whether a port with these gRPC wards passes a call on.
@@ -211,9 +266,31 @@ fn admit(wards: &[String], members: &[Member], request: &Request<Body>) -> Resul
 
 #[cfg(test)]
 mod tests {
-    use tonic::Code;
 
     use super::*;
+
+    #[test]
+    fn a_newcomer_gets_no_requests_of_the_ward_that_serves() {
+        let mut claims = Claims::new();
+        let mut share = |wards: &[&str], offered: &[(&str, &[&str])]| {
+            let mut node = Member::new("main", "http://unused");
+            for (ward, hosts) in offered {
+                node = node.offering(format!("http+{ward}"));
+                let offer = node.offers.last_mut().unwrap();
+                offer.ward = ward.to_string();
+                offer.hosts = hosts.iter().map(ToString::to_string).collect();
+            }
+            let mut wards = wards.iter().map(ToString::to_string).collect();
+            let problems = share_port(80, &mut wards, &mut claims, &[node]);
+            format!("{}; {}", wards.join(" "), String::from_iter(problems.into_iter().map(|(ward, _)| ward)))
+        };
+        let both = ["admin", "web"];
+        assert_eq!(share(&both, &[("admin", &[])]), "admin web; ");
+        assert_eq!(share(&["web"], &[("web", &[])]), "web; ");
+        assert_eq!(share(&both, &[("web", &[])]), "web; ");
+        assert_eq!(share(&both, &[("web", &[]), ("admin", &["admin.test"])]), "admin web; ");
+        assert_eq!(share(&both, &[("web", &[]), ("admin", &[])]), "web; admin");
+    }
 
     #[test]
     fn a_port_leads_only_to_the_services_of_its_wards() {

@@ -91,6 +91,9 @@ pub(crate) fn state(deploy: &Deploy) -> String {
             let done = match count(deploy.targets.iter().filter(|it| !it.left_out).count(), "node") {
                 _ if is_of_node => format!("node {node} takes calls"),
                 nodes if is_undo(deploy) => return format!("undone: the earlier release runs on {nodes}"),
+                _ if deploy.targets.iter().any(|it| it.unchanged && !it.image.is_empty()) => {
+                    return "nothing new: its containers have this image already".to_owned();
+                }
                 nodes => format!("the new release runs on {nodes}"),
             };
             format!("{}: {done}", if deploy.unproven { "deployed without proof" } else { "passed" })
@@ -168,10 +171,11 @@ pub(crate) fn warnings(deploy: &Deploy) -> Vec<String> {
         let nodes = list(deploy.targets.iter().filter(|it| is_it(it)).map(|it| &it.node), MAX_NAMED);
         some(&nodes).map(str::to_owned)
     };
-    let unchanged = on(|it| it.unchanged).map(|nodes| {
-        format!("No new release is seen on {nodes}: its image, or its command, links and source files, are the same. An undo cannot take back what else has changed.")
+    let unchanged = on(|it| it.unchanged && it.image.is_empty()).map(|nodes| {
+        format!("No new release is seen on {nodes}: its command, links and source files are the same. An undo cannot take back what else has changed.")
     });
     let in_place = on(|it| it.in_place && !it.unchanged)
         .map(|nodes| format!("The old release was overwritten or removed on {nodes}, so there is no undo once its copies are replaced."));
-    unchanged.into_iter().chain(in_place).collect()
+    let notes = deploy.targets.iter().flat_map(|it| it.notes.clone());
+    unchanged.into_iter().chain(in_place).chain(notes).collect()
 }

@@ -93,7 +93,7 @@ impl Engine for SimulatedEngine {
 
     /// The servers only wait, which is the case that looks most like a frozen one.
     fn usage(&self, _: &str) -> BoxFuture<'static, Option<Usage>> {
-        ready(Some(Usage { tasks: 1, cpu: Duration::ZERO, memory: 0 })).boxed()
+        ready(Some(Usage { tasks: 1, cpu: Duration::ZERO, memory: 0, disk: 0 })).boxed()
     }
 
     fn count_calls_in(&self, _: &str, _: Weak<CopyCalls>) {}

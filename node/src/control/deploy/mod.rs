@@ -18,6 +18,7 @@ use self::{tap::Tapped, ward::Version};
 use crate::{
     config::NodeConfig,
     control::ControlLoop,
+    process::containers::DeployPlan,
     serving::{Order, Progress},
     trial::Mode,
     ward::HostedWard,
@@ -48,7 +49,7 @@ pub(crate) struct Part {
     /// Without the counts.
     report: v1::Trial,
     next_report: Duration,
-    reading: JoinSet<Result<NodeConfig, String>>,
+    reading: JoinSet<Result<(NodeConfig, Option<DeployPlan>), String>>,
     new: Option<Version>,
     /// Set when the copies are replaced.
     old: Option<Version>,

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use tokio::{sync::watch, time::Instant};
+use tokio::{runtime::Handle, sync::watch, time::Instant};
 use wardkeep_proto::v1::{DeployOutcome, DeployStage as Stage, TrialOrder};
 use wardkeep_server::{
     config_diff::{self, Entry},
@@ -13,7 +13,7 @@ use super::{NOT_PREPARED, Part, Role};
 use crate::{
     config::NodeConfig,
     control::{ControlLoop, check_ward},
-    process::{Listen, OwnReleases, Program, Protocol, Release, kept},
+    process::{Listen, OwnReleases, Program, Protocol, Release, containers::DeployPlan, kept},
     serving::{Order, Progress, Run},
     trial::Mode,
     ward::{HostedWard, Ward},
@@ -52,12 +52,22 @@ impl ControlLoop {
                         "its configuration is being applied; finish `wardkeep config apply` first".to_owned()
                     );
                 }
+                let engine = version.ward.program().and_then(|program| program.engine.clone());
+                let image = Some(part.order.image.clone()).filter(|name| !name.is_empty());
+                if image.is_some() && engine.is_none() {
+                    return Err("--image is only for the containers of `wardkeep up --docker`".to_owned());
+                }
                 match self.setup.config.as_ref().filter(|_| version.entry.is_some() && !part.order.undo) {
                     Some(file) => {
                         let read = file.read.clone();
-                        part.reading.spawn_blocking(move || read());
+                        part.reading.spawn_blocking(move || {
+                            let file = read()?;
+                            let plan =
+                                engine.map(|engine| Handle::current().block_on(engine.plan_deploy(image)));
+                            Ok((file, plan.transpose()?))
+                        });
                     }
-                    None => self.prepare(part, None)?,
+                    None => self.prepare(part, None, None)?,
                 }
             }
             Stage::Start => self.continue_start(part)?,
@@ -101,7 +111,12 @@ impl ControlLoop {
     }
 
     /// Keeps the release that runs, and finds the new one. `file` is what the node's file says now.
-    fn prepare(&mut self, part: &mut Part, file: Option<NodeConfig>) -> Result<(), String> {
+    fn prepare(
+        &mut self,
+        part: &mut Part,
+        file: Option<NodeConfig>,
+        plan: Option<DeployPlan>,
+    ) -> Result<(), String> {
         let name = &part.order.ward;
         self.prepare_containers(&part.order)?;
         let mut new = self.version(name)?;
@@ -126,11 +141,16 @@ impl ControlLoop {
         let (slot, copies) = (hosted.slot, hosted.started());
         let old = new.releases.good.get().or(copies.first().map(|it| &it.release));
         let old = old.cloned().ok_or("no copy of its ward is ready")?;
-        let release = match new.ward.program() {
-            Some(program) if !part.order.undo => {
+        let release = match (new.ward.program(), plan) {
+            (_, Some(plan)) => {
+                part.report.image = plan.name;
+                part.report.notes = plan.notes;
+                Arc::new(Release::of_image(&plan.image))
+            }
+            (Some(program), None) if !part.order.undo => {
                 Arc::new(Release::of(&program.resolved().map_err(|error| error.to_string())?))
             }
-            program => to_undo(&new.releases, &old, program)?,
+            (program, None) => to_undo(&new.releases, &old, program)?,
         };
         // If the old release is lost, all copies may run something else.
         let (old_marks, new_marks) = (old.marks(), release.marks());
@@ -240,7 +260,8 @@ impl ControlLoop {
 
     pub(super) fn look_at_ward(&mut self, part: &mut Part) -> Result<(), String> {
         if let Some(read) = part.reading.try_join_next() {
-            self.prepare(part, Some(read.map_err(|error| error.to_string())??))?;
+            let (file, plan) = read.map_err(|error| error.to_string())??;
+            self.prepare(part, Some(file), plan)?;
         }
         let is_starting =
             part.role() == Role::Ward && part.order.stage() == Stage::Start && !part.report.interrupted;

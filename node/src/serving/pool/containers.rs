@@ -1,5 +1,6 @@
 //! The pool's part for copies that are containers: it follows what compose does, and carries out the [plan](container_plan).
 
+mod changes;
 mod diagnosis;
 
 use std::{
@@ -10,24 +11,31 @@ use std::{
 };
 
 use chrono::{DateTime, Utc};
-use futures_util::FutureExt as _;
-use tokio::time::Instant;
+use futures_util::{StreamExt as _, future::BoxFuture, stream::FuturesUnordered};
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep},
+};
 use wardkeep_proto::v1;
 
 use self::diagnosis::{Diagnosis, MAX_STARTS, TIME_TO_RECOVER, diagnose};
-use super::{LAST_CALLS, LOOK_INTERVAL, Member, Pool, Progress, SLOW_START, problems::SHOWN_FOR};
+use super::{
+    LAST_CALLS, LOOK_INTERVAL, Member, Pool, Progress, SLOW_START,
+    backoff::Backoff,
+    kind::{Kind, Outlook},
+    problems::SHOWN_FOR,
+};
 use crate::{
-    process::{
-        containers::{Change, Container, Engine, Health, Role, Service, State},
-        output::Source,
-    },
+    process::containers::{Change, Container, Engine, Health, Role, Service, State},
     serving::{
         container::{gate, same_run},
         container_plan::{self, Seen},
+        offer::Offer,
         plan::Stage,
         run::Launch,
         upstream::Fault,
     },
+    ward::WardEvent,
 };
 
 /// Time between two looks while all is well. The engine's news wake the pool at once.
@@ -40,13 +48,11 @@ const HOLD: Duration = Duration::from_secs(3);
 /// A container that ignores its stop signal gets no calls for so long before it is killed.
 const LAST_MOMENTS: Duration = Duration::from_secs(2);
 
-/// The pause after a restart doubles up to the longest, until the container has been well for [`WELL_FOR`].
-const FIRST_PAUSE: Duration = Duration::from_secs(2);
-const LONGEST_PAUSE: Duration = Duration::from_secs(600);
+/// The restarts of a container are forgotten when it has been well for so long.
 const WELL_FOR: Duration = Duration::from_secs(60);
 
 /// How a change of the container with this ID has ended.
-pub(super) type Outcome = (String, Result<(), String>);
+type Outcome = (String, Result<(), String>);
 
 /// What the pool remembers of a container.
 #[derive(Default)]
@@ -60,9 +66,10 @@ struct Record {
     is_asked: bool,
     /// When it was restarted, until it is well.
     restarted_at: Option<Instant>,
-    /// Restarts since it was last well for long.
-    restarts: u32,
-    not_before: Option<Instant>,
+    /// Counts its restarts.
+    backoff: Backoff,
+    /// A time in the latest run in which it has been well.
+    well_at: Option<DateTime<Utc>>,
     /// Counted in steps, because the node may be paused with it.
     paused_for: Duration,
     /// When it last had a dependency that was unwell.
@@ -75,8 +82,12 @@ pub(super) struct Containers {
     engine: Arc<dyn Engine>,
     service: Arc<Service>,
     records: BTreeMap<String, Record>,
-    /// See [`Order::Redescribed`](super::Order::Redescribed).
-    pub(super) is_redescribed: bool,
+    updates: watch::Receiver<Arc<Service>>,
+    /// What the engine has been asked to do, and what it has just done.
+    errands: FuturesUnordered<BoxFuture<'static, Outcome>>,
+    outcome: Option<Outcome>,
+    /// The node knows the service of this incarnation.
+    is_announced: bool,
     /// Since when no copy takes calls.
     unready_since: Option<Instant>,
     /// The last change that the engine has refused.
@@ -91,21 +102,14 @@ impl Containers {
             engine: engine.clone(),
             service: engine.service().borrow().clone(),
             records: BTreeMap::new(),
-            is_redescribed: false,
+            updates: engine.service(),
+            errands: FuturesUnordered::new(),
+            outcome: None,
+            is_announced: false,
             unready_since: None,
             refusal: None,
             looked_at: Instant::now(),
             is_calm: false,
-        }
-    }
-
-    /// An incarnation begins. If it `takes_over` from another, somebody wants the containers restarted.
-    pub(super) fn begin(&mut self, takes_over: bool) {
-        let is_asked = takes_over && !std::mem::take(&mut self.is_redescribed);
-        self.unready_since = None;
-        for record in self.records.values_mut() {
-            (record.is_asked, record.not_before) = (is_asked, None);
-            record.adopted = record.adopted.filter(|_| is_asked);
         }
     }
 
@@ -114,40 +118,36 @@ impl Containers {
         self.service.containers.iter().filter(|it| it.role != Role::Candidate)
     }
 
-    pub(super) fn wanted(&self) -> usize {
+    fn wanted(&self) -> usize {
         let is_changing = |it: &Container| self.records.get(&it.id).is_some_and(|it| it.change.is_some());
         self.own().filter(|it| it.role == Role::Member && (it.state.is_wanted() || is_changing(it))).count()
     }
 
     /// How many of the service's own have processes.
-    pub(super) fn alive(&self) -> usize {
+    fn alive(&self) -> usize {
         self.own().filter(|it| matches!(it.state, State::Running | State::Paused)).count()
     }
 
     /// Whether a roll to this image is complete.
-    pub(super) fn all_have(&self, image: &str) -> bool {
+    fn all_have(&self, image: &str) -> bool {
         self.records.values().all(|it| it.change.is_none())
             && self.own().all(|it| it.role == Role::Member && (it.image == image || !it.state.is_wanted()))
     }
 
     /// Whether a restart of the ward goes on.
-    pub(super) fn is_restarting(&self) -> bool {
+    fn is_restarting(&self) -> bool {
         self.records
             .values()
             .any(|it| it.is_asked || it.change == Some(Change::Restart) || it.restarted_at.is_some())
     }
 
-    pub(super) fn holds_calls(&self) -> bool {
+    fn holds_calls(&self) -> bool {
         let is_expected = self.wanted() > 0 || self.own().any(|it| it.state == State::Created);
         self.unready_since
             .is_none_or(|since| since.elapsed() < if is_expected { HOLD_IF_EXPECTED } else { HOLD })
     }
 
-    pub(super) fn look_interval(&self) -> Duration {
-        if self.is_calm { CALM_LOOK_INTERVAL } else { LOOK_INTERVAL }
-    }
-
-    pub(super) fn problem(&self) -> Option<String> {
+    fn problem(&self) -> Option<String> {
         let refusal = self.refusal.clone().filter(|(_, at)| at.elapsed() < SHOWN_FOR).map(|(why, _)| why);
         let trouble = |it: &Container| {
             Some(format!("container {} {}", it.name, self.records.get(&it.id)?.trouble.as_ref()?))
@@ -155,13 +155,136 @@ impl Containers {
         self.service.problem.clone().or(refusal).or_else(|| self.own().find_map(trouble))
     }
 
-    pub(super) fn message(&self) -> v1::Containers {
+    fn message(&self) -> v1::Containers {
         v1::Containers {
             tag: self.service.tag.clone(),
             stopped: self.own().filter(|it| it.role == Role::Member).count().saturating_sub(self.wanted())
                 as u32,
             hold_calls: self.holds_calls(),
             of_compose_v1: self.service.is_of_compose_v1,
+        }
+    }
+
+    /// Takes in what the engine says, and decides the next change.
+    fn look(&mut self, pool: &mut Pool) {
+        let was_off = self.wanted() == 0;
+        let copies_before = pool.members.len();
+        let service = self.updates.borrow().clone();
+        self.service = service.clone();
+        self.records
+            .retain(|id, record| record.is_being_changed || service.containers.iter().any(|it| it.id == *id));
+
+        let step = std::mem::replace(&mut self.looked_at, Instant::now()).elapsed().min(CALM_LOOK_INTERVAL);
+        let mut seen = Vec::new();
+        for container in service.containers.iter().filter(|it| it.role != Role::Candidate) {
+            let record = self.records.entry(container.id.clone()).or_default();
+            record.paused_for =
+                if container.state == State::Paused { record.paused_for + step } else { Duration::ZERO };
+            pool.adopt(container, record);
+            seen.push(pool.examine(container, record, &service));
+        }
+        let mut has_news = pool.members.len() != copies_before;
+        for member in &pool.members {
+            has_news |=
+                member.worker.container().is_some_and(|known| member.observe(same_run(&service, known)));
+        }
+
+        let takes_calls = pool.takes_calls();
+        if takes_calls || !self.stand_ins(pool).is_empty() {
+            self.unready_since = None;
+        } else if self.unready_since.is_none() || was_off && self.wanted() > 0 {
+            self.unready_since = Some(Instant::now());
+        }
+        let is_quiet =
+            |it: &Seen<'_>| !it.is_changing && (it.is_ready || it.container.state == State::Stopped);
+        self.is_calm =
+            seen.iter().all(is_quiet) && pool.trial.is_none() && (takes_calls || !self.holds_calls());
+        if seen.iter().all(|it| it.is_ready || !it.container.state.is_wanted()) {
+            pool.failed_start = None;
+        }
+
+        pool.outlook = self.outlook(pool);
+        if let Some((id, change)) = container_plan::next(&seen, pool.image_to_roll()) {
+            self.decide(pool, id, change);
+        }
+        if has_news || !takes_calls {
+            pool.publish_ready();
+        }
+    }
+
+    /// Lets calls in while a container is expected, so that they can wait for it.
+    fn set_route(&mut self, pool: &mut Pool) {
+        let is_off = self.wanted() == 0;
+        pool.copies.are_stopped.store(is_off, Relaxed);
+        if is_off && !self.holds_calls() {
+            pool.run.route.current.store(None);
+        } else if pool.run.route.current.load().is_none() {
+            pool.open();
+        }
+        if !self.is_announced && pool.run.program.is_http() {
+            self.is_announced = true;
+            let offer = Offer::of_http(&pool.run.route.ward);
+            pool.tell(WardEvent::Offers(pool.run.incarnation.slot, Arc::new(offer)));
+        }
+    }
+}
+
+impl Kind for Containers {
+    fn news(&mut self, is_down: bool) -> BoxFuture<'_, ()> {
+        let interval = if self.is_calm || is_down { CALM_LOOK_INTERVAL } else { LOOK_INTERVAL };
+        Box::pin(async move {
+            tokio::select! {
+                Ok(()) = self.updates.changed() => {}
+                Some(outcome) = self.errands.next() => self.outcome = Some(outcome),
+                () = sleep(interval) => {}
+            }
+        })
+    }
+
+    fn begin(&mut self, renews: bool) {
+        self.unready_since = None;
+        self.is_announced = false;
+        for record in self.records.values_mut() {
+            record.is_asked = renews;
+            record.backoff.end_pause();
+            record.adopted = record.adopted.filter(|_| renews);
+        }
+    }
+
+    fn follow(&mut self, pool: &mut Pool) {
+        if let Some(outcome) = self.outcome.take() {
+            self.errand_ended(pool, outcome);
+        }
+        if !pool.is_up() {
+            return;
+        }
+        self.look(pool);
+        self.set_route(pool);
+        self.begin_changes(pool);
+        if self.wanted() == 0 {
+            pool.incident = None;
+            pool.last_failures = [None; 2];
+            if pool.image_to_roll().is_some() {
+                pool.end_trial(Progress::Hindered("its containers have been stopped".to_owned()));
+            }
+        }
+    }
+
+    fn outlook(&self, pool: &Pool) -> Outlook {
+        Outlook {
+            wanted: self.wanted(),
+            ready_after_roll: pool
+                .image_to_roll()
+                .is_none_or(|image| self.all_have(image))
+                .then(|| self.alive()),
+            has_started: !self.is_restarting(),
+            holds_calls: self.holds_calls(),
+            stand_ins: self.stand_ins(pool),
+            restarts_in_place: true,
+            // It lacks the names of its service.
+            keeps_candidate: false,
+            problem: self.problem(),
+            report: Some(self.message()),
         }
     }
 }
@@ -199,58 +322,8 @@ impl Member {
 }
 
 impl Pool {
-    pub(super) fn follow_containers(&mut self) {
-        let Some(mut all) = self.containers.take() else { return };
-        let (before, was_off) = ((all.holds_calls(), self.members.len()), all.wanted() == 0);
-        all.service = all.engine.service().borrow().clone();
-        let service = all.service.clone();
-        all.records
-            .retain(|id, record| record.is_being_changed || service.containers.iter().any(|it| it.id == *id));
-        let step = std::mem::replace(&mut all.looked_at, Instant::now()).elapsed().min(CALM_LOOK_INTERVAL);
-        let (mut seen, mut has_news) = (Vec::new(), false);
-        for container in service.containers.iter().filter(|it| it.role != Role::Candidate) {
-            let record = all.records.entry(container.id.clone()).or_default();
-            record.paused_for =
-                if container.state == State::Paused { record.paused_for + step } else { Duration::ZERO };
-            self.adopt(container, record);
-            seen.push(self.examine(container, record, &service));
-        }
-        for member in &self.members {
-            has_news |=
-                member.worker.container().is_some_and(|known| member.observe(same_run(&service, known)));
-        }
-        let next = container_plan::next(&seen, self.image_to_roll());
-        let takes_calls = self.ready().any(|it| !it.worker.state().takes_no_calls);
-        all.unready_since = if takes_calls { None } else { all.unready_since.or(Some(Instant::now())) };
-        let is_off = all.wanted() == 0;
-        if was_off && !is_off {
-            all.unready_since = all.unready_since.map(|_| Instant::now());
-        }
-        let is_quiet =
-            |it: &Seen<'_>| !it.is_changing && (it.is_ready || it.container.state == State::Stopped);
-        all.is_calm =
-            seen.iter().all(is_quiet) && self.trial.is_none() && (takes_calls || !all.holds_calls());
-        has_news |= before != (all.holds_calls(), self.members.len()) || !takes_calls;
-        if seen.iter().all(|it| it.is_ready || !it.container.state.is_wanted()) {
-            self.failed_start = None;
-        }
-        if is_off {
-            (self.incident, self.last_failures) = (None, [None; 2]);
-        }
-        self.copies.are_stopped.store(is_off, Relaxed);
-        if is_off && !all.holds_calls() {
-            self.run.route.current.store(None);
-        } else if was_off && !is_off && self.run.route.current.load().is_none() {
-            self.open();
-        }
-        self.containers = Some(all);
-        if let Some((id, change)) = next {
-            self.decide(id, change);
-        }
-        if has_news {
-            self.publish_ready();
-        }
-        self.begin_changes();
+    fn takes_calls(&self) -> bool {
+        self.ready().any(|it| !it.worker.state().takes_no_calls)
     }
 
     /// Makes a copy for a run of a container that has none. A run that has crashed already gets one for its error.
@@ -287,19 +360,26 @@ impl Pool {
 
     fn examine<'a>(&self, container: &'a Container, record: &mut Record, service: &Service) -> Seen<'a> {
         let copy = self.copy_of(container);
+        record.well_at = record.well_at.max(container.passed_check_at);
         if let Some(copy) = copy {
-            // If our own restart has left nobody to serve, the HEALTHCHECK must not prolong that.
+            // If nothing better exists, one that has been well before need not wait for its HEALTHCHECK.
             let is_needed =
-                record.restarts > 0 && container.address.is_some() && self.ready().next().is_none();
+                record.well_at.is_some() && container.address.is_some() && !self.ready().any(Member::is_well);
             let is_new = container.role != Role::Member;
             copy.worker.state().gate =
                 gate(container, self.run.program.protocol, is_new).filter(|_| !is_needed);
         }
         let is_ready = container.state == State::Running && copy.is_some_and(Member::is_well);
-        if is_ready
-            && copy.and_then(|it| it.ready.as_ref()).is_some_and(|(since, _)| since.elapsed() > WELL_FOR)
-        {
-            record.restarts = 0;
+        if is_ready && container.health == Health::Fine {
+            record.well_at = record.well_at.max(Some(container.started_at));
+        }
+        let is_stable = is_ready
+            && copy.and_then(|it| it.ready.as_ref()).is_some_and(|(since, _)| since.elapsed() > WELL_FOR);
+        let has_recycled_itself = container.state == State::Crashed
+            && container.is_exit_clean
+            && copy.is_some_and(|it| it.worker.state().has_answered);
+        if is_stable || has_recycled_itself {
+            record.backoff = Backoff::default();
         }
         let is_settled =
             is_ready || container.state != State::Running || matches!(container.health, Health::Failing(_));
@@ -316,91 +396,14 @@ impl Pool {
         record.trouble = what;
         // The copy of a run that has crashed is about to say why.
         let is_ending = copy.is_some() && !container.state.is_alive();
-        let is_given_up = container.state == State::Crashed && record.restarts >= MAX_STARTS;
+        let is_given_up = container.state == State::Crashed && record.backoff.failures >= MAX_STARTS;
         Seen {
             container,
             is_ready,
             is_changing: record.change.is_some(),
             is_coming_back: record.restarted_at.is_some(),
-            is_due: record.not_before.is_none_or(|at| Instant::now() >= at) && !is_ending && !is_given_up,
+            is_due: record.backoff.is_due(Instant::now()) && !is_ending && !is_given_up,
             restart,
-        }
-    }
-
-    /// Notes a change, and lets the copy of its container finish its calls if the change ends that.
-    fn decide(&mut self, id: &str, change: Change) {
-        let Some(record) = self.containers.as_mut().and_then(|all| all.records.get_mut(id)) else { return };
-        let (trouble, is_paused) = (record.trouble.clone(), !record.paused_for.is_zero());
-        let is_asked = std::mem::take(&mut record.is_asked);
-        if matches!(change, Change::Start | Change::Restart) && !is_asked {
-            let pause = FIRST_PAUSE.saturating_mul(1 << record.restarts.min(16)).min(LONGEST_PAUSE);
-            (record.restarts, record.not_before) = (record.restarts + 1, Some(Instant::now() + pause));
-        }
-        record.change = Some(change.clone());
-        let copy = self.members.iter().position(|it| it.stage != Stage::Leaving && it.has_container(id));
-        let Some(index) = copy.filter(|_| matches!(change, Change::Restart | Change::Remove)) else { return };
-        let (worker, run) = (self.members[index].worker.clone(), self.run.clone());
-        let grace = if is_paused || worker.state().is_frozen { Duration::ZERO } else { run.spec.grace };
-        if change == Change::Remove {
-            self.pass_on_sessions(index);
-        }
-        self.retire(index, grace, if trouble.is_some() { grace } else { LAST_CALLS.max(grace) }, false);
-        self.publish_offer();
-        if let Some((what, container)) = trouble.filter(|_| change == Change::Restart).zip(worker.container())
-        {
-            let source = Source {
-                ward: &run.incarnation.ward,
-                incarnation: run.incarnation.number,
-                copy: worker.number,
-            };
-            let ended =
-                run.not_serving(format!("container {}", container.name), what, run.tail.last_words(source));
-            let exit = v1::CopyExit { copy: worker.number, ..Default::default() };
-            self.copy_failed(&format!("{worker} is restarted; it"), exit, Some(worker.started.at), ended);
-        }
-    }
-
-    /// Gives the engine the changes whose containers have finished their calls.
-    fn begin_changes(&mut self) {
-        let Some(all) = &mut self.containers else { return };
-        for (id, record) in all.records.iter_mut().filter(|(_, it)| !it.is_being_changed) {
-            let Some(change) = record.change.clone() else { continue };
-            let container = all.service.containers.iter().find(|it| it.id == *id && it.state.is_wanted());
-            let is_successor =
-                |it: &Container| it.role == Role::Successor(id.clone()) && it.state == State::Running;
-            let is_needed = container.is_some_and(|it| it.role == Role::Member)
-                && !all.service.containers.iter().any(is_successor);
-            let is_drained = !self.members.iter().any(|it| it.has_container(id));
-            let is_due = change != Change::Remove
-                || all.refusal.as_ref().is_none_or(|(_, at)| at.elapsed() > FIRST_PAUSE);
-            if container.is_none() && change != Change::Remove {
-                // Somebody has stopped it meanwhile.
-                record.change = None;
-            } else if is_needed && change == Change::Remove {
-                // Its successor has ended while it finished its calls.
-                (record.change, record.adopted) = (None, None);
-            } else if is_due && (is_drained || matches!(change, Change::Replace(_))) {
-                record.is_being_changed = true;
-                let id = id.clone();
-                self.errands.push(all.engine.change(&id, change).map(|ended| (id, ended)).boxed());
-            }
-        }
-    }
-
-    pub(super) fn errand_ended(&mut self, (id, ended): Outcome) {
-        let Some(all) = &mut self.containers else { return };
-        let Some(record) = all.records.get_mut(&id) else { return };
-        record.is_being_changed = false;
-        match (record.change.take(), ended) {
-            (Some(Change::Replace(_)), Err(why)) => self.end_trial(Progress::Hindered(why)),
-            (change, Err(why)) => {
-                all.refusal = Some((why, Instant::now()));
-                // Its successor stays, so it has to go. Any other is taken as it is.
-                record.change = change.filter(|it| *it == Change::Remove);
-                record.adopted = record.adopted.filter(|_| record.change.is_some());
-            }
-            (Some(Change::Start | Change::Restart), Ok(())) => record.restarted_at = Some(Instant::now()),
-            _ => {}
         }
     }
 }

@@ -7,11 +7,12 @@
 use std::{sync::Arc, time::Duration};
 
 use tokio::{sync::watch, time::Instant};
+use wardkeep_proto::v1::ExitKind;
 use wardkeep_server::boxed_service::BoxedService;
 
 use super::{
-    FIRST_PAUSE, Member, Phase, Pool,
-    containers::Containers,
+    Member, Phase, Pool,
+    backoff::Backoff,
     problems::{SLOW_START, why_ended, wrong_at_start},
 };
 use crate::{
@@ -106,13 +107,12 @@ impl Pool {
 
     /// `None` if the copies can take its place, or if a new process might have the candidate's files.
     fn start_control(&mut self, candidate: &Member) -> Option<(Member, Arc<Copies>)> {
-        let (old, what) = match self.ready().next().map(|it| &it.worker.started.release) {
-            Some(running) if self.containers.is_some() => {
-                (running, Launch::Candidate(running.image()?.to_owned()))
-            }
-            _ => (self.run.release.get()?, Launch::Process),
+        let running = self.ready().next().map(|it| &it.worker.started.release);
+        let (old, what) = match running.zip(running.and_then(|it| it.image())) {
+            Some((running, image)) => (running, Launch::Candidate(image.to_owned())),
+            None => (self.run.release.get()?, Launch::Process),
         };
-        let is_needed = self.wanted() <= 1 || self.run.program.is_http();
+        let is_needed = self.outlook.wanted <= 1 || self.run.program.is_http();
         if !is_needed || old.has_place_of(&candidate.worker.started.release) || !old.is_intact() {
             return None;
         }
@@ -131,7 +131,7 @@ impl Pool {
             member.worker.outgoing.set_shadowed(false);
         }
         // An old container has to give up its name in the roll, so the control keeps the old assets instead.
-        if self.containers.is_none() || self.time_for_old_assets().is_none() {
+        if self.outlook.keeps_candidate || self.time_for_old_assets().is_none() {
             self.end_control();
         }
     }
@@ -175,15 +175,15 @@ impl Pool {
         }
         if let Some((member, list)) = candidate {
             member.worker.outgoing.set_shadowed(false);
-            if self.containers.is_some() {
+            if self.outlook.keeps_candidate {
+                self.members.push(Member { ready: None, ..member });
+            } else {
                 // Its sessions and its pages need it until the service has containers of its release.
                 self.keep_spare(member, Some(list), Duration::ZERO);
-            } else {
-                self.members.push(Member { ready: None, ..member });
             }
         }
         (self.run, self.failed_start, self.incident) = (run.clone(), None, None);
-        (self.next_start, self.pause) = (Instant::now(), FIRST_PAUSE);
+        self.backoff = Backoff::default();
         self.last_failures = [None; 2];
         self.trial = Some(Trial { run, progress, candidate: None, control: None, has_passed });
         if self.run.route.current.load().is_some() {
@@ -216,19 +216,14 @@ impl Pool {
         let is_new = |it: &Member| it.stage != Stage::Leaving && it.is_of(&trial.run);
         // A copy that could not be started is no member.
         let member = self.members.iter().find(|member| member.worker.number == number);
-        let was_stopped = self.containers.is_some() && ended.error.is_none();
+        let was_stopped = ended.kind == ExitKind::Stopped && ended.error.is_none();
         if candidate.is_some() || trial.candidate.is_none() && member.is_none_or(is_new) && !was_stopped {
             self.end_trial(failed(ended));
         }
     }
 
     pub(super) fn look_at_trial(&mut self) {
-        let (is_up, wanted) = (self.is_up(), self.wanted());
-        let has_more_to_roll =
-            self.containers.as_ref().zip(self.image_to_roll()).map(|(it, image)| !it.all_have(image));
-        if has_more_to_roll.is_some() && wanted == 0 {
-            return self.end_trial(Progress::Hindered("its containers have been stopped".to_owned()));
-        }
+        let is_up = self.is_up();
         let Some(Trial { run, progress, candidate, control, .. }) = &mut self.trial else { return };
         if !is_up || run.incarnation.number != self.run.incarnation.number {
             return self.end_trial(Progress::Down);
@@ -245,7 +240,7 @@ impl Pool {
         {
             return self.end_trial(Progress::Failed(why));
         }
-        let wanted = self.containers.as_ref().map_or(wanted, Containers::alive);
+        let ready = members().filter(|it| it.stage == Stage::Ready).count();
         let is_announced = !matches!(*progress.borrow(), Progress::Begun);
         match candidate {
             Some((member, copies)) if !is_announced => {
@@ -268,8 +263,7 @@ impl Pool {
                 progress.send_replace(Progress::Ready(Arc::new(candidate)));
             }
             None if members().all(|it| it.is_of(run))
-                && members().filter(|it| it.stage == Stage::Ready).count() >= wanted
-                && has_more_to_roll != Some(true) =>
+                && self.outlook.ready_after_roll.is_some_and(|wanted| ready >= wanted) =>
             {
                 progress.send_replace(Progress::Rolled);
                 self.start_time_of_spares();

@@ -18,7 +18,7 @@ pub struct DeployArgs {
     #[command(flatten)]
     pub of: OfNodes,
     /// Stop the deploy in progress. If there is none, roll back the last deploy
-    #[arg(long, conflicts_with_all = ["accept_changes", "diff", "expect_change", "shadow", "requests", "calls", "within", "warm_up", "allow_unproven", "watch", "release"])]
+    #[arg(long, conflicts_with_all = ["accept_changes", "diff", "expect_change", "shadow", "requests", "calls", "within", "warm_up", "allow_unproven", "watch", "release", "image"])]
     pub undo: bool,
     /// Undo the last deploy that has passed, even if a later one was stopped
     #[arg(long, requires = "undo")]
@@ -50,6 +50,9 @@ pub struct DeployArgs {
     /// Roll out even if there are too few calls. A release that proves worse is still stopped
     #[arg(long)]
     pub allow_unproven: bool,
+    /// For containers: deploy this image, such as shop:1.4 [default: the name that they were made with]
+    #[arg(long, value_name = "IMAGE", requires = "ward", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    pub image: Option<String>,
     /// Let old and new containers write to the service's volumes at the same time
     #[arg(long, requires = "ward")]
     pub share_volumes: bool,

@@ -53,6 +53,11 @@ pub(crate) async fn run(session: &Session, args: &DeployArgs) -> Result<Exit, Fa
     {
         supplied = Some(Supplied::read(session, file, &request.shadowed_methods).await?);
     }
+    if !args.undo
+        && fleet.wards.iter().any(|it| short_name(it) == request.ward && containers::of(it).is_some())
+    {
+        session.out.progress("A deploy changes only the image. For edits of the compose file or .env, use `docker compose up -d`.");
+    }
     confirm(
         &args.change,
         if args.undo { "undo the deploy of" } else { "deploy" },
@@ -175,6 +180,7 @@ fn request(fleet: &Fleet, args: &DeployArgs) -> Result<(DeployRequest, String), 
         warm_up: args.warm_up.map(duration),
         allow_unproven: args.allow_unproven,
         share_volumes: args.share_volumes,
+        image: args.image.clone().unwrap_or_default(),
         watch: args.watch.map(duration),
         release_name: args.release.clone().unwrap_or_default(),
         reason: args.change.reason.clone(),

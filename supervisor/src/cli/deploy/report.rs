@@ -112,6 +112,7 @@ fn same_command(deploy: &Deploy, args: &DeployArgs) -> String {
     command.extend(switches.into_iter().filter_map(|(switch, is_set)| is_set.then_some(switch)));
 
     command.extend(args.requests.as_ref().map(|file| flag("requests", &file.to_string_lossy())));
+    command.extend(args.image.as_ref().map(|name| flag("image", name)));
     command.extend(args.calls.map(|calls| flag("calls", &calls.to_string())));
     command.extend(args.release.as_ref().map(|name| flag("release", name)));
     command.extend(some(&args.change.reason).map(|reason| flag("reason", reason)));

@@ -3,12 +3,11 @@
 //! example while the engine is not reachable. The node is silent then, and its launch finds out why.
 
 use std::{
-    collections::{BTreeSet, HashMap},
+    collections::BTreeSet,
     path::{Path, PathBuf},
     time::Duration,
 };
 
-use bollard::query_parameters::EventsOptions;
 use futures_util::{
     StreamExt as _,
     future::BoxFuture,
@@ -18,7 +17,10 @@ use tokio::time::{sleep, timeout};
 
 use crate::launcher::{
     LauncherEvent,
-    docker::{ContainerNews, Engine, REQUEST_TIMEOUT, SHORT_ID, absence},
+    docker::{
+        ContainerNews, Engine, REQUEST_TIMEOUT, SHORT_ID, absence,
+        events::{self, Event},
+    },
     spec::{Launch, LaunchKind},
 };
 
@@ -124,17 +126,11 @@ fn changes(socket: PathBuf) -> impl futures_util::Stream<Item = (PathBuf, Change
 
 impl Engine {
     fn changes(self) -> impl futures_util::Stream<Item = Change> {
-        let filters = HashMap::from([
-            ("type".to_owned(), vec!["container".to_owned()]),
-            ("event".to_owned(), vec!["die".to_owned(), "start".to_owned()]),
-        ]);
-        let options = EventsOptions { filters: Some(filters), ..Default::default() };
-        let events = self.docker.events(Some(options)).take_while(|event| std::future::ready(event.is_ok()));
-        events.filter_map(|event| async {
-            let event = event.ok()?;
-            let actor = event.actor?;
-            let (id, mut attributes) = (actor.id?, actor.attributes.unwrap_or_default());
-            let has_ended = event.action.is_none_or(|action| action != "start");
+        let events =
+            events::read(&self.docker, &[("type", &["container"]), ("event", &["die", "start"])], None, None);
+        events.take_while(|event| std::future::ready(event.is_ok())).filter_map(|event| async {
+            let Event { id, action, mut attributes, .. } = event.ok()?;
+            let has_ended = action != "start";
             let exit_code = has_ended.then(|| attributes.remove("exitCode").unwrap_or_default());
             let short: String = id.chars().take(SHORT_ID).collect();
             let own = [Some(id), Some(short.clone()), attributes.remove("name")].into_iter().flatten();

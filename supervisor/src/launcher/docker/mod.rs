@@ -6,6 +6,7 @@
 //! it lists, inspects, unpauses, kills and starts containers, and listens to their events.
 
 pub(crate) mod deaths;
+pub(crate) mod events;
 #[cfg(test)]
 mod tests;
 
@@ -19,7 +20,7 @@ use bollard::{
     API_DEFAULT_VERSION, Docker,
     errors::Error,
     models::{ContainerState, ContainerStateStatusEnum as Status},
-    query_parameters::{EventsOptions, ListContainersOptions},
+    query_parameters::ListContainersOptions,
 };
 use chrono::{DateTime, Utc};
 use futures_util::StreamExt as _;
@@ -195,15 +196,8 @@ impl Engine {
     async fn has_stop_event(&self, id: &str, state: &ContainerState) -> bool {
         let started = state.started_at.as_deref().and_then(|at| DateTime::parse_from_rfc3339(at).ok());
         let Some(started) = started else { return false };
-        let time = |at: DateTime<Utc>| Some(at.format("%s.%f").to_string());
-        let filters = [("type", "container"), ("event", "stop"), ("container", id)];
-        let filters = filters.map(|(key, value)| (key.to_owned(), vec![value.to_owned()]));
-        let options = EventsOptions {
-            since: time(started.to_utc()),
-            until: time(Utc::now()),
-            filters: Some(filters.into()),
-        };
-        let mut events = self.docker.events(Some(options));
+        let filters: [(_, &[_]); 3] = [("type", &["container"]), ("event", &["stop"]), ("container", &[id])];
+        let mut events = events::read(&self.docker, &filters, Some(started.to_utc()), Some(Utc::now()));
         matches!(timeout(REQUEST_TIMEOUT, events.next()).await, Ok(Some(Ok(_))))
     }
 

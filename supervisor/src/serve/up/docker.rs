@@ -64,6 +64,7 @@ pub(super) async fn run(
     stop: &CancellationToken,
 ) -> Infallible {
     let Some(compose) = compose else { return pending().await };
+    compose.warning().into_iter().for_each(print::say);
     let serve_web = async {
         if let Some(listener) = web {
             console::published(listener, session.clone(), project.links(), stop.clone()).await;

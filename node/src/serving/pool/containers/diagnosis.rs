@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::{Member, Record};
 use crate::{
     process::containers::{Container, Health, Service, State},
-    serving::container_plan::Urgency,
+    serving::{activity::Activity, container_plan::Urgency},
     ward::rules::Rules,
 };
 
@@ -31,29 +31,39 @@ pub(super) fn diagnose(
     service: &Service,
     rules: &Rules,
 ) -> Diagnosis {
-    let (broken, is_frozen) = copy.map_or((None, false), |copy| {
+    let (broken, is_frozen, activity) = copy.map_or((None, false, Activity::Idle), |copy| {
         let state = copy.worker.state();
-        (state.broken.clone(), state.is_frozen)
+        (state.broken.clone(), state.is_frozen, state.activity)
     });
-    let is_worn = record.is_asked || copy.is_some_and(|it| it.is_convicted || it.worn_out.is_some());
+    // It may be importing or recovering its data.
+    let has_check = !container.check_interval.is_zero() || container.health != Health::Fine;
+    let is_still_starting = has_check && record.well_at < Some(container.started_at);
+    let follows_neighbour = container.needs_restart_after.is_some() && !is_still_starting;
+    let is_worn = record.is_asked
+        || follows_neighbour
+        || copy.is_some_and(|it| it.is_convicted || it.worn_out.is_some());
     let otherwise = is_worn.then_some(Urgency::InTurn);
     let what = match (container.state, &container.health, broken) {
+        (State::Ended, ..) => {
+            let what = "has ended by itself; start or remove it with compose, or give it a restart policy";
+            return Diagnosis { what: Some(what.to_owned()), restart: None };
+        }
         (State::GivenUp, ..) => {
             let what = "has crashed, and its restart policy has given up; start it with compose";
             return Diagnosis { what: Some(what.to_owned()), restart: None };
         }
-        (State::Crashed, ..) if record.restarts >= MAX_STARTS => {
+        (State::Crashed, ..) if record.backoff.failures >= MAX_STARTS => {
             let what = "keeps crashing, and is not started again; start it with compose, or give it a restart policy".to_owned();
             return Diagnosis { what: Some(what), restart: None };
         }
         (State::Paused, ..) => {
-            let is_frozen = record.paused_for >= PAUSED_FOR && rules.replace_frozen;
+            let is_frozen = record.paused_for >= PAUSED_FOR && rules.replace_frozen && !is_still_starting;
             return Diagnosis {
                 what: Some("is paused".to_owned()),
                 restart: is_frozen.then_some(Urgency::Now).or(otherwise),
             };
         }
-        (State::Running, _, Some(what)) if is_frozen => {
+        (State::Running, _, Some(what)) if is_frozen && !is_still_starting => {
             return Diagnosis { what: Some(what), restart: Some(Urgency::Now) };
         }
         (State::Running, Health::Failing(how), _) => format!("is unhealthy: {how}"),
@@ -63,16 +73,23 @@ pub(super) fn diagnose(
     let excuse = match &service.waits_for {
         _ if !rules.replace_failing => "replace_failing is off".to_owned(),
         Some(other) => format!("it depends on {other}"),
+        None if is_still_starting => {
+            "it has not been healthy since it started; `wardkeep ward restart` does it anyway".to_owned()
+        }
         None if record
             .excused_at
             .is_some_and(|at| at.elapsed() < TIME_TO_RECOVER.max(2 * container.check_interval)) =>
         {
             "a service that it needs has just been unhealthy".to_owned()
         }
-        None if record.restarts > 1 => {
+        None if activity == Activity::Unknown => return Diagnosis { what: Some(what), restart: otherwise },
+        None if activity == Activity::Busy => {
+            "it is busy, maybe with a recovery; `wardkeep ward restart` does it anyway".to_owned()
+        }
+        None if record.backoff.failures > 1 => {
             let what = format!(
                 "{what}; {} restarts have not helped, so it is restarted less often",
-                record.restarts
+                record.backoff.failures
             );
             return Diagnosis { what: Some(what), restart: Some(Urgency::InTurn) };
         }

@@ -1,0 +1,104 @@
+//! The pool's part for copies that are processes: it carries out the [plan].
+
+use std::future::pending;
+
+use futures_util::{FutureExt as _, future::BoxFuture};
+use tokio::time::{Instant, sleep};
+use wardkeep_proto::v1;
+
+use super::{
+    LOOK_INTERVAL, Member, Pool,
+    kind::{Kind, Outlook},
+};
+use crate::serving::{
+    plan::{self, Stage, Step},
+    run::Launch,
+};
+
+/// So many silent copies may finish their calls at a time. If a database hangs, each replacement falls silent, too.
+const MAX_SILENT_COPIES: usize = 8;
+
+pub(super) struct Processes;
+
+impl Kind for Processes {
+    fn news(&mut self, is_down: bool) -> BoxFuture<'_, ()> {
+        if is_down { pending().boxed() } else { sleep(LOOK_INTERVAL).boxed() }
+    }
+
+    fn follow(&mut self, pool: &mut Pool) {
+        if pool.is_up() {
+            pool.follow_plan();
+        }
+    }
+
+    fn outlook(&self, pool: &Pool) -> Outlook {
+        Outlook {
+            wanted: pool.run.serve.copies,
+            ready_after_roll: Some(pool.run.serve.copies),
+            has_started: pool
+                .ready()
+                .next()
+                .is_some_and(|oldest| oldest.incarnation == pool.run.incarnation.number),
+            holds_calls: true,
+            keeps_candidate: true,
+            ..Outlook::default()
+        }
+    }
+}
+
+impl Pool {
+    fn follow_plan(&mut self) {
+        self.retire_silent_copies();
+        while self.is_up() {
+            let stages = Vec::from_iter(self.members.iter().map(|it| (it.stage, it.is_outdated(&self.run))));
+            let is_exclusive = self.run.is_exclusive();
+            match plan::next(&stages, self.run.serve.copies, is_exclusive) {
+                Some(Step::Retire(index)) => {
+                    // If only one can run, new calls wait meanwhile.
+                    let patience =
+                        if is_exclusive { self.run.spec.grace } else { self.run.time_for_last_calls() };
+                    self.pass_on_sessions(index);
+                    match self.time_as_spare(index) {
+                        Some(time) => {
+                            let member = self.members.remove(index);
+                            self.keep_spare(member, None, time);
+                        }
+                        None => self.retire(index, self.run.spec.grace, patience, false),
+                    }
+                    self.publish_offer();
+                }
+                Some(Step::Start) if self.backoff.is_due(Instant::now()) => self.start_copy(),
+                _ => return,
+            }
+        }
+    }
+
+    /// Makes room for the replacement of each copy that looks frozen, but may still finish its calls.
+    fn retire_silent_copies(&mut self) {
+        let is_silent = |it: &Member| it.stage == Stage::Ready && it.worker.state().is_given_up;
+        while let Some(index) = self.members.iter().position(is_silent) {
+            let leaving = self.members.iter().filter(|it| it.stage == Stage::Leaving).count();
+            if leaving >= self.run.serve.copies.max(MAX_SILENT_COPIES) {
+                return;
+            }
+            self.retire(index, self.run.spec.grace, self.run.time_for_last_calls(), false);
+
+            let worker = &self.members[index].worker;
+            let text = format!(
+                "{worker} neither answers nor uses the processor; it is replaced, and may finish its calls"
+            );
+            self.report(Some(v1::CopyExit { copy: worker.number, text, ..Default::default() }));
+        }
+    }
+
+    fn start_copy(&mut self) {
+        match self.launch(&self.run.clone(), Launch::Process) {
+            Ok(member) => self.members.push(member),
+            Err(ended) => {
+                self.ended_in_trial(self.started, &ended);
+                let exit = v1::CopyExit { copy: self.started, ..Default::default() };
+                self.copy_failed(&format!("copy {}", self.started), exit, None, ended);
+            }
+        }
+    }
+}
