@@ -11,6 +11,9 @@ image:
 # Use "[::]" if pods have IPv6 addresses.
 listenAddress: 0.0.0.0
 
+# For the proxy's certificate.
+clusterDomain: cluster.local
+
 tls:
   # Without TLS, every pod that reaches the supervisor can change everything.
   enabled: true
@@ -29,7 +32,10 @@ supervisor:
   # The volume of a supervisor without PostgreSQL. It has the history, the jobs and the certificate authority.
   volume:
     size: 2Gi
+    # null is the default class, and "" is none.
     storageClassName: null
+  # The Service that names the pods. Default: that of an existing StatefulSet, or else the headless RELEASE-pods.
+  serviceName: ""
   resources:
     requests: {cpu: 50m, memory: 64Mi}
     limits: {memory: 1Gi}

@@ -42,6 +42,7 @@ spec:
             - --host={{ $name }}
             - --host={{ $name }}.{{ .Release.Namespace }}
             - --host={{ $name }}.{{ .Release.Namespace }}.svc
+            - --host={{ $name }}.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain | default "cluster.local" }}
           volumeMounts:
             - {name: data, mountPath: /data}
             - {name: join, mountPath: /join, readOnly: true}

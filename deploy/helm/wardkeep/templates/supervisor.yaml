@@ -1,4 +1,11 @@
 {{- $own := list $ "supervisor" }}
+{{- /* The Service and the volume of a StatefulSet cannot be changed. */}}
+{{- $installed := lookup "apps/v1" "StatefulSet" .Release.Namespace .Release.Name }}
+{{- $headless := printf "%s-pods" .Release.Name }}
+{{- $class := .Values.supervisor.volume.storageClassName }}
+{{- range dig "spec" "volumeClaimTemplates" list $installed }}
+{{- $class = $class | default .spec.storageClassName }}
+{{- end }}
 {{- define "wardkeep.supervisorState" -}}
 env:
   - {name: POD_IP, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
@@ -33,6 +40,18 @@ spec:
     - {name: metrics, port: 7480}
 ---
 apiVersion: v1
+kind: Service
+metadata:
+  name: {{ $headless }}
+  labels: {{- include "wardkeep.labels" $own | nindent 4 }}
+spec:
+  clusterIP: None
+  publishNotReadyAddresses: true
+  selector: {{- include "wardkeep.selector" $own | nindent 4 }}
+  ports:
+    - {name: grpc, port: 7400}
+---
+apiVersion: v1
 kind: ConfigMap
 metadata:
   name: {{ .Release.Name }}
@@ -46,7 +65,7 @@ metadata:
   name: {{ .Release.Name }}
   labels: {{- include "wardkeep.labels" $own | nindent 4 }}
 spec:
-  serviceName: {{ .Release.Name }}
+  serviceName: {{ .Values.supervisor.serviceName | default (dig "spec" "serviceName" $headless $installed) }}
   replicas: {{ include "wardkeep.supervisors" . }}
   podManagementPolicy: Parallel
   selector:
@@ -96,6 +115,11 @@ spec:
           ports:
             - {name: grpc, containerPort: 7400}
             - {name: metrics, containerPort: 7480}
+          # It may have to migrate a large store first.
+          startupProbe:
+            tcpSocket: {port: grpc}
+            periodSeconds: 2
+            failureThreshold: 900
           # The kubelet's own gRPC probe has no TLS.
           readinessProbe:
             exec: {command: [/wardkeep, health, --timeout, 3s]}
@@ -118,8 +142,8 @@ spec:
       spec:
         accessModes: [ReadWriteOnce]
         resources: {requests: {storage: {{ .Values.supervisor.volume.size }}}}
-        {{- with .Values.supervisor.volume.storageClassName }}
-        storageClassName: {{ quote . }}
+        {{- if kindIs "string" $class }}
+        storageClassName: {{ quote $class }}
         {{- end }}
   {{- end }}
 ---
