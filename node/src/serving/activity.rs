@@ -10,12 +10,16 @@ use crate::process::containers::{Container, Engine, Health, Usage};
 /// The time between two measurements.
 const WINDOW: Duration = Duration::from_secs(5);
 
+/// One may be a pause in its work.
+const QUIET_WINDOWS: u32 = 2;
+
 /// A container that uses less in a window is idle.
 const MIN_CPU: Duration = Duration::from_millis(100);
 const MIN_DISK_BYTES: u64 = 256 << 10;
 
-/// A `HEALTHCHECK` that takes longer mostly waits.
+/// A `HEALTHCHECK` that takes longer than this, or than one such part of its interval, mostly waits. So it does in a busy container.
 const MAX_CPU_OF_CHECK: Duration = Duration::from_millis(500);
+const PARTS_OF_INTERVAL: u32 = 25;
 
 /// After its work, a container has this time and two health checks to become healthy.
 const TIME_TO_FINISH: Duration = Duration::from_secs(30);
@@ -33,7 +37,9 @@ pub(super) enum Activity {
 fn has_worked(container: &Container, before: Usage, after: Usage) -> bool {
     let checks =
         WINDOW.as_millis().div_ceil((container.check_interval + container.check_time).as_millis().max(1));
-    let of_checks = container.check_time.min(MAX_CPU_OF_CHECK) * checks as u32;
+    let of_checks =
+        container.check_time.min(MAX_CPU_OF_CHECK).min(container.check_interval / PARTS_OF_INTERVAL)
+            * checks as u32;
     after.cpu.saturating_sub(before.cpu) >= of_checks + MIN_CPU
         || after.disk.saturating_sub(before.disk) >= MIN_DISK_BYTES
 }
@@ -50,15 +56,23 @@ pub(super) async fn watch(engine: &dyn Engine, container: &Container, worker: &W
         Some(has_worked(container, before, engine.usage(&container.id).await?))
     };
     let mut busy_until = Instant::now();
+    let mut windows = 0;
     loop {
-        let mut activity = Activity::Unknown;
         if let Some(container) = unhealthy() {
             if measure(&container).await == Some(true) {
                 busy_until = Instant::now() + TIME_TO_FINISH + 2 * container.check_interval;
             }
-            activity = if Instant::now() < busy_until { Activity::Busy } else { Activity::Idle };
+            windows += 1;
+        } else {
+            windows = 0;
         }
-        worker.state().activity = activity;
+        worker.state().activity = if Instant::now() < busy_until {
+            Activity::Busy
+        } else if windows < QUIET_WINDOWS {
+            Activity::Unknown
+        } else {
+            Activity::Idle
+        };
         sleep(CHECK_INTERVAL).await;
     }
 }
@@ -72,7 +86,7 @@ mod tests {
         let ms = Duration::from_millis;
         let usage = |cpu, disk| Usage { tasks: 1, cpu: ms(cpu), memory: 0, disk };
         for (check_time, cpu, disk, expected) in
-            [(200, 600, 4_096, false), (20, 600, 0, true), (30_000, 900, 0, true), (20, 0, 1 << 20, true)]
+            [(100, 300, 4_096, false), (20, 300, 0, true), (900, 400, 0, true), (20, 0, 1 << 20, true)]
         {
             let container =
                 Container { check_interval: ms(2_000), check_time: ms(check_time), ..Container::default() };

@@ -51,6 +51,8 @@ pub(super) struct Known {
     /// When it last ended without that, and its exit code.
     crash: Option<(DateTime<Utc>, i64)>,
     is_stopped_by_signal: bool,
+    /// The service of the container whose network it uses, if that container has been removed.
+    pub(super) lost_network_of: Option<String>,
     /// When it last became healthy.
     healthy_at: Option<DateTime<Utc>>,
 }
@@ -100,14 +102,8 @@ impl Known {
         self.label(CANDIDATE).is_some()
     }
 
-    pub(super) fn compose_version(&self) -> Option<(u32, u32)> {
-        let mut numbers =
-            self.label(VERSION)?.trim_start_matches('v').split('.').map_while(|it| it.parse().ok());
-        numbers.next().zip(numbers.next())
-    }
-
     pub(super) fn is_of_compose_v1(&self) -> bool {
-        matches!(self.compose_version(), Some((1, _)))
+        self.label(VERSION).is_some_and(|version| version.starts_with("1."))
     }
 
     pub(super) fn tag(&self) -> &str {
@@ -116,6 +112,11 @@ impl Known {
 
     pub(super) fn networks(&self) -> impl Iterator<Item = (&String, &EndpointSettings)> {
         self.inspected.network_settings.iter().filter_map(|it| it.networks.as_ref()).flatten()
+    }
+
+    /// The ID of the container whose network it uses.
+    pub(super) fn network_owner(&self) -> Option<&str> {
+        self.inspected.host_config.as_ref()?.network_mode.as_ref()?.strip_prefix("container:")
     }
 
     /// Its address in each network.

@@ -20,7 +20,7 @@ use chrono::Utc;
 use tokio::time::timeout;
 use wardkeep_node::containers::short_id;
 
-use super::{Compose, container::Known, is_absent};
+use super::{Compose, container::Known, is_absent, settings::IMAGE, unless_absent};
 use crate::launcher::docker::describe;
 
 /// Its tags are PROJECT.SERVICE.ID.
@@ -81,7 +81,9 @@ impl Compose {
 
     /// What the Compose that has made `old` calls the image with this ID. From 5.4 on, that is its manifest if the store has those.
     pub(super) async fn digest_for_compose(&self, old: &Known, image: &str) -> Result<String, Error> {
-        if old.compose_version() < Some((5, 4)) || old.inspected.image_manifest_descriptor.is_none() {
+        // Some builds of Compose leave the label of their version empty.
+        let manifest = old.inspected.image_manifest_descriptor.as_ref().and_then(|it| it.digest.as_deref());
+        if manifest.is_none() || manifest != old.label(IMAGE) {
             return Ok(image.to_owned());
         }
         let options = ListImagesOptions { all: true, manifests: true, ..Default::default() };
@@ -130,7 +132,7 @@ impl Compose {
         for (tag, image) in wanted {
             if ours.remove(tag.as_str()).is_none() {
                 let options = TagImageOptions { repo: Some(REPOSITORY.to_owned()), tag: Some(tag.clone()) };
-                super::unless_absent(self.docker.tag_image(image, Some(options)).await)?;
+                unless_absent(self.docker.tag_image(image, Some(options)).await)?;
             }
         }
 

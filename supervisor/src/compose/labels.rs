@@ -111,7 +111,15 @@ impl Description {
                 OTHERS.join(", .")
             )
         });
-        Some(match (Self::parse(service, &ours), before.filter(|it| it.port.is_some())) {
+        let before = before.filter(|it| it.port.is_some());
+        let mut parsed = Self::parse(service, &ours);
+        // The unknown label may be a misspelling of one that has gone.
+        if let (Ok(now), Some(before), Some(why)) = (&parsed, before, &unknown)
+            && (now.port, &now.keys) != (before.port, &before.keys)
+        {
+            parsed = Err(why.clone());
+        }
+        Some(match (parsed, before) {
             (Ok(description), _) => Self { problem: unknown, ..description },
             (Err(why), Some(before)) => {
                 let problem = format!(

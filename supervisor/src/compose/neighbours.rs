@@ -10,17 +10,18 @@ use super::{container::Known, labels::depends_on, project::Project};
 impl Project {
     /// The service after whose restart this container needs one, too.
     pub(super) fn restarted_neighbour<'a>(&'a self, container: &'a Known) -> Option<&'a str> {
-        let mode = container.inspected.host_config.as_ref().and_then(|it| it.network_mode.as_deref());
-        let owner = mode.and_then(|mode| self.containers.get(mode.strip_prefix("container:")?));
-        let of_network = owner.filter(|it| it.started_at() > container.started_at()).and_then(Known::service);
+        let owner = container.network_owner().and_then(|id| self.containers.get(id));
+        let of_network = owner
+            .filter(|it| it.state() == State::Running && it.started_at() > container.started_at())
+            .and_then(Known::service);
 
         let is_renewed =
             |service: &&str| self.renewed_at.get(*service).is_some_and(|at| *at > container.started_at());
-        let declared = depends_on(container).filter(|it| it.restarts).map(|it| it.service).filter(is_renewed);
+        let mut declared =
+            depends_on(container).filter(|it| it.restarts).map(|it| it.service).filter(is_renewed);
         of_network
-            .into_iter()
-            .chain(declared)
-            .find(|service| container.state() == State::Running && self.is_back(service))
+            .or_else(|| declared.find(|service| self.is_back(service)))
+            .filter(|_| container.state() == State::Running)
     }
 
     /// Whether all its containers are well, and no deploy is about to replace more of them.
@@ -35,6 +36,14 @@ impl Project {
                 && self.role(it) == Role::Member
                 && it.image() == first.image()
         })
+    }
+
+    /// The problem of both services, if one was recreated without another that uses its network. No restart helps then.
+    pub(super) fn lost_network(&self, service: &str) -> Option<String> {
+        self.replicas().filter(|(_, it)| it.state() == State::Running).find_map(|(rider, it)| {
+let owner = it.lost_network_of.as_deref().filter(|owner| [*owner, rider].contains(&service) && self.is_back(owner))?;
+Some(format!("{rider} has lost the network of {owner}; run `docker compose up -d --force-recreate --no-deps {rider}`"))
+})
     }
 
     /// The problem of a service whose neighbours need a restart, and have no label that lets us do it.

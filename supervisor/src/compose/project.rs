@@ -95,7 +95,7 @@ impl Project {
     }
 
     pub(super) fn tags(&self) -> BTreeSet<String> {
-        self.senders.values().map(|it| it.borrow().tag.clone()).filter(|tag| !tag.is_empty()).collect()
+        self.replicas().map(|(_, it)| it.tag().to_owned()).filter(|tag| !tag.is_empty()).collect()
     }
 
     pub(super) fn has_new_tag(&self) -> bool {
@@ -106,8 +106,10 @@ impl Project {
     pub(super) fn set(&mut self, id: &str, inspected: Option<ContainerInspectResponse>) {
         if let Some(inspected) = inspected {
             self.containers.entry(id.to_owned()).or_default().inspected = inspected;
-        } else {
-            self.containers.remove(id);
+        } else if let Some(removed) = self.containers.remove(id) {
+            for rider in self.containers.values_mut().filter(|it| it.network_owner() == Some(id)) {
+                rider.lost_network_of = removed.service().map(str::to_owned);
+            }
             self.calls.remove(id);
         }
     }
@@ -250,7 +252,8 @@ impl Project {
             .or(self.port_problems.get(name))
             .or(self.engine_problem.as_ref())
             .cloned()
-            .or_else(|| self.neighbour_left_behind(name));
+            .or_else(|| self.neighbour_left_behind(name))
+            .or_else(|| self.lost_network(name));
         let Some(newest) = self.newest(name).filter(|_| !description.is_ignored) else {
             return Service { problem, ..Service::default() };
         };

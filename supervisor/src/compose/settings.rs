@@ -18,7 +18,7 @@ use super::{
 
 const OF_COMPOSE: &str = "com.docker.compose.";
 /// Compose 2 and later recreate a container if this is not the digest of the image that its tag names.
-const IMAGE: &str = "com.docker.compose.image";
+pub(super) const IMAGE: &str = "com.docker.compose.image";
 /// They also do if this has changed. In Compose 1, it includes the ID of the image, and only the compose file has the rest.
 const CONFIG_HASH: &str = "com.docker.compose.config-hash";
 /// The image and the hash with which Compose 1 has made the container.

@@ -72,6 +72,8 @@ struct Record {
     well_at: Option<DateTime<Utc>>,
     /// Counted in steps, because the node may be paused with it.
     paused_for: Duration,
+    /// Since when it needs a restart because of a neighbour's.
+    left_behind_at: Option<Instant>,
     /// When it last had a dependency that was unwell.
     excused_at: Option<Instant>,
     /// What is wrong with it. The text follows its name.
@@ -385,6 +387,10 @@ impl Pool {
             is_ready || container.state != State::Running || matches!(container.health, Health::Failing(_));
         let slow = self.run.spec.start_timeout.unwrap_or(SLOW_START);
         record.restarted_at = record.restarted_at.filter(|at| !is_settled && at.elapsed() < slow);
+        record.left_behind_at = container
+            .needs_restart_after
+            .as_ref()
+            .map(|_| record.left_behind_at.unwrap_or_else(Instant::now));
         record.is_asked &= container.state.is_alive();
         if service.waits_for.is_some()
             || copy.is_some_and(|it| it.worker.outgoing.is_held_up(TIME_TO_RECOVER))

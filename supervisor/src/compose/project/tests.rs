@@ -45,6 +45,12 @@ fn neighbours_are_restarted_or_named_until_they_have_been() {
     start(&mut project, "exporter1", json!({}), "container:db1");
     assert_eq!(service(&project, "db").problem, None);
     assert_eq!(service(&project, "web").containers[0].needs_restart_after.as_deref(), Some("db"));
+
+    project.set("db1", None);
+    start(&mut project, "db2", json!({ "wardkeep.watch": "true" }), "");
+    assert!(
+        service(&project, "db").problem.as_ref().unwrap().starts_with("exporter has lost the network of db")
+    );
 }
 
 #[test]
@@ -74,6 +80,8 @@ fn a_service_outlasts_a_hook_and_a_wrong_label() {
     start(&mut project, "web2", json!({ "wardkeep.http": "80", "wardkeep.probe": "healthz" }), "");
     let web = service(&project, "web");
     assert!(web.containers.len() == 2 && web.problem.as_ref().unwrap().contains("the old ones apply"));
+    start(&mut project, "web3", json!({ "wardkeep.htpp": "80", "wardkeep.watch": "true" }), "");
+    assert!(project.description("web").unwrap().port.is_some());
 }
 
 #[test]

@@ -21,14 +21,19 @@ const PAUSES: RangeInclusive<Duration> = Duration::from_secs(2)..=Duration::from
 /// A call of this age may keep its copy from being restarted for much longer.
 const LONG_CALL: Duration = Duration::from_secs(2);
 
+/// A copy that drains takes no calls for so long before its time is over.
+const LAST_OF_DRAIN: Duration = Duration::from_secs(10);
+
 impl Containers {
-    /// The copies that answer, and whose restart waits for a long call. In the second half of their time they take no new calls.
+    /// The copies that answer, and whose restart waits for a long call.
     pub(super) fn stand_ins(&self, pool: &Pool) -> Vec<Arc<Worker>> {
         let can_stand_in = |member: &&Member| {
             let record = member.worker.container().and_then(|it| self.records.get(&it.id));
             let awaits_restart = record.is_some_and(|it| it.change == Some(Change::Restart));
-            let has_time =
-                member.orders.borrow().is_some_and(|leave| leave.since.elapsed() < leave.patience / 2);
+            let has_time = member
+                .orders
+                .borrow()
+                .is_some_and(|leave| leave.since.elapsed() + LAST_OF_DRAIN < leave.patience);
             let state = member.worker.state();
             let answers = state.offer.is_some() && state.unhealthy.is_none() && !state.takes_no_calls;
             awaits_restart

@@ -18,6 +18,9 @@ pub(super) const MAX_STARTS: u32 = 4;
 /// When a dependency is back, a container has two health checks to recover, and at least this long.
 pub(super) const TIME_TO_RECOVER: Duration = Duration::from_secs(10);
 
+/// If Compose has restarted a neighbour, it may be about to restart this container, too.
+const TIME_FOR_COMPOSE: Duration = Duration::from_secs(3);
+
 pub(super) struct Diagnosis {
     /// The text follows the container's name.
     pub(super) what: Option<String>,
@@ -38,7 +41,10 @@ pub(super) fn diagnose(
     // It may be importing or recovering its data.
     let has_check = !container.check_interval.is_zero() || container.health != Health::Fine;
     let is_still_starting = has_check && record.well_at < Some(container.started_at);
-    let follows_neighbour = container.needs_restart_after.is_some() && !is_still_starting;
+    let may_be_recovering = container.health != Health::Fine && activity != Activity::Idle;
+    let follows_neighbour = record.left_behind_at.is_some_and(|at| at.elapsed() > TIME_FOR_COMPOSE)
+        && !is_still_starting
+        && !may_be_recovering;
     let is_worn = record.is_asked
         || follows_neighbour
         || copy.is_some_and(|it| it.is_convicted || it.worn_out.is_some());
@@ -71,6 +77,7 @@ pub(super) fn diagnose(
         _ => return Diagnosis { what: None, restart: otherwise },
     };
     let excuse = match &service.waits_for {
+        _ if is_worn => return Diagnosis { what: Some(what), restart: otherwise },
         _ if !rules.replace_failing => "replace_failing is off".to_owned(),
         Some(other) => format!("it depends on {other}"),
         None if is_still_starting => {
@@ -82,7 +89,7 @@ pub(super) fn diagnose(
         {
             "a service that it needs has just been unhealthy".to_owned()
         }
-        None if activity == Activity::Unknown => return Diagnosis { what: Some(what), restart: otherwise },
+        None if activity == Activity::Unknown => return Diagnosis { what: Some(what), restart: None },
         None if activity == Activity::Busy => {
             "it is busy, maybe with a recovery; `wardkeep ward restart` does it anyway".to_owned()
         }
@@ -95,5 +102,5 @@ pub(super) fn diagnose(
         }
         None => return Diagnosis { what: Some(what), restart: Some(Urgency::InTurn) },
     };
-    Diagnosis { what: Some(format!("{what}; it is not restarted, because {excuse}")), restart: otherwise }
+    Diagnosis { what: Some(format!("{what}; it is not restarted, because {excuse}")), restart: None }
 }
