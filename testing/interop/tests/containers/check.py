@@ -104,7 +104,7 @@ def compose():
         before = project.inspect(project.containers("web") + project.containers("app"), ".State.StartedAt")
         project.compose("restart wardkeep")
     assert before == project.inspect(project.containers("web") + project.containers("app"), ".State.StartedAt")
-    with trouble("stop web", "... 503|POST 503", web=0, app=2):
+    with trouble("stop web", "... 503|POST 502", web=0, app=2):
         project.compose("stop web")
     assert not project.containers("web") and "web is stopped" in project.status()[1]
     with trouble("start", "... 503|POST 503"):
@@ -270,6 +270,7 @@ def in_a_row():
             project.build()
             code, report = deploy()
             assert code == 0 and is_tidy(names) and project.images() != before, report
+    until(lambda: sum(".web." in name for name in project.kept_images()) <= 3, "old tags to be removed")
 
 
 def killed():
@@ -296,6 +297,26 @@ def tolerant(look):
         return look()
 
 
+def pinned():
+    name = f"{project.name}-web:2"
+    before = project.images()
+    project.build()
+    (tag,) = {
+        tag
+        for tag in project.shell("docker images --format {{.Repository}}").stdout.split()
+        if re.fullmatch(f"{project.name}.web", tag)
+    }
+    project.shell(f"docker tag {tag} {name} && docker tag {min(before)} {tag}")
+    with trouble("a deploy with --image, and its undo"):
+        assert "build or pull it" in deploy(f"--image {name}0")[1]
+        code, report = deploy(f"--image {name}")
+        assert code == 0 and f"Unless the compose file names {name}" in report, report
+        assert "nothing new" in deploy()[1]
+        assert deploy("--undo")[0] == 0
+    assert project.images() == before
+    project.shell(f"docker rmi {name}")
+
+
 def one_replica():
     with trouble("--scale web=1", web=1):
         project.compose("up -d --no-recreate --scale web=1")
@@ -305,6 +326,11 @@ def one_replica():
         code, report = deploy()
         assert code == 0, report
     assert is_tidy(names) and project.images() != before
+    with trouble("a restart of one replica with a long call", web=1), concurrent.futures.ThreadPoolExecutor() as pool:
+        slow = pool.submit(ask, "PUT", "/", seconds=90)
+        time.sleep(1)
+        project.wardkeep("ward restart web -y")
+        assert slow.result()[0] == 200
 
 
 PARTS = {
@@ -314,6 +340,7 @@ PARTS = {
         healing,
         compose,
         deploys,
+        pinned,
         overtaken,
         in_a_row,
         killed,

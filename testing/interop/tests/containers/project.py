@@ -27,6 +27,7 @@ def sicken(*args):
 signal.signal(signal.SIGUSR1, fail)
 signal.signal(signal.SIGUSR2, sicken)
 Pages.version_string = lambda self: os.uname().nodename
+Pages.do_PUT = lambda self: __import__("time").sleep(45) or self.reply(200, {})
 Pages.log_request = lambda *args: None
 print("the front is up", flush=True)
 """
@@ -40,9 +41,9 @@ def until(find, what, seconds=120):
     return found
 
 
-def ask(verb, path, body=None, port=8000, headers=None):
+def ask(verb, path, body=None, port=8000, headers=None, seconds=40):
     """Returns the status, the body and the headers. A failure has its name as the status."""
-    with contextlib.closing(http.client.HTTPConnection("127.0.0.1", port + SHIFT, timeout=40)) as connection:
+    with contextlib.closing(http.client.HTTPConnection("127.0.0.1", port + SHIFT, timeout=seconds)) as connection:
         try:
             connection.request(verb, path, body, headers or {})
             reply = connection.getresponse()
@@ -52,16 +53,26 @@ def ask(verb, path, body=None, port=8000, headers=None):
 
 
 class Project(contextlib.ExitStack):
+    SOURCE = EXAMPLE
+
     def __init__(self, name):
         super().__init__()
         name += str(SHIFT or "")
         self.name, self.dir = name, pathlib.Path(self.enter_context(tempfile.TemporaryDirectory()), name)
-        shutil.copytree(EXAMPLE, self.dir)
+        shutil.copytree(self.SOURCE, self.dir)
+        self.prepare()
+        self.callback(lambda: self.shell(f"docker rmi {' '.join(self.kept_images())}", check=False))
+        self.callback(self.compose, "down --volumes --remove-orphans --rmi local --timeout 1", check=False)
+
+    def prepare(self):
         shutil.copy(self.dir / "labels.yml", self.dir / "docker-compose.override.yml")
         for port in (8000, 7480):
             self.edit("docker-compose.override.yml", f"{port}:{port}", f"{port + SHIFT}:{port}")
         self.edit("web.py", "with Server(", f"{BREAKABLE}with Server(")
-        self.callback(self.compose, "down --volumes --remove-orphans --rmi local --timeout 1", check=False)
+
+    def kept_images(self):
+        names = self.shell("docker images wardkeep-kept --format '{{.Repository}}:{{.Tag}}'").stdout.split()
+        return [name for name in names if f":{self.name}." in name]
 
     def edit(self, file, old, new):
         text = (self.dir / file).read_text()
