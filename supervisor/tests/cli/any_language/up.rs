@@ -75,9 +75,18 @@ impl Folder {
 
 impl Client {
     /// The first attempt waits until it is cancelled, so only a hedge can answer. See [`with_fixed_delay`].
+    ///
+    /// A proxy learns of copies a moment after `up` has called them ready. A call that begins before that gets no hedge.
     async fn hedges(&self, method: &'static str, file: &str) {
-        assert_eq!(self.call(method, &format!("race {file}")).await.unwrap().result, "won");
-        until(|| fs::read_to_string(file).unwrap() == "cancelled").await;
+        for turn in 0..10 {
+            let file = format!("{file}-{turn}");
+            let call = self.send(method, Request::new(format!("race {file}")));
+            if let Ok(reply) = tokio::time::timeout(Duration::from_secs(5), call).await {
+                assert_eq!(reply.unwrap().get_ref().result, "won");
+                return until(|| fs::read_to_string(&file).unwrap() == "cancelled").await;
+            }
+        }
+        panic!("no call of {method} was hedged");
     }
 }
 
