@@ -121,8 +121,9 @@ impl Checks {
             let upstream = Upstream::new(self.worker.upstream.address.clone());
             let known = self.worker.state().offer.clone();
             let gate = self.worker.state().gate.clone().filter(|_| known.is_none());
+            let is_gated = gate.is_some();
             let mut asked = match &self.worker.upstream.http {
-                _ if gate.is_some() || self.run.program.protocol == Protocol::None => {
+                _ if is_gated || self.run.program.protocol == Protocol::None => {
                     std::future::ready(gate.map_or_else(|| Ok(known.clone().unwrap_or_default()), Err))
                         .boxed()
                 }
@@ -154,7 +155,10 @@ impl Checks {
                 let had_calls = std::mem::replace(&mut calls_before, state.total_calls) != state.total_calls;
                 (state.offer.is_some(), !had_calls && state.unhealthy.is_none())
             };
-            sleep(if !is_ready {
+            sleep(if is_gated {
+                // That has asked nobody, and callers may be waiting.
+                POLL_INTERVAL
+            } else if !is_ready {
                 (started.elapsed() / 10).clamp(POLL_INTERVAL, CHECK_INTERVAL)
             } else if is_idle && probe.is_none() && self.worker.group().is_none() {
                 IDLE_CHECK_INTERVAL
