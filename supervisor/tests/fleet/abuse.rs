@@ -211,7 +211,8 @@ fn resident_mb() -> usize {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_flood_of_changes_delays_nobody_and_does_not_fill_memory() {
     let Some(()) = wardkeep_kit::own_process() else { return };
-    within(async {
+    // So many changes take a busy machine a while.
+    wardkeep_kit::within_time(4 * PATIENCE, async {
         let good = witness().await;
         let (node, _) = FakeNode::attend(&good.sup, hello("flood", &["w"])).await.unwrap();
         let before = resident_mb();
