@@ -25,8 +25,8 @@ RELEASES = [
     ("lacks", "lacks a field", "GET /products/{id}:tags"),
     ("type", "has another content type", "`content-type` differs"),
     ("cache", "lets caches keep private replies", "`cache-control` differs"),
-    ("title", "has a wrong word in a page", "1 line differs"),
-    ("button", "lacks a line in a page", "1 line differs"),
+    ("title", "has a wrong word in a page", "answers differently (GET /pages/{id} on main)"),
+    ("button", "lacks a line in a page", "answers differently (GET /pages/{id} on main)"),
     ("none", "is the same, with new tokens, nonces and dates", "passed"),
     ("layout", "orders, indents and compresses differently", "passed"),
 ]
@@ -59,7 +59,7 @@ for flaw, what, expected in RELEASES:
             begun = time.monotonic()
             deploy = lab.wardkeep("deploy", "app", "-y", check=False)
             took = time.monotonic() - begun
-        print(f"| {what} | `{expected}` | {took:.1f} s | {load.harmed()} |", flush=True)
+        print(f"| {what} | {expected} | {took:.1f} s | {load.harmed()} |", flush=True)
         is_right = expected in " ".join(deploy.stdout.split()) and (deploy.returncode == 0) == (expected == "passed")
         if not is_right or (load.harmed() and flaw != "writes"):
             print(deploy.stdout, deploy.stderr, dict(load.ends), flush=True)
