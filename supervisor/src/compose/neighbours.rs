@@ -1,7 +1,7 @@
 //! The containers that have to be restarted after another service. Pure.
 //!
-//! One that uses the network of another is left in a dead one, whoever restarts that. `restart: true` in `depends_on` is Compose's to
-//! carry out, unless we have done the restart.
+//! A container that shares another's network loses it when that container restarts. Compose applies `restart: true` in `depends_on`
+//! after its own restarts, so wardkeep applies it only after those that it makes.
 
 use wardkeep_node::containers::{Health, Role, State};
 
@@ -41,9 +41,15 @@ impl Project {
     /// The problem of both services, if one was recreated without another that uses its network. No restart helps then.
     pub(super) fn lost_network(&self, service: &str) -> Option<String> {
         self.replicas().filter(|(_, it)| it.state() == State::Running).find_map(|(rider, it)| {
-let owner = it.lost_network_of.as_deref().filter(|owner| [*owner, rider].contains(&service) && self.is_back(owner))?;
-Some(format!("{rider} has lost the network of {owner}; run `docker compose up -d --force-recreate --no-deps {rider}`"))
-})
+            let owner = it
+                .lost_network_of
+                .as_deref()
+                .filter(|owner| [*owner, rider].contains(&service) && self.is_back(owner))?;
+            Some(format!(
+                "{rider} has lost the network of {owner}; \
+                 run `docker compose up -d --force-recreate --no-deps {rider}`"
+            ))
+        })
     }
 
     /// The problem of a service whose neighbours need a restart, and have no label that lets us do it.

@@ -226,17 +226,24 @@ fn share_port(
 
     let mut problems = Vec::new();
     wards.retain(|ward| {
-if claims.contains_key(ward) { return true; }
-let Some(hosts) = known.get(ward) else { return false };
-let clashes = |(other, its_hosts): &(&String, &Vec<String>)| *other != ward && (*its_hosts == hosts || its_hosts.iter().any(|host| hosts.contains(host)));
-let Some((other, _)) = claims.iter().chain(&known).find(clashes) else {
-claims.insert(ward.clone(), hosts.clone());
-return true;
-};
-let why = format!("it shares port {port} with {other}; give one of them the label wardkeep.hosts, with names of its own");
-problems.push((ward.clone(), why));
-!claims.contains_key(other)
-});
+        if claims.contains_key(ward) {
+            return true;
+        }
+        let Some(hosts) = known.get(ward) else { return false };
+        let clashes = |(other, its_hosts): &(&String, &Vec<String>)| {
+            *other != ward && (*its_hosts == hosts || its_hosts.iter().any(|host| hosts.contains(host)))
+        };
+        let Some((other, _)) = claims.iter().chain(&known).find(clashes) else {
+            claims.insert(ward.clone(), hosts.clone());
+            return true;
+        };
+        let why = format!(
+            "it shares port {port} with {other}; \
+             give one of them the label wardkeep.hosts, with names of its own"
+        );
+        problems.push((ward.clone(), why));
+        !claims.contains_key(other)
+    });
     problems
 }
 
