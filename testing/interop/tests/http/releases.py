@@ -25,8 +25,8 @@ RELEASES = [
     ("lacks", "lacks a field", "GET /products/{id}:tags"),
     ("type", "has another content type", "`content-type` differs"),
     ("cache", "lets caches keep private replies", "`cache-control` differs"),
-    ("title", "has a wrong word in a page", "answers differently (GET /pages/{id} on main)"),
-    ("button", "lacks a line in a page", "answers differently (GET /pages/{id} on main)"),
+    ("title", "has a wrong word in a page", "1 line differs"),
+    ("button", "lacks a line in a page", "1 line differs"),
     ("none", "is the same, with new tokens, nonces and dates", "passed"),
     ("layout", "orders, indents and compresses differently", "passed"),
 ]
