@@ -58,9 +58,15 @@ pub(crate) fn document(deploy: &Deploy) -> Json {
         Some(json!({ "ward": it.ward, "method": protocol::name(&calls.name), "old": old, "new": new }))
     });
     let changes = changes::of(deploy).into_iter().map(|it| {
-    let methods = Vec::from_iter(it.methods.iter().map(|path| protocol::name(path)));
-    json!({ "verdict": word(it.verdict), "kind": word(it.group.kind), "text": it.text(deploy), "methods": methods, "requests": it.requests })
-});
+        let methods = Vec::from_iter(it.methods.iter().map(|path| protocol::name(path)));
+        json!({
+            "verdict": word(it.verdict),
+            "kind": word(it.group.kind),
+            "text": it.text(deploy),
+            "methods": methods,
+            "requests": it.requests,
+        })
+    });
     let release_command = deploy.release_command.as_ref().map(|it| {
         let is_unknown = deploy.stage() == DeployStage::End && deploys::is_migrating(deploy);
         json!({ "node": it.node, "state": if is_unknown { "unknown".to_owned() } else { word(it.state()) } })
