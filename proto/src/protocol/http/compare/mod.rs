@@ -292,6 +292,7 @@ mod tests {
         let of = |one: &str, other: &str| names(&reply(200, "", one), &reply(200, "", other));
         for (one, other) in [
             ("value=\"q8ZfT0aK3mXw7LpB2sVdR9\"", "value=\"Hh4nY1cU6eJo5GtA0iWbN3\""),
+            ("value=\"q8Zf-Ta_3mXw7LpB2sV-dR9\"", "value=\"_Hh4nY1cU6eJo5GtA0iWbN3\""),
             ("<script nonce=\"a+b/c==\">", "<script nonce=\"Zz-9_q\">"),
             ("at 2026-12-29T14:03:59.123Z", "at 2026-12-30T09:00:00.5Z"),
             ("Tue, 29 Dec 2026 14:03:59 GMT", "Tue, 29 Dec 2026 14:04:00 GMT"),
@@ -302,6 +303,7 @@ mod tests {
         }
         assert_eq!(of("a\ntotal: 10\nc", "a\ntotal: 12\nc"), "@text.line2");
         assert_eq!(of("a\n10 in stock", "a\n10 sold"), "@text.line2 @text.line2.@shape");
+        assert_ne!(of("value=\"express-delivery-by-noon\"", "value=\"express-delivery-by-night\""), "");
         assert_eq!(of("a\nb\nc", "a\nc"), "@text");
         assert_eq!(names(&reply(200, "", [0, 1]), &reply(200, "", [0, 2])), "@reply");
     }

@@ -18,6 +18,10 @@ const TOKEN_BYTES: usize = 16;
 /// What stands in front of a nonce or the digest of a script, in HTML and in a content security policy.
 const BEFORE_NONCE: [&str; 6] = ["nonce=\"", "nonce='", "'nonce-", "sha256-", "sha384-", "sha512-"];
 
+/// What stands in front of a CSRF token, in a hidden field or a `meta` element, and the length of 128 bits in base64.
+const BEFORE_CSRF_TOKEN: [&str; 2] = ["value=\"", "content=\""];
+const CSRF_TOKEN_BYTES: usize = 22;
+
 /// `9` stands for a digit, and `f` for a hex digit. Further digits that follow are part of it.
 const FORMS: [&str; 5] =
     ["ffffffff-ffff-ffff-ffff-ffffffffffff", "9999-99-99T99:99", "9999-99-99", "99:99", "9:99"];
@@ -76,8 +80,14 @@ pub(super) fn without_noise(text: &str) -> String {
 /// The length of the noise with which `rest` begins. Its first `word` bytes are letters and digits.
 fn noise_at(before: &str, rest: &str, word: usize) -> Option<usize> {
     if BEFORE_NONCE.iter().any(|text| before.ends_with(text)) {
-        let is_base64 = |byte: &u8| byte.is_ascii_alphanumeric() || b"+/=-_".contains(byte);
-        return Some(rest.bytes().take_while(is_base64).count()).filter(|length| *length > 0);
+        return Some(base64_length(rest)).filter(|length| *length > 0);
+    }
+    if BEFORE_CSRF_TOKEN.iter().any(|text| before.ends_with(text)) {
+        let (value, after) = rest.split_at(base64_length(rest));
+        let has_both_cases = value.contains(char::is_uppercase) && value.contains(char::is_lowercase);
+        if value.len() >= CSRF_TOKEN_BYTES && has_both_cases && after.starts_with('"') {
+            return Some(value.len());
+        }
     }
     if word == 0 {
         return None;
@@ -94,6 +104,10 @@ fn noise_at(before: &str, rest: &str, word: usize) -> Option<usize> {
     let digits = rest[..word].bytes().filter(u8::is_ascii_digit).count();
     let is_token = word >= TOKEN_BYTES && digits > 0 && digits < word || word >= 2 * TOKEN_BYTES;
     is_token.then_some(word)
+}
+
+fn base64_length(text: &str) -> usize {
+    text.bytes().take_while(|byte| byte.is_ascii_alphanumeric() || b"+/=-_".contains(byte)).count()
 }
 
 fn has_form(text: &str, form: &str) -> bool {
