@@ -58,12 +58,11 @@ pub(crate) async fn run(session: &Session, args: &DeployArgs) -> Result<Exit, Fa
     {
         session.out.progress("A deploy changes only the image. For edits of the compose file or .env, use `docker compose up -d`.");
     }
-    confirm(
-        &args.change,
-        if args.undo { "undo the deploy of" } else { "deploy" },
-        std::slice::from_ref(&scope),
-    )
-    .await?;
+    // A release that has to prove itself needs only the question about its changes.
+    if !request.ask || args.undo || args.allow_unproven {
+        let action = if args.undo { "undo the deploy of" } else { "deploy" };
+        confirm(&args.change, action, std::slice::from_ref(&scope)).await?;
+    }
     let http_requests = request.requests.len();
     let mut deploy = start(session, request).await?;
     if deploy.supplied_requests as usize != http_requests {

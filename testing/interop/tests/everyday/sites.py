@@ -113,7 +113,7 @@ class Site(contextlib.ExitStack):
                     text += more.decode(errors="replace")
                     if text.endswith("[y/N] "):
                         terminal.write(b"y\n")
-        return Deploy(process.returncode, text, time.monotonic() - begun, text.count("with these changes?"))
+        return Deploy(process.returncode, text, time.monotonic() - begun, text.count("[y/N]"))
 
     def ask(self, visit):
         path, _, cookie = visit.partition(" ")
