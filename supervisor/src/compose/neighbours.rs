@@ -10,6 +10,9 @@ use super::{container::Known, labels::depends_on, project::Project};
 impl Project {
     /// The service after whose restart this container needs one, too.
     pub(super) fn restarted_neighbour<'a>(&'a self, container: &'a Known) -> Option<&'a str> {
+        if container.state() != State::Running {
+            return None;
+        }
         let owner = container.network_owner().and_then(|id| self.containers.get(id));
         let of_network = owner
             .filter(|it| it.state() == State::Running && it.started_at() > container.started_at())
@@ -19,9 +22,7 @@ impl Project {
             |service: &&str| self.renewed_at.get(*service).is_some_and(|at| *at > container.started_at());
         let mut declared =
             depends_on(container).filter(|it| it.restarts).map(|it| it.service).filter(is_renewed);
-        of_network
-            .or_else(|| declared.find(|service| self.is_back(service)))
-            .filter(|_| container.state() == State::Running)
+        of_network.or_else(|| declared.find(|service| self.is_back(service)))
     }
 
     /// Whether all its containers are well, and no deploy is about to replace more of them.

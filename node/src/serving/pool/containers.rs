@@ -249,7 +249,9 @@ impl Kind for Containers {
         for record in self.records.values_mut() {
             record.is_asked = renews;
             record.backoff.end_pause();
-            record.adopted = record.adopted.filter(|_| renews);
+            if !renews {
+                record.adopted = None;
+            }
         }
     }
 
@@ -369,7 +371,7 @@ impl Pool {
                 record.well_at.is_some() && container.address.is_some() && !self.ready().any(Member::is_well);
             let is_new = container.role != Role::Member;
             copy.worker.state().gate =
-                gate(container, self.run.program.protocol, is_new).filter(|_| !is_needed);
+                if is_needed { None } else { gate(container, self.run.program.protocol, is_new) };
         }
         let is_ready = container.state == State::Running && copy.is_some_and(Member::is_well);
         if is_ready && container.health == Health::Fine {

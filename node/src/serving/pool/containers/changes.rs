@@ -47,28 +47,37 @@ impl Containers {
     /// Notes a change, and lets the copy of its container finish its calls if the change ends that.
     pub(super) fn decide(&mut self, pool: &mut Pool, id: &str, change: Change) {
         let Some(record) = self.records.get_mut(id) else { return };
-        let (trouble, is_paused) = (record.trouble.clone(), !record.paused_for.is_zero());
+        let trouble = record.trouble.clone();
+        let is_paused = !record.paused_for.is_zero();
         let is_asked = std::mem::take(&mut record.is_asked);
         if matches!(change, Change::Start | Change::Restart) && !is_asked {
             record.backoff.fail(Instant::now(), PAUSES);
         }
         record.change = Some(change.clone());
+        if !matches!(change, Change::Restart | Change::Remove) {
+            return;
+        }
+
         let copy = pool.members.iter().position(|it| it.stage != Stage::Leaving && it.has_container(id));
-        let Some(index) = copy.filter(|_| matches!(change, Change::Restart | Change::Remove)) else { return };
-        let (worker, run) = (pool.members[index].worker.clone(), pool.run.clone());
+        let Some(index) = copy else { return };
+        let worker = pool.members[index].worker.clone();
+        let run = pool.run.clone();
         let grace = if is_paused || worker.state().is_frozen { Duration::ZERO } else { run.spec.grace };
         if change == Change::Remove {
             pool.pass_on_sessions(index);
         }
         pool.retire(index, grace, if trouble.is_some() { grace } else { LAST_CALLS.max(grace) }, false);
         pool.publish_offer();
+        if change == Change::Remove {
+            return;
+        }
+
         let neighbour = self.own().find(|it| it.id == id).and_then(|it| it.needs_restart_after.as_ref());
-        if let Some(neighbour) = neighbour.filter(|_| change == Change::Restart) {
+        if let Some(neighbour) = neighbour {
             let text = format!("{worker} is restarted, because {neighbour} has been");
             pool.report(Some(v1::CopyExit { copy: worker.number, text, ..Default::default() }));
         }
-        if let Some((what, container)) = trouble.filter(|_| change == Change::Restart).zip(worker.container())
-        {
+        if let Some((what, container)) = trouble.zip(worker.container()) {
             let source = Source {
                 ward: &run.incarnation.ward,
                 incarnation: run.incarnation.number,
@@ -98,7 +107,8 @@ impl Containers {
                 record.change = None;
             } else if is_needed && change == Change::Remove {
                 // Its successor has ended while it finished its calls.
-                (record.change, record.adopted) = (None, None);
+                record.change = None;
+                record.adopted = None;
             } else if is_due && (is_drained || matches!(change, Change::Replace(_))) {
                 record.is_being_changed = true;
                 let id = id.clone();
@@ -115,8 +125,11 @@ impl Containers {
             (change, Err(why)) => {
                 self.refusal = Some((why, Instant::now()));
                 // Its successor stays, so it has to go. Any other is taken as it is.
-                record.change = change.filter(|it| *it == Change::Remove);
-                record.adopted = record.adopted.filter(|_| record.change.is_some());
+                if change == Some(Change::Remove) {
+                    record.change = change;
+                } else {
+                    record.adopted = None;
+                }
             }
             (Some(Change::Start | Change::Restart), Ok(())) => record.restarted_at = Some(Instant::now()),
             _ => {}
