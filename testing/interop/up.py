@@ -124,7 +124,8 @@ class Load(contextlib.AbstractContextManager["Load"]):
     def check(self, what: str) -> None:
         print(f"{what}: {dict(sorted(self.ends.items()))}", flush=True)
         notes = pathlib.Path("notes").read_text().split()
-        assert not self.ends["Get failed"] + self.ends["Get wrong"] and len(notes) == len(set(notes))
+        assert not self.ends["Get failed"] + self.ends["Get wrong"], "a read has failed"
+        assert len(notes) == len(set(notes)), "a write has run twice"
 
 
 def tail_with_pauses(up: Up, what: str) -> float:
