@@ -216,11 +216,10 @@ impl Checks {
 
     /// Whether all calls have ended, or have had their time.
     pub(super) fn is_drained(&self, Leave { since, grace, patience, .. }: Leave) -> bool {
-        self.worker
-            .state()
-            .calls
-            .values()
-            .all(|call| since.elapsed() >= if call.streams { grace } else { patience })
+        let state = self.worker.state();
+        // A stream may never end. But a silent copy may be in the middle of its work for one.
+        let for_streams = if state.is_given_up { patience } else { grace };
+        state.calls.values().all(|call| since.elapsed() >= if call.streams { for_streams } else { patience })
     }
 }
 

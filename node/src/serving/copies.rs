@@ -144,9 +144,9 @@ pub(super) struct CallInProgress {
 }
 
 impl State {
-    /// Whether a kill might destroy work: a caller waits for a reply, or has left a call that may not be repeated.
+    /// Whether a kill might destroy work: a caller waits for a single reply, or a call may not be repeated.
     pub(super) fn has_work(&self) -> bool {
-        self.abandoned_at.is_some() || self.calls.values().any(|call| !call.streams)
+        self.abandoned_at.is_some() || self.calls.values().any(|call| !call.streams || call.request.is_none())
     }
 
     pub(super) fn has_just_failed(&self) -> bool {

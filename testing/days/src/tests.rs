@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use wardkeep_measure::days::{Capacity, Day, Habits, Order, Protocol, Request, Route, Servers};
 
-use crate::{compare, score::Score, way::Way, with_deadlines};
+use crate::{compare, generate, score::Score, way::Way, with_deadlines};
 
 const MS: Duration = Duration::from_millis(1);
 
@@ -146,6 +146,13 @@ fn a_long_write_at_a_copy_with_one_thread_is_finished() {
     let flows = [flow(Route::Page, 60, [0, 500, 10]), flow(Route::Write, 1, [2_100, 0, 25_000])];
     let habits = Habits { has_one_thread: true, ..Habits::default() };
     assert_harmless(Day { habits, ..day(3, Capacity::Workers(1), &flows) }, |it| !it.is_worse());
+}
+
+#[test]
+fn a_page_that_leaves_a_copy_with_a_long_write_is_no_alarm() {
+    let seed = 2_000_038;
+    let score = compare(seed, &generate(seed).unwrap(), Way::Up).unwrap();
+    assert!(!score.does_harm(), "{score}");
 }
 
 #[test]

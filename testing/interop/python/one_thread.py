@@ -1,4 +1,4 @@
-"""The method `Once` of work.proto, on a server with a single thread. While it works, it answers nothing else.
+"""The methods `Once` and `Watch` of work.proto, on a server with a single thread. It answers nothing while it works.
 
 python3 one_thread.py SOCKET
 """
@@ -47,8 +47,15 @@ class Work:
                     signal.raise_signal(signal.SIGTRAP)
         await stream.send_message(StringValue(value=f"{os.getpid()} 1 done"))
 
+    async def watch(self, stream: Stream[StringValue, StringValue]) -> None:
+        await stream.send_message(StringValue(value="begun"))
+        await self.once(stream)
+
     def __mapping__(self) -> dict[str, Handler]:
-        return {"/test.Work/Once": Handler(self.once, Cardinality.UNARY_UNARY, StringValue, StringValue)}
+        return {
+            "/test.Work/Once": Handler(self.once, Cardinality.UNARY_UNARY, StringValue, StringValue),
+            "/test.Work/Watch": Handler(self.watch, Cardinality.UNARY_STREAM, StringValue, StringValue),
+        }
 
 
 async def serve() -> None:

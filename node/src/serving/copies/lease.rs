@@ -136,7 +136,7 @@ impl Drop for Lease {
                 // It has finished the abandoned call, or has further threads and can stop in order.
                 state.abandoned_at.take_if(|at| *at < call.sent);
             }
-            Departure::Abandoned if call.request.is_none() && !call.streams => {
+            Departure::Abandoned if call.request.is_none() => {
                 state.abandoned_at = Some(self.copies.now());
             }
             Departure::Abandoned | Departure::Ended => {}

@@ -146,8 +146,9 @@ fn wrong_in_service(worker: &Worker) -> Option<String> {
         .filter(|(fault, since)| since.elapsed() > SHOWN_AFTER && !is_excused(fault, since));
     // Calls may find out before we do that somebody stops a container.
     let shown = if worker.container().is_some() { SHOWN_AFTER..SHOWN_FOR } else { Duration::ZERO..SHOWN_FOR };
-    // A process that is about to exit stops listening first. If it stays so, its checks say that.
-    let of_call = state.fault.as_ref().filter(|(fault, _)| !matches!(fault, Fault::NotListening(_)));
+    // A process that is about to exit stops listening first, and a silent one may be busy. If it stays so, its checks say that.
+    let of_call =
+        state.fault.as_ref().filter(|(fault, _)| !matches!(fault, Fault::NotListening(_) | Fault::Silent));
     let (fault, _) = unhealthy.or(of_call.filter(|(_, at)| shown.contains(&at.elapsed())))?;
     Some(format!("{worker} {fault}"))
 }

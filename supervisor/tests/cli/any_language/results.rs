@@ -176,6 +176,28 @@ async fn a_silent_copy_is_replaced_and_finishes_its_call_whether_or_not_the_call
 }
 
 #[tokio::test]
+async fn a_silent_copy_finishes_its_work_for_a_stream_that_may_not_be_repeated() {
+    with_lab(async |lab| {
+        let node = lab.node("a", ONE_THREAD, &format!("{ITS_SERVICE}\ngrace = '10ms'")).await;
+        let old = node.call("Once", "").await.unwrap().pid;
+        let pipe = lab.site.path("pipe");
+        let request = Request::new(format!("wait {pipe}"));
+        let path = "/test.Work/Watch".parse().unwrap();
+        let codec = ProstCodec::<_, String>::default();
+        let mut stream = node.grpc().await.server_streaming(request, path, codec).await.unwrap().into_inner();
+        assert_eq!(stream.message().await.unwrap().unwrap(), "begun");
+
+        lab.shows("explain a/work", "neither answers").await;
+        assert_ne!(node.call("Once", "").await.unwrap().pid, old);
+        assert!(lives(old));
+        drop(tokio::fs::OpenOptions::new().write(true).open(&pipe).await.unwrap());
+        assert!(stream.message().await.unwrap().unwrap().ends_with("done"));
+        until(|| !lives(old)).await;
+    })
+    .await;
+}
+
+#[tokio::test]
 async fn a_slow_node_that_the_proxy_avoids_is_named_and_not_restarted() {
     with_lab(async |lab| {
         for (name, slower) in [("a", 0.0), ("b", 0.0), ("c", 1.0)] {
