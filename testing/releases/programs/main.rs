@@ -2,6 +2,8 @@
 // The programs cannot be edited. If a new lint finds something in them, allow it here.
 #![allow(deprecated, missing_docs, unreachable_pub, clippy::unwrap_used)]
 
+mod error_groups;
+
 #[path = "62448541/mod.rs"]
 mod release_62448541;
 
