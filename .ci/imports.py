@@ -16,7 +16,8 @@ from pathlib import Path
 from typing import NamedTuple
 
 ROOT = Path(__file__).resolve().parent.parent
-CRATES = ("proto", "steward", "server", "client", "tls", "node", "supervisor")
+CRATES = ["proto", "steward", "server", "client", "tls", "node"]
+CRATES += ["report", "config", "containers", "console", "proxy", "daemon", "supervisor"]
 
 # Imports that may close a circle: (crate, importer, imported), and why.
 ALLOWED: dict[tuple[str, str, str], str] = {
@@ -26,8 +27,6 @@ ALLOWED: dict[tuple[str, str, str], str] = {
 OLD_NAMES = "deprecated"
 # Modules that only these other modules may import. main.rs is a crate of its own, and may import all that is public.
 ONLY_FOR = {("supervisor", "cli"): ("serve",)}
-# Modules that import nothing else of their crate.
-PURE = {("supervisor", "report")}
 
 TOKEN = re.compile(
     r"""(?P<skip> \s+ | //[^\n]* | /\*.*?\*/
@@ -137,7 +136,7 @@ def mentions(source: Source, module: Names, folder: Path) -> Iterator[Mention]:
                 inner = Source(file if file.exists() else folder / name / "mod.rs")
             yield from mentions(inner, (*module, name), folder / name)
         elif (source.peek() in ("crate", "super", "self") and source.peek(1) == "::") or (
-            not module and source.accept("use")
+            not module and source.peek(1) != "<" and source.accept("use")
         ):
             for path, name, line in source.paths():
                 yield Mention(module, absolute(module, path), name, f"{source.file.relative_to(ROOT)}:{line}")
@@ -201,8 +200,6 @@ def findings(crate: str) -> Iterator[str]:
         users = ONLY_FOR.get((crate, imported))
         if users is not None and importer not in users:
             yield f"{place}: {importer} imports {imported}; only main and {', '.join(users)} may"
-        elif (crate, importer) in PURE:
-            yield f"{place}: {importer} imports {imported}; it may import nothing of its crate"
         elif imported != OLD_NAMES:
             graph.setdefault(importer, {}).setdefault(imported, place)
     for importer, imported in (key[1:] for key in ALLOWED if key[0] == crate):

@@ -7,6 +7,7 @@
 //! * `process_state`, `systemd`: what programs inherit, and what a daemon tells its service manager;
 //! * [`error_buffer`]: errors that wait to be sent to the supervisor;
 //! * [`telemetry`]: log lines, and spans for OpenTelemetry;
+//! * `web_port`, `metrics`: a port for browsers and for Prometheus;
 //! * `log_queue`: writes to stderr, and never waits for its reader;
 //! * `wire`, `event_text`: convert the messages of `wardkeep.v1` to the steward's types and to text;
 //! * `config_diff`: finds what has changed in a configuration;
@@ -45,6 +46,9 @@ pub mod log_queue;
 pub mod memory_trim;
 #[doc(hidden)]
 pub mod message_size;
+#[cfg(feature = "metrics")]
+#[doc(hidden)]
+pub mod metrics;
 #[doc(hidden)]
 pub mod panics;
 pub mod peer;
@@ -71,6 +75,8 @@ pub mod tunnel;
 #[doc(hidden)]
 pub mod upstream;
 pub mod variables;
+#[doc(hidden)]
+pub mod web_port;
 pub mod well_formed;
 #[doc(hidden)]
 pub mod wire;

@@ -9,7 +9,8 @@ pub mod daemon {
 
     #[cfg(feature = "testing")]
     pub use crate::testing;
-    use crate::{config::file, supervisor};
+    use wardkeep_config::file;
+    use wardkeep_daemon::supervisor;
 
     pub type Supervisor<L = tokio::net::TcpListener> = supervisor::Supervisor<L>;
     pub type SupervisorBuilder = supervisor::SupervisorBuilder;
@@ -31,7 +32,7 @@ pub(crate) mod serve {
         ($($name:ident),+) => {$(
             #[doc(hidden)]
             #[deprecated(note = "`wardkeep::serve` is not for users; write the address itself")]
-            pub const $name: &str = crate::config::file::$name;
+            pub const $name: &str = wardkeep_config::file::$name;
         )+};
     }
 

@@ -15,29 +15,31 @@ use futures_util::{
     future::{LocalBoxFuture, maybe_done},
 };
 use tokio::signal::unix::SignalKind;
+use wardkeep_config::{self as config, NodeFile, SupervisorFile, convert::with, proxy::ProxyFile};
+use wardkeep_console::operator::{
+    address::addresses,
+    exit::{Exit, Failure},
+    options::{DEFAULT_SUPERVISOR, Global},
+};
+use wardkeep_daemon::{
+    supervisor::{SharedStore, Supervisor, SupervisorBuilder},
+    waiting,
+};
 use wardkeep_node::{Node, NodeBuilder, signalled, telemetry::LogFormat};
 use wardkeep_proto::{Error, endpoint::without_ipv4_brackets, identity::Role, machine_name, tls::Tls};
+use wardkeep_proxy as proxy;
 use wardkeep_server::{panics, process_state::raise_file_limit, telemetry};
 use wardkeep_tls::{
     Credentials, authority::AuthorityFile, has_certificate, join_if_needed, joined_supervisor,
 };
 
-use crate::{
-    cli::args::{self, LogArgs, ProxyArgs, ServeNode, ServeSupervisor},
-    config::{self, NodeFile, SupervisorFile, convert::with, proxy::ProxyFile},
-    operator::{
-        address::addresses,
-        exit::{Exit, Failure},
-        options::{DEFAULT_SUPERVISOR, Global},
-    },
-    orphans, proxy,
-    supervisor::{SharedStore, Supervisor, SupervisorBuilder},
-    waiting,
-};
-
 pub use self::up::up;
 #[doc(hidden)]
 pub use crate::deprecated::serve::*;
+use crate::{
+    cli::args::{self, LogArgs, ProxyArgs, ServeNode, ServeSupervisor},
+    orphans,
+};
 
 /// Why a daemon did not start, or failed.
 #[derive(Debug)]
@@ -424,7 +426,7 @@ pub fn proxy(
                 .transpose()
                 .map_err(Error::from)?,
         };
-        let of_project = || crate::project::supervisor().filter(|_| file.members.is_empty());
+        let of_project = || wardkeep_console::project::supervisor().filter(|_| file.members.is_empty());
         let directory = file.directory.clone().or_else(of_project).or_else(|| joined_supervisor(&tls_dir));
         // HTTP members are no nodes, so a proxy with only those needs nothing of the fleet.
         let is_alone = file.is_http() && file.services.is_empty() && file.directory.is_none();

@@ -1,5 +1,7 @@
 //! Hashes by which equal failures are recognized and grouped.
 
+use std::borrow::Cow;
+
 use sha2::{Digest as _, Sha256};
 
 use crate::v1;
@@ -9,6 +11,21 @@ pub const GROUP_HASH_VERSION: &str = "g1";
 
 /// Prefix of exact hashes made by this version of the rule.
 pub const EXACT_HASH_VERSION: &str = "e1";
+
+/// Our files and folders that have moved, and where they were. Their errors keep their groups. The first match counts.
+const MOVED: [(&str, &str); 8] = [
+    ("wardkeep-config/src/", "supervisor/src/config/"),
+    ("wardkeep-console/src/operator/", "supervisor/src/operator/"),
+    ("wardkeep-console/src/", "supervisor/src/console/"),
+    ("wardkeep-containers/src/", "supervisor/src/compose/"),
+    ("wardkeep-daemon/src/", "supervisor/src/"),
+    ("wardkeep-proxy/src/lib.rs", "supervisor/src/proxy/mod.rs"),
+    ("wardkeep-proxy/src/", "supervisor/src/proxy/"),
+    ("wardkeep-report/src/", "supervisor/src/report/"),
+];
+
+/// Users have crates with these names, too. So in a site, ours keep the prefix `wardkeep-`.
+const COMMON_NAMES: [&str; 6] = ["config", "console", "containers", "daemon", "proxy", "report"];
 
 /// The hash by which errors are grouped. The same failure has the same hash in any build and on any machine.
 /// It is `g1-` and the first 16 hex digits of SHA-256 over the domain, the reason and the logical site where
@@ -23,13 +40,20 @@ pub fn group_hash(error: &v1::Error) -> String {
 }
 
 pub(crate) fn group_hash_with(error: &v1::Error, cause: Option<&str>) -> String {
-    let origin = error.hops.last().and_then(|hop| hop.sites.first()).map(|site| site.file.as_str());
+    let origin = error.hops.last().and_then(|hop| hop.sites.first()).map(|site| first_path(&site.file));
     let mut hasher = Sha256::new();
-    for part in [error.domain.as_str(), error.kind.as_str()].into_iter().chain(origin).chain(cause) {
+    for part in [error.domain.as_str(), error.kind.as_str()].into_iter().chain(origin.as_deref()).chain(cause)
+    {
         hasher.update(part.as_bytes());
         hasher.update([0]);
     }
     short(GROUP_HASH_VERSION, hasher)
+}
+
+/// The path under which a file was first released.
+fn first_path(site: &str) -> Cow<'_, str> {
+    let moved = MOVED.iter().find_map(|(now, before)| Some(format!("{before}{}", site.strip_prefix(now)?)));
+    moved.map_or(Cow::Borrowed(site), Cow::Owned)
 }
 
 /// The hash of a failure at one place of one build. It is `e1-` and the first 16 hex digits of SHA-256 over
@@ -65,6 +89,18 @@ pub(crate) fn hex(bytes: &[u8]) -> String {
 /// assert_eq!(logical_site("node/src/host.rs"), "node/src/host.rs");
 /// ```
 pub fn logical_site(file: &str) -> String {
+    site_beside(file, file!())
+}
+
+/// `this_file` shows where our other crates are, unless they come from a registry.
+fn site_beside(file: &str, this_file: &str) -> String {
+    if let Some(repository) = this_file.strip_suffix("proto/src/error/hash.rs")
+        && let Some(path) = file.strip_prefix(repository)
+        && path.split_once("/src/").is_some_and(|(folder, _)| COMMON_NAMES.contains(&folder))
+    {
+        return format!("wardkeep-{path}");
+    }
+
     let mut parts: Vec<&str> = file.split(['/', '\\']).filter(|p| !p.is_empty()).collect();
     // A crate at the root of a git repository gets the repository's name. Its folder is named after the
     // revision.
@@ -88,7 +124,7 @@ pub fn logical_site(file: &str) -> String {
     let name = match without_version(parts[krate]) {
         // Our folders are named differently than the crates we publish.
         "wardkeep" => "supervisor",
-        name => name.strip_prefix("wardkeep-").unwrap_or(name),
+        name => name.strip_prefix("wardkeep-").filter(|it| !COMMON_NAMES.contains(it)).unwrap_or(name),
     };
     format!("{name}/{}", parts[krate + 1..].join("/"))
 }
@@ -147,6 +183,24 @@ mod tests {
         ] {
             assert_eq!(logical_site(file), site, "{file}");
         }
+    }
+
+    #[test]
+    fn our_moved_files_keep_their_paths_and_so_do_crates_of_users_with_the_same_names() {
+        let path = |file: &str, this_file: &str| first_path(&site_beside(file, this_file)).into_owned();
+        for (proto, proxy) in [
+            ("/c/registry/src/x/wardkeep-proto-0.1.2", "/c/registry/src/x/wardkeep-proxy-0.1.2"),
+            ("/c/git/checkouts/wardkeep-01/1a/proto", "/c/git/checkouts/wardkeep-01/1a/proxy"),
+            ("vendor/wardkeep-proto", "vendor/wardkeep-proxy"),
+            ("wardkeep/proto", "wardkeep/proxy"),
+        ] {
+            let this_file = format!("{proto}/src/error/hash.rs");
+            assert_eq!(path(&format!("{proxy}/src/route.rs"), &this_file), "supervisor/src/proxy/route.rs");
+            for of_user in ["proxy/src/route.rs", "config/src/lib.rs"] {
+                assert_eq!(path(of_user, &this_file), of_user);
+            }
+        }
+        assert_eq!(path("daemon/src/epoch.rs", file!()), "supervisor/src/epoch.rs");
     }
 
     #[test]

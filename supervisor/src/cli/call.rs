@@ -9,22 +9,20 @@ use prost_reflect::{DynamicMessage, MethodDescriptor};
 use tokio::time::Instant;
 use tonic::{Response, Status, client::Grpc, codec::CompressionEncoding};
 use wardkeep_client::{HedgingLimits, Replicated, ReplicationPolicy, Winner};
+use wardkeep_config::protobuf::{dynamic::DynamicCodec, is_idempotent, json};
+use wardkeep_console::operator::{
+    exit::{Exit, Failure},
+    session::{MAX_REPLY_BYTES, Session},
+};
 use wardkeep_proto::headers::SERVED_BY;
+use wardkeep_report::format::count;
 
-use crate::{
-    cli::{
-        args::{CallArgs, PolicyArg},
-        call_each::call_each,
-        each::request,
-        method::{at_address, find, in_directory, path, split},
-        protobuf::types::Types,
-    },
-    operator::{
-        exit::{Exit, Failure},
-        session::{MAX_REPLY_BYTES, Session},
-    },
-    protobuf::{dynamic::DynamicCodec, is_idempotent, json},
-    report::format::count,
+use crate::cli::{
+    args::{CallArgs, PolicyArg},
+    call_each::call_each,
+    each::request,
+    method::{at_address, find, in_directory, path, split},
+    protobuf::types::Types,
 };
 
 /// Runs `call`.

@@ -16,19 +16,17 @@ use prost_reflect::{DynamicMessage, MethodDescriptor};
 use tokio::time::Instant;
 use tonic::{Status, client::Grpc};
 use wardkeep_client::Replicated;
+use wardkeep_config::protobuf::{dynamic::DynamicCodec, is_idempotent, json};
+use wardkeep_console::operator::{
+    exit::{Exit, Failure},
+    session::{MAX_REPLY_BYTES, Session},
+};
+use wardkeep_report::format::{count, list, quoted};
 
-use crate::{
-    cli::{
-        args::CallArgs,
-        each::{Lines, MAX_REQUEST_BYTES, Progress, Signals, lines},
-        protobuf::types::Types,
-    },
-    operator::{
-        exit::{Exit, Failure},
-        session::{MAX_REPLY_BYTES, Session},
-    },
-    protobuf::{dynamic::DynamicCodec, is_idempotent, json},
-    report::format::{count, list, quoted},
+use crate::cli::{
+    args::CallArgs,
+    each::{Lines, MAX_REQUEST_BYTES, Progress, Signals, lines},
+    protobuf::types::Types,
 };
 
 /// Sends one request for each line of a file, several at a time, and prints the replies. Requests that

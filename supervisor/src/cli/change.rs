@@ -9,16 +9,14 @@ use std::{
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use serde_json::{Value as Json, json};
 use tokio::time::Instant;
-
-use crate::{
-    cli::args::Change,
-    operator::{
-        exit::{Exit, Failure},
-        options::Format,
-        out::Out,
-        session::Session,
-    },
+use wardkeep_console::operator::{
+    exit::{Exit, Failure},
+    options::Format,
+    out::Out,
+    session::Session,
 };
+
+use crate::cli::args::Change;
 
 /// A successful change.
 pub(crate) struct Made {

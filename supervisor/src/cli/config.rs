@@ -4,26 +4,24 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Value as Json, json};
+use wardkeep_console::operator::{
+    exit::{Exit, Failure},
+    options::Format,
+    resolve,
+    session::{Session, actor},
+};
 use wardkeep_proto::v1::{ConfigEffect, ConfigOutcome, ConfigRequest, Fleet, Node};
+use wardkeep_report::{
+    format::{count, one_line, some},
+    names::{name_of, short_name},
+    words::word,
+};
 use wardkeep_server::config_diff::{refusal, sentence};
 
-use crate::{
-    cli::{
-        args::ConfigCommand,
-        change::{self, Made, Operation, confirm},
-        deploy,
-    },
-    operator::{
-        exit::{Exit, Failure},
-        options::Format,
-        resolve,
-        session::{Session, actor},
-    },
-    report::{
-        format::{count, one_line, some},
-        names::{name_of, short_name},
-        words::word,
-    },
+use crate::cli::{
+    args::ConfigCommand,
+    change::{self, Made, Operation, confirm},
+    deploy,
 };
 
 /// Name of the supervisor among the targets of `config apply`.

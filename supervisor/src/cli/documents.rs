@@ -5,10 +5,9 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value as Json, json};
 use wardkeep_proto::{protocol, v1};
-
-use crate::report::releases;
-use crate::report::{
+use wardkeep_report::{
     format::{fraction_ms, millis, rfc3339, site, some},
+    releases,
     words::{code_name, in_each_state, word},
 };
 

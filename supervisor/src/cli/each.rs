@@ -19,16 +19,14 @@ use tokio::{
     task::spawn_blocking,
     time::Instant,
 };
-
-use crate::{
-    cli::args::NO_REQUEST,
-    input::{self, Requests},
-    operator::{
-        exit::{Exit, Failure},
-        session::Session,
-    },
-    report::format::{one_line, short_duration},
+use wardkeep_config::input::{self, Requests};
+use wardkeep_console::operator::{
+    exit::{Exit, Failure},
+    session::Session,
 };
+use wardkeep_report::format::{one_line, short_duration};
+
+use crate::cli::args::NO_REQUEST;
 
 /// Most lines that are read before somebody asks for them.
 const READ_AHEAD: usize = 64;

@@ -5,29 +5,27 @@ use std::collections::BTreeSet;
 use chrono::{DateTime, Utc};
 use serde_json::json;
 use tonic::Request;
+use wardkeep_console::operator::{
+    exit::{Exit, Failure},
+    options::Format,
+    out::Out,
+    resolve,
+    session::Session,
+    table::Table,
+};
 use wardkeep_proto::{
     date,
     v1::{Event, EventKind, Fleet, WatchEventsRequest},
 };
+use wardkeep_report::{
+    format::{now, rfc3339, short_id},
+    names,
+    words::word,
+};
 
-use crate::{
-    cli::{
-        args::{EventsArgs, Since},
-        documents,
-    },
-    operator::{
-        exit::{Exit, Failure},
-        options::Format,
-        out::Out,
-        resolve,
-        session::Session,
-        table::Table,
-    },
-    report::{
-        format::{now, rfc3339, short_id},
-        names,
-        words::word,
-    },
+use crate::cli::{
+    args::{EventsArgs, Since},
+    documents,
 };
 
 /// Minimum widths of the columns before the text, so that followed events line up.

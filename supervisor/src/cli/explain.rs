@@ -2,24 +2,22 @@
 //! and the events that led there, with the IDs of errors.
 
 use serde_json::{Value as Json, json};
-use wardkeep_proto::v1::{Event, GetErrorRequest, Group, WatchEventsRequest};
-
-use crate::{
-    cli::{args::ExplainArgs, documents, events::since},
-    operator::{
-        error_text,
-        exit::{Exit, Failure},
-        explanation::{budgets, headline, last_stall, left, table},
-        resolve::{self, Subject},
-        session::Session,
-        table::Table,
-    },
-    report::{
-        format::{millis, now, rfc3339, some},
-        names::{self, name_of},
-        narrative,
-    },
+use wardkeep_console::operator::{
+    error_text,
+    exit::{Exit, Failure},
+    explanation::{budgets, headline, last_stall, left, table},
+    resolve::{self, Subject},
+    session::Session,
+    table::Table,
 };
+use wardkeep_proto::v1::{Event, GetErrorRequest, Group, WatchEventsRequest};
+use wardkeep_report::{
+    format::{millis, now, rfc3339, some},
+    names::{self, name_of},
+    narrative,
+};
+
+use crate::cli::{args::ExplainArgs, documents, events::since};
 
 /// Number of events shown if there is no `--limit`.
 const DEFAULT_EVENTS: u32 = 100;

@@ -2,24 +2,22 @@
 
 use serde_json::{Value as Json, json};
 use textwrap::core::display_width;
-use wardkeep_proto::v1::CallResults;
-
-use crate::{
-    cli::documents,
-    operator::{
-        exit::{Exit, Failure},
-        out::{Out, wrapped},
-        session::Session,
-    },
-    report::{
-        alarms::Diagnosis,
-        format::{rfc3339, rough},
-        graph::{Graph, VertexKind},
-        services::{figures, percent},
-        tree::{self, Line, Place},
-        words::word,
-    },
+use wardkeep_console::operator::{
+    exit::{Exit, Failure},
+    out::{Out, wrapped},
+    session::Session,
 };
+use wardkeep_proto::v1::CallResults;
+use wardkeep_report::{
+    alarms::Diagnosis,
+    format::{rfc3339, rough},
+    graph::{Graph, VertexKind},
+    services::{figures, percent},
+    tree::{self, Line, Place},
+    words::word,
+};
+
+use crate::cli::documents;
 
 const NO_CALLS: &str =
     "no calls yet; to see who calls whom, let your programs call the address in WARDKEEP_PROXY";
@@ -180,11 +178,10 @@ fn text(diagnosis: &Diagnosis<'_>, lines: &[Line], out: &Out) -> String {
 
 #[cfg(test)]
 mod tests {
+    use wardkeep_console::operator::options::Format;
+    use wardkeep_report::examples::{Calls, fleet, service};
+
     use super::*;
-    use crate::{
-        operator::options::Format,
-        report::alarms::tests::{Calls, fleet, service},
-    };
 
     fn shown(fleet: &wardkeep_proto::v1::Fleet, width: u16) -> String {
         let diagnosis = Diagnosis::of(fleet);

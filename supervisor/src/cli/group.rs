@@ -3,25 +3,23 @@
 use std::cmp::Reverse;
 
 use serde_json::json;
+use wardkeep_console::operator::{
+    exit::{Exit, Failure},
+    resolve,
+    session::{Session, actor},
+    table::{Table, state_cell},
+};
 use wardkeep_proto::v1::{AutoShutdown, Escalate, Fleet, Group, GroupRequest, GroupSpec};
+use wardkeep_report::{
+    format::{count, millis, next_try, now, short_duration},
+    names::group_name,
+    words::{Tone, word},
+};
 
-use crate::{
-    cli::{
-        args::{GroupCommand, GroupListArgs, GroupSort},
-        change::{self, Made, Operation, confirm},
-        documents,
-    },
-    operator::{
-        exit::{Exit, Failure},
-        resolve,
-        session::{Session, actor},
-        table::{Table, state_cell},
-    },
-    report::{
-        format::{count, millis, next_try, now, short_duration},
-        names::group_name,
-        words::{Tone, word},
-    },
+use crate::cli::{
+    args::{GroupCommand, GroupListArgs, GroupSort},
+    change::{self, Made, Operation, confirm},
+    documents,
 };
 
 /// Runs a subcommand of `group`.

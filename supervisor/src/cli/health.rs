@@ -7,16 +7,14 @@ use tonic_health::pb::{
     HealthCheckRequest, HealthCheckResponse, health_check_response::ServingStatus,
     health_client::HealthClient,
 };
+use wardkeep_console::operator::{
+    exit::{Exit, Failure},
+    session::Session,
+};
 use wardkeep_proto::{headers::HEALTH_REASON, text::clean};
 use wardkeep_server::accepting_compressed;
 
-use crate::{
-    cli::args::HealthArgs,
-    operator::{
-        exit::{Exit, Failure},
-        session::Session,
-    },
-};
+use crate::cli::args::HealthArgs;
 
 /// Runs `health`. Exit codes: 0 serving, 1 not serving, 4 unknown service, 5 unreachable, 124 no answer in
 /// time.

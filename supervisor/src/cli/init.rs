@@ -6,16 +6,13 @@ use std::{
 };
 
 use serde_json::json;
-
-use crate::{
-    config::{
-        schema::{self, FileKind},
-        up::FILE,
-    },
-    operator::{
-        exit::{Exit, Failure},
-        out::Out,
-    },
+use wardkeep_config::{
+    schema::{self, FileKind},
+    up::FILE,
+};
+use wardkeep_console::operator::{
+    exit::{Exit, Failure},
+    out::Out,
 };
 
 const SCHEMA_FILE: &str = "wardkeep.schema.json";

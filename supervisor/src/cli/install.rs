@@ -3,14 +3,12 @@
 use std::{fs, io, path::Path};
 
 use clap::CommandFactory as _;
-
-use crate::{
-    cli::args::Cli,
-    operator::{
-        exit::{Exit, Failure},
-        out::Out,
-    },
+use wardkeep_console::operator::{
+    exit::{Exit, Failure},
+    out::Out,
 };
+
+use crate::cli::args::Cli;
 
 /// Runs `completions`.
 pub(crate) fn completions(out: &Out, shell: clap_complete::Shell) -> Result<Exit, Failure> {

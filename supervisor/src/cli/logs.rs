@@ -12,6 +12,14 @@ use futures_util::{StreamExt as _, future::join_all, stream::FuturesUnordered};
 use serde_json::{Value as Json, json};
 use tokio::time::sleep;
 use tonic::Request;
+use wardkeep_console::operator::{
+    exit::{Exit, Failure},
+    options::Format,
+    out::Out,
+    output_text::{harmless, line_text},
+    resolve,
+    session::{CheckedChannel, Session},
+};
 use wardkeep_proto::{
     date, timestamp,
     v1::{
@@ -19,19 +27,9 @@ use wardkeep_proto::{
         operator_client::OperatorClient,
     },
 };
+use wardkeep_report::{format, names};
 
-use crate::{
-    cli::{args::LogsArgs, documents, events::since},
-    operator::{
-        exit::{Exit, Failure},
-        options::Format,
-        out::Out,
-        output_text::{harmless, line_text},
-        resolve,
-        session::{CheckedChannel, Session},
-    },
-    report::{format, names},
-};
+use crate::cli::{args::LogsArgs, documents, events::since};
 
 /// How often a command that follows looks for more nodes with its ward.
 const LOOK_INTERVAL: Duration = Duration::from_secs(2);

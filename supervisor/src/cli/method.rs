@@ -3,19 +3,17 @@
 use prost_reflect::{MethodDescriptor, ServiceDescriptor};
 use tonic::{Response, Status};
 use wardkeep_client::Member;
+use wardkeep_console::operator::{
+    exit::{Exit, Failure},
+    resolve,
+    session::Session,
+};
 use wardkeep_proto::{
     patterns::{ANY_SERVICE, is_declared_in},
     v1::{self, WatchDirectoryRequest, directory_client::DirectoryClient},
 };
 
-use crate::{
-    cli::protobuf::reflect::Reflection,
-    operator::{
-        exit::{Exit, Failure},
-        resolve,
-        session::Session,
-    },
-};
+use crate::cli::protobuf::reflect::Reflection;
 
 /// The service to call, and the nodes that offer it.
 pub(crate) struct Target {

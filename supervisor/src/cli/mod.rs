@@ -40,18 +40,13 @@ pub(crate) mod ward;
 
 use clap::{CommandFactory as _, FromArgMatches as _, error::ErrorKind, parser::ValueSource};
 use futures_util::future::LocalBoxFuture;
+use wardkeep_console::operator::{out, session::Session};
 
-use crate::{
-    cli::args::{Command, JobCommand, words},
-    operator::{out, session::Session},
-};
-
-pub use crate::{
-    cli::args::Cli,
-    operator::{
-        exit::{Exit, Failure},
-        out::fail,
-    },
+pub use crate::cli::args::Cli;
+use crate::cli::args::{Command, JobCommand, words};
+pub use wardkeep_console::operator::{
+    exit::{Exit, Failure},
+    out::fail,
 };
 
 /// Parses the command line. Prints help and usage errors itself, errors as JSON if `-o json` was given.

@@ -1,25 +1,23 @@
 //! Commands without `node` or `ward`: `restart x` runs `node restart` or `ward restart`, depending on what
 //! `x` is.
 
+use wardkeep_console::operator::{
+    exit::{Exit, Failure},
+    resolve::{self, Subject},
+    session::Session,
+};
 use wardkeep_proto::v1::Fleet;
+use wardkeep_report::{
+    format::quoted,
+    names::{name_of, path, short_name},
+};
 
-use crate::{
-    cli::{
-        args::{
-            DrainLimit, ErrorCommand, GroupCommand, NodeCommand, Target, Verb, WardCommand, WardRestart,
-            WardTarget, list::OfNodes,
-        },
-        error, group, node, ward,
+use crate::cli::{
+    args::{
+        DrainLimit, ErrorCommand, GroupCommand, NodeCommand, Target, Verb, WardCommand, WardRestart,
+        WardTarget, list::OfNodes,
     },
-    operator::{
-        exit::{Exit, Failure},
-        resolve::{self, Subject},
-        session::Session,
-    },
-    report::{
-        format::quoted,
-        names::{name_of, path, short_name},
-    },
+    error, group, node, ward,
 };
 
 /// Finds out what the name belongs to, and runs the matching command.

@@ -4,29 +4,27 @@ use std::{collections::BTreeSet, time::Duration};
 
 use serde_json::{Value as Json, json};
 use tokio::time::{Instant, sleep};
+use wardkeep_console::operator::{
+    exit::{Exit, Failure},
+    node_table::{details, table},
+    resolve,
+    session::{Session, actor},
+    ward_table,
+};
 use wardkeep_proto::{
     duration,
     v1::{Fleet, Node, NodeInfo, NodeOutcome, NodeRequest, Ward},
 };
+use wardkeep_report::{
+    format::{count, now, short_id},
+    names::{self, name_of, wards_of},
+};
 use wardkeep_server::wire::EXTRA_STOP_TIME;
 
-use crate::{
-    cli::{
-        args::{Change, DrainLimit, NodeCommand, list::ListArgs},
-        change::{self, Made, Operation, Pace, confirm},
-        documents,
-    },
-    operator::{
-        exit::{Exit, Failure},
-        node_table::{details, table},
-        resolve,
-        session::{Session, actor},
-        ward_table,
-    },
-    report::{
-        format::{count, now, short_id},
-        names::{self, name_of, wards_of},
-    },
+use crate::cli::{
+    args::{Change, DrainLimit, NodeCommand, list::ListArgs},
+    change::{self, Made, Operation, Pace, confirm},
+    documents,
 };
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -4,21 +4,18 @@
 use std::{cmp::Reverse, collections::BTreeMap};
 
 use chrono::{DateTime, Utc};
+use wardkeep_console::operator::{
+    options::Format,
+    out::Out,
+    table::{Cell, Table, state_cell},
+    ward_table,
+};
 use wardkeep_proto::v1::{Fleet, Node, Ward, WardSpec};
-
-use crate::{
-    operator::{
-        options::Format,
-        out::Out,
-        table::{Cell, Table, state_cell},
-        ward_table,
-    },
-    report::{
-        figures::Figures,
-        format::{bytes, count, node_age, now, percent},
-        names::{labels, name_of, short_name, wards_of},
-        words::{Tone, node_state, ward_state, word},
-    },
+use wardkeep_report::{
+    figures::Figures,
+    format::{bytes, count, node_age, now, percent},
+    names::{labels, name_of, short_name, wards_of},
+    words::{Tone, node_state, ward_state, word},
 };
 
 /// A fleet with more nodes and wards than this is summarised.

@@ -3,17 +3,14 @@
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
+use wardkeep_console::operator::{
+    exit::{Exit, Failure},
+    session::Session,
+};
 use wardkeep_proto::v1::{Fleet, Ward, WardState};
-
-use crate::{
-    operator::{
-        exit::{Exit, Failure},
-        session::Session,
-    },
-    report::{
-        format::one_line,
-        names::{name_of, path, short_name},
-    },
+use wardkeep_report::{
+    format::one_line,
+    names::{name_of, path, short_name},
 };
 
 const LOOK_INTERVAL: Duration = Duration::from_secs(2);

@@ -2,34 +2,32 @@
 
 use std::{cmp::Ordering, collections::BTreeSet};
 
+use wardkeep_console::operator::{
+    exit::{Exit, Failure},
+    resolve,
+};
 use wardkeep_proto::v1::{Fleet, Node, Ward, WardState};
-
-use crate::{
-    cli::args::{
-        WardTarget,
-        list::{ListArgs, OfNodes, Sort},
-    },
-    operator::{
-        exit::{Exit, Failure},
-        resolve,
-    },
-    report::{
-        figures::Figures,
-        names::{name_of, path},
-        words::{node_state, ward_state, word},
-    },
+use wardkeep_report::{
+    figures::Figures,
+    names::{name_of, path},
+    words::{node_state, ward_state, word},
 };
 
-impl Figures {
+use crate::cli::args::{
+    WardTarget,
+    list::{ListArgs, OfNodes, Sort},
+};
+
+impl Sort {
     /// Newest or largest first. Unknown values come last.
-    fn compare(&self, other: &Self, sort: Sort) -> Ordering {
-        match sort {
-            Sort::Name => Ordering::Equal,
-            Sort::Age => other.started.cmp(&self.started),
-            Sort::Restarts => other.restarts.cmp(&self.restarts),
-            Sort::Work => other.work.cmp(&self.work),
-            Sort::Memory => other.memory.cmp(&self.memory),
-            Sort::Cpu => other.cpu.unwrap_or(-1.0).total_cmp(&self.cpu.unwrap_or(-1.0)),
+    fn compare(self, one: &Figures, other: &Figures) -> Ordering {
+        match self {
+            Self::Name => Ordering::Equal,
+            Self::Age => other.started.cmp(&one.started),
+            Self::Restarts => other.restarts.cmp(&one.restarts),
+            Self::Work => other.work.cmp(&one.work),
+            Self::Memory => other.memory.cmp(&one.memory),
+            Self::Cpu => other.cpu.unwrap_or(-1.0).total_cmp(&one.cpu.unwrap_or(-1.0)),
         }
     }
 }
@@ -170,7 +168,7 @@ impl ListArgs {
     }
 
     fn ordered<'a, T>(&self, mut found: Vec<(Figures, &'a T)>) -> Vec<&'a T> {
-        found.sort_by(|(a, _), (b, _)| a.compare(b, self.sort));
+        found.sort_by(|(a, _), (b, _)| self.sort.compare(a, b));
         if self.reverse {
             found.reverse();
         }

@@ -2,10 +2,7 @@
 //! events.
 
 use serde_json::{Value as Json, json};
-use wardkeep_proto::v1::{CallResults, Event, Fleet, Proxy, WatchEventsRequest};
-
-use crate::{
-    cli::{deploy, documents, events, overview::overview},
+use wardkeep_console::{
     operator::{
         exit::{Exit, Failure},
         options::{DEFAULT_SUPERVISOR, Format},
@@ -13,16 +10,19 @@ use crate::{
         session::Session,
     },
     project,
-    report::{
-        alarms::{Alarm, Diagnosis},
-        format::{age, leadership, now, one_line, rfc3339},
-        names::{self, name_of},
-        narrative,
-        problems::{Finding, size, texts},
-        services::{figures, sum},
-        words::in_each_state,
-    },
 };
+use wardkeep_proto::v1::{CallResults, Event, Fleet, Proxy, WatchEventsRequest};
+use wardkeep_report::{
+    alarms::{Alarm, Diagnosis},
+    format::{age, leadership, now, one_line, rfc3339},
+    names::{self, name_of},
+    narrative,
+    problems::{Finding, size, texts},
+    services::{figures, sum},
+    words::in_each_state,
+};
+
+use crate::cli::{deploy, documents, events, overview::overview};
 
 /// Number of latest events shown.
 const LAST_EVENTS: u32 = 5;

@@ -10,23 +10,23 @@ use std::{
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tokio::task::spawn_blocking;
-use wardkeep_proto::Error;
-use wardkeep_tls::authority::{AuthorityFile, Secret};
-
-use crate::{
-    cli::{
-        args::{StoreArgs, StoreCommand, TransferArgs},
-        state_dir,
-    },
+use wardkeep_console::operator::{
+    exit::{Exit, Failure},
+    session::Session,
+};
+use wardkeep_daemon::{
     epoch,
     error::StoreError,
-    operator::{
-        exit::{Exit, Failure},
-        session::Session,
-    },
-    report::format::count,
     shared_store::SharedStore,
     transfer::{Progress, Stores},
+};
+use wardkeep_proto::Error;
+use wardkeep_report::format::count;
+use wardkeep_tls::authority::{AuthorityFile, Secret};
+
+use crate::cli::{
+    args::{StoreArgs, StoreCommand, TransferArgs},
+    state_dir,
 };
 
 /// Opens the shared store, if one is named, and finds the certificate authority.
@@ -162,7 +162,7 @@ impl Transfer<'_> {
             moved.is_none() && !no_hold
         };
         let (rows, held) =
-            stores.import(crate::input::decoded(io::stdin()), restore, holds, self.progress)?;
+            stores.import(wardkeep_config::input::decoded(io::stdin()), restore, holds, self.progress)?;
         let document = json!({ "schema": "wardkeep.store-import/v1", "rows": rows, "held": held });
         let mut text = format!("imported {}\n", count(rows, "row"));
         if let Some(Stopped { dir, epoch }) = moved {

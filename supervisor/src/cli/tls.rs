@@ -5,6 +5,12 @@ use std::time::{Duration, SystemTime};
 
 use serde_json::json;
 use tokio::time::timeout;
+use wardkeep_console::operator::{
+    exit::{Exit, Failure},
+    resolve,
+    session::{Session, actor},
+    table::Table,
+};
 use wardkeep_proto::{identity::Role, machine_name};
 use wardkeep_tls::{
     Credentials, TlsError, Token,
@@ -12,17 +18,9 @@ use wardkeep_tls::{
     has_certificate, joined_supervisor, utc,
 };
 
-use crate::{
-    cli::{
-        args::{JoinArgs, StoreArgs, TlsCommand, TokenArgs},
-        store,
-    },
-    operator::{
-        exit::{Exit, Failure},
-        resolve,
-        session::{Session, actor},
-        table::Table,
-    },
+use crate::cli::{
+    args::{JoinArgs, StoreArgs, TlsCommand, TokenArgs},
+    store,
 };
 
 const DAY: Duration = Duration::from_secs(86_400);

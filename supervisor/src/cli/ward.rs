@@ -4,27 +4,25 @@ use std::collections::BTreeMap;
 
 use chrono::{DateTime, Utc};
 use serde_json::json;
+use wardkeep_console::operator::{
+    exit::{Exit, Failure},
+    resolve, result_tables,
+    session::{Session, actor},
+    ward_table::{cells, details, table},
+};
 use wardkeep_proto::v1::{Ward, WardOutcome, WardRequest, WardState};
+use wardkeep_report::{
+    format::{count, list, now, one_line, quoted, some},
+    names, releases,
+    repeats::{self, Declaring},
+    services::Service,
+    words::{state_phrase, ward_state, word},
+};
 
-use crate::{
-    cli::{
-        args::{WardCommand, WardRestart, WardTarget, list::ListArgs},
-        change::{self, Made, Operation, confirm},
-        documents, logs,
-    },
-    operator::{
-        exit::{Exit, Failure},
-        resolve, result_tables,
-        session::{Session, actor},
-        ward_table::{cells, details, table},
-    },
-    report::{
-        format::{count, list, now, one_line, quoted, some},
-        names, releases,
-        repeats::{self, Declaring},
-        services::Service,
-        words::{state_phrase, ward_state, word},
-    },
+use crate::cli::{
+    args::{WardCommand, WardRestart, WardTarget, list::ListArgs},
+    change::{self, Made, Operation, confirm},
+    documents, logs,
 };
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,26 +1,14 @@
-//! Live views of a fleet: the page, and `wardkeep top`.
-//!
-//! Both are clients of the API for operators, and use the same words as the command line. `source` asks the
-//! supervisor, and shares each answer among all who look at about the same time. So the number of open pages does not
-//! matter to the fleet.
+//! Runs the live views of a fleet: `wardkeep top` and `wardkeep web`.
 
-mod action;
-mod memo;
-mod source;
-mod summary;
 mod top;
-mod web;
 
 use futures_util::future::LocalBoxFuture;
-
-use crate::operator::{
+use wardkeep_console::operator::{
     exit::{Exit, Failure},
     options::Global,
     out::fail,
     session::Session,
 };
-
-pub(crate) use self::web::{published, read_only};
 
 /// Runs `wardkeep top`, and reports its error on stderr.
 pub fn top(global: Global) -> LocalBoxFuture<'static, Exit> {
@@ -29,7 +17,7 @@ pub fn top(global: Global) -> LocalBoxFuture<'static, Exit> {
 
 /// Runs `wardkeep web`, and reports its error on stderr.
 pub fn web(global: Global, port: Option<u16>, open: bool) -> LocalBoxFuture<'static, Exit> {
-    run(global, move |session| web::run(session, port, open))
+    run(global, move |session| wardkeep_console::web::run(session, port, open))
 }
 
 fn run<F>(global: Global, command: impl FnOnce(Session) -> F + 'static) -> LocalBoxFuture<'static, Exit>

@@ -1,15 +1,15 @@
 //! docs/reference/keys.md, from the JSON Schemas of the files and from what `config apply` does with each key.
 
 use serde_json::Value as Json;
-use wardkeep_proto::v1::ConfigEffect;
-use wardkeep_server::config_diff::diff;
-
-use super::{check_page, code, markdown, table};
-use crate::config::{
+use wardkeep_config::{
     NodeFile, SupervisorFile,
     entries::ON_CHANGE,
     schema::{self, FileKind},
 };
+use wardkeep_proto::v1::ConfigEffect;
+use wardkeep_server::config_diff::diff;
+
+use super::{check_page, code, markdown, table};
 
 const INTRODUCTION: &str = r#"# Configuration keys
 

@@ -2,11 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use wardkeep_server::metrics::{Family, Value};
+
 use super::{check_page, code, markdown, table};
-use crate::{
-    api::metrics::families::{self, Family, Value},
-    proxy,
-};
 
 const INTRODUCTION: &str = "\
 # Metrics
@@ -93,14 +91,14 @@ fn label(family: &Family, name: &str) -> String {
 
 #[test]
 fn the_reference_of_metrics_is_up_to_date() {
-    let of_supervisor = families::tests::example();
+    let of_supervisor = wardkeep_daemon::testing::example_metrics();
     let mut text = INTRODUCTION.to_owned();
     for (heading, _) in TOPICS {
         text += &format!("\n## {heading}\n");
         text += &table_of_metrics(of_supervisor.iter().filter(|family| topic(family) == heading));
     }
     text += OF_PROXY;
-    text += &table_of_metrics(proxy::metrics::example().iter());
+    text += &table_of_metrics(wardkeep_proxy::metrics::example().iter());
     text += OF_SPANS;
     check_page("metrics.md", &text);
 }

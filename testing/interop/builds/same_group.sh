@@ -32,7 +32,7 @@ build() {
   # The examples depend on the supervisor, but `trouble` runs none of its code. Optimising it takes long. With both
   # packages selected, the dependencies are those that were built for the instruction counts.
   cargo build --locked --release -p wardkeep-examples -p wardkeep-measure --bin trouble \
-    --config profile.release.package.wardkeep.opt-level=0
+    --config=profile.release.package.wardkeep-{report,config,containers,console,daemon}.opt-level=0
   mkdir "$work/static"
   testing/interop/docker/static.sh "$work/static" trouble wardkeep
 }

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use clap::Args;
-
-use crate::{config::proxy::PolicyArg, operator::options::duration};
+use wardkeep_config::proxy::PolicyArg;
+use wardkeep_console::operator::options::duration;
 
 /// Arguments of `call`.
 #[derive(Args, Debug)]

@@ -1,8 +1,9 @@
 //! Arguments of `config`.
 
 use clap::Subcommand;
+use wardkeep_config::schema::FileKind;
 
-use crate::{cli::args::change::Change, config::schema::FileKind};
+use crate::cli::args::change::Change;
 
 /// Subcommands of `config`.
 #[derive(Debug, Subcommand)]

@@ -4,9 +4,11 @@ use std::time::Duration;
 
 use chrono::{DateTime, Utc};
 use clap::Args;
+use wardkeep_console::operator::options::duration;
 use wardkeep_proto::v1::EventKind;
+use wardkeep_report::words::word;
 
-use crate::{cli::args::list::OfNodes, operator::options::duration, report::words::word};
+use crate::cli::args::list::OfNodes;
 
 /// Arguments of `events`.
 #[derive(Args, Debug)]

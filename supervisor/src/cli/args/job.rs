@@ -3,9 +3,12 @@
 use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
+use wardkeep_config::queues;
+use wardkeep_console::operator::options::duration;
 use wardkeep_proto::v1::JobRate;
+use wardkeep_report::format::capital_m;
 
-use crate::{cli::args::NO_REQUEST, config::queues, operator::options::duration, report::format::capital_m};
+use crate::cli::args::NO_REQUEST;
 
 /// Subcommands of `job`.
 #[derive(Debug, Subcommand)]

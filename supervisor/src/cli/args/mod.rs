@@ -41,11 +41,9 @@ pub use crate::cli::args::{
     ward::{LogsArgs, WardCommand, WardRestart, WardTarget},
     words::understood,
 };
-pub use crate::{
-    config::{proxy::PolicyArg, schema::FileKind},
-    join_secrets::JoinSecret,
-    operator::options::{DEFAULT_SUPERVISOR, Format, Global},
-};
+pub use wardkeep_config::{proxy::PolicyArg, schema::FileKind};
+pub use wardkeep_console::operator::options::{DEFAULT_SUPERVISOR, Format, Global};
+pub use wardkeep_daemon::join_secrets::JoinSecret;
 
 /// The commit is from `build.rs`.
 const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), " (", env!("WARDKEEP_BUILT_FROM"), ")");

@@ -3,11 +3,9 @@
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use wardkeep_console::operator::options::duration;
 
-use crate::{
-    cli::args::{change::Change, list::ListArgs},
-    operator::options::duration,
-};
+use crate::cli::args::{change::Change, list::ListArgs};
 
 /// Subcommands of `node`.
 #[derive(Debug, Subcommand)]

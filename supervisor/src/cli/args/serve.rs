@@ -3,12 +3,10 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueEnum};
+use wardkeep_config::proxy::{PolicyArg, Protocol};
+use wardkeep_daemon::join_secrets::JoinSecret;
 
-use crate::{
-    cli::args::store::StoreArgs,
-    config::proxy::{PolicyArg, Protocol},
-    join_secrets::JoinSecret,
-};
+use crate::cli::args::store::StoreArgs;
 
 /// The daemons.
 #[derive(Debug, Subcommand)]
@@ -115,7 +113,7 @@ pub struct ProxyArgs {
     #[arg(long = "member", value_name = "ADDR")]
     pub members: Vec<String>,
     /// How many requests each member handles at once. Further ones wait in one queue
-    #[arg(long, value_name = "N", value_parser = crate::config::proxy::parse_workers)]
+    #[arg(long, value_name = "N", value_parser = wardkeep_config::proxy::parse_workers)]
     pub workers: Option<std::num::NonZeroU16>,
     /// Use TLS for members, and trust the system's authorities
     #[arg(long)]
@@ -245,7 +243,7 @@ pub struct UpArgs {
     #[arg(long, value_name = "N", requires = "command")]
     pub copies: Option<u16>,
     /// How many requests each copy handles at once. Further ones wait in one queue
-    #[arg(long, value_name = "N", value_parser = crate::config::proxy::parse_workers)]
+    #[arg(long, value_name = "N", value_parser = wardkeep_config::proxy::parse_workers)]
     pub workers: Option<std::num::NonZeroU16>,
     /// At a restart, stop the command before starting it again. Calls wait meanwhile
     #[arg(long, requires = "command")]

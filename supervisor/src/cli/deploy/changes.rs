@@ -3,26 +3,24 @@
 use prost_reflect::DynamicMessage;
 use serde_json::{Value as Json, json};
 use similar::TextDiff;
+use wardkeep_console::operator::{
+    exit::Failure,
+    out::Out,
+    session::{Session, actor},
+};
 use wardkeep_proto::{
     protocol::{self, http::is_http},
     text::clean,
     v1::{Deploy, DifferenceExample, Review, ReviewRequest, deploy_reviews_client::DeployReviewsClient},
 };
+use wardkeep_report::{
+    changes::{self, Verdict},
+    format::{count, one_line},
+    words::{Tone, word},
+};
 use wardkeep_server::deploys::differences::{Group, STATUS};
 
-use crate::{
-    cli::method::{find, in_directory, split},
-    operator::{
-        exit::Failure,
-        out::Out,
-        session::{Session, actor},
-    },
-    report::{
-        changes::{self, Verdict},
-        format::{count, one_line},
-        words::{Tone, word},
-    },
-};
+use crate::cli::method::{find, in_directory, split};
 
 /// Most lines of one diff.
 const MAX_LINES: usize = 24;
@@ -134,7 +132,8 @@ fn coloured(line: &str, out: &Out) -> String {
         Some('+') if out.colour => Tone::Good,
         _ => Tone::Plain,
     };
-    tone.escape().map_or_else(|| line.to_owned(), |escape| format!("{escape}{line}\u{1b}[0m"))
+    wardkeep_console::operator::table::escape(tone)
+        .map_or_else(|| line.to_owned(), |escape| format!("{escape}{line}\u{1b}[0m"))
 }
 
 /// Empty if nothing differs.

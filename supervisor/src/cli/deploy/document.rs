@@ -1,16 +1,17 @@
 //! A deploy for `-o json`.
 
 use serde_json::{Value as Json, json};
-use wardkeep_proto::protocol;
-use wardkeep_proto::v1::{Deploy, DeployOutcome, DeployStage, MethodTrial, TrialUsage};
-use wardkeep_server::deploys::counts::{latencies, sides};
-
-use crate::report::{
+use wardkeep_proto::{
+    protocol,
+    v1::{Deploy, DeployOutcome, DeployStage, MethodTrial, TrialUsage},
+};
+use wardkeep_report::{
     changes, deploys,
     format::{fraction_ms, rfc3339, some},
     proof::{bounds, dependencies, tried},
     words::word,
 };
+use wardkeep_server::deploys::counts::{latencies, sides};
 
 fn method(method: &MethodTrial) -> Json {
     let [old, new] = sides(method).map(|calls| {

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use prost_reflect::{DescriptorPool, MessageDescriptor};
+use wardkeep_console::operator::{exit::Failure, session::Session};
 use wardkeep_proto::{
     fields::{ORDER, SHAPE},
     protocol::{
@@ -11,16 +12,13 @@ use wardkeep_proto::{
     },
     v1::{DeployRequest, Fleet},
 };
+use wardkeep_report::{
+    format::{list, one_line},
+    names::short_name,
+};
 use wardkeep_server::deploys::{OF_RELEASE, is_within};
 
-use crate::{
-    cli::method::{find, in_directory, split},
-    operator::{exit::Failure, session::Session},
-    report::{
-        format::{list, one_line},
-        names::short_name,
-    },
-};
+use crate::cli::method::{find, in_directory, split};
 
 /// What can be named in place of a field.
 const OTHER_PARTS: [&str; 6] = ["@status", "@latency", "@metadata", "@details", "@reply", "@other"];

@@ -7,24 +7,22 @@ use tokio::{
     task::{JoinHandle, spawn_blocking},
     time::{Instant, sleep},
 };
+use wardkeep_console::operator::{
+    exit::{Exit, Failure},
+    session::{CheckedChannel, Session},
+};
 use wardkeep_proto::{
     date,
     text::clean,
     v1::{Deploy, DeployStage, Fleet, GetFleetRequest, WatchOutputRequest, operator_client::OperatorClient},
 };
+use wardkeep_report::{
+    deploys,
+    format::{now, one_line},
+};
 
 use super::changes;
-use crate::{
-    cli::change::ask,
-    operator::{
-        exit::{Exit, Failure},
-        session::{CheckedChannel, Session},
-    },
-    report::{
-        deploys,
-        format::{now, one_line},
-    },
-};
+use crate::cli::change::ask;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 

@@ -5,6 +5,7 @@ use std::{collections::BTreeMap, fs::File, path::Path};
 use http::{HeaderMap, HeaderName, HeaderValue, Uri, header};
 use serde::Deserialize;
 use url::{Position, Url};
+use wardkeep_config::input;
 use wardkeep_proto::{
     protocol::http::{
         envelope::{Part, write_fields},
@@ -14,8 +15,6 @@ use wardkeep_proto::{
     v1::SuppliedRequest,
 };
 use wardkeep_server::deploys::{MAX_SUPPLIED, MAX_SUPPLIED_BYTES};
-
-use crate::input;
 
 const FORM: &str =
     r#"write a path such as /about, a URL, or {"path": "/about", "headers": {"Cookie": "..."}}"#;

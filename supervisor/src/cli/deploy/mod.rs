@@ -9,32 +9,30 @@ mod report;
 mod requests;
 
 use tokio::sync::watch;
+use wardkeep_console::operator::{
+    exit::{Exit, Failure},
+    out::Out,
+    resolve,
+    session::{Session, actor},
+};
 use wardkeep_proto::{
     duration,
     v1::{Deploy, DeployOutcome, DeployRequest, DeployStage, Fleet, deploys_client::DeploysClient},
+};
+use wardkeep_report::{
+    containers, deploys,
+    format::{count, one_line},
+    names::{name_of, short_name},
+    repeats,
 };
 use wardkeep_server::deploys::is_undo;
 
 pub(crate) use self::document::document;
 use self::{follow::follow, report::report, requests::Supplied};
-use crate::{
-    cli::{
-        args::DeployArgs,
-        change::{confirm, has_terminal},
-        method::split,
-    },
-    operator::{
-        exit::{Exit, Failure},
-        out::Out,
-        resolve,
-        session::{Session, actor},
-    },
-    report::{
-        containers, deploys,
-        format::{count, one_line},
-        names::{name_of, short_name},
-        repeats,
-    },
+use crate::cli::{
+    args::DeployArgs,
+    change::{confirm, has_terminal},
+    method::split,
 };
 
 /// Runs `deploy`. Exit codes: 0 passed, 1 stopped, 6 not all nodes are back, 8 not proven.

@@ -1,22 +1,20 @@
 //! The report of a deploy, and the command that it suggests.
 
 use humantime::format_duration;
+use wardkeep_console::operator::{deploy_table, options::Format, out::Out};
 use wardkeep_proto::v1::{Deploy, DeployOutcome, DeployStage};
+use wardkeep_report::{
+    deploys,
+    format::{list, one_line, quoted, some},
+    proof,
+};
 use wardkeep_server::deploys::{Subject, is_undo};
 
 use super::{
     changes::{self, Example},
     expected,
 };
-use crate::{
-    cli::args::DeployArgs,
-    operator::{deploy_table, options::Format, out::Out},
-    report::{
-        deploys,
-        format::{list, one_line, quoted, some},
-        proof,
-    },
-};
+use crate::cli::args::DeployArgs;
 
 /// If more is broken, it is hardly intended, and no command is suggested.
 const MAX_SUGGESTED: usize = 8;
@@ -89,7 +87,7 @@ fn advice(deploy: &Deploy, args: &DeployArgs, out: &Out) -> String {
     text.push('\n');
     if breaking.iter().any(|it| it.ends_with(":@latency")) {
         text += &format!("If it needs longer to warm up: {again} --warm-up 1m\n");
-    } else if !args.diff && !crate::report::changes::of(deploy).is_empty() {
+    } else if !args.diff && !wardkeep_report::changes::of(deploy).is_empty() {
         text += "To see an example of each, add --diff.\n";
     }
     text

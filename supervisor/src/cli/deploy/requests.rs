@@ -13,20 +13,20 @@ use prost_types::method_options::IdempotencyLevel;
 use serde::Deserialize;
 use tokio::{sync::watch, time::sleep};
 use tonic::{Status, client::Grpc};
-use wardkeep_proto::v1::{Deploy, DeployStage, Fleet};
-
-use crate::{
-    cli::{
-        method::{find, in_directory, path, split},
-        protobuf::types::Types,
-    },
+use wardkeep_config::{
     input::{self, Requests},
-    operator::{
-        exit::Failure,
-        session::{CheckedChannel, MAX_REPLY_BYTES, Session},
-    },
     protobuf::dynamic::DynamicCodec,
-    report::format::{count, one_line},
+};
+use wardkeep_console::operator::{
+    exit::Failure,
+    session::{CheckedChannel, MAX_REPLY_BYTES, Session},
+};
+use wardkeep_proto::v1::{Deploy, DeployStage, Fleet};
+use wardkeep_report::format::{count, one_line};
+
+use crate::cli::{
+    method::{find, in_directory, path, split},
+    protobuf::types::Types,
 };
 
 /// Most bytes of all requests together. They are kept in memory.

@@ -6,25 +6,23 @@ use std::cmp::Reverse;
 
 use chrono::{DateTime, Utc};
 use serde_json::json;
+use wardkeep_console::operator::{
+    error_text, error_trail,
+    exit::{Exit, Failure},
+    options::Format,
+    out::Out,
+    session::Session,
+    table::{Cell, Table},
+};
 use wardkeep_proto::v1::{Error, ErrorGroup, ErrorList, GetErrorRequest, ListErrorsRequest};
+use wardkeep_report::{
+    format::{age, now, rfc3339, short_id},
+    words::Tone,
+};
 
-use crate::{
-    cli::{
-        args::{ErrorCommand, ErrorListArgs, ErrorSort},
-        documents,
-    },
-    operator::{
-        error_text, error_trail,
-        exit::{Exit, Failure},
-        options::Format,
-        out::Out,
-        session::Session,
-        table::{Cell, Table},
-    },
-    report::{
-        format::{age, now, rfc3339, short_id},
-        words::Tone,
-    },
+use crate::cli::{
+    args::{ErrorCommand, ErrorListArgs, ErrorSort},
+    documents,
 };
 
 /// Runs a subcommand of `error`.

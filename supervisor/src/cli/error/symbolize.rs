@@ -4,16 +4,15 @@
 use std::path::Path;
 
 use serde_json::{Value as Json, json};
+use wardkeep_console::operator::{
+    exit::{Exit, Failure},
+    out::Out,
+    table::Table,
+};
 use wardkeep_proto::{
     error::{is_of_this_build, symbols::Symbols},
     prefix,
     v1::{Error, Hop},
-};
-
-use crate::operator::{
-    exit::{Exit, Failure},
-    out::Out,
-    table::Table,
 };
 
 /// Names the functions if the error was made by the same build as this command. Nodes name theirs, but the

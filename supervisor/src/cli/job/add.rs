@@ -9,24 +9,22 @@ use serde_json::json;
 use sha2::{Digest as _, Sha256};
 use tokio::time::{Instant, sleep, timeout_at};
 use uuid::Uuid;
+use wardkeep_config::protobuf::is_idempotent;
+use wardkeep_console::operator::{
+    exit::{Exit, Failure},
+    session::Session,
+};
 use wardkeep_proto::{
     duration, new_id, timestamp,
     v1::{self, JobPriority},
 };
 
 use super::{Client, each, get, show};
-use crate::{
-    cli::{
-        args::{JobAddArgs, JobPriorityArg},
-        each::request,
-        method::{find, in_directory, split},
-        protobuf::types::Types,
-    },
-    operator::{
-        exit::{Exit, Failure},
-        session::Session,
-    },
-    protobuf::is_idempotent,
+use crate::cli::{
+    args::{JobAddArgs, JobPriorityArg},
+    each::request,
+    method::{find, in_directory, split},
+    protobuf::types::Types,
 };
 
 /// How long a request is repeated while nobody knows whether it was stored, unless `--timeout` is shorter.

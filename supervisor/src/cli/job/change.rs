@@ -5,24 +5,22 @@ use std::path::Path;
 use serde_json::json;
 use tokio::time::Instant;
 use tonic::{Code, Response, Status};
+use wardkeep_console::operator::{
+    exit::{Exit, Failure},
+    session::{Session, actor},
+};
+use wardkeep_daemon::jobs::book::ENDED;
 use wardkeep_proto::v1::{self, JobAction, JobState, bulk_jobs_client::BulkJobsClient};
+use wardkeep_report::{
+    format::count,
+    words::{job_action, job_state},
+};
 
 use super::{Client, matches, queues, show, state_of};
-use crate::{
-    cli::{
-        args::{Change, JobMatchArgs, JobTargets},
-        change::confirm,
-        each::Progress,
-    },
-    jobs::book::ENDED,
-    operator::{
-        exit::{Exit, Failure},
-        session::{Session, actor},
-    },
-    report::{
-        format::count,
-        words::{job_action, job_state},
-    },
+use crate::cli::{
+    args::{Change, JobMatchArgs, JobTargets},
+    change::confirm,
+    each::Progress,
 };
 
 pub(super) async fn run(

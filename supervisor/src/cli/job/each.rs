@@ -10,26 +10,24 @@ use serde_json::json;
 use sha2::{Digest as _, Sha256};
 use tokio::time::{Instant, sleep, timeout};
 use uuid::Uuid;
+use wardkeep_console::operator::{
+    exit::{Exit, Failure},
+    options::Format,
+    session::Session,
+};
+use wardkeep_daemon::jobs::store::check_request;
 use wardkeep_proto::v1;
+use wardkeep_report::format::{count, one_line};
 
 use super::{
     Client,
     add::{NotStored, as_uuid, job_of, store},
     resume::{Prefix, Run},
 };
-use crate::{
-    cli::{
-        args::JobAddArgs,
-        each::{Lines, Progress, Signals, lines},
-        protobuf::types::Types,
-    },
-    jobs::store::check_request,
-    operator::{
-        exit::{Exit, Failure},
-        options::Format,
-        session::Session,
-    },
-    report::format::{count, one_line},
+use crate::cli::{
+    args::JobAddArgs,
+    each::{Lines, Progress, Signals, lines},
+    protobuf::types::Types,
 };
 
 /// Most jobs, and most bytes of their requests, in one message to the supervisor.

@@ -8,15 +8,13 @@ mod resume;
 mod schedules;
 mod show;
 
+use wardkeep_console::operator::{
+    exit::{Exit, Failure},
+    session::{CheckedChannel, MAX_REPLY_BYTES, Session},
+};
 use wardkeep_proto::v1::{self, JobAction, JobState, jobs_client::JobsClient};
 
-use crate::{
-    cli::args::{JobCommand, JobStateArg},
-    operator::{
-        exit::{Exit, Failure},
-        session::{CheckedChannel, MAX_REPLY_BYTES, Session},
-    },
-};
+use crate::cli::args::{JobCommand, JobStateArg};
 
 type Client = JobsClient<CheckedChannel>;
 

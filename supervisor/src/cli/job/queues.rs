@@ -4,26 +4,24 @@ use std::collections::BTreeMap;
 
 use chrono::Utc;
 use serde_json::json;
+use wardkeep_config::queues::TRIES;
+use wardkeep_console::operator::{
+    exit::{Exit, Failure},
+    resolve,
+    session::Session,
+    table::Table,
+};
 use wardkeep_proto::{
     duration,
     v1::{self, JobState},
 };
+use wardkeep_report::{
+    format::{age, count, exact, job_rate, millis, one_line, rfc3339},
+    words::{in_each_state, job_state},
+};
 
 use super::Client;
-use crate::{
-    cli::args::JobLimitArgs,
-    config::queues::TRIES,
-    operator::{
-        exit::{Exit, Failure},
-        resolve,
-        session::Session,
-        table::Table,
-    },
-    report::{
-        format::{age, count, exact, job_rate, millis, one_line, rfc3339},
-        words::{in_each_state, job_state},
-    },
-};
+use crate::cli::args::JobLimitArgs;
 
 pub(super) async fn all(session: &Session, mut client: Client) -> Result<Vec<v1::JobQueue>, Failure> {
     let request = session.request(v1::ListJobsRequest { limit: 1, ..Default::default() });

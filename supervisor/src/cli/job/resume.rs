@@ -11,17 +11,15 @@ use prost_reflect::MethodDescriptor;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use uuid::Uuid;
+use wardkeep_console::operator::{
+    exit::{Exit, Failure},
+    session::Session,
+};
 use wardkeep_proto::{new_id, v1::JobState};
+use wardkeep_report::format::count;
 
 use super::{Client, add::id_of, each::MAX_LINE_BYTES, get};
-use crate::{
-    cli::{args::JobAddArgs, each::lines, state_dir},
-    operator::{
-        exit::{Exit, Failure},
-        session::Session,
-    },
-    report::format::count,
-};
+use crate::cli::{args::JobAddArgs, each::lines, state_dir};
 
 /// The first requests of a file.
 #[derive(Default)]

@@ -2,22 +2,20 @@
 
 use chrono::Utc;
 use serde_json::json;
+use wardkeep_config::schedules::Timetable;
+use wardkeep_console::operator::{
+    exit::{Exit, Failure},
+    session::Session,
+    table::{Table, state_cell},
+};
 use wardkeep_proto::{date, v1};
+use wardkeep_report::{
+    format::{age, one_line, rfc3339, some},
+    schedules::{all, held_up, problem},
+    words::job_state,
+};
 
 use super::show;
-use crate::{
-    config::schedules::Timetable,
-    operator::{
-        exit::{Exit, Failure},
-        session::Session,
-        table::{Table, state_cell},
-    },
-    report::{
-        format::{age, one_line, rfc3339, some},
-        schedules::{all, held_up, problem},
-        words::job_state,
-    },
-};
 
 pub(super) fn show(session: &Session, queues: &[v1::JobQueue]) -> Result<Exit, Failure> {
     let (out, all, now) = (&session.out, all(queues), Utc::now());

@@ -5,30 +5,28 @@ use std::collections::BTreeMap;
 use chrono::{DateTime, Utc};
 use prost_reflect::DynamicMessage;
 use serde_json::{Value as Json, json};
+use wardkeep_config::protobuf::json;
+use wardkeep_console::operator::{
+    exit::{Exit, Failure},
+    options::Format,
+    session::Session,
+    table::{Table, state_cell},
+};
 use wardkeep_proto::{
     prefix,
     v1::{self, JobPriority, JobState},
 };
+use wardkeep_report::{
+    format::{age, exact, millis, rfc3339, some},
+    words::{Tone, code_name, in_each_state, job_state, runs},
+};
 
 use super::{Client, matches, state_of};
-use crate::{
-    cli::{
-        args::JobListArgs,
-        documents,
-        method::{find, in_directory, split},
-        protobuf::types::Types,
-    },
-    operator::{
-        exit::{Exit, Failure},
-        options::Format,
-        session::Session,
-        table::{Table, state_cell},
-    },
-    protobuf::json,
-    report::{
-        format::{age, exact, millis, rfc3339, some},
-        words::{Tone, code_name, in_each_state, job_state, runs},
-    },
+use crate::cli::{
+    args::JobListArgs,
+    documents,
+    method::{find, in_directory, split},
+    protobuf::types::Types,
 };
 
 /// Length of an ID in a table.

@@ -4,16 +4,13 @@ use prost_reflect::{DescriptorPool, ServiceDescriptor};
 use prost_types::FileDescriptorProto;
 use tokio::time::{error::Elapsed, timeout};
 use tonic::{Code, Status, client::Grpc};
-use wardkeep_proto::reflection;
-
-use crate::{
-    operator::{
-        exit::Failure,
-        resolve,
-        session::{CheckedChannel, Session},
-    },
-    protobuf::{self, grown},
+use wardkeep_config::protobuf::{self, grown};
+use wardkeep_console::operator::{
+    exit::Failure,
+    resolve,
+    session::{CheckedChannel, Session},
 };
+use wardkeep_proto::reflection;
 
 /// A connection to the reflection service of a server.
 pub(crate) struct Reflection<'a> {

@@ -8,12 +8,10 @@ use prost_reflect::{DescriptorPool, DynamicMessage, MethodDescriptor};
 use prost_types::FileDescriptorSet;
 use serde_json::Value as Json;
 use tonic::Status;
+use wardkeep_config::protobuf::{dynamic, grown, json::Writer, mapping};
+use wardkeep_console::operator::{exit::Failure, session::Session};
 
-use crate::{
-    cli::protobuf::reflect::Reflection,
-    operator::{exit::Failure, session::Session},
-    protobuf::{dynamic, grown, json::Writer, mapping},
-};
+use crate::cli::protobuf::reflect::Reflection;
 
 /// Maximum number of types that are looked up for one command. Other `Any`s are shown as base64.
 const MAX_LOOKUPS: usize = 100;

@@ -10,19 +10,17 @@ use ratatui::{
     text::{Line, Text},
     widgets::{Row, Table},
 };
-
-use crate::{
-    console::{
-        summary::{FIGURES, service_name, shape},
-        top::screen::{Input, ORDERS, Screen, View},
-    },
+use wardkeep_console::{
     operator::out::wrapped,
-    report::{
-        format::{age, leadership, now, one_line},
-        services,
-        words::{Tone, in_each_state},
-    },
+    summary::{FIGURES, service_name, shape},
 };
+use wardkeep_report::{
+    format::{age, leadership, now, one_line},
+    services,
+    words::{Tone, in_each_state},
+};
+
+use crate::console::top::screen::{Input, ORDERS, Screen, View};
 
 /// From this width on, figures have a chart of the last hour, of [`CHART`] characters.
 const WIDE: u16 = 140;

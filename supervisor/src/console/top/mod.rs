@@ -13,14 +13,7 @@ use crossterm::event::{Event, EventStream};
 use futures_util::{FutureExt as _, StreamExt as _, stream::FuturesUnordered};
 use ratatui::DefaultTerminal;
 use tokio::time::sleep;
-use wardkeep_node::shutdown_signal;
-
-use self::screen::{Effect, Screen, View};
-use crate::{
-    console::{
-        source::{Source, Supervisor},
-        summary::{Summary, reason, service_name},
-    },
+use wardkeep_console::{
     operator::{
         error_text,
         exit::{Exit, Failure},
@@ -32,8 +25,13 @@ use crate::{
         result_tables,
         session::Session,
     },
-    report::{format::now, narrative, services::services},
+    source::{Source, Supervisor},
+    summary::{Summary, reason, service_name},
 };
+use wardkeep_node::shutdown_signal;
+use wardkeep_report::{format::now, narrative, services::services};
+
+use self::screen::{Effect, Screen, View};
 
 const INTERVAL: Duration = Duration::from_millis(500);
 

@@ -3,18 +3,15 @@
 use std::cmp::Reverse;
 
 use crossterm::event::{KeyCode, KeyEvent, KeyModifiers};
-
-use crate::{
-    console::{
-        action::Action,
-        summary::{Summary, service_name, service_path},
-    },
-    report::{
-        format::one_line,
-        names::{name_of, path, wards_of},
-        services::{self, services},
-        words::{Tone, node_state, ward_state},
-    },
+use wardkeep_console::{
+    action::Action,
+    summary::{Summary, service_name, service_path},
+};
+use wardkeep_report::{
+    format::one_line,
+    names::{name_of, path, wards_of},
+    services::{self, services},
+    words::{Tone, node_state, ward_state},
 };
 
 /// What the list can be sorted by. The figures follow the first two.

@@ -4,16 +4,12 @@ use std::{convert::Infallible, future::pending, net::Ipv4Addr, sync::Arc, time::
 
 use tokio::{net::TcpListener, runtime::Handle, time::sleep};
 use tokio_util::sync::CancellationToken;
+use wardkeep_config::{containers::Services, up::Source};
+use wardkeep_console::{operator::session::Session, project::Project, web};
+use wardkeep_containers::Compose;
 use wardkeep_node::{NodeConfig, NodeHandle};
 
 use super::print;
-use crate::{
-    compose::Compose,
-    config::{containers::Services, up::Source},
-    console,
-    operator::session::Session,
-    project::Project,
-};
 
 /// The port of the web UI in the container.
 const WEB_PORT: u16 = 7480;
@@ -67,7 +63,7 @@ pub(super) async fn run(
     compose.warning().into_iter().for_each(print::say);
     let serve_web = async {
         if let Some(listener) = web {
-            console::published(listener, session.clone(), project.links(), stop.clone()).await;
+            web::published(listener, session.clone(), project.links(), stop.clone()).await;
         }
     };
     tokio::join!(compose.follow(), follow_labels(compose, node, stop), serve_web).0

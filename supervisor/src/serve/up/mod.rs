@@ -15,8 +15,23 @@ use std::{
 use futures_util::{FutureExt as _, future::LocalBoxFuture};
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
+use wardkeep_config::{
+    NodeFile,
+    file::{HTTP_ADDRESS, NODE_ADDRESS, SUPERVISOR_ADDRESS},
+    protobuf::sources::ProtoFiles,
+    proxy::{PROXY_ADDRESS, Protocol},
+    up::{FILE, Settings, Source},
+};
+use wardkeep_console::{
+    operator::{exit::Exit, options::Global, session::Session},
+    project::{self, Project},
+};
+use wardkeep_containers::Compose;
+use wardkeep_daemon::supervisor::{Supervisor, local_uri};
 use wardkeep_node::{Describe as _, Node};
 use wardkeep_proto::{Error, identity::Role, machine_name, tls::Tls as _};
+use wardkeep_proxy::{self as proxy, Entrance, Threads, WayOut};
+use wardkeep_report::repeats::Declaring;
 use wardkeep_server::{panics, telemetry};
 use wardkeep_tls::{
     Credentials,
@@ -27,22 +42,7 @@ use super::{
     ServeError, absolute, all_addresses, bind_supervisor, credentials, given, log, node_builder,
     run_with_reload, shutdown_signal,
 };
-use crate::{
-    cli::args::{HttpArgs, LogArgs, LogFormat, MethodArgs, ServeSupervisor, UpArgs},
-    compose::Compose,
-    config::{
-        NodeFile,
-        file::{HTTP_ADDRESS, NODE_ADDRESS, SUPERVISOR_ADDRESS},
-        proxy::{PROXY_ADDRESS, Protocol},
-        up::{FILE, Settings, Source},
-    },
-    operator::{exit::Exit, options::Global, session::Session},
-    project::{self, Project},
-    protobuf::sources::ProtoFiles,
-    proxy::{self, Entrance, Threads, WayOut},
-    report::repeats::Declaring,
-    supervisor::{Supervisor, local_uri},
-};
+use crate::cli::args::{HttpArgs, LogArgs, LogFormat, MethodArgs, ServeSupervisor, UpArgs};
 
 /// Not the name of the machine: that changes with each container, and is the default of the next node.
 const NODE: &str = "main";

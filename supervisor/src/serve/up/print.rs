@@ -13,18 +13,15 @@ use tokio::{
     time::{sleep, timeout},
 };
 use tokio_util::sync::CancellationToken;
+use wardkeep_console::operator::{output_text::harmless, session::Session};
 use wardkeep_node::NodeHandle;
 use wardkeep_proto::v1::{Ward, WardState, WatchOutputRequest};
-use wardkeep_server::log_queue;
-
-use crate::{
-    operator::{output_text::harmless, session::Session},
-    report::{
-        alarms::{Alarm, Diagnosis},
-        names::short_name,
-        repeats::{Declaring, sent_once},
-    },
+use wardkeep_report::{
+    alarms::{Alarm, Diagnosis},
+    names::short_name,
+    repeats::{Declaring, sent_once},
 };
+use wardkeep_server::log_queue;
 
 /// Texts that wait for the reader of stdout. Beyond that, the node keeps the output.
 const QUEUE: usize = 16;

@@ -1,0 +1,405 @@
+//! The contents of the files, key by key, as `wardkeep config apply` compares and shows them.
+
+use std::{
+    hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher, Hash},
+    time::Duration,
+};
+
+use humantime::format_duration;
+use serde::Serialize;
+use serde_json::{Value, json};
+use wardkeep_node::Rate;
+use wardkeep_proto::v1::{
+    self,
+    ConfigEffect::{self, Live, Refused, Restarts},
+};
+use wardkeep_server::{config_diff::Entry, wire::MAX_FAILURE_RATE};
+use wardkeep_steward::{Config, GroupSpec, WardSpec};
+
+use crate::{
+    file::{
+        BLOCK_AFTER_DEATHS, Given, GoodExit, GroupEntry, HTTP_ADDRESS, LaunchEntry, MANDATE_GRACE,
+        MEMORY_WINDOW, NODE_ADDRESS, NodeFile, NotifyEntry, OutputEntry, RateEntry, SUPERVISOR_ADDRESS,
+        ServiceEntry, SupervisorFile, TenantEntry, WardEntry,
+    },
+    launch::{COMMAND_TIMEOUT, LaunchKind, SOCKET},
+    queues::QueueEntry,
+    schedules::ScheduleEntry,
+};
+
+/// What a change to a key does: the part of a file, the effect, and the keys that have it.
+pub const ON_CHANGE: [(&str, ConfigEffect, &[&str]); 27] = [
+    ("node", Refused, &["name", "listen", "supervisor", "advertise", "insecure"]),
+    ("node", Refused, &["machine", "zone", "labels", "output_dir", "ephemeral"]),
+    (
+        "supervisor",
+        Refused,
+        &["listen", "http_listen", "data_dir", "insecure", "public_metrics", "pulse_interval"],
+    ),
+    ("supervisor", Refused, &["store", "store_password_file", "store_secret_file", "lease", "advertise"]),
+    ("timings", Live, &["silence_ceiling", "relaunch_after", "attend_timeout", "forget_left_after"]),
+    ("timings", Live, &["memory_window", "history", "tenant_header", "block_after_deaths"]),
+    ("sessions", Live, &["mandate_grace"]),
+    ("launch", Live, &["launcher", "program", "container", "socket", "timeout", "env"]),
+    ("group", Live, &["strategy", "intensity", "period", "backoff_first", "backoff_max", "backoff_reset"]),
+    ("group", Live, &["parent", "restart", "significant", "auto_shutdown", "escalate"]),
+    ("notify", Live, &["command", "after", "pause", "timeout"]),
+    ("tenant", Live, &["share", "concurrency", "rates"]),
+    ("queue", Live, &["concurrency", "rate", "key_rate", "tries", "try_timeout", "keep"]),
+    ("schedule", Live, &["method", "request", "cron", "time_zone", "queue", "repeatable"]),
+    ("service", Live, &["concurrency", "queue", "priority", "allow", "allow_method"]),
+    ("ward", Restarts, &["command", "env", "dir", "notify", "probe", "stop_signal", "stop_to"]),
+    ("ward", Restarts, &["success_exit_status", "serve", "copies", "recycle", "stall_timeout"]),
+    ("ward", Restarts, &["user", "proxy"]),
+    ("ward", Refused, &["dedupe", "allow", "allow_method"]),
+    ("ward", Live, &["output", "group", "restart", "manual_start", "significant"]),
+    ("ward", Live, &["after", "quarantine_retry", "max_failure_rate", "replace_failing", "replace_frozen"]),
+    ("ward", Live, &["safe", "idempotent", "once", "hosts", "sticky"]),
+    ("ward", Live, &["accept_changes", "keep_old_assets", "release_command", "release_timeout"]),
+    // The program finds its pulse timeout in its environment.
+    ("ward with notify", Restarts, &["pulse_timeout"]),
+    ("ward without notify", Live, &["pulse_timeout", "start_timeout", "grace", "max_memory"]),
+    ("ward with notify", Live, &["start_timeout", "grace", "max_memory"]),
+    ("ward that serves", Restarts, &["pulse_timeout", "start_timeout", "grace", "max_memory"]),
+];
+
+/// Adds the keys of a part of a file to an entry. `unset` has the values of keys that the file leaves out, so
+/// that writing down a default is not a change.
+fn with_keys(mut entry: Entry, part: &str, keys: &Value, unset: &Value) -> Entry {
+    for (_, effect, names) in ON_CHANGE.iter().filter(|(of, ..)| *of == part) {
+        for name in *names {
+            let value = if keys[name].is_null() { &unset[name] } else { &keys[name] };
+            entry = with_value(entry, name, *effect, value);
+        }
+    }
+    entry
+}
+
+/// Adds a key, or each key of a table.
+fn with_value(entry: Entry, key: &str, effect: ConfigEffect, value: &Value) -> Entry {
+    match value {
+        Value::Object(table) => table
+            .iter()
+            .fold(entry, |entry, (name, value)| with_value(entry, &format!("{key}.{name}"), effect, value)),
+        Value::Null => entry.key(key, effect, "none"),
+        Value::String(text) => entry.key(key, effect, text),
+        other => entry.key(key, effect, other.to_string()),
+    }
+}
+
+fn values(part: &impl Serialize) -> Result<Value, String> {
+    serde_json::to_value(part).map_err(|error| error.to_string())
+}
+
+fn time(value: Duration) -> String {
+    format_duration(value).to_string()
+}
+
+fn group(entry: &GroupEntry) -> Result<Entry, String> {
+    let GroupSpec { intensity, period, backoff, .. } = entry.spec();
+    let unset = json!({
+        "intensity": intensity,
+        "period": time(period),
+        "backoff_first": time(backoff.first),
+        "backoff_max": time(backoff.max),
+        "backoff_reset": time(backoff.reset),
+    });
+    let removed = "its wards keep running, with the default strategy and limits";
+    let shown = Entry::new("group", &entry.name).notes("", "", removed);
+    Ok(with_keys(shown, "group", &values(entry)?, &unset))
+}
+
+fn ward(entry: &WardEntry) -> Result<Entry, String> {
+    let mut keys = values(entry)?;
+    keys["command"] = format!("{:?}", entry.command).into();
+    // Taken apart, so that a new key does not compile until it is shown here.
+    let OutputEntry { lines, bytes, disk } = entry.output;
+    let disk = (disk != OutputEntry::default().disk).then(|| format!(", {disk} bytes on disk"));
+    keys["output"] = format!("{lines} lines, {bytes} bytes{}", disk.unwrap_or_default()).into();
+    let program = entry.program()?;
+    let variables = program.variables().map_err(|error| error.to_string())?;
+    keys["env"] =
+        variables.iter().map(|(name, value)| (name.to_string_lossy(), value.to_string_lossy())).collect();
+    // Single quotes around `{port}` change what the program gets.
+    for name in program.literal_variables() {
+        keys["env"][&name] = format!("'{}'", keys["env"][&name]).into();
+    }
+    if let Some(signal) = &entry.stop_signal {
+        keys["stop_signal"] = format!("SIG{}", signal.strip_prefix("SIG").unwrap_or(signal)).into();
+    }
+    if let Some(probe) = &entry.probe {
+        keys["probe"] = probe.text().into();
+    }
+    for key in ["serve", "recycle"] {
+        if let Value::Object(table) = &mut keys[key] {
+            table.retain(|_, value| ![Value::Null, json!(false), json!([])].contains(value));
+            keys[key] = if table.is_empty() { "true".into() } else { keys[key].to_string().into() };
+        }
+    }
+    let exits = entry.success_exit_status.iter().map(|exit| match exit {
+        GoodExit::Status(status) => status.to_string(),
+        GoodExit::Signal(name) => name.clone(),
+    });
+    let exits: Vec<_> = std::iter::once("0".to_owned()).chain(exits).collect();
+    keys["success_exit_status"] = exits.join(", ").into();
+    let unset = json!({
+        "dir": "the node's",
+        "user": "the node's",
+        "copies": 1,
+        "quarantine_retry": true,
+        "max_failure_rate": MAX_FAILURE_RATE,
+        "replace_failing": true,
+        "replace_frozen": true,
+        "keep_old_assets": time(wardkeep_node::DeployRules::default().keep_old_assets),
+        "release_timeout": time(wardkeep_node::DeployRules::default().release_timeout),
+        "stop_signal": "SIGTERM",
+        "pulse_timeout": (entry.probe.is_some() && entry.serve.is_none()).then_some("from the probe"),
+        "grace": time(WardSpec::new("").grace),
+    });
+    let shown = Entry::new("ward", &entry.name).notes("is started", "", "is stopped");
+    let shown = with_keys(shown, "ward", &keys, &unset);
+    let pulse = if entry.serve.is_some() {
+        "ward that serves"
+    } else if entry.notify {
+        "ward with notify"
+    } else {
+        "ward without notify"
+    };
+    Ok(with_keys(shown, pulse, &keys, &unset))
+}
+
+fn launch(entry: &LaunchEntry) -> Result<Entry, String> {
+    let how = entry.launch()?.how;
+    let LaunchEntry { name, launch, command, container, socket, timeout, env } = entry;
+    let program = launch.as_ref().or(command.as_ref());
+    let keys = json!({
+        "launcher": how.word(),
+        "program": program.map_or_else(String::new, |line| format!("{line:?}")),
+        "container": container,
+        "socket": socket.as_ref().map_or_else(|| SOCKET.into(), |socket| socket.display().to_string()),
+        "timeout": time(timeout.unwrap_or(COMMAND_TIMEOUT)),
+        "env": env,
+    });
+    let added = if how == LaunchKind::Process { "is launched" } else { "is launched if it is not connected" };
+    let removed = "keeps running, but is not launched again";
+    let shown = Entry::new("node", name).notes(added, "at its next launch", removed);
+    Ok(with_keys(shown, "launch", &keys, &Value::Null))
+}
+
+fn tenant(entry: &TenantEntry) -> Result<Entry, String> {
+    let mut keys = values(entry)?;
+    let rate = |entry: &RateEntry| Ok(Rate::try_from(&entry.rate()?)?.to_string());
+    let rates: Vec<_> = entry.rates.iter().map(rate).collect::<Result<_, String>>()?;
+    keys["rates"] = if rates.is_empty() { Value::Null } else { rates.join(", ").into() };
+    Ok(with_keys(Entry::new("tenant", &entry.name), "tenant", &keys, &json!({ "share": 1.0 })))
+}
+
+/// Stands for a value that must not be shown.
+fn hashed(value: &impl Hash) -> String {
+    format!("#{:08x}", BuildHasherDefault::<DefaultHasher>::new().hash_one(value) >> 32)
+}
+
+fn schedule(entry: &ScheduleEntry) -> Result<Entry, String> {
+    let v1::Schedule { name, method, request, cron, time_zone, queue, repeatable } = entry.schedule()?;
+    let keys = json!({
+        "method": method,
+        "request": hashed(&request),
+        "cron": cron,
+        "time_zone": time_zone,
+        "queue": queue,
+        "repeatable": repeatable,
+    });
+    let shown = Entry::new("schedule", name).notes("", "", "its last job stays");
+    Ok(with_keys(shown, "schedule", &keys, &Value::Null))
+}
+
+fn notify(entry: &NotifyEntry) -> Result<Entry, String> {
+    let mut keys = values(entry)?;
+    // Changes go into the history, and the address of a web hook is a secret.
+    let program = entry.command.first().map_or("", String::as_str);
+    keys["command"] = format!("{program} (arguments {})", hashed(&entry.command)).into();
+    Ok(with_keys(Entry::new("notify", &entry.name), "notify", &keys, &Value::Null))
+}
+
+fn service(entry: &ServiceEntry) -> Result<Entry, String> {
+    let removed = "its settings are as in its program";
+    let shown = Entry::new("service", &entry.name).notes("", "", removed);
+    let unset = json!({ "concurrency": "as in its program", "queue": "as long as concurrency" });
+    Ok(with_keys(shown, "service", &values(entry)?, &unset))
+}
+
+fn queue(entry: &QueueEntry) -> Result<Entry, String> {
+    let shown = Entry::new("queue", &entry.name).notes("", "", "what it has set has the default again");
+    Ok(with_keys(shown, "queue", &values(entry)?, &Value::Null))
+}
+
+impl NodeFile {
+    /// Returns all keys of the file with their values, except those in `given`.
+    pub fn entries(&self, given: Given<'_>) -> Result<Vec<Entry>, String> {
+        if let Some(shown) = &self.shown {
+            return shown.entries(given);
+        }
+        let unset = json!({
+            "name": "the machine's",
+            "listen": NODE_ADDRESS,
+            "advertise": "where it listens",
+            "machine": "this machine",
+        });
+        let own = Entry::new("", "").notes("", "restart the node: wardkeep node restart", "");
+        let own = with_keys(own, "node", &values(self)?, &unset).without(given);
+        let entries = self.group.iter().map(group).chain(self.ward.iter().map(ward));
+        std::iter::once(Ok(own)).chain(entries).collect()
+    }
+}
+
+impl SupervisorFile {
+    /// Returns all keys of the file with their values, except those in `given`.
+    pub fn entries(&self, given: Given<'_>) -> Result<Vec<Entry>, String> {
+        let default = Config::default();
+        let unset = json!({
+            "listen": SUPERVISOR_ADDRESS,
+            "http_listen": HTTP_ADDRESS,
+            "lease": time(super::file::LEASE),
+            "pulse_interval": time(default.pulse_interval),
+            "silence_ceiling": time(default.silence_ceiling),
+            "relaunch_after": time(default.relaunch_after),
+            "attend_timeout": time(default.attend_timeout),
+            "forget_left_after": time(default.forget_left_after),
+            "mandate_grace": time(MANDATE_GRACE),
+            "memory_window": time(MEMORY_WINDOW),
+            "block_after_deaths": BLOCK_AFTER_DEATHS,
+        });
+        let keys = values(self)?;
+        let own = [
+            Entry::new("", "").notes("", "restart the supervisor", ""),
+            Entry::new("", "timings"),
+            Entry::new("", "sessions").notes("", "for nodes that connect from now on", ""),
+        ];
+        let parts = ["supervisor", "timings", "sessions"];
+        let own = own.into_iter().zip(parts).map(|(entry, part)| with_keys(entry, part, &keys, &unset));
+        let entries = self.group.iter().map(group).chain(self.node.iter().map(launch));
+        let limits = self.tenant.iter().map(tenant).chain(self.service.iter().map(service));
+        let limits = limits.chain(self.queue.iter().map(queue)).chain(self.schedule.iter().map(schedule));
+        let entries = entries.chain(limits).chain(self.notify.iter().map(notify));
+        own.map(|entry| Ok(entry.without(given))).chain(entries).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use wardkeep_server::config_diff::{diff, sentence};
+
+    use super::*;
+    use crate::file::{NodeFile, SupervisorFile};
+
+    fn node(text: &str) -> Vec<Entry> {
+        toml::from_str::<NodeFile>(text).unwrap().entries(&[]).unwrap()
+    }
+
+    fn changes(before: &str, after: &str) -> Vec<String> {
+        diff(&node(before), &node(after)).iter().map(sentence).collect()
+    }
+
+    const WARD: &str = "[[ward]]\nname = \"w\"\ncommand = [\"x\"]\n";
+
+    #[test]
+    fn the_table_lists_every_key_of_the_files() {
+        let entry = |text: &str| values(&toml::from_str::<NodeFile>(text).unwrap().ward[0]);
+        let group = toml::from_str::<GroupEntry>("name = \"g\"").unwrap();
+        for (parts, part) in [
+            (&["node"][..], values(&NodeFile::default())),
+            (&["supervisor", "timings", "sessions"], values(&SupervisorFile::default())),
+            (&["group"], values(&group)),
+            (&["tenant"], values(&toml::from_str::<TenantEntry>("name = \"t\"").unwrap())),
+            (&["service"], values(&toml::from_str::<ServiceEntry>("name = \"s\"").unwrap())),
+            (&["queue"], values(&toml::from_str::<QueueEntry>("name = \"q\"").unwrap())),
+            (&["ward", "ward that serves"], entry(WARD)),
+            (&["ward", "ward with notify"], entry(WARD)),
+            (&["ward", "ward without notify"], entry(WARD)),
+        ] {
+            for key in part.unwrap().as_object().unwrap().keys() {
+                let has = |(of, _, keys): &&(&str, _, &[&str])| parts.contains(of) && keys.contains(&&**key);
+                assert_eq!(ON_CHANGE.iter().filter(has).count(), 1, "{parts:?}: {key}");
+            }
+        }
+    }
+
+    #[test]
+    fn writing_down_a_default_or_writing_a_value_differently_is_not_a_change() {
+        let defaults = "grace = \"5000ms\"\nstop_signal = \"TERM\"\nrestart = \"permanent\"\n\
+            output = { lines = 1000, bytes = 262144 }\n[ward.env]\n";
+        assert_eq!(changes(WARD, &format!("{WARD}{defaults}")), [""; 0]);
+        let group = "[[group]]\nname = \"g\"\n";
+        let defaults =
+            "strategy = \"one_for_one\"\nintensity = 5\nperiod = \"30s\"\nauto_shutdown = \"never\"\n";
+        assert_eq!(changes(group, &format!("{group}{defaults}")), [""; 0]);
+    }
+
+    #[test]
+    fn changing_the_program_restarts_it_and_changing_its_supervision_does_not() {
+        for (key, listed) in [
+            ("grace = \"10s\"", "ward w: grace 5s -> 10s"),
+            ("restart = \"transient\"", "ward w: restart permanent -> transient"),
+            ("group = \"g\"", "ward w: group none -> g"),
+            ("start_timeout = \"3s\"", "ward w: start_timeout none -> 3s"),
+            ("pulse_timeout = \"3s\"", "ward w: pulse_timeout none -> 3s"),
+            ("output = { lines = 7 }", "ward w: output 1000 lines, 262144 bytes -> 7 lines, 262144 bytes"),
+            ("dir = \"/tmp\"", "ward w: dir the node's -> /tmp (restarts)"),
+            ("notify = true", "ward w: notify false -> true (restarts)"),
+            ("env = { A = \"hush\" }", "ward w: env.A is new (restarts)"),
+            ("stop_signal = \"INT\"", "ward w: stop_signal SIGTERM -> SIGINT (restarts)"),
+            ("stop_to = \"program\"", "ward w: stop_to group -> program (restarts)"),
+            (
+                "success_exit_status = [143, \"TERM\"]",
+                "ward w: success_exit_status 0 -> 0, 143, TERM (restarts)",
+            ),
+        ] {
+            assert_eq!(changes(WARD, &format!("{WARD}{key}\n")), [listed], "{key}");
+        }
+        let notifies = format!("{WARD}notify = true\n");
+        let listed = changes(&notifies, &format!("{notifies}pulse_timeout = \"3s\"\n"));
+        assert_eq!(
+            listed,
+            ["ward w: pulse_timeout none -> 3s (restarts)"],
+            "the program gets it in its environment"
+        );
+    }
+
+    #[test]
+    fn changes_to_the_node_itself_are_refused_unless_a_flag_overrides_them() {
+        let listed = changes("", "name = \"n\"\nlabels = { a = \"b\" }\n");
+        assert_eq!(
+            listed,
+            [
+                "labels.a  -> b (restart the node: wardkeep node restart)",
+                "name the machine's -> n (restart the node: wardkeep node restart)"
+            ]
+        );
+        let given = |text: &str| toml::from_str::<NodeFile>(text).unwrap().entries(&["name"]).unwrap();
+        assert!(diff(&given(""), &given("name = \"n\"")).is_empty());
+    }
+
+    #[test]
+    fn changes_to_a_supervisors_file_say_what_they_cause() {
+        let file = |text: &str| toml::from_str::<SupervisorFile>(text).unwrap().entries(&[]).unwrap();
+        let before = "[[node]]\nname = \"a\"\nlaunch = [\"x\"]\n[[node]]\nname = \"b\"\nlaunch = [\"x\"]\n";
+        let after = "pulse_interval = \"1s\"\nrelaunch_after = \"1m\"\nmandate_grace = \"5s\"\n\
+            [history]\nmax_bytes = \"1GiB\"\n[[group]]\nname = \"g\"\n\
+            [[node]]\nname = \"a\"\ncommand = [\"y\"]\n[[node]]\nname = \"c\"\ncommand = [\"y\"]\n";
+        let listed: Vec<_> = diff(&file(before), &file(after)).iter().map(sentence).collect();
+        assert_eq!(
+            listed,
+            [
+                "pulse_interval 500ms -> 1s (restart the supervisor)",
+                "history.max_bytes 268435456 -> 1073741824",
+                "relaunch_after 15s -> 1m",
+                "mandate_grace 2s -> 5s (for nodes that connect from now on)",
+                "+ group g",
+                "node a: launcher process -> command (at its next launch)",
+                "node a: program [\"x\"] -> [\"y\"] (at its next launch)",
+                "+ node c (is launched if it is not connected)",
+                "- node b (keeps running, but is not launched again)",
+            ]
+        );
+    }
+}

@@ -1,0 +1,336 @@
+//! The file of `wardkeep proxy`.
+
+use std::{path::PathBuf, time::Duration};
+
+use clap::ValueEnum;
+use schemars::JsonSchema;
+use serde::Deserialize;
+use wardkeep_client::{HedgeDelay, Replicated, ReplicatedBuilder, ReplicationPolicy};
+use wardkeep_proto::patterns;
+
+use super::schema;
+pub use super::values::Protocol;
+pub use super::values::parse_workers;
+use crate::{convert::with, file::duration};
+
+/// Default address of a proxy.
+pub const PROXY_ADDRESS: &str = "127.0.0.1:7600";
+
+/// In front of the name of a cookie, in `affinity`.
+pub const COOKIE: &str = "cookie:";
+
+/// The settings of a proxy. docs/reference/keys.md lists them.
+#[derive(Debug, Default, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields, default)]
+pub struct ProxyFile {
+    /// What callers and members speak. Default: `"grpc"`; for `up`, what its wards speak.
+    pub protocol: Option<Protocol>,
+    /// The address for callers, as `host:port`. Default: `"127.0.0.1:7600"`.
+    #[serde(default, deserialize_with = "super::values::listen")]
+    pub listen: Option<String>,
+    /// The address for metrics.
+    #[serde(default, deserialize_with = "super::values::listen")]
+    pub http_listen: Option<String>,
+    /// The address for browsers, which speak gRPC-Web.
+    #[serde(default, deserialize_with = "super::values::listen")]
+    pub web_listen: Option<String>,
+    /// The origins of pages that may call, such as `https://app.example.com`.
+    pub allow_origins: Vec<String>,
+    /// Pages of `allow_origins` may send cookies and other credentials.
+    pub allow_credentials: bool,
+    /// Everyone who reaches the proxy calls with its rights, without TLS.
+    pub insecure: bool,
+    /// The address of the supervisor that knows the nodes. Default: as `--supervisor`; with `members`, none.
+    pub directory: Option<String>,
+    /// Servers: `HOST:PORT`, `unix:PATH` or `dns:///HOST:PORT`.
+    pub members: Vec<String>,
+    /// How many requests each of `members` handles at once. Further ones wait in one queue for the next free worker.
+    #[serde(deserialize_with = "super::values::workers")]
+    pub workers: Option<std::num::NonZeroU16>,
+    /// How long a request may wait for one of `workers`. Default: `"30s"`.
+    #[serde(with = "duration")]
+    #[schemars(schema_with = "schema::duration")]
+    pub max_wait: Option<Duration>,
+    /// Use TLS for members, and trust the system's authorities.
+    pub member_tls: bool,
+    /// Use TLS for members, and trust the authority in this file.
+    pub member_ca: Option<PathBuf>,
+    /// The certificate to show to members.
+    pub member_cert: Option<PathBuf>,
+    /// The key of `member_cert`.
+    pub member_key: Option<PathBuf>,
+    /// The name in the certificates of members. Default: the host of each.
+    pub member_server_name: Option<String>,
+    /// Whether the health of members is checked. Default: `true`.
+    pub health_checks: Option<bool>,
+    /// Calls with the same value of this header go to the same member. For HTTP, also `cookie:NAME`, and each value is a session.
+    pub affinity: Option<String>,
+    /// For HTTP: `affinity` is only for a cache. Requests are hedged and retried elsewhere, and avoid a busy server.
+    pub loose_affinity: bool,
+    /// For HTTP: keep each visitor with one server, by a cookie of wardkeep's own.
+    pub sticky: bool,
+    /// Pass on calls to these gRPC services and HTTP wards only. Default: all gRPC services.
+    pub services: Vec<String>,
+    /// How to send calls that may be repeated. Default: `"hedged"`.
+    pub policy: Option<PolicyArg>,
+    /// Most attempts of one call. Default: `2`; for hedged, 4 while many attempts are slow; for quorum, 3.
+    pub attempts: Option<u32>,
+    /// The time until the next attempt. Default: it adapts; with more than 2 `attempts`, the 95th percentile;
+    /// for tied, `"2ms"`.
+    #[serde(with = "duration")]
+    #[schemars(schema_with = "schema::duration")]
+    delay: Option<Duration>,
+    /// For a quorum: how many replies have to be equal. Default: more than half.
+    equal: Option<u32>,
+    /// The deadline of calls that have none.
+    #[serde(with = "duration")]
+    #[schemars(schema_with = "schema::duration")]
+    pub default_deadline: Option<Duration>,
+    /// How long calls may take to finish at a shutdown. Default: `"30s"`.
+    #[serde(with = "duration")]
+    #[schemars(schema_with = "schema::duration")]
+    pub grace: Option<Duration>,
+    /// A file with a gRPC service config.
+    pub service_config: Option<PathBuf>,
+    /// Patterns of methods without side effects, such as `*/Get*`. They are hedged and repeated.
+    #[serde(deserialize_with = "super::values::patterns")]
+    #[schemars(schema_with = "schema::list")]
+    pub safe: Vec<String>,
+    /// Patterns of methods that may be carried out more than once. The proxy treats them like `safe`.
+    #[serde(deserialize_with = "super::values::patterns")]
+    #[schemars(schema_with = "schema::list")]
+    pub idempotent: Vec<String>,
+    /// The `.proto` files of members that have no reflection.
+    #[serde(deserialize_with = "super::values::list")]
+    #[schemars(schema_with = "schema::list")]
+    pub proto: Vec<PathBuf>,
+    /// Folders with the imports of `proto`.
+    #[serde(deserialize_with = "super::values::list")]
+    #[schemars(schema_with = "schema::list")]
+    pub proto_path: Vec<PathBuf>,
+    /// For HTTP: patterns of paths whose requests are never hedged or repeated, such as `/login/*`.
+    #[serde(deserialize_with = "super::values::patterns")]
+    #[schemars(schema_with = "schema::list")]
+    pub once: Vec<String>,
+    /// For HTTP: the addresses or networks of the web servers in front, whose `X-Forwarded-*` headers are believed.
+    #[serde(deserialize_with = "super::values::patterns")]
+    #[schemars(schema_with = "schema::list")]
+    pub trusted_proxies: Vec<String>,
+    /// For HTTP: a member is ready when a GET of this path succeeds. A URL also names the `Host`. Default: when it has answered once.
+    pub probe: Option<String>,
+    /// For HTTP: the members speak HTTP/2, and not HTTP/1.1.
+    pub http2: bool,
+    /// Settings of single methods.
+    method: Vec<MethodEntry>,
+    /// For `up`: the HTTP wards of its own file that its entrance serves.
+    #[serde(skip)]
+    pub own_http_wards: Vec<String>,
+    /// It also listens on the ports of compose services, which may speak HTTP.
+    #[serde(skip)]
+    pub(crate) has_labelled_ports: bool,
+}
+
+/// A `[[method]]`.
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct MethodEntry {
+    /// The method, as `package.Service/Method`.
+    name: String,
+    /// It may be carried out more than once.
+    #[serde(default)]
+    idempotent: bool,
+    /// How to send its calls. Default: the proxy's `policy`.
+    policy: Option<PolicyArg>,
+    /// Most attempts of one call. If the entry sets any of `policy`, `attempts`, `delay` and `equal`, it does
+    /// not inherit the last three. Default: as for the proxy.
+    attempts: Option<u32>,
+    /// The time until the next attempt. Default: as for the proxy.
+    #[serde(default, with = "duration")]
+    #[schemars(schema_with = "schema::duration")]
+    delay: Option<Duration>,
+    /// For a quorum: how many replies have to be equal. Default: as for the proxy.
+    equal: Option<u32>,
+}
+
+impl MethodEntry {
+    fn path(&self) -> String {
+        format!("/{}", self.name.trim_start_matches('/'))
+    }
+}
+
+impl ProxyFile {
+    /// A channel with the policies of this file.
+    ///
+    /// # Errors
+    /// Says in one line what is wrong.
+    pub fn channel(&self) -> Result<ReplicatedBuilder, String> {
+        let (keys, default) =
+            (["policy", "attempts", "delay", "equal"], self.policy.unwrap_or(PolicyArg::Hedged));
+        let mut channel =
+            Replicated::builder().policy(default.for_proxy(self.attempts, self.delay, self.equal, keys)?);
+        for method @ MethodEntry { name, idempotent, policy, attempts, delay, equal } in &self.method {
+            if *idempotent {
+                channel = channel.idempotent(&method.path());
+            }
+            if (policy, attempts, delay, equal) != (&None, &None, &None, &None) {
+                let own = policy.unwrap_or(default).for_proxy(*attempts, *delay, *equal, keys);
+                channel =
+                    channel.policy_for(&method.path(), own.map_err(|why| format!("method {name}: {why}"))?);
+            }
+        }
+        patterns::check(&self.safe).map_err(|why| format!("safe: {why}"))?;
+        patterns::check(&self.idempotent).map_err(|why| format!("idempotent: {why}"))?;
+        channel = channel.idempotent_patterns(self.patterns());
+        if let Some(path) = &self.service_config {
+            channel = channel.service_config(&crate::input::file(path)?);
+        }
+        // The proxy itself marks HTTP requests.
+        let affinity = self.affinity.as_deref().filter(|it| !it.starts_with(COOKIE));
+        let channel = with(channel, affinity, ReplicatedBuilder::affinity);
+        Ok(with(channel, self.default_deadline, ReplicatedBuilder::default_deadline))
+    }
+
+    /// Whether its members speak HTTP, and it takes no gRPC calls.
+    pub fn is_http(&self) -> bool {
+        self.protocol == Some(Protocol::Http)
+    }
+
+    /// Whether it takes HTTP requests, perhaps beside gRPC calls.
+    pub fn takes_http(&self) -> bool {
+        self.is_http() || !self.own_http_wards.is_empty()
+    }
+
+    /// Finds keys that are for the other protocol.
+    pub fn check_protocol(&self) -> Result<(), String> {
+        let lacks_http = !self.takes_http() && !self.has_labelled_ports;
+        let of_http = [
+            ("once", !self.once.is_empty() && lacks_http),
+            ("trusted_proxies", !self.trusted_proxies.is_empty() && lacks_http),
+            ("affinity by a cookie", self.affinity.iter().any(|it| it.starts_with(COOKIE)) && lacks_http),
+            ("sticky", self.sticky && lacks_http),
+            ("probe", self.probe.is_some() && !self.is_http()),
+            ("http2", self.http2 && !self.is_http()),
+        ];
+        if let Some((key, _)) = of_http.into_iter().find(|(_, is_wrong)| *is_wrong) {
+            return Err(format!("{key} is for HTTP; add --protocol http, or remove it"));
+        }
+        let of_grpc = [
+            ("safe", !self.safe.is_empty()),
+            ("idempotent", !self.idempotent.is_empty()),
+            ("proto", !self.proto.is_empty()),
+            ("service_config", self.service_config.is_some()),
+            ("web_listen", self.web_listen.is_some()),
+            ("[[method]]", !self.method.is_empty()),
+            ("this policy", matches!(self.policy, Some(PolicyArg::Tied | PolicyArg::Quorum))),
+        ];
+        match of_grpc.into_iter().find(|(_, is_set)| *is_set && self.is_http()) {
+            Some((key, _)) => Err(format!("{key} is for gRPC, but the protocol is http; remove it")),
+            None => Ok(()),
+        }
+    }
+
+    /// Says of each key that has no effect what to do instead.
+    pub fn unused_keys(&self) -> impl Iterator<Item = String> {
+        let has_no_members = self.members.is_empty();
+        let keys = [
+            ("probe", self.probe.is_some() && has_no_members, "it is for members; give the ward a `probe`"),
+            ("http2", self.http2 && has_no_members, "it is for members; put `http2` into the ward's `serve`"),
+            (
+                "health_checks",
+                self.health_checks.is_some() && has_no_members,
+                "it is for members; nodes check their wards",
+            ),
+            ("proto_path", !self.proto_path.is_empty() && self.proto.is_empty(), "it needs `proto`"),
+            (
+                "allow_origins",
+                !self.allow_origins.is_empty() && self.web_listen.is_none(),
+                "it needs `web_listen`",
+            ),
+        ];
+        let unused = keys.into_iter().filter(|(_, is_unused, _)| *is_unused);
+        unused.map(|(key, _, remedy)| format!("the proxy's {key} has no effect: {remedy}"))
+    }
+
+    /// The patterns of methods that may be repeated.
+    pub fn patterns(&self) -> Vec<String> {
+        [&self.safe[..], &self.idempotent].concat()
+    }
+
+    /// The paths of the methods that it names.
+    pub fn methods(&self) -> Vec<String> {
+        self.method.iter().map(MethodEntry::path).collect()
+    }
+}
+
+/// Replication policies of `call` and `proxy`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, JsonSchema, ValueEnum)]
+#[serde(rename_all = "snake_case")]
+pub enum PolicyArg {
+    /// One node. Another one is tried only if the first cannot be reached.
+    Single,
+    /// Several nodes at once. The first good reply wins.
+    All,
+    /// One node first. The next one is tried if it is late or fails.
+    Hedged,
+    /// Like hedged, but once one node begins to work, the others drop the request.
+    Tied,
+    /// Several nodes at once. Enough of them must give the same reply.
+    Quorum,
+}
+
+impl PolicyArg {
+    /// Like [`with`](Self::with), but hedging adapts unless the user has set a delay, or wants more than two attempts at all
+    /// times.
+    fn for_proxy(
+        self,
+        attempts: Option<u32>,
+        delay: Option<Duration>,
+        equal: Option<u32>,
+        names: [&str; 4],
+    ) -> Result<ReplicationPolicy, String> {
+        let adaptive =
+            ReplicationPolicy::Hedged { delay: HedgeDelay::Adaptive, max_attempts: attempts.unwrap_or(4) };
+        let policy = self.with(attempts, delay, equal, names)?;
+        Ok(if self == Self::Hedged && delay.is_none() && attempts <= Some(2) { adaptive } else { policy })
+    }
+
+    /// The policy with these settings. `names` is what the user calls the policy and the three settings.
+    pub fn with(
+        self,
+        attempts: Option<u32>,
+        delay: Option<Duration>,
+        equal: Option<u32>,
+        names: [&str; 4],
+    ) -> Result<ReplicationPolicy, String> {
+        let [policy_name, attempts_name, delay_name, equal_name] = names;
+        let n = attempts.unwrap_or(if self == Self::Quorum { 3 } else { 2 });
+        let after = |default| delay.map_or(default, HedgeDelay::Fixed);
+        match self {
+            _ if n == 0 => Err(format!("{attempts_name} must be at least 1")),
+            Self::Single | Self::All | Self::Quorum if delay.is_some() => {
+                Err(format!("{delay_name} needs {policy_name} hedged or tied"))
+            }
+            _ if equal.is_some() && self != Self::Quorum => {
+                Err(format!("{equal_name} needs {policy_name} quorum"))
+            }
+            Self::Single if attempts > Some(1) => {
+                Err(format!("{policy_name} single and {attempts_name} {n} contradict each other"))
+            }
+            Self::Single => Ok(ReplicationPolicy::Single),
+            Self::All => Ok(ReplicationPolicy::All(n)),
+            Self::Hedged => {
+                Ok(ReplicationPolicy::Hedged { delay: after(HedgeDelay::Percentile(95.0)), max_attempts: n })
+            }
+            Self::Tied => Ok(ReplicationPolicy::Tied {
+                delay: after(HedgeDelay::Fixed(Duration::from_millis(2))),
+                max_attempts: n,
+            }),
+            Self::Quorum => match equal.unwrap_or(n / 2 + 1) {
+                equal if equal > n => {
+                    Err(format!("{n} nodes cannot give {equal} equal replies: raise {attempts_name}"))
+                }
+                equal => Ok(ReplicationPolicy::Quorum { equal, of: n }),
+            },
+        }
+    }
+}

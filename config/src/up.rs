@@ -1,0 +1,242 @@
+//! The file of `wardkeep up`: that of a node, with the files of a supervisor and a proxy as two tables in it.
+
+use std::path::{Path, PathBuf};
+
+use serde::de::DeserializeOwned;
+use toml::{
+    Spanned,
+    de::{DeTable, Deserializer, ValueDeserializer},
+};
+use wardkeep_node::NodeConfig;
+use wardkeep_proto::{patterns::ANY_SERVICE, v1::ConfigEffect};
+use wardkeep_server::config_diff::Entry;
+
+use crate::{
+    NodeFile, SupervisorFile,
+    containers::{self, Labelled, Services},
+    explain,
+    file::{Given, SupervisorConfig, WardEntry},
+    input, interpolate, line, located,
+    proxy::{Protocol, ProxyFile},
+    warn_of_env_files, warn_of_values,
+};
+
+/// Its name in the folder of a project.
+pub const FILE: &str = "wardkeep.toml";
+
+/// Where the settings come from. `config apply` and `deploy` read them again.
+#[derive(Clone, Debug, Default)]
+pub struct Source {
+    pub file: Option<PathBuf>,
+    /// The keys of a ward that takes the place of those in the file.
+    pub ward: Option<toml::Table>,
+    /// Further wards, with `--docker`.
+    pub services: Option<Services>,
+    /// Patterns for all wards that serve.
+    pub safe: Vec<String>,
+    pub idempotent: Vec<String>,
+    pub once: Vec<String>,
+    /// What the entrance speaks, if a flag says that.
+    pub protocol: Option<Protocol>,
+    /// Keys of `[supervisor]` that flags set.
+    pub given: Vec<&'static str>,
+}
+
+/// The settings of the three daemons.
+pub struct Settings {
+    pub node: (NodeFile, NodeConfig),
+    pub supervisor: (SupervisorFile, SupervisorConfig),
+    pub proxy: ProxyFile,
+}
+
+impl Source {
+    /// # Errors
+    /// Fails with one line: the file, the line number if there is one, and what is wrong.
+    pub fn read(&self) -> Result<Settings, String> {
+        let text = self.file.as_deref().map(input::file).transpose()?.unwrap_or_default();
+        let path = self.file.as_deref().unwrap_or(Path::new(FILE));
+        let at_line = |wrong: String| format!("{}:{wrong}", path.display());
+        let mut table = DeTable::parse(&text).map_err(|error| at_line(explain(&text, &error)))?;
+        let supervisor: SupervisorFile = take(&text, &mut table, "supervisor").map_err(at_line)?;
+        let proxy_keys: toml::Table = take(&text, &mut table.clone(), "proxy").map_err(at_line)?;
+        let mut proxy: ProxyFile = take(&text, &mut table, "proxy").map_err(at_line)?;
+        if proxy.directory.is_some() {
+            return Err(format!(
+                "{}: [proxy] uses the supervisor of `up`; remove `directory`",
+                path.display()
+            ));
+        }
+        if self.services.is_some() {
+            containers::allow_no_command(table.get_mut());
+        }
+        let mut node =
+            interpolate::node_table(&text, table, &|name| std::env::var(name).ok()).map_err(at_line)?;
+        self.add_flags(&mut node, &self.services.as_ref().map(|list| (list.0)()).unwrap_or_default())?;
+        if self.services.is_some() {
+            if node.insecure || supervisor.insecure || proxy.insecure {
+                let why = "whoever can change wardkeep could use the engine's socket, and is root";
+                return Err(format!("{}: remove `insecure`: {why}", path.display()));
+            }
+            proxy.has_labelled_ports = true;
+        }
+        let of_node = node.configuration(Given::default()).map_err(|wrong| match self.ward {
+            Some(_) if wrong.entry.is_some_and(|(kind, _)| kind == "ward") => wrong.to_string(),
+            _ => located(path, &text, None, &wrong),
+        })?;
+        proxy.protocol = self.protocol.or(proxy.protocol);
+        assign_http_wards(&node.ward, &mut proxy).map_err(|wrong| format!("{}: {wrong}", path.display()))?;
+        let of_supervisor = supervisor.configuration(&self.given);
+        let mut of_supervisor =
+            of_supervisor.map_err(|wrong| located(path, &text, Some("supervisor"), &wrong))?;
+        let entry = Entry::new("", "proxy").notes("", "restart `wardkeep up`", "");
+        let with_key = |entry: Entry, (key, value): (&String, &toml::Value)| {
+            entry.key(format!("proxy.{key}"), ConfigEffect::Refused, value.to_string())
+        };
+        of_supervisor.entries.push(proxy_keys.iter().fold(entry, with_key));
+        warn_of_values(path, &text);
+        warn_of_env_files(&node)?;
+        Ok(Settings { node: (node, of_node), supervisor: (supervisor, of_supervisor), proxy })
+    }
+
+    fn add_flags(&self, file: &mut NodeFile, services: &[Labelled]) -> Result<(), String> {
+        if let Some(keys) = &self.ward {
+            let ward: WardEntry = keys.clone().try_into().map_err(|error| error.message().to_owned())?;
+            file.ward = vec![ward];
+        }
+        if self.services.is_some() {
+            containers::add(&mut file.ward, services)?;
+        }
+        let serving = file.ward.iter_mut().filter(|ward| ward.serve.is_some() && !ward.is_only_watched());
+        let (mut of_http, mut serving): (Vec<_>, Vec<_>) = serving.partition(|ward| ward.is_http());
+        if of_http.is_empty() && !self.once.is_empty() {
+            return Err("--once is for HTTP; add --protocol http, or remove it".to_owned());
+        }
+        if serving.is_empty() && !of_http.is_empty() && !(self.safe.is_empty() && self.idempotent.is_empty())
+        {
+            return Err(
+                "--safe and --idempotent are for gRPC; in HTTP, GET, HEAD and OPTIONS are safe".to_owned()
+            );
+        }
+        for ward in &mut of_http {
+            ward.once.extend(self.once.iter().cloned());
+        }
+        for ward in &mut serving {
+            ward.safe.extend(self.safe.iter().cloned());
+            ward.idempotent.extend(self.idempotent.iter().cloned());
+        }
+        // The only gRPC ward needs no reflection: it gets all calls.
+        if let [WardEntry { serve: Some(serve), .. }] = &mut serving[..]
+            && serve.services.is_empty()
+        {
+            serve.services.push(ANY_SERVICE.to_owned());
+        }
+        file.shown.as_deref_mut().map_or(Ok(()), |shown| self.add_flags(shown, services))
+    }
+}
+
+/// Chooses the HTTP wards that the entrance serves: those in `services`, or else those with `hosts`, or else the only one.
+fn assign_http_wards(wards: &[WardEntry], proxy: &mut ProxyFile) -> Result<(), String> {
+    let of_http = Vec::from_iter(wards.iter().filter(|ward| ward.is_http() && ward.engine.is_none()));
+    if of_http.is_empty() || proxy.protocol == Some(Protocol::Grpc) {
+        return Ok(());
+    }
+    let is_assigned = |ward: &&&WardEntry| match proxy.services[..] {
+        [] => !ward.hosts.is_empty() || of_http.len() == 1,
+        _ => proxy.services.contains(&ward.name),
+    };
+    let assigned = Vec::from_iter(of_http.iter().filter(is_assigned));
+    if assigned.is_empty() && proxy.services.is_empty() {
+        let first = &of_http[0].name;
+        return Err(format!(
+            "several wards serve HTTP; name the public one under [proxy], as in services = [{first:?}], or give each public one `hosts`"
+        ));
+    }
+    if let [one, other, ..] = Vec::from_iter(assigned.iter().filter(|ward| ward.hosts.is_empty()))[..] {
+        return Err(format!(
+            "the entrance cannot tell {} from {}; give one of them `hosts`",
+            one.name, other.name
+        ));
+    }
+    let is_unknown = |name: &&String| !name.contains('.') && !of_http.iter().any(|ward| ward.name == **name);
+    let has_grpc = wards.iter().any(|ward| ward.serve.is_some() && !ward.is_http());
+    if let Some(name) = proxy.services.iter().find(is_unknown).filter(|_| assigned.is_empty() && !has_grpc) {
+        return Err(format!(
+            "[proxy] services has {name:?}, but no ward has that name; write services = [{:?}]",
+            of_http[0].name
+        ));
+    }
+    for (at, one) in assigned.iter().enumerate() {
+        let shared = |other: &WardEntry| {
+            one.hosts.iter().find(|host| other.hosts.iter().any(|it| it.eq_ignore_ascii_case(host)))
+        };
+        if let Some((other, host)) = assigned[..at].iter().find_map(|other| Some((other, shared(other)?))) {
+            return Err(format!(
+                "{} and {} both have the host {host}; remove it from one",
+                other.name, one.name
+            ));
+        }
+    }
+    proxy.own_http_wards = assigned.iter().map(|ward| ward.name.clone()).collect();
+    if !has_grpc && proxy.members.is_empty() && proxy.services.len() <= assigned.len() {
+        proxy.protocol = Some(Protocol::Http);
+    }
+    Ok(())
+}
+
+/// Removes a table from a file, and reads it. The error is the line number and what is wrong.
+fn take<T: DeserializeOwned>(text: &str, file: &mut Spanned<DeTable<'_>>, name: &str) -> Result<T, String> {
+    let read = match file.get_mut().remove(name) {
+        Some(value) if value.get_ref().is_table() => T::deserialize(ValueDeserializer::from(value)),
+        Some(value) => {
+            let line = line(text, value.span().start);
+            return Err(format!(
+                "{line}: `up` runs a {name} itself; put its settings under [{name}], or use `wardkeep serve node`"
+            ));
+        }
+        None => T::deserialize(Deserializer::from(Spanned::new(0..0, DeTable::new()))),
+    };
+    read.map_err(|error| explain(text, &error))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const WARD: &str = "[[ward]]\nname = 'a'\ncommand = 'a'\nserve = true\n";
+
+    fn read(text: &str, source: Source) -> Result<Settings, String> {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, text).unwrap();
+        let read = Source { file: Some(file.path().to_owned()), ..source }.read();
+        read.map_err(|wrong| wrong.replace(file.path().to_str().unwrap(), "FILE"))
+    }
+
+    #[test]
+    fn each_part_has_its_keys_and_flags_add_to_the_wards() {
+        let text = format!(
+            "zone = 'z'\n{WARD}safe = 'Get*, List*'\n[proxy]\nlisten = 'p:1'\n[[supervisor.queue]]\nname = 'q'"
+        );
+        let Settings { node: (node, _), supervisor, proxy } =
+            read(&text, Source { safe: vec!["Find".into()], ..Source::default() }).unwrap();
+        assert_eq!(
+            (node.zone.unwrap(), proxy.listen.unwrap(), supervisor.0.queue.len()),
+            ("z".into(), "p:1".into(), 1)
+        );
+        assert_eq!(node.ward[0].safe, ["Get*", "List*", "Find"]);
+        assert_eq!(node.ward[0].serve.as_ref().unwrap().services, [ANY_SERVICE]);
+    }
+
+    #[test]
+    fn an_error_has_its_line_in_the_whole_file() {
+        for (more, expected) in [
+            ("[proxy]\nlissen = 'a:1'", "FILE:6: unknown field `lissen`; did you mean `listen`?"),
+            ("[supervisor]\n\n[[supervisor.queue]]\nname = 'q'\ntries = 0", "FILE:9: queue q: tries must be"),
+            ("safe = ['Get?']", "FILE:5: ward a: safe: \"Get?\" is not a pattern"),
+        ] {
+            let wrong = read(&format!("{WARD}{more}"), Source::default()).err().unwrap();
+            assert!(wrong.starts_with(expected), "{wrong}");
+        }
+        let wrong = read("supervisor = 'http://a:1'", Source::default()).err().unwrap();
+        assert!(wrong.starts_with("FILE:1: `up` runs a supervisor itself"), "{wrong}");
+    }
+}

@@ -1,0 +1,207 @@
+//! One error as text, with its stack.
+
+use wardkeep_proto::{
+    date,
+    error::symbols::is_in_library,
+    prefix,
+    v1::{Activity, Error, Hop},
+};
+use wardkeep_report::{
+    format::{millis, one_line, short_duration, short_id, site, some},
+    words::code_name,
+};
+
+use crate::operator::{out::Out, table::Table};
+
+/// Everything that is known of the error, with its stack.
+pub fn text(error: &Error, out: &Out) -> String {
+    let facts = facts(error).render(out);
+    if !error.activities.is_empty() {
+        return format!("{facts}\nWHAT IT WAS DOING\n{}", doing(error, out));
+    }
+    let functions = error.hops.last().map(|origin| functions(origin, &error.id, out)).unwrap_or_default();
+    format!("{facts}\nSTACK, caller first\n{}{functions}", stack(&error.hops).render(out))
+}
+
+/// What a ward was doing when it stalled.
+pub fn doing(error: &Error, out: &Out) -> String {
+    let mut text = String::new();
+    for activity in &error.activities {
+        text.push_str(&out.paragraph(&one_line(&activity.what), 0));
+        text.extend(lines(activity).iter().map(|line| out.paragraph(line, 2)));
+    }
+    text
+}
+
+/// The details of an activity. Of a stack, those are the ward's own functions, and the one that they have called.
+pub(crate) fn lines(activity: &Activity) -> Vec<String> {
+    let Activity { frames, lines, .. } = activity;
+    if frames.is_empty() {
+        return lines.iter().map(|line| one_line(line)).collect();
+    }
+    if lines.is_empty() {
+        let addresses: Vec<_> = frames.iter().map(|frame| format!("{frame:#x}")).collect();
+        return vec![format!("{} (for names: wardkeep error symbolize)", addresses.join(" "))];
+    }
+    // In an optimised build, the ward's functions may be inlined into those of libraries.
+    let is_own =
+        |name: &&String| !is_library(name) || name.rsplit(" < ").skip(1).any(|part| !is_in_library(part));
+    let stack =
+        lines.iter().filter(|name| !name.contains("stall::stacks::") && !name.contains("backtrace::"));
+    let shown: Vec<_> = if stack.clone().any(|name| is_own(&name)) {
+        stack
+            .clone()
+            .take_while(|name| !is_own(name))
+            .last()
+            .into_iter()
+            .chain(stack.filter(is_own))
+            .collect()
+    } else {
+        stack.take(8).collect()
+    };
+    shown.into_iter().map(|name| one_line(name).replace("::{{closure}}", "")).collect()
+}
+
+pub(crate) fn facts(error: &Error) -> Table {
+    let mut table = Table::bare();
+    let mut row = |key: &str, value: &str| table.fact(key, value);
+    row("error", &error.id);
+    row("user sees", &format!("\"{}\"", error.user_message));
+    row("what", &error.what);
+    for cause in &error.causes {
+        row("because", &cause.what);
+    }
+    if let Some(call) = &error.failed_call {
+        let how = if call.error_id.is_empty() { "did not answer in time" } else { "failed" };
+        let likely = if call.likely { " at the same time, which is likely the cause" } else { "" };
+        row(
+            "its call",
+            &format!(
+                "{} {how}{likely}",
+                wardkeep_proto::protocol::full_name(&call.method).trim_start_matches('/')
+            ),
+        );
+    }
+    for (n, line) in error.output.iter().enumerate() {
+        row(if n == 0 { "output" } else { "" }, line);
+    }
+    if !error.output.is_empty() {
+        row(
+            "full output",
+            &format!(
+                "wardkeep ward logs {}",
+                wardkeep_report::format::quoted(&format!("{}/{}", error.node, error.ward))
+            ),
+        );
+    }
+    let bug = if error.malformed { " (probably a bug)" } else { "" };
+    row("kind", &format!("{}/{}, {}{bug}", error.domain, error.kind, code_name(error.code)));
+    let at = date(error.occurred_at).map(|at| at.format("%F %T%.3f UTC").to_string());
+    row("when", &at.unwrap_or_default());
+    row("where", &place(error));
+    let retry = match millis(error.retry_delay) {
+        _ if !error.transitory => "will not help".to_owned(),
+        None | Some(0) => "may help".to_owned(),
+        delay => format!("may help, after {}", short_duration(delay)),
+    };
+    row("retry", &retry);
+    row("group", &error.group_hash);
+    row("help", &error.help_url);
+    row("request", &error.request_id);
+    row("trace", &error.trace_id);
+    row("related", &error.related_ids.join(" "));
+    row("truncated", &error.truncated.join(" "));
+    table
+}
+
+/// The functions on the stack where the error arose. Without symbols: their addresses, and how to get names.
+fn functions(origin: &Hop, id: &str, out: &Out) -> String {
+    if origin.frames.is_empty() {
+        return String::new();
+    }
+    let heading = format!("\nFUNCTIONS, innermost first\n(build {})", prefix(&origin.build_id, 12));
+    if origin.functions.is_empty() {
+        let offsets: Vec<_> = origin.frames.iter().map(|frame| format!("{frame:#x}")).collect();
+        let command = format!("wardkeep error symbolize {} --exe UNSTRIPPED_FILE", short_id(id));
+        return format!("{heading}\n{}\nfor names: {command}\n", offsets.join(" "));
+    }
+    let known = origin.functions.iter().filter(|name| !is_library(name));
+    let mut table = Table::bare();
+    known.clone().for_each(|name| table.row([name.into()]));
+    let note = match origin.frames.len() - known.count() {
+        0 => String::new(),
+        hidden => format!("({hidden} library frames left out: -o json)\n"),
+    };
+    format!("{heading}\n{}{note}", table.render(out))
+}
+
+/// Whether a frame is in the runtime or a library, and not in the service's own code.
+pub(crate) fn is_library(name: &str) -> bool {
+    // "inlined < function": the function itself comes last.
+    let function = name.rsplit(" < ").next().unwrap_or_default();
+    let path = function.trim_start_matches(['<', '&', '*']).trim_start_matches("dyn ");
+    match path.split_once("::") {
+        Some((
+            "core" | "std" | "alloc" | "tokio" | "tokio_util" | "tokio_stream" | "hyper" | "hyper_util"
+            | "h2" | "tower" | "tonic" | "tonic_prost" | "futures_util" | "futures_core" | "http_body_util"
+            | "tracing" | "backtrace" | "wardkeep_proto" | "wardkeep_client" | "wardkeep_node"
+            | "wardkeep_server" | "__rustc" | "?",
+            _,
+        )) => true,
+        Some(_) => false,
+        None => path.is_empty() || path.starts_with("__") || path.starts_with('?') || !name.contains('('),
+    }
+}
+
+fn place(error: &Error) -> String {
+    let mut parts = vec![format!("machine {}", error.machine)];
+    if !error.node.is_empty() {
+        parts.push(format!("node {}", error.node));
+    }
+    if !error.ward.is_empty() {
+        parts.push(format!("ward {} incarnation {}", error.ward, error.incarnation));
+    }
+    parts.join(", ")
+}
+
+pub(crate) fn stack(hops: &[Hop]) -> Table {
+    let mut table = Table::new(["#", "MACHINE", "NODE/WARD", "ENTERED", "METHOD AND SITES"]);
+    for (n, hop) in hops.iter().enumerate() {
+        let ward = match (hop.node.as_str(), hop.ward.as_str()) {
+            ("", _) => "(caller)".to_owned(),
+            (node, "") => node.to_owned(),
+            (node, ward) => format!("{node}/{ward}"),
+        };
+        let entered = date(hop.entered_at).map(|at| at.format("%T%.3f").to_string());
+        // For an error from elsewhere, the called method is also its only site. Do not show it twice.
+        let sites = hop.sites.iter().map(site).filter(|site| *site != hop.method);
+        let what: Vec<_> = std::iter::once(wardkeep_proto::protocol::full_name(&hop.method).into_owned())
+            .chain(sites)
+            .filter(|s| !s.is_empty())
+            .collect();
+        table.row([
+            n.to_string().into(),
+            (&hop.machine).into(),
+            ward.into(),
+            entered.as_deref().unwrap_or("-").into(),
+            some(&what.join(" at ")).unwrap_or("-").into(),
+        ]);
+    }
+    table
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn library_frames_are_recognised() {
+        assert!(is_library("tokio::runtime::task::raw::poll (tokio/src/runtime/task/raw.rs:12)"));
+        assert!(is_library("<core::panic::AssertUnwindSafe as core::ops::FnOnce>::call_once"));
+        assert!(is_library("__rust_try"));
+        assert!(is_library(""));
+        assert!(!is_library("unwrap (core/src/option.rs:1) < search::find (search/src/lib.rs:2)"));
+        assert!(!is_library("<search::Index as std::ops::Drop>::drop"));
+        assert!(!is_library("main (src/main.rs:3)"));
+    }
+}

@@ -1,0 +1,269 @@
+//! Connections to the supervisor and to other servers. A connection is opened before the first request, so
+//! that an unreachable server is reported as such. Every request has a deadline.
+
+use std::{
+    collections::HashMap,
+    path::PathBuf,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
+
+use futures_util::TryStreamExt as _;
+use tonic::{Request, Response, Status, Streaming, transport::Channel};
+use wardkeep_proto::{
+    checked::Checked,
+    endpoint::{tcp_connector, tls_endpoint},
+    error::Code,
+    machine_name,
+    supervisors::Supervisors,
+    tls::{Server, boxed, connector},
+    v1::{Fleet, GetFleetRequest, operator_client::OperatorClient},
+};
+use wardkeep_report::names::sort;
+use wardkeep_tls::{Credentials, TlsError, has_certificate};
+
+use crate::operator::{
+    address::{address, addresses, default_supervisor},
+    exit::{Exit, Failure},
+    options::Global,
+    out::Out,
+};
+
+/// If a connection is not open after this time, the server counts as unreachable.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// How much longer we wait than the deadline sent to the server, so that its own timeout error can arrive.
+const GRACE: Duration = Duration::from_millis(250);
+
+/// Pause before the first attempt to reconnect. It doubles up to [`LONGEST_PAUSE`].
+const FIRST_PAUSE: Duration = Duration::from_millis(200);
+
+const LONGEST_PAUSE: Duration = Duration::from_secs(3);
+
+/// Largest reply that is accepted.
+pub const MAX_REPLY_BYTES: usize = 64 << 20;
+
+/// A channel that survives malformed status details from a peer. Plain tonic panics on them.
+pub type CheckedChannel = Checked<Channel>;
+
+/// What every command needs: output, supervisor and timeout.
+#[derive(Clone, Debug)]
+pub struct Session {
+    /// Where results go.
+    pub out: Out,
+    /// Address of the supervisor.
+    pub supervisor: String,
+    /// How long to wait for an answer, or for a change to take effect.
+    pub timeout: Duration,
+    /// The user has chosen it.
+    pub timeout_is_given: bool,
+    /// Where the certificate of this user is, if there is one.
+    pub tls_dir: PathBuf,
+    /// The nodes of the directory by their addresses, once it was read. With TLS, each has to prove its name.
+    pub node_names: OnceLock<HashMap<String, String>>,
+}
+
+impl Session {
+    /// Creates a session from the global options.
+    ///
+    /// # Errors
+    /// Fails if the address of the supervisor is not valid.
+    pub fn new(global: &Global) -> Result<Self, Failure> {
+        let tls_dir = global.tls_dir.clone().unwrap_or_else(wardkeep_tls::default_dir);
+        let supervisor = addresses(
+            &global.supervisor.clone().unwrap_or_else(|| default_supervisor(&tls_dir)),
+            has_certificate(&tls_dir),
+        )?;
+        Ok(Self {
+            out: Out::new(global.output),
+            supervisor,
+            timeout: global.timeout,
+            timeout_is_given: global.timeout_is_given,
+            tls_dir,
+            node_names: OnceLock::new(),
+        })
+    }
+
+    /// The session for a change that grants work so much time to finish. The default timeout comes on top of that.
+    pub fn granting(&self, time: Duration) -> Self {
+        let more =
+            if self.timeout_is_given { Duration::ZERO } else { time.min(Duration::from_secs(366 * 86_400)) };
+        Self { timeout: self.timeout + more, ..self.clone() }
+    }
+
+    /// Completes and checks an address that the user has typed.
+    pub fn address(&self, text: &str) -> Result<String, Failure> {
+        address(text, has_certificate(&self.tls_dir))
+    }
+
+    /// The certificate for a connection to this address. `None` if it needs none.
+    ///
+    /// # Errors
+    /// Fails if there is none, or its files cannot be used.
+    pub fn credentials(&self, address: &str) -> Result<Option<Credentials>, Failure> {
+        let credentials = address.starts_with("https://").then(|| Credentials::open(&self.tls_dir));
+        credentials.transpose().map_err(|why| Failure::usage(format!("cannot use TLS: {why}")))
+    }
+
+    /// Connects to the supervisor.
+    ///
+    /// # Errors
+    /// Fails if nothing answers at its address.
+    pub async fn operator(&self) -> Result<OperatorClient<CheckedChannel>, Failure> {
+        // The state of a large fleet exceeds tonic's default of 4 MiB.
+        let client = OperatorClient::new(self.channel(&self.supervisor).await?);
+        Ok(client.max_decoding_message_size(MAX_REPLY_BYTES))
+    }
+
+    /// Connects to the supervisor, and asks for the state of the fleet. Its nodes are sorted by name.
+    ///
+    /// # Errors
+    /// Fails if the supervisor does not answer in time.
+    pub async fn fleet(&self) -> Result<(OperatorClient<CheckedChannel>, Fleet), Failure> {
+        let mut operator = self.operator().await?;
+        let request = self.request(GetFleetRequest {});
+        let mut fleet = self.answer(&self.supervisor, operator.get_fleet(request)).await?;
+        sort(&mut fleet);
+        Ok((operator, fleet))
+    }
+
+    /// Connects to any server.
+    ///
+    /// # Errors
+    /// Fails if nothing answers at the address.
+    pub async fn channel(&self, address: &str) -> Result<CheckedChannel, Failure> {
+        let timeout = self.timeout.min(CONNECT_TIMEOUT);
+        // Other servers close the connection of a client that checks it as often as ours allow.
+        let is_ours = address == self.supervisor;
+        let credentials = self.credentials(address)?;
+        let not_an_address = |_| Failure::usage(format!("{address} is not an address: use http://HOST:PORT"));
+        let addresses = Supervisors::parse(address).map_err(|bad| not_an_address(bad.into()))?;
+        let server = match self.node_names.get().and_then(|names| names.get(address)) {
+            _ if is_ours => Server::Supervisor,
+            Some(name) => Server::Node(name.clone()),
+            None => Server::at(addresses.first()),
+        };
+        let tls = credentials.clone().map(|own| connector(Arc::new(own), server));
+        let route = match tls {
+            tls if is_ours => addresses.route(tls),
+            Some(tls) => tls_endpoint(address).map(|endpoint| (endpoint, tls)),
+            None => wardkeep_client::endpoint(address).map(|endpoint| (endpoint, boxed(tcp_connector()))),
+        };
+        let (endpoint, connector) = route.map_err(not_an_address)?;
+        // Without a limit of tonic's own, the one below says how long it has waited.
+        let endpoint = endpoint.connect_timeout(timeout + 2 * GRACE);
+        let connect = endpoint.connect_with_connector(connector);
+        // `connect_timeout` does not cover a listener that accepts the connection and then stays silent.
+        let Ok(connected) = tokio::time::timeout(timeout + GRACE, Box::pin(connect)).await else {
+            let within = humantime::format_duration(timeout);
+            return Err(Failure::new(
+                Exit::Unreachable,
+                format!("cannot reach {address}: no connection within {within}"),
+            ));
+        };
+        let channel = connected.map_err(|e| Failure::unreachable(address, &e))?;
+        // People have no daemon that renews their certificates. If the supervisor refuses, the command itself says why.
+        if let Some(credentials) = credentials.filter(|_| is_ours)
+            && let Ok(Err(why @ TlsError::File { .. })) =
+                tokio::time::timeout(timeout, Box::pin(credentials.renew(&channel))).await
+        {
+            self.out.progress(&format!("(cannot renew your certificate: {why})"));
+        }
+        Ok(Checked(channel))
+    }
+
+    /// Makes a request with a deadline.
+    pub fn request<T>(&self, message: T) -> Request<T> {
+        let mut request = Request::new(message);
+        request.set_timeout(self.timeout);
+        request
+    }
+
+    /// Waits for an answer, at most for `--timeout`.
+    ///
+    /// # Errors
+    /// The error of the server, or a timeout.
+    pub async fn answer<T>(
+        &self,
+        address: &str,
+        call: impl Future<Output = Result<Response<T>, Status>>,
+    ) -> Result<T, Failure> {
+        let failure = match tokio::time::timeout(self.timeout.saturating_add(GRACE), call).await {
+            Ok(Ok(response)) => return Ok(response.into_inner()),
+            Ok(Err(status)) => Failure::from_status(address, &status),
+            Err(_) => Failure::no_answer(address),
+        };
+        if failure.exit != Exit::Timeout || failure.id.is_some() {
+            return Err(failure);
+        }
+        let waited = humantime::format_duration(self.timeout);
+        Err(Failure { message: format!("{} (--timeout is {waited})", failure.message), ..failure })
+    }
+
+    /// Reads a stream of the supervisor to its end, at most for `--timeout`.
+    ///
+    /// # Errors
+    /// The error of the supervisor, or a timeout.
+    pub async fn all<T>(
+        &self,
+        opened: impl Future<Output = Result<Response<Streaming<T>>, Status>>,
+    ) -> Result<Vec<T>, Failure> {
+        let all = async { Ok(Response::new(opened.await?.into_inner().try_collect().await?)) };
+        self.answer(&self.supervisor, all).await
+    }
+
+    /// Shows what comes on a stream of the supervisor, until the connection is lost. Returns why it was.
+    ///
+    /// # Errors
+    /// An error that the supervisor would return again, or that of `show`.
+    pub async fn follow<T>(
+        &self,
+        opened: Result<Response<Streaming<T>>, Status>,
+        mut show: impl FnMut(T) -> Result<(), Failure>,
+    ) -> Result<Failure, Failure> {
+        let mut stream = match opened {
+            Ok(response) => response.into_inner(),
+            Err(status) => return self.connection_lost(&status),
+        };
+        loop {
+            match stream.message().await {
+                Ok(Some(message)) => show(message)?,
+                Ok(None) => {
+                    let stopped = format!("the supervisor at {} has stopped", self.supervisor);
+                    return Ok(Failure::new(Exit::Unreachable, stopped));
+                }
+                Err(status) => return self.connection_lost(&status),
+            }
+        }
+    }
+
+    /// Why a followed stream broke off. An error if reconnecting would not help.
+    fn connection_lost(&self, status: &Status) -> Result<Failure, Failure> {
+        let failure = Failure::from_status(&self.supervisor, status);
+        let may_pass = failure.exit == Exit::Unreachable || status.code() == Code::Unavailable;
+        if may_pass { Ok(failure) } else { Err(failure) }
+    }
+
+    /// Reconnects to the supervisor, however long that takes. Reports on stderr that it does.
+    pub async fn reconnect(&self, lost: &Failure) -> (OperatorClient<CheckedChannel>, Fleet) {
+        self.out.progress(&format!("({}; connecting again ...)", lost.message));
+        let mut pause = FIRST_PAUSE;
+        loop {
+            tokio::time::sleep(pause).await;
+            if let Ok(connected) = self.fleet().await {
+                self.out.progress("(connected again)");
+                return connected;
+            }
+            pause = (pause * 2).min(LONGEST_PAUSE);
+        }
+    }
+}
+
+/// Who runs this command, for the history: `user@machine`.
+pub fn actor() -> String {
+    let set = |key: &&str| std::env::var(key).ok().filter(|name| !name.is_empty());
+    // Containers and systemd units may set none of these variables. Then the user ID has to do.
+    let user = ["USER", "LOGNAME", "USERNAME"].iter().find_map(set);
+    let user = user.unwrap_or_else(|| format!("uid {}", nix::unistd::getuid()));
+    format!("{user}@{}", machine_name())
+}

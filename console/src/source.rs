@@ -1,0 +1,196 @@
+//! Asks a supervisor for what consoles show.
+
+use std::{
+    convert::Infallible,
+    sync::Arc,
+    task::{Context, Poll},
+    time::Duration,
+};
+
+use futures_util::{FutureExt as _, TryStreamExt as _, future::BoxFuture};
+use tonic::{Response, Status, body::Body};
+use wardkeep_proto::v1::{self, jobs_client::JobsClient, operator_client::OperatorClient};
+use wardkeep_report::names::{self, sort};
+use wardkeep_server::boxed_service::BoxedService;
+
+use crate::{
+    memo::{Memo, Shared},
+    operator::{
+        exit::{Exit, Failure},
+        resolve,
+        session::{MAX_REPLY_BYTES, Session},
+    },
+};
+
+/// A supervisor that takes longer to answer counts as lost.
+const TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Most events of a story, lines of output, and jobs.
+pub(super) const MOST: u32 = 100;
+
+/// A connection to a supervisor, or its services within this process.
+#[derive(Clone)]
+pub(super) struct Link(BoxedService);
+
+impl tower::Service<http::Request<Body>> for Link {
+    type Response = http::Response<Body>;
+    type Error = Infallible;
+    type Future = BoxFuture<'static, Result<Self::Response, Infallible>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, request: http::Request<Body>) -> Self::Future {
+        self.0.serve(request).map(Ok).boxed()
+    }
+}
+
+pub enum Supervisor {
+    Here(BoxedService),
+    At(Session),
+}
+
+pub struct Source {
+    supervisor: Supervisor,
+    known: Known,
+}
+
+#[derive(Default)]
+struct Known {
+    /// A new connection also renews the user's certificate.
+    link: Memo<(), Link, 60_000>,
+    fleet: Memo<(), v1::Fleet, 200>,
+    trends: Memo<(), v1::Trends, 4_000>,
+    /// By name and latest event of the fleet.
+    events: Memo<(String, u64), Vec<v1::Event>, 3_000>,
+    output: Memo<String, Vec<v1::OutputLine>, 500>,
+    errors: Memo<(), v1::ErrorList, 2_000>,
+    error: Memo<String, v1::Error, 60_000>,
+    jobs: Memo<v1::JobState, v1::JobList, 1_000>,
+    attempts: Memo<String, v1::AttemptList, 1_000>,
+}
+
+/// Waits for an answer. The call is boxed, because those of tonic are large.
+fn ask<'a, T: 'a>(
+    call: impl Future<Output = Result<Response<T>, Status>> + Send + 'a,
+) -> BoxFuture<'a, Result<T, Failure>> {
+    Box::pin(async {
+        let answer =
+            tokio::time::timeout(TIMEOUT, call).await.map_err(|_| Failure::no_answer("the supervisor"))?;
+        answer.map(Response::into_inner).map_err(|status| Failure::from_status("the supervisor", &status))
+    })
+}
+
+impl Source {
+    pub fn new(supervisor: Supervisor) -> Self {
+        Self { supervisor, known: Known::default() }
+    }
+
+    async fn link(&self) -> Result<Link, Failure> {
+        let session = match &self.supervisor {
+            Supervisor::Here(services) => return Ok(Link(services.clone())),
+            Supervisor::At(session) => session,
+        };
+        let connect = async { Ok(Link(Arc::new(session.channel(&session.supervisor).await?))) };
+        self.known.link.get((), connect.boxed()).await.map(Arc::unwrap_or_clone)
+    }
+
+    async fn operator(&self) -> Result<OperatorClient<Link>, Failure> {
+        Ok(OperatorClient::new(self.link().await?).max_decoding_message_size(MAX_REPLY_BYTES))
+    }
+
+    pub async fn fleet(&self) -> Shared<v1::Fleet> {
+        let poll = async {
+            let polled = ask(self.operator().await?.poll_fleet(v1::GetFleetRequest {})).await;
+            let mut fleet = polled.inspect_err(|_| self.known.link.clear())?;
+            sort(&mut fleet);
+            Ok(fleet)
+        };
+        self.known.fleet.get((), poll).await
+    }
+
+    pub(super) async fn trends(&self) -> Shared<v1::Trends> {
+        self.known
+            .trends
+            .get((), async { ask(self.operator().await?.get_trends(v1::GetTrendsRequest {})).await })
+            .await
+    }
+
+    /// The latest events of `NODE` or `NODE/WARD`.
+    pub async fn events(&self, fleet: &v1::Fleet, name: &str) -> Shared<Vec<v1::Event>> {
+        let (node, ward) = name.split_once('/').unwrap_or((name, ""));
+        let request = v1::WatchEventsRequest {
+            limit: MOST,
+            node: node.into(),
+            ward: ward.into(),
+            ..Default::default()
+        };
+        let read = async {
+            let mut operator = self.operator().await?;
+            ask(async {
+                operator.watch_events(request).await?.into_inner().try_collect().await.map(Response::new)
+            })
+            .await
+        };
+        let latest = fleet.supervisor.as_ref().map_or(0, |it| it.last_event_sequence);
+        self.known.events.get((name.to_owned(), latest), read).await
+    }
+
+    /// The latest lines of a program.
+    pub async fn output(&self, fleet: &v1::Fleet, ward: &v1::Ward) -> Shared<Vec<v1::OutputLine>> {
+        // The supervisor would record an error each time that it is asked in vain.
+        if ward.spec.as_ref().is_none_or(|spec| spec.kind() != v1::WardKind::Process) {
+            return Err(Failure::usage("Only programs have output of their own. See the log of the node."));
+        }
+        let node = resolve::node(fleet, &ward.node)?;
+        if !node.attending || node.verdict() == v1::Verdict::Unreachable {
+            return Err(Failure::new(
+                Exit::Unreachable,
+                "The output is on the node, which cannot be reached.",
+            ));
+        }
+        let (node, name) = (ward.node.clone(), names::short_name(ward).to_owned());
+        let request = v1::WatchOutputRequest { node, ward: name, newest: MOST, ..Default::default() };
+        let read = async {
+            let mut operator = self.operator().await?;
+            let pages = async {
+                operator.watch_output(request).await?.into_inner().try_collect().await.map(Response::new)
+            };
+            let pages: Vec<v1::WardOutput> = ask(pages).await?;
+            Ok(pages.into_iter().flat_map(|page| page.lines).collect())
+        };
+        self.known.output.get(names::path(ward), read).await
+    }
+
+    pub async fn errors(&self) -> Shared<v1::ErrorList> {
+        self.known
+            .errors
+            .get((), async { ask(self.operator().await?.list_errors(v1::ListErrorsRequest {})).await })
+            .await
+    }
+
+    pub async fn error(&self, id: &str) -> Shared<v1::Error> {
+        let request = v1::GetErrorRequest { id: id.to_owned() };
+        self.known
+            .error
+            .get(id.to_owned(), async { ask(self.operator().await?.get_error(request)).await })
+            .await
+    }
+
+    pub async fn jobs(&self, state: v1::JobState) -> Shared<v1::JobList> {
+        let request = v1::ListJobsRequest { states: vec![state.into()], limit: MOST, ..Default::default() };
+        self.known
+            .jobs
+            .get(state, async { ask(JobsClient::new(self.link().await?).list_jobs(request)).await })
+            .await
+    }
+
+    pub async fn attempts(&self, call: &str) -> Shared<v1::AttemptList> {
+        let request = v1::ListAttemptsRequest { call_id: call.to_owned() };
+        self.known
+            .attempts
+            .get(call.to_owned(), async { ask(self.operator().await?.list_attempts(request)).await })
+            .await
+    }
+}

@@ -1,0 +1,334 @@
+//! Does what the pool of a ward asks of the engine.
+
+use std::{
+    pin::pin,
+    sync::{Arc, Weak},
+    time::Duration,
+};
+
+use bollard::{
+    Docker,
+    container::LogOutput,
+    errors::Error,
+    models::{ContainerCreateBody, NetworkConnectRequest, NetworkingConfig},
+    query_parameters::{
+        CreateContainerOptions, LogsOptions, RemoveContainerOptions, RenameContainerOptions, StatsOptions,
+    },
+};
+use chrono::{DateTime, Utc};
+use futures_util::{FutureExt as _, StreamExt as _, future::BoxFuture};
+use tokio::{
+    io::{AsyncWriteExt as _, DuplexStream},
+    sync::watch,
+    time::sleep,
+};
+use wardkeep_node::{
+    containers::{Change, Container, DeployPlan, Engine, Role, Service, State, Usage},
+    outgoing::CopyCalls,
+};
+
+use super::{
+    Compose,
+    container::{Known, REPLACES},
+    defaults::Defaults,
+    settings::{self, Image, Settings},
+    unless_absent,
+};
+use crate::engine::{REQUEST_TIMEOUT, describe};
+
+/// How many lines are read of what a container has written before we looked.
+const EARLIER_LINES: &str = "200";
+
+/// Time for the events of a restart to arrive.
+const EVENTS_DELAY: Duration = Duration::from_millis(500);
+
+const REOPEN_PAUSE: Duration = Duration::from_secs(2);
+
+/// The engine, for one service.
+#[derive(Debug)]
+pub(super) struct ServiceEngine {
+    pub(super) compose: Arc<Compose>,
+    pub(super) service: watch::Receiver<Arc<Service>>,
+}
+
+impl ServiceEngine {
+    /// A container that has the settings of the service.
+    fn model(&self) -> Result<Known, String> {
+        let service = self.service.borrow().clone();
+        let mut running =
+            service.containers.iter().filter(|it| it.role == Role::Member && it.state.is_wanted());
+        running
+            .find_map(|it| self.compose.known(&it.id))
+            .ok_or_else(|| "none of its containers runs; start them with compose".to_owned())
+    }
+}
+
+impl Compose {
+    fn known(&self, id: &str) -> Option<Known> {
+        self.project().containers.get(id).cloned()
+    }
+
+    /// For a request that waits until a container has stopped.
+    fn patient(&self, container: &Known) -> Docker {
+        self.docker.clone().with_timeout(container.stop_timeout() + 3 * REQUEST_TIMEOUT)
+    }
+
+    async fn change(&self, container: &Known, change: Change) -> Result<(), Error> {
+        let id = container.id();
+        let renews = self.project().role(container) == Role::Member && !matches!(change, Change::Replace(_));
+        let changed = match change {
+            Change::Start => unless_absent(self.patient(container).start_container(id, None).await),
+            Change::Restart => unless_absent(self.restart(container).await),
+            Change::Remove => self.remove(container).await,
+            Change::Replace(image) => self.start_successor(container, &image).await,
+        };
+        let inspected = self.inspect(id).await;
+        if let Some(service) = container.service().filter(|_| renews && changed.is_ok()) {
+            let mut project = self.project();
+            project.renewed_at.insert(service.to_owned(), Utc::now());
+            project.publish();
+        }
+        inspected.and(changed)
+    }
+
+    async fn start_successor(&self, old: &Known, id: &str) -> Result<(), Error> {
+        let deployed = old.service().and_then(|service| self.project().deployed.get(service).cloned());
+        let deployed = deployed.as_ref().filter(|(image, _)| image == id).map(|(_, name)| name.as_str());
+        let name = deployed.or(settings::earlier_name(old, id)).unwrap_or(old.tag());
+        let image = Image { id, name, digest: &self.digest_for_compose(old, id).await? };
+        let settings = settings::successor(old, &self.defaults(old, id).await?, &image);
+        self.start_new(settings, name, id).await.map(drop)
+    }
+
+    async fn restart(&self, container: &Known) -> Result<(), Error> {
+        let (id, docker) = (container.id(), self.patient(container));
+        if container.state() == State::Paused {
+            docker.unpause_container(id).await?;
+        }
+        let restarted = docker.restart_container(id, None).await;
+        let further_stops = || self.known(id).map_or(0, |now| now.stops.saturating_sub(container.stops));
+        if restarted.is_err() || further_stops() > 0 {
+            sleep(EVENTS_DELAY).await;
+        }
+        match (&restarted, further_stops()) {
+            // Somebody has sent a stop signal, too, and not for a restart.
+            (Ok(()), 1..) => docker.stop_container(id, None).await?,
+            (Err(_), 1) => {
+                self.project().containers.get_mut(id).into_iter().for_each(Known::note_failed_start)
+            }
+            _ => {}
+        }
+        restarted
+    }
+
+    async fn remove(&self, container: &Known) -> Result<(), Error> {
+        let (id, docker) = (container.id(), self.patient(container));
+        unless_absent(docker.stop_container(id, None).await)?;
+        // `v` would remove its anonymous volumes.
+        let options = RemoveContainerOptions { force: true, v: false, link: false };
+        unless_absent(docker.remove_container(id, Some(options)).await)?;
+        self.inspect(id).await?;
+        self.rename_successors().await
+    }
+
+    /// Gives each container that has taken the place of another its name.
+    async fn rename_successors(&self) -> Result<(), Error> {
+        let due = {
+            let project = self.project();
+            let is_due = |it: &&Known| {
+                it.label(REPLACES).is_some()
+                    && project.role(it) == Role::Member
+                    && it.name() != it.final_name()
+            };
+            Vec::from_iter(project.containers.values().filter(is_due).cloned())
+        };
+        for container in due {
+            let options = RenameContainerOptions { name: container.final_name().to_owned() };
+            // Compose may have made another of that name. It finds its containers by their labels.
+            if let Err(error) = self.docker.rename_container(container.id(), options).await {
+                tracing::warn!(target: "wardkeep::compose::changes", "container {} keeps this name: {}", container.name(), describe(&error));
+            }
+            self.inspect(container.id()).await?;
+        }
+        Ok(())
+    }
+
+    /// Removes the containers that an earlier process was about to remove. Its candidates may take long to stop, so they are only noted.
+    pub(super) async fn clean_up(&self) -> Result<(), Error> {
+        let left = {
+            let mut project = self.project();
+            project.left_candidates =
+                project.containers.values().filter(|it| it.is_candidate()).cloned().collect();
+            let is_replaced = |old: &Known| {
+                let is_successor =
+                    |it: &Known| it.label(REPLACES) == Some(old.id()) && it.state() == State::Running;
+                !old.state().is_wanted() && project.containers.values().any(is_successor)
+            };
+            Vec::from_iter(project.containers.values().filter(|it| is_replaced(it)).cloned())
+        };
+        self.remove_all(left).await;
+        self.rename_successors().await
+    }
+
+    pub(super) async fn remove_all(&self, left: Vec<Known>) {
+        for removed in
+            futures_util::future::join_all(left.iter().map(|container| self.remove(container))).await
+        {
+            removed.unwrap_or_else(|error| {
+                tracing::warn!(target: "wardkeep::compose::changes", "a container of a deploy is left behind: {}", describe(&error))
+            });
+        }
+    }
+
+    async fn defaults(&self, old: &Known, image: &str) -> Result<Defaults, Error> {
+        Ok(Defaults { old: self.defaults_of(old.image()).await?, new: self.defaults_of(image).await? })
+    }
+
+    /// Makes and starts a container, and returns its ID. If that fails, none is left.
+    async fn start_new(&self, settings: Settings, tag: &str, image: &str) -> Result<String, Error> {
+        let Settings { name, body, mut networks } = settings;
+        // `compose ps` shows what is named here.
+        let is_tagged = self.docker.inspect_image(tag).await.is_ok_and(|it| it.id.as_deref() == Some(image));
+        // Engines before 25 take only one network at first.
+        let first =
+            body.host_config.as_ref().and_then(|host| networks.remove_entry(host.network_mode.as_ref()?));
+        let body = ContainerCreateBody {
+            image: Some(if is_tagged { tag } else { image }.to_owned()),
+            networking_config: Some(NetworkingConfig { endpoints_config: Some(first.into_iter().collect()) }),
+            ..body
+        };
+        let docker = self.docker.clone().with_timeout(6 * REQUEST_TIMEOUT);
+        let id = docker
+            .create_container(Some(CreateContainerOptions { name: Some(name), ..Default::default() }), body)
+            .await?
+            .id;
+        let start = async {
+            self.inspect(&id).await?;
+            if self.known(&id).and_then(|it| it.inspected.image).as_deref() != Some(image) {
+                return Err(
+                    std::io::Error::other(format!("{tag} has just been given to another image")).into()
+                );
+            }
+            for (network, endpoint) in networks {
+                let request =
+                    NetworkConnectRequest { container: id.clone(), endpoint_config: Some(endpoint) };
+                docker.connect_network(&network, request).await?;
+            }
+            docker.start_container(&id, None).await
+        };
+        let started = start.await;
+        if started.is_err() {
+            docker
+                .remove_container(&id, Some(RemoveContainerOptions { force: true, v: false, link: false }))
+                .await?;
+        }
+        self.inspect(&id).await.and(started).map(|()| id)
+    }
+
+    /// Passes on output until the stream ends. `None` if nobody reads it any more.
+    async fn read_output(
+        &self,
+        id: &str,
+        since: DateTime<Utc>,
+        [stdout, stderr]: &mut [DuplexStream; 2],
+    ) -> Option<()> {
+        let (since, tail) = (since.timestamp().try_into().unwrap_or_default(), EARLIER_LINES.to_owned());
+        let options =
+            LogsOptions { follow: true, stdout: true, stderr: true, since, tail, ..Default::default() };
+        let mut output = pin!(self.docker.logs(id, Some(options)));
+        while let Some(Ok(part)) = output.next().await {
+            let to = if matches!(part, LogOutput::StdErr { .. }) { &mut *stderr } else { &mut *stdout };
+            to.write_all(&part.into_bytes()).await.ok()?;
+        }
+        Some(())
+    }
+}
+
+impl Engine for ServiceEngine {
+    fn service(&self) -> watch::Receiver<Arc<Service>> {
+        self.service.clone()
+    }
+
+    fn change(&self, id: &str, change: Change) -> BoxFuture<'static, Result<(), String>> {
+        let (compose, container) = (self.compose.clone(), self.compose.known(id));
+        Box::pin(async move {
+            let Some(container) = container else { return Ok(()) };
+            let verb = match change {
+                Change::Start => "start",
+                Change::Restart => "restart",
+                Change::Replace(_) => "replace",
+                Change::Remove => "remove",
+            };
+            let changed = compose.change(&container, change).await;
+            changed.map_err(|error| {
+                format!("the engine does not {verb} container {}: {}", container.name(), describe(&error))
+            })
+        })
+    }
+
+    fn plan_deploy(&self, image: Option<String>) -> BoxFuture<'static, Result<DeployPlan, String>> {
+        let compose = self.compose.clone();
+        let old = self.model();
+        Box::pin(async move { compose.plan_deploy(&old?, image).await })
+    }
+
+    fn start_candidate(&self, image: &str, command: &[String]) -> BoxFuture<'static, Result<String, String>> {
+        let command = command.to_vec();
+        let (compose, image, like) = (self.compose.clone(), image.to_owned(), self.model());
+        Box::pin(async move {
+            let like = like?;
+            let start = async {
+                let unique = uuid::Uuid::new_v4().simple().to_string();
+                let mut settings =
+                    settings::candidate(&like, &compose.defaults(&like, &image).await?, &unique[..6]);
+                if !command.is_empty() {
+                    settings.body.cmd = Some(command);
+                }
+                compose.start_new(settings, like.tag(), &image).await
+            };
+            start.await.map_err(|error| describe(&error))
+        })
+    }
+
+    fn output(&self, container: &Container, mut to: [DuplexStream; 2]) -> BoxFuture<'static, ()> {
+        let (compose, id, mut since) = (self.compose.clone(), container.id.clone(), container.started_at);
+        Box::pin(async move {
+            // The stream may break while the container runs.
+            while compose.read_output(&id, since, &mut to).await.is_some() {
+                since = Utc::now();
+                sleep(REOPEN_PAUSE).await;
+            }
+        })
+    }
+
+    fn usage(&self, id: &str) -> BoxFuture<'static, Option<Usage>> {
+        let (compose, id) = (self.compose.clone(), id.to_owned());
+        let ask = async move {
+            let options = StatsOptions { stream: false, one_shot: true };
+            let stats = pin!(compose.docker.stats(&id, Some(options))).next().await?.ok()?;
+            let memory = stats.memory_stats.unwrap_or_default();
+            // The names of cgroup v2 and v1. Unlike `docker stats`, this leaves out all cached files, which only grow.
+            let own =
+                ["anon", "total_rss"].iter().find_map(|name| memory.stats.as_ref()?.get(*name).copied());
+            let transfers =
+                stats.blkio_stats.and_then(|it| it.io_service_bytes_recursive).unwrap_or_default();
+            let transfers = transfers
+                .iter()
+                .filter(|it| matches!(it.op.as_deref(), Some("read" | "write" | "Read" | "Write")));
+            Some(Usage {
+                disk: transfers.filter_map(|it| it.value).sum(),
+                tasks: stats.pids_stats.and_then(|it| it.current?.try_into().ok()).unwrap_or(1),
+                cpu: Duration::from_nanos(stats.cpu_stats?.cpu_usage?.total_usage?),
+                memory: own.or(memory.usage).unwrap_or_default(),
+            })
+        };
+        ask.boxed()
+    }
+
+    fn count_calls_in(&self, id: &str, calls: Weak<CopyCalls>) {
+        let mut project = self.compose.project();
+        if project.has(id) {
+            project.calls.insert(id.to_owned(), calls);
+        }
+    }
+}

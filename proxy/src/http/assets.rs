@@ -1,0 +1,49 @@
+//! Asks other nodes for an asset that one lacks. While a deploy goes from node to node, only some have the release of a page.
+
+use std::sync::Arc;
+
+use http::{HeaderValue, Request, Response, StatusCode};
+use http_body_util::{BodyExt as _, Full};
+use tonic::body::Body;
+use wardkeep_node::outgoing::CopyCalls;
+use wardkeep_proto::{
+    affinity::{Affinity, Home},
+    headers::ASSET_NODE,
+    protocol::http::status_in,
+};
+
+use crate::route::Router;
+
+/// A node names the first and the last of its deploy.
+const MAX_NODES: usize = 2;
+
+/// Sends the envelope of a safe request for an asset with a hash in its name.
+pub(super) async fn send(
+    router: &Router,
+    envelope: Request<Body>,
+    calls: Option<&Arc<CopyCalls>>,
+) -> Response<Body> {
+    let (head, body) = envelope.into_parts();
+    let body = match body.collect().await {
+        Ok(body) => body.to_bytes(),
+        Err(status) => return status.into_http(),
+    };
+    let envelope = || Request::from_parts(head.clone(), Body::new(Full::new(body.clone())));
+    let reply = router.send_envelope(envelope(), calls).await;
+
+    let named = reply.headers().get_all(ASSET_NODE).iter().filter_map(|id| id.to_str().ok()?.parse().ok());
+    for member in Vec::from_iter(named.take(MAX_NODES)) {
+        // That is how a request is sent to one member, and to no other.
+        let mut again = envelope();
+        Affinity::write_session(
+            again.headers_mut(),
+            HeaderValue::from_static("asset"),
+            Some(Home { member, copy: 0 }),
+        );
+        let other = router.send_envelope(again, calls).await;
+        if status_in(other.headers()).is_some_and(|it| it.is_success() || it == StatusCode::NOT_MODIFIED) {
+            return other;
+        }
+    }
+    reply
+}

@@ -1,0 +1,91 @@
+//! HTTP servers as members of a channel. Each gets a channel that opens envelopes, and that answers its health checks.
+
+use std::sync::Arc;
+
+use http::{Request, Response};
+use tonic::{Status, body::Body};
+use tower::{BoxError, service_fn, util::BoxCloneSyncService};
+use wardkeep_client::{Member, ReplicatedBuilder};
+use wardkeep_config::proxy::ProxyFile;
+use wardkeep_proto::protocol::http::{hosts, is_http, service, ward_of};
+use wardkeep_server::upstream::{
+    self, Connect, Failure, PROBE_IS_REDIRECTED, Settings, Unwell, Upstream, parse_probe,
+};
+
+/// In place of a ward, for the members that name no host.
+const ANY_HOST: &str = "members";
+
+/// Gives each member its HTTP service. What the user has written in front of it is a host.
+pub(crate) fn offer_http(members: &mut [Member]) -> Result<(), String> {
+    for member in members {
+        for offer in &mut member.offers {
+            offer.hosts = vec![offer.service.to_ascii_lowercase()];
+            hosts::check(&offer.hosts).map_err(|why| format!("in front of a member, {why}"))?;
+            offer.service = service(&offer.hosts[0]);
+        }
+        if member.offers.is_empty() {
+            *member = member.clone().offering(service(ANY_HOST));
+        }
+    }
+    Ok(())
+}
+
+/// Lets a channel talk HTTP to the members that the user has named.
+pub(crate) fn speak_http(channel: ReplicatedBuilder, file: &ProxyFile) -> Result<ReplicatedBuilder, String> {
+    let path = |text: &String| {
+        parse_probe(text).ok_or_else(|| format!("the probe {text:?} is not a path such as /healthz"))
+    };
+    let settings = Settings { is_http2: file.http2, probe: file.probe.as_ref().map(path).transpose()? };
+    Ok(channel.translate_for_members(move |member: &Member, connect: Connect| {
+        let (upstream, host) = (Upstream::new(connect, settings.clone()), Arc::<str>::from(host_of(member)));
+        BoxCloneSyncService::new(service_fn(move |request| call(upstream.clone(), host.clone(), request)))
+    }))
+}
+
+/// The `Host` of a member's probe.
+fn host_of(member: &Member) -> &str {
+    let named = member.offers.iter().filter_map(|offer| ward_of(&offer.service));
+    let mut named = named.filter(|host| *host != ANY_HOST && !host.starts_with('*'));
+    let of_address = member.uri.split_once("://").filter(|(scheme, _)| scheme.starts_with("http"));
+    named.next().or(of_address.map(|(_, authority)| authority)).unwrap_or("localhost")
+}
+
+async fn call(
+    upstream: Arc<Upstream>,
+    host: Arc<str>,
+    request: Request<Body>,
+) -> Result<Response<Body>, BoxError> {
+    if !is_http(request.uri().path()) {
+        return Box::pin(check(&upstream, &host)).await;
+    }
+    let (head, body) = request.into_parts();
+    let mut request = upstream::Request::read(&head.headers, body).await?;
+    upstream.send(&mut request).await.map_err(error_for_channel)
+}
+
+/// Answers `grpc.health.v1`. A server that is well answers like one that has no such service.
+async fn check(upstream: &Upstream, host: &str) -> Result<Response<Body>, BoxError> {
+    let was_redirected = upstream.is_probe_redirected();
+    let checked = upstream.check(host).await;
+    if !was_redirected && upstream.is_probe_redirected() {
+        tracing::warn!(target: "wardkeep::proxy::http::members", host, "a member {PROBE_IS_REDIRECTED}");
+    }
+    match checked {
+        Ok(()) => Ok(Status::unimplemented("").into_http()),
+        Err(Unwell::Failed(failure)) => Err(error_for_channel(failure)),
+        Err(Unwell::Closes) => Err(Unwell::Closes.into()),
+        Err(probe) => Ok(Status::unavailable(format!("it {probe}")).into_http()),
+    }
+}
+
+/// The channel knows its own errors of connecting.
+fn error_for_channel(failure: Failure) -> BoxError {
+    match failure {
+        Failure::Unsent(error) => error,
+        Failure::BadRequest(status) => status.into(),
+        bad @ Failure::BadReply(_) => {
+            Status::unknown(format!("{bad}; if it speaks HTTP/2, pass --http2")).into()
+        }
+        other => other.into(),
+    }
+}

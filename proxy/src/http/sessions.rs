@@ -1,0 +1,298 @@
+//! Sticky sessions: finds out which session a request belongs to, and notes where its reply has come from (decision 19).
+//!
+//! The [`Home`] of a session is in a cookie of ours. If the session is named by a header or by the program's own cookie, it is in
+//! a table instead. The channel and the node do the routing.
+
+use std::{
+    collections::HashMap,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+};
+
+use http::{HeaderMap, HeaderName, HeaderValue, Response, header};
+use tonic::body::Body;
+use wardkeep_client::Winner;
+use wardkeep_config::proxy::{COOKIE, ProxyFile};
+use wardkeep_proto::{
+    affinity::{self, Affinity, COOKIE_PREFIX, Home},
+    headers::{AFFINITY, COPY, find_header},
+    load::hash,
+};
+
+use super::head::FORWARDED_PROTO;
+
+/// Only the beginning of a longer value counts for affinity.
+const MAX_KEY_BYTES: usize = 512;
+
+/// A session is forgotten when so many others have been used since, or up to twice as many. That takes 18 MiB at most.
+const MIN_REMEMBERED: usize = 400_000;
+
+/// Our cookie begins with so many random hex digits. They tell the users of a copy apart, and are too few to track one.
+const USER_DIGITS: usize = 4;
+
+/// It outlasts the browser, as a login may.
+const COOKIE_ATTRIBUTES: &str = "Path=/; Max-Age=31536000; HttpOnly";
+
+/// Lets it arrive also in a frame, or after a login at another site. Browsers accept that only with TLS.
+const CROSS_SITE_ATTRIBUTES: &str = "; Secure; SameSite=None";
+
+/// Where a request has the value of `affinity`.
+#[derive(Clone)]
+enum KeySource {
+    Header(HeaderName),
+    Cookie(String),
+}
+
+/// What the user has said about sessions, and the homes that are known. Clones share those.
+#[derive(Clone, Default)]
+pub(super) struct Sessions {
+    source: Option<KeySource>,
+    is_loose: bool,
+    is_sticky: bool,
+    homes: Arc<Mutex<Homes>>,
+}
+
+/// What [`Sessions::begin`] has found in a request.
+pub(super) struct Visit {
+    home: Option<Home>,
+    kind: VisitKind,
+}
+
+enum VisitKind {
+    OwnCookie {
+        name: String,
+        user: u16,
+        has_tls: bool,
+    },
+    /// `ward` is the hash of its name. `key` is `None` while the program has not set its cookie.
+    Keyed {
+        ward: u64,
+        key: Option<u64>,
+    },
+}
+
+impl Sessions {
+    /// The error says in one line what is wrong.
+    pub(super) fn read(file: &ProxyFile) -> Result<Self, String> {
+        let source = match file.affinity.as_deref().map(|text| (text, text.strip_prefix(COOKIE))) {
+            Some((_, Some(""))) => return Err("affinity names no cookie; write cookie:sessionid".to_owned()),
+            Some((_, Some(cookie))) => Some(KeySource::Cookie(cookie.to_owned())),
+            // The channel says what is wrong with a name.
+            Some((header, None)) => header.parse().ok().map(KeySource::Header),
+            None => None,
+        };
+        if file.loose_affinity && file.affinity.is_none() {
+            return Err("loose_affinity needs a header or a cookie; add --affinity".to_owned());
+        }
+        if file.sticky && file.affinity.is_some() && file.is_http() {
+            return Err("sticky and affinity both say where a request goes; use one of the two".to_owned());
+        }
+        Ok(Self { source, is_loose: file.loose_affinity, is_sticky: file.sticky, homes: Arc::default() })
+    }
+
+    fn homes(&self) -> MutexGuard<'_, Homes> {
+        self.homes.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Tells the `envelope` of a request where that belongs. Returns `None` if its reply needs no [`Self::end`].
+    pub(super) fn begin(
+        &self,
+        ward: &str,
+        is_sticky_ward: bool,
+        request: &HeaderMap,
+        envelope: &mut HeaderMap,
+    ) -> Option<Visit> {
+        if self.is_sticky || is_sticky_ward {
+            return Some(begin_with_own_cookie(ward, request, envelope));
+        }
+        let value = match self.source.as_ref()? {
+            KeySource::Header(name) => request.get(name).map(HeaderValue::as_bytes),
+            KeySource::Cookie(name) => cookie(request, name),
+        };
+        let value = value.and_then(key_value);
+        if self.is_loose {
+            envelope.extend(value.map(|value| (AFFINITY, value)));
+            return None;
+        }
+
+        let ward = hash(ward.as_bytes());
+        let key = value.as_ref().map(|value| table_key(ward, value));
+        let home = key.and_then(|key| self.homes().get(key));
+        if let Some(value) = value {
+            Affinity::write_session(envelope, value, home);
+        }
+        Some(Visit { home, kind: VisitKind::Keyed { ward, key } })
+    }
+
+    /// The session of a visit now lives at the `home` that has sent this `reply`.
+    pub(super) fn end(&self, visit: Visit, home: Home, reply: &mut HeaderMap) {
+        let has_moved = visit.home != Some(home);
+        match visit.kind {
+            VisitKind::OwnCookie { name, user, has_tls } if has_moved => {
+                let more = if has_tls { CROSS_SITE_ATTRIBUTES } else { "" };
+                let cookie = format!("{name}={user:0USER_DIGITS$x}{home}; {COOKIE_ATTRIBUTES}{more}");
+                if let Ok(cookie) = HeaderValue::try_from(cookie) {
+                    reply.append(header::SET_COOKIE, cookie);
+                }
+            }
+            VisitKind::OwnCookie { .. } => {}
+            VisitKind::Keyed { ward, key } => {
+                if has_moved && let Some(key) = key {
+                    self.homes().insert(key, home);
+                }
+                if let Some(KeySource::Cookie(name)) = &self.source {
+                    for value in set_cookies(reply, name).filter_map(key_value) {
+                        self.homes().insert(table_key(ward, &value), home);
+                    }
+                }
+            }
+        }
+    }
+}
+
+fn begin_with_own_cookie(ward: &str, request: &HeaderMap, envelope: &mut HeaderMap) -> Visit {
+    let name = format!("{COOKIE_PREFIX}{ward}");
+    let known = cookie(request, &name).and_then(|value| {
+        let (user, home) = value.split_at_checked(USER_DIGITS)?;
+        Some((u16::from_str_radix(str::from_utf8(user).ok()?, 16).ok()?, Home::parse(home)?))
+    });
+    if let Some((user, home)) = known {
+        Affinity::write_session(envelope, user.into(), Some(home));
+    }
+
+    let user = known.map_or_else(|| fastrand::u16(..), |(user, _)| user);
+    let has_tls = request.get(FORWARDED_PROTO).is_some_and(|scheme| scheme == "https");
+    Visit { home: known.map(|(_, home)| home), kind: VisitKind::OwnCookie { name, user, has_tls } }
+}
+
+/// Where the envelope of a reply has come from.
+pub(super) fn home_of(envelope: &Response<Body>) -> Option<Home> {
+    let member = affinity::id(&envelope.extensions().get::<Winner>()?.node);
+    let copy = find_header(envelope.headers(), &COPY).and_then(|id| id.to_str().ok()?.parse().ok());
+    Some(Home { member, copy: copy.unwrap_or_default() })
+}
+
+fn value_if_named<'a>(pair: &'a [u8], name: &str) -> Option<&'a [u8]> {
+    pair.trim_ascii().strip_prefix(name.as_bytes())?.trim_ascii_start().strip_prefix(b"=")
+}
+
+fn cookie<'a>(request: &'a HeaderMap, name: &str) -> Option<&'a [u8]> {
+    let headers = request.get_all(header::COOKIE).into_iter();
+    headers
+        .flat_map(|all| all.as_bytes().split(|byte| *byte == b';'))
+        .find_map(|pair| value_if_named(pair, name))
+}
+
+fn set_cookies<'a>(reply: &'a HeaderMap, name: &'a str) -> impl Iterator<Item = &'a [u8]> {
+    let headers = reply.get_all(header::SET_COOKIE).into_iter();
+    headers
+        .filter_map(move |header| value_if_named(header.as_bytes().split(|byte| *byte == b';').next()?, name))
+}
+
+/// `None` for an empty value, which all users share who have logged out.
+fn key_value(value: &[u8]) -> Option<HeaderValue> {
+    let value = value.trim_ascii();
+    let mut key = HeaderValue::from_bytes(value[..value.len().min(MAX_KEY_BYTES)].trim_ascii()).ok()?;
+    key.set_sensitive(true);
+    (!key.is_empty()).then_some(key)
+}
+
+fn table_key(ward: u64, value: &HeaderValue) -> u64 {
+    ward ^ hash(value.as_bytes())
+}
+
+/// The homes of the sessions that were used last.
+#[derive(Default)]
+struct Homes {
+    recent: HashMap<u64, Home>,
+    /// What `recent` had when it was full.
+    older: HashMap<u64, Home>,
+}
+
+impl Homes {
+    fn get(&mut self, key: u64) -> Option<Home> {
+        if let Some(home) = self.recent.get(&key) {
+            return Some(*home);
+        }
+        let home = self.older.remove(&key)?;
+        self.insert(key, home);
+        Some(home)
+    }
+
+    fn insert(&mut self, key: u64, home: Home) {
+        if self.recent.len() >= MIN_REMEMBERED {
+            self.older = std::mem::take(&mut self.recent);
+        }
+        self.recent.insert(key, home);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HERE: Home = Home { member: 1, copy: 2 };
+    const THERE: Home = Home { member: 1, copy: 3 };
+
+    fn sessions(keys: &str) -> Sessions {
+        Sessions::read(&toml::from_str(keys).unwrap()).unwrap()
+    }
+
+    /// Makes a request that `home` answers. Returns its affinity, and the cookies that the visitor gets.
+    fn visit(sessions: &Sessions, sent: &str, home: Home, set: &str) -> (Option<Affinity>, Vec<String>) {
+        let headers = |name, value: &str| HeaderMap::from_iter([(name, value.parse().unwrap())]);
+        let mut envelope = HeaderMap::new();
+        let mut reply = if set.is_empty() { HeaderMap::new() } else { headers(header::SET_COOKIE, set) };
+        if let Some(visit) = sessions.begin("shop", false, &headers(header::COOKIE, sent), &mut envelope) {
+            sessions.end(visit, home, &mut reply);
+        }
+        let cookies = reply.get_all(header::SET_COOKIE).iter().map(|it| it.to_str().unwrap().to_owned());
+        (Affinity::read(&envelope), cookies.collect())
+    }
+
+    #[test]
+    fn a_session_belongs_to_the_copy_that_has_set_its_cookie_until_another_answers() {
+        let sessions = sessions("affinity = 'cookie:sid'");
+        assert_eq!(
+            visit(&sessions, "sid=", HERE, "sid = a1; Path=/"),
+            (None, vec!["sid = a1; Path=/".to_owned()])
+        );
+        let home = |answering| visit(&sessions, "xsid=b; sid=a1", answering, "").0.unwrap().home();
+        assert_eq!([HERE, THERE, THERE].map(home), [HERE, HERE, THERE].map(Some));
+    }
+
+    #[test]
+    fn our_cookie_is_set_only_when_the_home_changes_and_any_proxy_reads_it() {
+        let ask = |sent: &str, home| visit(&sessions("sticky = true"), sent, home, "");
+        for sent in ["", "wardkeep-shop=", "wardkeep-shop=12345", "wardkeep-other=00000000000100000002"] {
+            let (affinity, set) = ask(sent, HERE);
+            assert_eq!((affinity, set.len()), (None, 1), "{sent}");
+        }
+        let set = ask("", HERE).1.remove(0);
+        let cookie = set.split(';').next().unwrap();
+        let (affinity, again) = ask(cookie, HERE);
+        assert_eq!((affinity.unwrap().home(), again.len()), (Some(HERE), 0));
+
+        let moved = ask(cookie, THERE).1.remove(0);
+        let after = ask(moved.split(';').next().unwrap(), THERE).0.unwrap();
+        assert_eq!((after.key(), after.home()), (affinity.unwrap().key(), Some(THERE)));
+    }
+
+    #[test]
+    fn loose_affinity_is_no_session() {
+        let sessions = sessions("affinity = 'cookie:sid'\nloose_affinity = true");
+        assert_eq!(visit(&sessions, "sid=a", HERE, "").0, Some(Affinity::Cache(hash(b"a"))));
+    }
+
+    #[test]
+    fn the_table_is_bounded_and_keeps_a_session_that_is_in_use() {
+        let mut homes = Homes::default();
+        homes.insert(0, HERE);
+        for key in 1..=2 * MIN_REMEMBERED as u64 {
+            homes.insert(key, THERE);
+            if key % 100_000 == 0 {
+                assert_eq!(homes.get(0), Some(HERE));
+            }
+        }
+        assert_eq!(homes.get(1), None);
+    }
+}

@@ -1,0 +1,331 @@
+//! `wardkeep proxy`: a gRPC or HTTP server in front of a replicated channel, for callers in any language.
+//!
+//! [`route`] decides what happens to a call. [`members`] reads the servers that the user names. [`learn`] asks them and the
+//! nodes which methods may be repeated. [`health`] and [`reflection`] answer for all of them.
+//! [`threads`] serve the calls, [`queues`] hold them for declared workers,
+//! [`http`] translates plain HTTP, [`web`] translates for browsers, and [`metrics`] counts. [`way_out`] is the same proxy in a node, and
+//! [`entrance`] in `wardkeep up`, where compose services have [`labelled`] ports.
+//!
+//! This crate is an internal part of `wardkeep` and changes with it. Do not depend on it directly.
+#![forbid(unsafe_code)]
+#![allow(missing_docs, reason = "its items are public only for our own crates")]
+
+mod entrance;
+mod health;
+mod http;
+mod labelled;
+mod learn;
+mod members;
+pub mod metrics;
+mod port;
+mod queues;
+mod reflection;
+mod route;
+#[cfg(any(test, feature = "testing"))]
+pub mod simulated;
+mod threads;
+mod way_out;
+mod web;
+
+use std::{
+    future::{pending, ready},
+    net::SocketAddr,
+    sync::Arc,
+    time::Duration,
+};
+
+use tokio::{
+    net::TcpListener,
+    sync::watch,
+    task::JoinSet,
+    time::{Instant, sleep},
+};
+use tokio_util::sync::CancellationToken;
+use wardkeep_client::{Member, Replicated, ReplicatedBuilder};
+use wardkeep_config::{
+    convert::with,
+    proxy::{PROXY_ADDRESS, ProxyFile},
+};
+use wardkeep_node::{NodeError, outgoing::CopyCalls};
+use wardkeep_proto::{
+    Error, context::NEVER, identity::Role, machine_name, supervisors::Supervisors, tls::Tls, v1,
+};
+use wardkeep_server::{
+    boxed_service::BoxedService,
+    error::ServerError,
+    error_buffer::ErrorBuffer,
+    health::Health,
+    http2::{self, Limits, Strangers},
+    systemd,
+    web_port::{self, Access},
+};
+use wardkeep_tls::Credentials;
+
+pub use self::{entrance::Entrance, threads::Threads, way_out::WayOut};
+use self::{
+    health::ProxyHealth,
+    http::{Assignment, Front},
+    learn::Learner,
+    members::Given,
+    metrics::Metrics,
+    port::Port,
+    queues::Queues,
+    reflection::PlainServers,
+    route::{Router, Standalone},
+};
+
+/// How long calls may take to finish at a shutdown, by default.
+const GRACE: Duration = Duration::from_secs(30);
+
+/// The windows of results have slices of this length.
+const REPORT_INTERVAL: Duration = Duration::from_secs(1);
+
+const WEB: &str = "gRPC-Web";
+
+/// Checks the settings, and returns a channel with them and the members that they name.
+pub fn check(file: &ProxyFile, has_certificate: bool) -> Result<(ReplicatedBuilder, Given), String> {
+    if let Some(name) = file.services.iter().find(|name| name.is_empty() || name.contains(['/', ' '])) {
+        return Err(format!("{name:?} is not the name of a service; write package.Service"));
+    }
+    if let Some(origin) = file.allow_origins.iter().find(|origin| !web::is_origin(origin)) {
+        return Err(format!(
+            "{origin:?} is not an origin; write one like https://app.example.com, without a path"
+        ));
+    }
+    if file.allow_credentials && file.allow_origins.is_empty() {
+        return Err("credentials are allowed, but for no origin; add --allow-origin".to_owned());
+    }
+    file.directory.as_deref().map(Supervisors::parse).transpose().map_err(|error| error.to_string())?;
+    file.check_protocol()?;
+    http::Settings::read(file)?;
+    if file.is_http() && file.members.is_empty() && file.services.is_empty() && file.own_http_wards.is_empty()
+    {
+        return Err(
+            "no HTTP service is named; add --member ADDRESS, or --service WARD for a ward of the fleet"
+                .to_owned(),
+        );
+    }
+    let mut channel = file.channel()?;
+    if file.is_http() {
+        channel = http::members::speak_http(channel, file)?;
+    }
+    channel.clone().into_layer().map_err(|error| error.what().to_owned())?;
+    // What a node accepts, and the header of a message.
+    let most = Limits::default().message_bytes + 5;
+    Ok((channel.max_request_bytes(most).max_reply_bytes(most), Given::read(file, has_certificate)?))
+}
+
+/// What passes calls on, and what has to run for that.
+struct Parts {
+    router: Arc<Router>,
+    learner: Learner,
+}
+
+impl Parts {
+    /// Health checks fail once `stop` is cancelled.
+    fn new(
+        file: &ProxyFile,
+        (channel, given): (ReplicatedBuilder, Given),
+        tls: Option<Credentials>,
+        standalone: Standalone,
+        own_node: Option<(Member, BoxedService)>,
+        stop: CancellationToken,
+    ) -> Result<Self, Error> {
+        let channel = given.connect(channel, tls.clone()).members(given.members.clone());
+        let channel = with(channel, own_node, entrance::hand_over);
+        let channel = channel.connections_for_each_runtime().keep_statuses().build()?;
+        let health = Health::default();
+        health.set_problem(Some(learn::NO_NODE));
+        let known = watch::Sender::new(learn::Known::before(&given.members));
+        let (services, connector) = (file.services.clone(), given.connector(tls));
+        let proxy_health = ProxyHealth {
+            learned: health.clone(),
+            known: known.subscribe(),
+            channel: channel.clone(),
+            services: services.as_slice().into(),
+            stop,
+        };
+        let plain_servers = PlainServers {
+            channel: channel.clone(),
+            connector: connector.clone(),
+            services: services.clone(),
+        };
+        let router = Router::new(
+            channel.clone(),
+            proxy_health,
+            plain_servers,
+            known.subscribe(),
+            services.clone(),
+            standalone,
+            Queues::new(file, &given.members),
+        );
+        let learner = Learner {
+            channel,
+            connector,
+            services,
+            methods: file.methods(),
+            patterns: file.patterns(),
+            descriptors: given.descriptors,
+            known,
+            health,
+        };
+        learner.prepare();
+        Ok(Self { router, learner })
+    }
+}
+
+/// Serves until `shutdown` completes, and then lets the calls in progress finish.
+pub async fn run(
+    file: ProxyFile,
+    (channel, given): (ReplicatedBuilder, Given),
+    directory: Option<&str>,
+    tls: Option<Credentials>,
+    entrance: Option<Entrance>,
+    shutdown: impl Future<Output = ()>,
+) -> Result<(), Error> {
+    file.unused_keys().for_each(|line| tracing::warn!(target: "wardkeep::proxy", "{line}"));
+    let identity = tls.as_ref().map(Tls::identity);
+    let is_entrance = entrance.is_some();
+    let is_open = !is_entrance && (file.insecure || file.web_listen.is_some() || file.is_http());
+    if let Some(identity) =
+        identity.as_ref().filter(|it| is_open && !matches!(it.role(), Role::Client | Role::Proxy))
+    {
+        let what = format!(
+            "anyone could call as {identity}; join with a token for the role client, in another --tls-dir"
+        );
+        return Err(NodeError::Misconfigured(what).into());
+    }
+    // Callers use the rights of our certificate, so they have to be our own user, or show one of their own.
+    let guard = tls.clone().filter(|_| !file.insecure).map(|tls| Arc::new(tls) as Arc<dyn Tls>);
+    let is_shared = guard.as_ref().is_some_and(|tls| tls.identity().role() == Role::Proxy);
+    let address = file.listen.as_deref().unwrap_or(PROXY_ADDRESS);
+    let cannot_listen = |source| ServerError::CannotListen { address: address.to_owned(), source };
+    let (listener, threads, own_node, compose) = match entrance {
+        Some(Entrance { listener, threads, node, compose }) => (listener, threads, Some(node), compose),
+        None => {
+            // Callers of HTTP reach only what the user has named for them.
+            let what = if file.is_http() { "HTTP" } else { "gRPC" };
+            let listener = listen(what, address, file.insecure || is_shared || file.is_http()).await?;
+            (listener, Arc::new(Threads::start().map_err(cannot_listen)?), None, None)
+        }
+    };
+    let bound = listener.local_addr().map_err(cannot_listen)?;
+
+    let metrics = Metrics::default();
+    let only = match &file.services[..] {
+        [service] if !file.takes_http() => service,
+        _ => "",
+    };
+    let assignment = assignment(&file, own_node.as_ref().map(|(node, _)| node));
+    let mut channel = channel.keep_members().observer(metrics.clone());
+    if file.health_checks != Some(false) {
+        channel = channel.check_health();
+    }
+    if let Some(directory) = directory {
+        channel = channel.directory(directory, only);
+    }
+    let (stop, calls) = (CancellationToken::new(), directory.map(|_| Arc::<CopyCalls>::default()));
+    let standalone = Standalone { is_shared, is_entrance, has_tls: guard.is_some(), calls: calls.clone() };
+    let Parts { router, learner } =
+        Parts::new(&file, (channel, given), tls, standalone, own_node, stop.clone())?;
+    let channel = learner.channel.clone();
+
+    let limits = Limits { shutdown_grace: file.grace.unwrap_or(GRACE), ..Limits::default() };
+    let mut servers = JoinSet::new();
+    let access = |tls| Access { tls, public_metrics: false, error_buffer: ErrorBuffer::log_only() };
+    if let Some(address) = &file.http_listen {
+        let (listener, channel) =
+            (listen("metrics", address, file.insecure || is_shared).await?, channel.clone());
+        let measure = move || ready(Some(metrics.families(&channel)));
+        servers.spawn(wardkeep_server::metrics::http::serve(
+            listener,
+            "proxy",
+            measure,
+            None,
+            access(guard.clone()),
+            limits,
+            stop.clone(),
+        ));
+    }
+    if let Some(address) = &file.web_listen {
+        let (listener, service) = (
+            listen(WEB, address, file.insecure || is_entrance).await?,
+            web::service(router.clone(), &file.allow_origins, file.allow_credentials),
+        );
+        servers.spawn(web_port::serve(listener, service, access(None), limits, NEVER, stop.clone()));
+    }
+    let settings = http::Settings::read(&file).map_err(NodeError::Misconfigured)?;
+    if let Some(compose) = compose {
+        let (router, channel, threads, settings) =
+            (router.clone(), channel.clone(), threads.clone(), settings.clone());
+        servers.spawn(
+            labelled::Ports { compose, router, channel, threads, settings }.serve(limits, stop.clone()),
+        );
+    }
+    let front = file.takes_http().then(|| Front::new(router.clone(), &channel, assignment, settings));
+    let port = Port {
+        router: (!file.is_http()).then_some(router),
+        front,
+        strangers: if is_entrance { Strangers::Welcome } else { Strangers::Limited },
+        tls: guard,
+    };
+    servers.spawn(port.serve(threads.serve(listener, None), limits, stop.clone()));
+    tracing::info!(target: "wardkeep::proxy", directory, identity = identity.map(|it| it.to_string()), "proxy up");
+
+    tokio::select! {
+        () = shutdown => {}
+        () = learner.run() => {}
+        () = report(&channel, calls.as_deref(), bound) => {}
+        () = systemd::report("", || ready(())), if !is_entrance => {}
+    }
+    tracing::info!(target: "wardkeep::proxy", "finishing the calls in progress");
+    systemd::stopping();
+    stop.cancel();
+    learner.health.close();
+    while servers.join_next().await.is_some() {}
+    channel.close().await;
+    Ok(())
+}
+
+/// The HTTP wards that a proxy serves. `own_node` is that of `up`.
+fn assignment(file: &ProxyFile, own_node: Option<&Member>) -> Assignment {
+    let is_named = !file.services.is_empty();
+    let wards = if file.is_http() && is_named { &file.services } else { &file.own_http_wards };
+    let node = if is_named { None } else { own_node.map(|node| node.name.clone()) };
+    Assignment::Entrance { wards: wards.clone(), node }
+}
+
+/// Tells the supervisor once a second what the callers get, until it is dropped.
+async fn report(channel: &Replicated, calls: Option<&CopyCalls>, address: SocketAddr) {
+    let Some(calls) = calls else { return pending().await };
+    let started = Instant::now();
+    loop {
+        let dependencies = Some(calls.report(started.elapsed()));
+        channel.report(v1::Proxy {
+            machine: machine_name().to_owned(),
+            address: address.to_string(),
+            dependencies,
+        });
+        sleep(REPORT_INTERVAL).await;
+    }
+}
+
+async fn listen(what: &str, address: &str, may_be_public: bool) -> Result<TcpListener, Error> {
+    if !may_be_public && http2::resolve(address, true).await?.iter().any(|it| !it.ip().is_loopback()) {
+        let safe = if what == WEB {
+            "put a web server in front of 127.0.0.1"
+        } else {
+            "join with a token for the role proxy"
+        };
+        let why = format!(
+            "other machines could reach {what} on {address}; {safe}, or pass --insecure to let anyone call"
+        );
+        return Err(NodeError::Misconfigured(why).into());
+    }
+    let listener = http2::open(address, may_be_public).await?;
+    let cannot = |source| ServerError::CannotListen { address: address.to_owned(), source };
+    listener.set_nonblocking(true).map_err(cannot)?;
+    let bound = listener.local_addr().map_err(cannot)?;
+    tracing::info!(target: "wardkeep::proxy", "serving {what} on {bound}");
+    Ok(TcpListener::from_std(listener).map_err(cannot)?)
+}
