@@ -157,9 +157,11 @@ impl Project {
     }
 
     pub(super) fn role(&self, known: &Known) -> Role {
+        // A late event of a removed container leaves an empty entry, until that is inspected.
+        let exists = |id: &str| self.containers.get(id).is_some_and(|it| it.inspected.id.is_some());
         match known.label(REPLACES) {
             _ if known.is_candidate() => Role::Candidate,
-            Some(old) if self.has(old) => Role::Successor(old.to_owned()),
+            Some(old) if exists(old) => Role::Successor(old.to_owned()),
             _ => Role::Member,
         }
     }

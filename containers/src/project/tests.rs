@@ -95,3 +95,14 @@ fn a_deploy_names_what_it_leaves_out() {
     }
     assert!(notes("shop:1", "sha256:old").starts_with("Its containers already run shop:1."));
 }
+
+#[test]
+fn a_late_event_does_not_bring_a_replaced_container_back() {
+    let mut project = shop();
+    start(&mut project, "web2", json!({ REPLACES: "web1" }), "");
+    assert_eq!(project.role(&project.containers["web2"]), Role::Successor("web1".to_owned()));
+
+    project.set("web1", None);
+    project.containers.insert("web1".to_owned(), Known::default());
+    assert_eq!(project.role(&project.containers["web2"]), Role::Member);
+}
