@@ -164,6 +164,24 @@ def imports(crate: str) -> Iterator[tuple[str, str, str]]:
                 yield mention.module[0], home, mention.place
 
 
+def imports_of_files(crate: str) -> dict[str, dict[str, str]]:
+    """Returns the imports between files. A file and those of its submodules are one unit."""
+    folder = ROOT / crate / "src"
+
+    def file_of(path: Names) -> Names:
+        while path and not any((folder / f"{'/'.join(path)}{end}").exists() for end in (".rs", "/mod.rs")):
+            path = path[:-1]
+        return path
+
+    graph: dict[str, dict[str, str]] = {}
+    for mention in mentions(Source(folder / "lib.rs"), (), folder):
+        importer = file_of(mention.module)
+        imported = file_of(mention.path)
+        if any(a != b for a, b in zip(importer, imported, strict=False)):
+            graph.setdefault("/".join(importer), {}).setdefault("/".join(imported), mention.place)
+    return graph
+
+
 def public_names(module: Path) -> Iterator[str]:
     """Yields the names that `use module::*` may bring in."""
     item = re.compile(r"^pub(?:\(\w+\))? (?:(?:async|const|enum|fn|static|struct|trait|type) )+(\w+)", re.MULTILINE)
@@ -206,7 +224,7 @@ def findings(crate: str) -> Iterator[str]:
         closes_circle = shortest_way(graph, imported, importer)
         if not (graph.get(importer, {}).pop(imported, None) and closes_circle):
             yield f"{crate}: the exception for {importer} -> {imported} is not needed; remove it from .ci/imports.py"
-    for circle in circles(graph):
+    for circle in dict.fromkeys([*circles(graph), *circles(imports_of_files(crate))]):
         yield f"{crate}: a circle of imports: {circle}"
 
 

@@ -3,7 +3,7 @@
 //!
 //! This crate is an internal part of `wardkeep` and changes with it. Do not depend on it directly.
 #![forbid(unsafe_code)]
-#![allow(missing_docs, reason = "its items are public only for our own crates")]
+#![allow(missing_docs, rustdoc::private_intra_doc_links, reason = "it is public only for our own crates")]
 
 pub mod containers;
 pub mod convert;
@@ -19,6 +19,7 @@ pub mod queues;
 pub mod schedules;
 pub mod schema;
 pub mod up;
+mod value_schemas;
 mod values;
 
 pub use file::{NodeFile, SupervisorFile};

@@ -3,13 +3,15 @@
 use std::{path::PathBuf, time::Duration};
 
 use humantime::format_duration;
-use schemars::JsonSchema;
+use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Deserializer, Serialize, de::Error as _};
 use toml::Value;
 use wardkeep_node::Program;
 
-use super::schema;
-use crate::{file::duration, values::command};
+use crate::{
+    value_schemas,
+    values::{command, duration},
+};
 
 /// An item of `env_file`.
 #[derive(Debug, Deserialize, JsonSchema)]
@@ -56,7 +58,7 @@ pub(crate) struct ProbeEntry {
     tcp: Option<String>,
     /// A command that has to succeed.
     #[serde(deserialize_with = "command")]
-    #[schemars(schema_with = "schema::command")]
+    #[schemars(schema_with = "value_schemas::command")]
     command: Option<Vec<String>>,
     /// With `address`: the service whose health is checked. Default: the server as a whole.
     service: String,
@@ -64,11 +66,11 @@ pub(crate) struct ProbeEntry {
     follow_redirects: bool,
     /// The time between two checks. Default: `"1s"`.
     #[serde(with = "duration")]
-    #[schemars(schema_with = "schema::duration")]
+    #[schemars(schema_with = "value_schemas::duration")]
     interval: Option<Duration>,
     /// How long a check may take. Default: `"2s"`; with `address`, `"500ms"`.
     #[serde(with = "duration")]
-    #[schemars(schema_with = "schema::duration")]
+    #[schemars(schema_with = "value_schemas::duration")]
     timeout: Option<Duration>,
 }
 
@@ -118,4 +120,9 @@ impl ProbeEntry {
         let (way, (interval, timeout)) = (String::from_iter(ways.into_iter().flatten()), self.times());
         format!("{way} every {} within {}", format_duration(interval), format_duration(timeout))
     }
+}
+
+pub(super) fn env_files_schema(generator: &mut SchemaGenerator) -> Schema {
+    let one = json_schema!({ "anyOf": [{ "type": "string" }, generator.subschema_for::<EnvFileEntry>()] });
+    json_schema!({ "anyOf": [one, { "type": "array", "items": one }] })
 }

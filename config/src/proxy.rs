@@ -8,10 +8,9 @@ use serde::Deserialize;
 use wardkeep_client::{HedgeDelay, Replicated, ReplicatedBuilder, ReplicationPolicy};
 use wardkeep_proto::patterns;
 
-use super::schema;
 pub use super::values::Protocol;
 pub use super::values::parse_workers;
-use crate::{convert::with, file::duration};
+use crate::{convert::with, value_schemas, values::duration};
 
 /// Default address of a proxy.
 pub const PROXY_ADDRESS: &str = "127.0.0.1:7600";
@@ -49,7 +48,7 @@ pub struct ProxyFile {
     pub workers: Option<std::num::NonZeroU16>,
     /// How long a request may wait for one of `workers`. Default: `"30s"`.
     #[serde(with = "duration")]
-    #[schemars(schema_with = "schema::duration")]
+    #[schemars(schema_with = "value_schemas::duration")]
     pub max_wait: Option<Duration>,
     /// Use TLS for members, and trust the system's authorities.
     pub member_tls: bool,
@@ -78,43 +77,43 @@ pub struct ProxyFile {
     /// The time until the next attempt. Default: it adapts; with more than 2 `attempts`, the 95th percentile;
     /// for tied, `"2ms"`.
     #[serde(with = "duration")]
-    #[schemars(schema_with = "schema::duration")]
+    #[schemars(schema_with = "value_schemas::duration")]
     delay: Option<Duration>,
     /// For a quorum: how many replies have to be equal. Default: more than half.
     equal: Option<u32>,
     /// The deadline of calls that have none.
     #[serde(with = "duration")]
-    #[schemars(schema_with = "schema::duration")]
+    #[schemars(schema_with = "value_schemas::duration")]
     pub default_deadline: Option<Duration>,
     /// How long calls may take to finish at a shutdown. Default: `"30s"`.
     #[serde(with = "duration")]
-    #[schemars(schema_with = "schema::duration")]
+    #[schemars(schema_with = "value_schemas::duration")]
     pub grace: Option<Duration>,
     /// A file with a gRPC service config.
     pub service_config: Option<PathBuf>,
     /// Patterns of methods without side effects, such as `*/Get*`. They are hedged and repeated.
     #[serde(deserialize_with = "super::values::patterns")]
-    #[schemars(schema_with = "schema::list")]
+    #[schemars(schema_with = "value_schemas::list")]
     pub safe: Vec<String>,
     /// Patterns of methods that may be carried out more than once. The proxy treats them like `safe`.
     #[serde(deserialize_with = "super::values::patterns")]
-    #[schemars(schema_with = "schema::list")]
+    #[schemars(schema_with = "value_schemas::list")]
     pub idempotent: Vec<String>,
     /// The `.proto` files of members that have no reflection.
     #[serde(deserialize_with = "super::values::list")]
-    #[schemars(schema_with = "schema::list")]
+    #[schemars(schema_with = "value_schemas::list")]
     pub proto: Vec<PathBuf>,
     /// Folders with the imports of `proto`.
     #[serde(deserialize_with = "super::values::list")]
-    #[schemars(schema_with = "schema::list")]
+    #[schemars(schema_with = "value_schemas::list")]
     pub proto_path: Vec<PathBuf>,
     /// For HTTP: patterns of paths whose requests are never hedged or repeated, such as `/login/*`.
     #[serde(deserialize_with = "super::values::patterns")]
-    #[schemars(schema_with = "schema::list")]
+    #[schemars(schema_with = "value_schemas::list")]
     pub once: Vec<String>,
     /// For HTTP: the addresses or networks of the web servers in front, whose `X-Forwarded-*` headers are believed.
     #[serde(deserialize_with = "super::values::patterns")]
-    #[schemars(schema_with = "schema::list")]
+    #[schemars(schema_with = "value_schemas::list")]
     pub trusted_proxies: Vec<String>,
     /// For HTTP: a member is ready when a GET of this path succeeds. A URL also names the `Host`. Default: when it has answered once.
     pub probe: Option<String>,
@@ -146,7 +145,7 @@ struct MethodEntry {
     attempts: Option<u32>,
     /// The time until the next attempt. Default: as for the proxy.
     #[serde(default, with = "duration")]
-    #[schemars(schema_with = "schema::duration")]
+    #[schemars(schema_with = "value_schemas::duration")]
     delay: Option<Duration>,
     /// For a quorum: how many replies have to be equal. Default: as for the proxy.
     equal: Option<u32>,

@@ -7,8 +7,7 @@ use serde::{Deserialize, Serialize};
 use wardkeep_proto::v1::{ChangeQueueRequest, JobRate};
 use wardkeep_server::wire::to_duration;
 
-use super::schema;
-use crate::file::duration;
+use crate::{value_schemas, values::duration};
 
 /// How many jobs of a queue run at the same time by default.
 pub const CONCURRENCY: u32 = 64;
@@ -43,11 +42,11 @@ pub struct QueueEntry {
     tries: Option<u32>,
     /// How long one try may take. Default: no limit.
     #[serde(default, with = "duration")]
-    #[schemars(schema_with = "schema::duration")]
+    #[schemars(schema_with = "value_schemas::duration")]
     try_timeout: Option<Duration>,
     /// How long a job is kept after its end. Dead jobs are kept for at least 30 days. Default: `"1d"`.
     #[serde(default, with = "duration")]
-    #[schemars(schema_with = "schema::duration")]
+    #[schemars(schema_with = "value_schemas::duration")]
     keep: Option<Duration>,
 }
 

@@ -14,8 +14,7 @@ use toml::Value;
 use wardkeep_proto::{text::clean, v1};
 use wardkeep_server::wire::check_name;
 
-use super::schema;
-use crate::queues;
+use crate::{queues, value_schemas};
 
 /// Most schedules. Their states are in each snapshot of the fleet.
 pub(crate) const MOST_SCHEDULES: usize = 200;
@@ -30,7 +29,7 @@ pub struct ScheduleEntry {
     method: String,
     /// The request, as a table or as JSON. Default: empty.
     #[serde(default)]
-    #[schemars(schema_with = "schema::any")]
+    #[schemars(schema_with = "value_schemas::any")]
     request: Option<Value>,
     /// When to add a job, as a cron line: minute, hour, day, month, weekday. With six fields, the second
     /// comes first.

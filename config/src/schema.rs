@@ -1,12 +1,10 @@
 //! JSON Schemas of the configuration files, for editors. The doc comments of the keys are their descriptions.
 
 use clap::ValueEnum;
-use schemars::{
-    JsonSchema, Schema, SchemaGenerator, generate::SchemaSettings, json_schema, transform::RecursiveTransform,
-};
+use schemars::{JsonSchema, Schema, generate::SchemaSettings, transform::RecursiveTransform};
 use serde_json::{Value as Json, json};
 
-use crate::{NodeFile, SupervisorFile, file::ServeEntry, program::EnvFileEntry, proxy::ProxyFile};
+use crate::{NodeFile, SupervisorFile, proxy::ProxyFile};
 
 /// The kinds of configuration files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -62,45 +60,6 @@ fn for_toml(schema: &mut Schema) {
             choices.retain(|it| !it.is_null() && (key != "type" || it != "null") && it["type"] != "null");
         }
     }
-}
-
-// The forms of the values that have a parser of their own.
-
-pub(super) fn text(_: &mut SchemaGenerator) -> Schema {
-    json_schema!({ "type": ["string", "integer", "boolean"] })
-}
-
-pub(super) fn texts(generator: &mut SchemaGenerator) -> Schema {
-    json_schema!({ "type": "object", "additionalProperties": text(generator) })
-}
-
-pub(super) fn command(generator: &mut SchemaGenerator) -> Schema {
-    json_schema!({ "type": ["array", "string"], "items": text(generator) })
-}
-
-pub(super) fn list(_: &mut SchemaGenerator) -> Schema {
-    json_schema!({ "type": ["array", "string"], "items": { "type": "string" } })
-}
-
-pub(super) fn bytes(_: &mut SchemaGenerator) -> Schema {
-    json_schema!({ "type": ["string", "number"], "minimum": 0, "examples": ["256MiB"] })
-}
-
-pub(super) fn duration(_: &mut SchemaGenerator) -> Schema {
-    json_schema!({ "type": "string", "examples": ["500ms", "30s"] })
-}
-
-pub(super) fn serve(generator: &mut SchemaGenerator) -> Schema {
-    json_schema!({ "anyOf": [{ "type": "boolean" }, generator.subschema_for::<ServeEntry>()] })
-}
-
-pub(super) fn env_files(generator: &mut SchemaGenerator) -> Schema {
-    let one = json_schema!({ "anyOf": [{ "type": "string" }, generator.subschema_for::<EnvFileEntry>()] });
-    json_schema!({ "anyOf": [one, { "type": "array", "items": one }] })
-}
-
-pub(super) fn any(_: &mut SchemaGenerator) -> Schema {
-    json_schema!({})
 }
 
 #[cfg(test)]

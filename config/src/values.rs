@@ -116,6 +116,32 @@ pub(super) fn workers<'de, D: Deserializer<'de>>(
     workers.map(Some).map_err(|why| serde::de::Error::custom(format!("workers: {why}")))
 }
 
+/// Durations as text, such as `"500ms"`.
+pub(crate) mod duration {
+    use std::time::Duration;
+
+    use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error};
+
+    pub(crate) fn serialize<S: Serializer>(
+        duration: &(impl Copy + Into<Option<Duration>>),
+        serializer: S,
+    ) -> Result<S::Ok, S::Error> {
+        let duration: Option<Duration> = (*duration).into();
+        duration.map(|duration| humantime::format_duration(duration).to_string()).serialize(serializer)
+    }
+
+    pub(crate) fn deserialize<'de, D: Deserializer<'de>, T: From<Duration>>(
+        deserializer: D,
+    ) -> Result<T, D::Error> {
+        let text = String::deserialize(deserializer).map_err(|_| {
+            D::Error::custom("a duration needs quotes and a unit, such as \"500ms\" or \"2s\"")
+        })?;
+        humantime::parse_duration(&text).map(T::from).map_err(|e| {
+            D::Error::custom(format!("{text:?} is not a duration such as \"500ms\" or \"2s\" ({e})"))
+        })
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use crate::{NodeFile, read};

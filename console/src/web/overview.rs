@@ -1,26 +1,32 @@
 //! The first screen: one sentence, what is wrong, and then all groups, nodes and wards.
 
+use std::collections::BTreeSet;
+
 use maud::{Markup, html};
 use wardkeep_proto::v1;
 use wardkeep_report::{
     format::{age, bytes, leadership, millis, now, short_duration},
     names::{group_name, labels, name_of, path, short_name, wards_of},
     problems::{About, Finding},
-    services,
+    releases,
+    services::{self, Service, figures},
     words::{Tone, node_state, ward_state, word},
 };
 use wardkeep_steward::MAX_DEPTH;
 
 use super::{
     chart, deploys,
-    page::{Page, button, link, state, text, time},
-    records, service,
+    page::{Page, button, link, state, table, text, time},
+    records,
 };
 use crate::{
     operator::exit::Failure,
     source::Source,
     summary::{FIGURES, Summary, service_path},
 };
+
+/// Most services on the first screen. Those with a finding come first.
+const MAX_SERVICES: usize = 25;
 
 /// Most wards in a block. A browser gets only the blocks that have changed, and lays out only those that it shows.
 const BLOCK: usize = 25;
@@ -42,7 +48,7 @@ pub(super) async fn page(source: &Source) -> Result<Page, Failure> {
         },
         findings(&summary),
         deploys::list(fleet),
-        service::list(&summary),
+        service_list(&summary),
         html! { @if !supervisor.job_queues.is_empty() { h2 { a href="jobs" { "Queues" } } (records::queues(fleet)) } },
         html! { @if !fleet.groups.is_empty() { h2 { "Groups" } (groups(&summary, &|parent| !is_known(parent), MAX_DEPTH)) } },
         html! { @if !fleet.nodes.is_empty() { h2 { "Nodes and wards " small { "charts: last " (chart::period(&summary.trends)) } } } },
@@ -146,6 +152,31 @@ fn ward(summary: &Summary, ward: &v1::Ward, has_calls: bool) -> Markup {
             @if has_calls {
                 @for (title, value) in RESULTS.iter().zip(&services::figures(services::results(ward))[1..]) { td data-is=(title) { (value) } }
             }
+        }
+    }
+}
+
+fn service_list(summary: &Summary) -> Markup {
+    let mut all: Vec<_> = services::services(&summary.fleet.wards)
+        .into_iter()
+        .map(|it| (summary.service_state(&it), it))
+        .collect();
+    all.sort_by_key(|((_, tone), _)| std::cmp::Reverse(*tone));
+    let more = all.split_off(all.len().min(MAX_SERVICES)).len();
+    let is_empty = all.is_empty();
+    let row = |(present, it): (_, Service<'_>)| {
+        let running: BTreeSet<_> =
+            it.wards.iter().map(|ward| releases::cell(ward)).filter(|it| !it.is_empty()).collect();
+        let running = html! { @if !running.is_empty() { " " small { "release " (text(Vec::from_iter(running).join("; "))) } } };
+        let [rate, failed, p50, p99] = figures(Some(&it.results())).map(|text| html! { (text) });
+        let name = html! { a href=(link("show", &service_path(it.name))) { (it.name) } (running) };
+        [name, state(present), html! { (it.wards.len()) }, rate, failed, p50, p99]
+    };
+    html! {
+        @if !is_empty {
+            h2 { "Services " small { "latest calls, on all nodes together" } }
+            (table(["Service", "State", "Nodes", "Calls/s", "Failed", "p50", "p99"], all.into_iter().map(row)))
+            @if more > 0 { p { "and " (more) " more" } }
         }
     }
 }

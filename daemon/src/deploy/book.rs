@@ -16,7 +16,11 @@ use wardkeep_report::{
 };
 use wardkeep_server::deploys::{Subject, is_undo, is_watching, releases::judge};
 
-use super::{FRESH_FOR, callers, is_admitting, place, release_command, releases, review, since, undo, watch};
+use super::{
+    FRESH_FOR, callers, is_admitting,
+    kept_release::{brought_by, keeps_rejected},
+    place, release_command, releases, review, since, watch,
+};
 
 /// Most deploys in progress, and most that are kept after their end.
 pub(crate) const MAX_DEPLOYS: usize = 32;
@@ -334,14 +338,12 @@ impl Book {
 
     /// Makes a node go back that was away when its release was stopped or undone.
     fn take_back(&mut self, ward: &Ward, fleet: &Fleet) {
-        let Some(id) = undo::brought_by(ward) else { return };
+        let Some(id) = brought_by(ward) else { return };
         let was_stopped =
             self.deploys.iter().any(|it| it.id == id && !is_undo(it) && !it.not_back.is_empty());
         let can_go_back = of_ward(ward).is_some_and(|it| it.previous.is_some());
         let is_idle = self.running(Subject::Ward(short_name(ward))).is_none() && self.is_described(fleet);
-        if (was_stopped || undo::keeps_rejected(ward) && can_go_back)
-            && is_idle
-            && is_reachable(fleet, &ward.node)
+        if (was_stopped || keeps_rejected(ward) && can_go_back) && is_idle && is_reachable(fleet, &ward.node)
         {
             let order = TrialOrder {
                 deploy: id.to_owned(),

@@ -17,6 +17,7 @@ mod callers;
 mod evidence;
 #[cfg(test)]
 mod fleet_simulation;
+mod kept_release;
 mod odds;
 mod plan;
 mod progress;

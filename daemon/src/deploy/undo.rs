@@ -2,15 +2,15 @@
 //! to do, whether the first one is still in progress or not.
 
 use wardkeep_proto::v1::{
-    Deploy, DeployOutcome as Outcome, DeployRequest, Fleet, ReleaseStanding as Standing, Ward, WardRelease,
+    Deploy, DeployOutcome as Outcome, DeployRequest, Fleet, ReleaseStanding as Standing, Ward,
 };
-use wardkeep_report::{
-    names::short_name,
-    releases::{is_reachable, of_ward},
-};
+use wardkeep_report::{names::short_name, releases::is_reachable};
 use wardkeep_server::deploys::{Subject, is_undo};
 
-use super::book::Book;
+use super::{
+    book::Book,
+    kept_release::{brought_by, keeps_rejected, kept},
+};
 
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Undo {
@@ -21,23 +21,8 @@ pub(crate) enum Undo {
     Refused(String),
 }
 
-/// The deploy that has brought a ward's release, if the ward has one to go back to that is not rejected.
-pub(super) fn brought_by(ward: &Ward) -> Option<&str> {
-    let previous = of_ward(ward).and_then(|it| it.previous.as_ref());
-    let deploy = &ward.copies.as_ref()?.release.as_ref()?.deploy;
-    (!deploy.is_empty() && previous.is_none_or(|it| it.standing() != Standing::Rejected)).then_some(deploy)
-}
-
-fn kept(ward: &Ward) -> Option<&WardRelease> {
-    of_ward(ward)?.kept.as_ref()
-}
-
 fn number(ward: &Ward) -> Option<u32> {
     kept(ward).map(|it| it.number).filter(|number| *number > 0)
-}
-
-pub(super) fn keeps_rejected(ward: &Ward) -> bool {
-    kept(ward).is_some_and(|it| it.standing() == Standing::Rejected)
 }
 
 /// Whether an undo is about the deploy in progress, and not about other nodes.

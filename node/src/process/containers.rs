@@ -242,3 +242,10 @@ pub fn short_id(id: &str) -> &str {
     let digits = id.trim_start_matches("sha256:");
     digits.get(..12).unwrap_or(digits)
 }
+
+/// The container of a copy, while that run of it lasts.
+pub(crate) fn same_run<'a>(service: &'a Service, known: &Container) -> Option<&'a Container> {
+    let now = service.containers.iter().find(|it| it.id == known.id)?;
+    let is_same = now.started_at == known.started_at && now.address == known.address && now.state.is_alive();
+    is_same.then_some(now)
+}

@@ -4,8 +4,11 @@ use std::{convert::Infallible, time::Duration};
 
 use tokio::time::{Instant, sleep};
 
-use super::{checks::CHECK_INTERVAL, container::same_run, copies::Worker};
-use crate::process::containers::{Container, Engine, Health, Usage};
+use super::{
+    checks::CHECK_INTERVAL,
+    copies::{Activity, Worker},
+};
+use crate::process::containers::{Container, Engine, Health, Usage, same_run};
 
 /// The time between two measurements.
 const WINDOW: Duration = Duration::from_secs(5);
@@ -23,15 +26,6 @@ const PARTS_OF_INTERVAL: u32 = 25;
 
 /// After its work, a container has this time and two health checks to become healthy.
 const TIME_TO_FINISH: Duration = Duration::from_secs(30);
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Activity {
-    /// Also of each container that gets calls. Those say more.
-    #[default]
-    Idle,
-    Unknown,
-    Busy,
-}
 
 /// Its health checks run inside of it, and do not count.
 fn has_worked(container: &Container, before: Usage, after: Usage) -> bool {

@@ -11,19 +11,19 @@ use tokio::{
 use wardkeep_proto::v1::{ExitKind, OutputStream};
 
 use super::{
-    activity::{self, Activity},
+    activity,
     checks::{CHECK_INTERVAL, Checks},
-    copies::{Known, Place, Worker},
+    copies::{Activity, Place, Worker},
     offer,
     run::{Launched, Orders, Run},
-    upstream::{Address, Fault},
+    upstream::{Address, Fault, Known},
 };
 use crate::{
     error::NodeError,
     outgoing::CopyCalls,
     process::{
         LastWords, Protocol, Release, Started, Tail, Usage,
-        containers::{Change, Container, Engine, Health, Role, Service, short_id},
+        containers::{Change, Container, Engine, Health, Role, Service, same_run, short_id},
         output,
     },
     ward::Ended,
@@ -48,13 +48,6 @@ pub(super) fn gate(container: &Container, protocol: Protocol, is_new: bool) -> O
         Health::Failing(how) if is_new => Some(Fault::Unhealthy(how.clone())),
         _ => None,
     }
-}
-
-/// The container of a copy, while that run of it lasts.
-pub(super) fn same_run<'a>(service: &'a Service, known: &Container) -> Option<&'a Container> {
-    let now = service.containers.iter().find(|it| it.id == known.id)?;
-    let is_same = now.started_at == known.started_at && now.address == known.address && now.state.is_alive();
-    is_same.then_some(now)
 }
 
 /// Keeps the output of a container in `tail`.

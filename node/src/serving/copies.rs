@@ -29,10 +29,10 @@ use wardkeep_steward::Siblings;
 
 pub(super) use self::lease::Lease;
 use super::{
-    activity::Activity,
+    avoidance::Avoidance,
     offer::Offer,
     pages::Pages,
-    upstream::{Fault, Upstream},
+    upstream::{Fault, Known, Upstream},
 };
 use crate::{
     outgoing::CopyCalls,
@@ -57,9 +57,6 @@ const MAX_LOST: usize = 256;
 
 /// How long a call that all copies have failed waits to hear that they have ended.
 const NEWS_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// A container as it was when its copy began. That of a candidate is set once it has been made.
-pub(super) type Known = Arc<OnceLock<Container>>;
 
 /// Where a copy runs.
 pub(super) enum Place {
@@ -124,7 +121,7 @@ pub(super) struct State {
     /// It is not among the ready copies, but may be asked for the assets of its release.
     pub(super) lends_assets: bool,
     /// Set while it does worse than the others.
-    pub(super) avoidance: Option<super::results::Avoidance>,
+    pub(super) avoidance: Option<Avoidance>,
     /// The [ID](Worker::id) of the copy that it has replaced. It gets the sessions of that one.
     pub(super) predecessor: Option<u32>,
     bad_sessions: BadSessions,
@@ -459,4 +456,13 @@ impl Copies {
         }
         Usage { cpu: *cpu, ..sum }
     }
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Activity {
+    /// Also of each container that gets calls. Those say more.
+    #[default]
+    Idle,
+    Unknown,
+    Busy,
 }

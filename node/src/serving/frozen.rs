@@ -14,11 +14,10 @@ use std::{sync::Arc, time::Duration};
 use tokio::{task::spawn_blocking, time::sleep};
 
 use super::{
-    container::same_run,
     copies::{Place, Worker},
     upstream::Fault,
 };
-use crate::process::ProcessStats;
+use crate::process::{ProcessStats, containers::same_run};
 
 const FROZEN_AFTER: Duration = Duration::from_secs(10);
 

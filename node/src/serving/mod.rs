@@ -12,6 +12,7 @@
 //! incarnation has failed. At a restart, the next incarnation takes over the copies and replaces them one by one.
 
 mod activity;
+mod avoidance;
 mod checks;
 mod container;
 mod container_plan;

@@ -26,8 +26,10 @@ use wardkeep_steward::Restart;
 
 use self::{
     backoff::Backoff,
+    containers::Containers,
     kind::{Kind, Outlook},
     problems::{Facts, SHOWN_FOR, Wording, why_ended},
+    processes::Processes,
     spares::Spare,
     trial::Trial,
 };
@@ -221,7 +223,10 @@ struct Pool {
 impl Pool {
     async fn run(mut self, mut orders: mpsc::UnboundedReceiver<Order>) {
         let mut is_hosted = true;
-        let mut kind = kind::of(&self.run);
+        let mut kind: Box<dyn Kind> = match &self.run.program.engine {
+            Some(engine) => Box::new(Containers::new(engine)),
+            None => Box::new(Processes),
+        };
         while is_hosted || !self.members.is_empty() {
             tokio::select! {
                 () = kind.news(self.phase == Phase::Down) => {}

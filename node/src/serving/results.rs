@@ -2,16 +2,13 @@
 //!
 //! A suspected copy gets next to no calls. A convicted one is replaced like one that is recycled, so it loses no call.
 
-use std::time::Duration;
+use wardkeep_steward::{Siblings, Standing};
 
-use wardkeep_steward::{Siblings, Standing, Symptom};
-
-use super::copies::{Copies, Worker};
+use super::{
+    avoidance::Avoidance,
+    copies::{Copies, Worker},
+};
 use crate::ward::rules::Rules;
-
-/// Least time between two calls to a suspected copy, and to a convicted one.
-const TRIAL_PAUSE: Duration = Duration::from_millis(400);
-const CONVICT_PAUSE: Duration = Duration::from_secs(2);
 
 /// What the results of the ready copies call for.
 #[derive(Default)]
@@ -20,31 +17,6 @@ pub(super) struct Verdict {
     pub(super) convict: Option<(u64, String)>,
     /// For operators.
     pub(super) problem: Option<String>,
-}
-
-/// How a copy is avoided.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Avoidance {
-    /// The least time between two calls that test it.
-    pub(super) pause: Duration,
-    /// It gets its share while the others have no free worker. A few long requests can make a good copy look slow.
-    pub(super) helps_out: bool,
-    pub(super) is_convicted: bool,
-}
-
-impl Avoidance {
-    /// `None` if a copy with this standing gets its full share.
-    pub(super) fn of(standing: Standing) -> Option<Self> {
-        match standing {
-            Standing::Good => None,
-            Standing::Suspected(evidence) => Some(Self {
-                pause: TRIAL_PAUSE,
-                helps_out: evidence.symptom == Symptom::Slowness,
-                is_convicted: false,
-            }),
-            _ => Some(Self { pause: CONVICT_PAUSE, helps_out: false, is_convicted: true }),
-        }
-    }
 }
 
 /// Judges the copies.

@@ -4,7 +4,7 @@ use std::{
     fmt, io,
     net::SocketAddr,
     path::PathBuf,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex, OnceLock, PoisonError},
     task::{Context, Poll, Waker},
     time::Duration,
 };
@@ -29,8 +29,7 @@ use wardkeep_proto::{
 };
 use wardkeep_server::upstream::{self as http_upstream, Failure};
 
-use super::copies::Known;
-use crate::process::containers::{Engine, connect_tcp};
+use crate::process::containers::{Container, Engine, connect_tcp};
 
 /// Most connections. Another one is opened while all streams of the others are in use.
 const MAX_CONNECTIONS: usize = 64;
@@ -327,3 +326,6 @@ async fn open_stream(address: &Address) -> io::Result<Box<dyn Io>> {
         }
     }
 }
+
+/// A container as it was when its copy began. That of a candidate is set once it has been made.
+pub(super) type Known = Arc<OnceLock<Container>>;

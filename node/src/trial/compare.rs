@@ -21,9 +21,9 @@ use wardkeep_server::deploys::differences::{STATUS, is_change};
 use super::{
     Tap,
     ask::{Asked, Shadowed},
-    envelopes,
+    envelopes::{self, Differences},
     observe::{Ending, Status},
-    replies::{self, Differences},
+    replies,
     tally::{Finding, Side},
 };
 

@@ -1,15 +1,20 @@
 //! What is different about HTTP requests in a trial.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use futures_util::stream;
 use http::{HeaderName, HeaderValue, Request, header};
 use http_body::Frame;
 use http_body_util::StreamBody;
 use tonic::body::Body;
-use wardkeep_proto::protocol::http::{
-    envelope::{Content, Part, Reader, read_fields, write_fields},
-    is_http, items,
-    visit::Visit,
+use wardkeep_proto::{
+    protocol::http::{
+        envelope::{Content, Part, Reader, read_fields, write_fields},
+        is_http, items,
+        visit::Visit,
+    },
+    v1::DifferenceKind as Kind,
 };
 
 pub(super) use self::content::{changed_lines, differences, excerpt, links};
@@ -84,7 +89,7 @@ pub(super) fn is_readable(reply: &Ending) -> bool {
 mod content {
     use wardkeep_proto::protocol::http::{assets::Links, compare::Reply};
 
-    use super::{super::replies::Differences, Ending, Visit};
+    use super::{Differences, Ending, Visit};
 
     fn read(reply: &Ending) -> Option<Reply> {
         Reply::read(reply.body.as_ref()?)
@@ -112,7 +117,7 @@ mod content {
 mod content {
     use wardkeep_proto::protocol::http::assets::Links;
 
-    use super::{super::replies::Differences, Ending, Visit};
+    use super::{Differences, Ending, Visit};
 
     pub(in crate::trial) fn differences(_: &Ending, _: &Ending) -> Option<Differences> {
         None
@@ -130,3 +135,6 @@ mod content {
         None
     }
 }
+
+/// What differs, by name.
+pub(super) type Differences = BTreeMap<String, Kind>;

@@ -1,6 +1,6 @@
 //! In what two answers to one request differ: status, fields, metadata and the details of an error.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use http::{HeaderMap, HeaderName, header::LOCATION};
 use tonic::metadata::MetadataMap;
@@ -16,7 +16,10 @@ use wardkeep_server::deploys::{
     is_within,
 };
 
-use super::{envelopes, observe::Ending};
+use super::{
+    envelopes::{self, Differences},
+    observe::Ending,
+};
 
 /// The name of a difference in a reply that cannot be read by its parts.
 const REPLY: &str = "@reply";
@@ -34,9 +37,6 @@ const OF_SENDER: [&str; 9] =
 
 /// An example of a long text has so much of what comes before its first difference.
 const CONTEXT_BYTES: usize = 1_024;
-
-/// What differs, by name.
-pub(super) type Differences = BTreeMap<String, Kind>;
 
 /// What a status means to a caller.
 enum Access {

@@ -8,7 +8,7 @@ use wardkeep_proto::{affinity::Affinity, load::Departure};
 use super::{CallInProgress, Copies, Worker};
 use crate::{
     results::{MIN_FAIR_TIME, Outcome},
-    serving::results::Avoidance,
+    serving::avoidance::Avoidance,
 };
 
 /// How many requests a copy remembers after their end. A client repeats a failed one within moments.

@@ -26,9 +26,9 @@ use super::{
     problems::SHOWN_FOR,
 };
 use crate::{
-    process::containers::{Change, Container, Engine, Health, Role, Service, State},
+    process::containers::{Change, Container, Engine, Health, Role, Service, State, same_run},
     serving::{
-        container::{gate, same_run},
+        container::gate,
         container_plan::{self, Seen},
         offer::Offer,
         plan::Stage,

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 use wardkeep_proto::v1;
 
-use super::{Pool, containers::Containers, processes::Processes};
-use crate::serving::{copies::Worker, run::Run};
+use super::Pool;
+use crate::serving::copies::Worker;
 
 /// Decides which copies there are.
 pub(super) trait Kind: Send {
@@ -41,11 +41,4 @@ pub(super) struct Outlook {
     pub(super) keeps_candidate: bool,
     pub(super) problem: Option<String>,
     pub(super) report: Option<v1::Containers>,
-}
-
-pub(super) fn of(run: &Run) -> Box<dyn Kind> {
-    match &run.program.engine {
-        Some(engine) => Box::new(Containers::new(engine)),
-        None => Box::new(Processes),
-    }
 }

@@ -21,8 +21,8 @@ use wardkeep_report::format::{count, one_line};
 
 use super::{
     Client,
-    add::{NotStored, as_uuid, job_of, store},
-    resume::{Prefix, Run},
+    resume::{MAX_LINE_BYTES, Prefix, Run},
+    submit::{NotStored, as_uuid, job_of, store},
 };
 use crate::cli::{
     args::JobAddArgs,
@@ -32,9 +32,6 @@ use crate::cli::{
 
 /// Most jobs, and most bytes of their requests, in one message to the supervisor.
 const BATCH: (usize, usize) = (500, 2 << 20);
-
-/// Longest line. As JSON, a request is longer than when it is stored.
-pub(super) const MAX_LINE_BYTES: usize = 8 << 20;
 
 /// If a pipe is silent for so long, what has been read is stored.
 const SILENCE: Duration = Duration::from_millis(200);

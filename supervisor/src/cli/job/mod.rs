@@ -7,6 +7,7 @@ mod queues;
 mod resume;
 mod schedules;
 mod show;
+mod submit;
 
 use wardkeep_console::operator::{
     exit::{Exit, Failure},

@@ -18,8 +18,11 @@ use wardkeep_console::operator::{
 use wardkeep_proto::{new_id, v1::JobState};
 use wardkeep_report::format::count;
 
-use super::{Client, add::id_of, each::MAX_LINE_BYTES, get};
+use super::{Client, get, submit::id_of};
 use crate::cli::{args::JobAddArgs, each::lines, state_dir};
+
+/// Longest line. As JSON, a request is longer than when it is stored.
+pub(super) const MAX_LINE_BYTES: usize = 8 << 20;
 
 /// The first requests of a file.
 #[derive(Default)]

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::{Member, Record};
 use crate::{
     process::containers::{Container, Health, Service, State},
-    serving::{activity::Activity, container_plan::Urgency},
+    serving::{container_plan::Urgency, copies::Activity},
     ward::rules::Rules,
 };
 

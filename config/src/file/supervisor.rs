@@ -1,0 +1,225 @@
+//! The file of a supervisor, and its default values.
+
+use std::{collections::BTreeMap, path::PathBuf, time::Duration};
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::{
+    group::GroupEntry,
+    limits::{ServiceEntry, TenantEntry},
+};
+use crate::{
+    queues::QueueEntry,
+    schedules::ScheduleEntry,
+    value_schemas,
+    values::{bytes, command, duration, listen, texts},
+};
+
+/// Shortest `memory_window`. Nodes measure the memory of programs every two seconds, so a shorter window
+/// would have too few values.
+pub(crate) const MIN_MEMORY_WINDOW: Duration = Duration::from_secs(12);
+
+/// The file of `wardkeep serve supervisor --config`.
+#[derive(Debug, Default, Deserialize, JsonSchema, Serialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct SupervisorFile {
+    /// The address to listen on, as `host:port`. Default: `"127.0.0.1:7400"`; with a certificate, all
+    /// addresses.
+    #[serde(deserialize_with = "listen")]
+    pub listen: Option<String>,
+    /// The address for the web UI and metrics, as `host:port`, or `"off"`. Default: `"127.0.0.1:7480"`, if
+    /// that is free.
+    #[serde(deserialize_with = "listen")]
+    pub http_listen: Option<String>,
+    /// Directory for everything that must survive a restart. Without it or `store`, the history is lost when
+    /// the supervisor ends.
+    pub data_dir: Option<PathBuf>,
+    /// The URL of a PostgreSQL database that several supervisors share, without a password. Without a store,
+    /// the supervisor works alone.
+    pub store: Option<String>,
+    /// A file with the password for `store`. Default: `PGPASSWORD`, then `~/.pgpass`.
+    pub store_password_file: Option<PathBuf>,
+    /// A file with the secret that encrypts the certificate authority in `store`.
+    pub store_secret_file: Option<PathBuf>,
+    /// How long the lease of the leader lasts, from 1s to 10m. Default: `"3s"`.
+    #[serde(with = "duration")]
+    #[schemars(schema_with = "value_schemas::duration")]
+    pub lease: Option<Duration>,
+    /// Where other supervisors reach this one, as `host:port`. Default: where it listens, or the machine's
+    /// name.
+    pub advertise: Option<String>,
+    /// Turns TLS off, even with a certificate, and lets everyone make changes. Without it, plaintext is for
+    /// loopback only, where only root and the supervisor's own user can make changes.
+    pub insecure: bool,
+    /// Everyone who reaches `http_listen` may read the metrics.
+    pub public_metrics: bool,
+    /// How often nodes report. Default: `"500ms"`.
+    #[serde(with = "duration")]
+    #[schemars(schema_with = "value_schemas::duration")]
+    pub pulse_interval: Option<Duration>,
+    /// After this much silence, a node always counts as unreachable. At least twice `pulse_interval`.
+    /// Default: `"2s 500ms"`.
+    #[serde(with = "duration")]
+    #[schemars(schema_with = "value_schemas::duration")]
+    pub silence_ceiling: Option<Duration>,
+    /// Silence after which an unreachable node is launched again. Default: `"15s"`.
+    #[serde(with = "duration")]
+    #[schemars(schema_with = "value_schemas::duration")]
+    pub relaunch_after: Option<Duration>,
+    /// How long a launched node may take to connect before it is launched again. Default: `"60s"`.
+    #[serde(with = "duration")]
+    #[schemars(schema_with = "value_schemas::duration")]
+    pub attend_timeout: Option<Duration>,
+    /// How long nodes that shut down cleanly are still shown. Default: `"1h"`.
+    #[serde(with = "duration")]
+    #[schemars(schema_with = "value_schemas::duration")]
+    pub forget_left_after: Option<Duration>,
+    /// How long a node waits without a connection to its supervisor before it supervises its own wards.
+    /// Default: `"2s"`.
+    #[serde(with = "duration")]
+    #[schemars(schema_with = "value_schemas::duration")]
+    pub mandate_grace: Option<Duration>,
+    /// How long the memory of a program or node must grow steadily before `wardkeep status` reports it. At
+    /// least 12s. Default: `"2m"`.
+    #[serde(with = "duration")]
+    #[schemars(schema_with = "value_schemas::duration")]
+    pub memory_window: Option<Duration>,
+    /// All nodes refuse a request that was in progress when this many processes died. 0: never. Default: `2`.
+    pub block_after_deaths: Option<usize>,
+    /// The request header that names the tenant of a call.
+    pub tenant_header: Option<String>,
+    /// How much of the history is kept.
+    pub history: HistoryEntry,
+    /// Settings of groups.
+    #[serde(skip_serializing)]
+    pub group: Vec<GroupEntry>,
+    /// Nodes to launch.
+    #[serde(skip_serializing)]
+    pub node: Vec<LaunchEntry>,
+    /// What tenants may use of each node.
+    #[serde(skip_serializing)]
+    pub tenant: Vec<TenantEntry>,
+    /// How many calls service wards work on.
+    #[serde(skip_serializing)]
+    pub service: Vec<ServiceEntry>,
+    /// Programs that are told about problems.
+    #[serde(skip_serializing)]
+    pub notify: Vec<NotifyEntry>,
+    /// Settings of job queues.
+    #[serde(skip_serializing)]
+    pub queue: Vec<QueueEntry>,
+    /// Jobs that are added at fixed times.
+    #[serde(skip_serializing)]
+    pub schedule: Vec<ScheduleEntry>,
+}
+
+/// A `[[notify]]` in a supervisor's file.
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct NotifyEntry {
+    /// Tells several entries apart. Default: `"default"`.
+    #[serde(skip_serializing)]
+    pub name: String,
+    /// Program and arguments. You must set it.
+    #[serde(deserialize_with = "command")]
+    #[schemars(schema_with = "value_schemas::command")]
+    pub command: Vec<String>,
+    /// How long a problem must last to count, and how long it must be gone to have ended. Default: `"10s"`.
+    #[serde(with = "duration")]
+    #[schemars(schema_with = "value_schemas::duration")]
+    pub after: Duration,
+    /// The shortest time between two runs. What happens meanwhile comes in one message. Default: `"1m"`.
+    #[serde(with = "duration")]
+    #[schemars(schema_with = "value_schemas::duration")]
+    pub pause: Duration,
+    /// After this time, the program is killed. Default: `"30s"`.
+    #[serde(with = "duration")]
+    #[schemars(schema_with = "value_schemas::duration")]
+    pub timeout: Duration,
+}
+
+impl Default for NotifyEntry {
+    fn default() -> Self {
+        let [after, pause, timeout] = [10, 60, 30].map(Duration::from_secs);
+        Self { name: "default".into(), command: Vec::new(), after, pause, timeout }
+    }
+}
+
+/// The table `[history]` in a supervisor's file.
+#[derive(Debug, Deserialize, JsonSchema, Serialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct HistoryEntry {
+    /// Entries that are older are removed. Default: `"30d"`.
+    #[serde(with = "duration")]
+    #[schemars(schema_with = "value_schemas::duration")]
+    pub(crate) max_age: Duration,
+    /// The maximum size, at least 1 MiB. Beyond it, the oldest entries are removed. Default: `"256MiB"`.
+    #[serde(deserialize_with = "bytes")]
+    #[schemars(schema_with = "value_schemas::bytes")]
+    pub(crate) max_bytes: u64,
+}
+
+impl Default for HistoryEntry {
+    fn default() -> Self {
+        Self { max_age: HISTORY_AGE, max_bytes: HISTORY_BYTES }
+    }
+}
+
+/// A `[[node]]` in a supervisor's file.
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct LaunchEntry {
+    /// The name of the node. With `container`, a `*` stands for any text.
+    pub(crate) name: String,
+    /// Program and arguments of the node itself, which runs as a child process of the supervisor.
+    #[serde(default, deserialize_with = "command")]
+    #[schemars(schema_with = "value_schemas::command")]
+    pub(crate) launch: Option<Vec<String>>,
+    /// Instead of `launch`: program and arguments that start the node somewhere else.
+    #[serde(default, deserialize_with = "command")]
+    #[schemars(schema_with = "value_schemas::command")]
+    pub(crate) command: Option<Vec<String>>,
+    /// Instead of `launch`: the container that the node runs in, by name, ID or a unique label (`key=value`).
+    pub(crate) container: Option<String>,
+    /// The socket of the container engine. Default: `"/var/run/docker.sock"`.
+    pub(crate) socket: Option<PathBuf>,
+    /// How long the command or the engine may take. Default: `"30s"`.
+    #[serde(default, with = "duration")]
+    #[schemars(schema_with = "value_schemas::duration")]
+    pub(crate) timeout: Option<Duration>,
+    /// Variables for `launch` or `command`, in addition to the supervisor's own.
+    #[serde(default, deserialize_with = "texts")]
+    #[schemars(schema_with = "value_schemas::texts")]
+    pub(crate) env: BTreeMap<String, String>,
+}
+
+/// Smallest `history.max_bytes`.
+pub(crate) const MIN_HISTORY_BYTES: u64 = 1 << 20;
+
+/// Default of `history.max_age`.
+pub const HISTORY_AGE: Duration = Duration::from_secs(30 * 24 * 60 * 60);
+
+/// Default of `history.max_bytes`.
+pub const HISTORY_BYTES: u64 = 256 << 20;
+
+/// Default of `mandate_grace`.
+pub const MANDATE_GRACE: Duration = Duration::from_secs(2);
+
+/// Default of `block_after_deaths`.
+pub const BLOCK_AFTER_DEATHS: usize = 2;
+
+/// Default of `lease`.
+pub const LEASE: Duration = Duration::from_secs(3);
+
+/// Shortest and longest lease.
+pub const LEASES: std::ops::RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_secs(600);
+
+/// Default of `memory_window`.
+pub const MEMORY_WINDOW: Duration = Duration::from_secs(120);
+
+/// Default address of a supervisor.
+pub const SUPERVISOR_ADDRESS: &str = "127.0.0.1:7400";
+
+/// Default address of a supervisor's metrics.
+pub const HTTP_ADDRESS: &str = "127.0.0.1:7480";
