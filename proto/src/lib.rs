@@ -26,6 +26,8 @@
 
 #[doc(hidden)]
 pub mod affinity;
+#[doc(hidden)]
+pub mod backoff;
 pub mod batched_writes;
 pub mod checked;
 pub mod context;

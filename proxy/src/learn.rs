@@ -17,6 +17,7 @@ use tracing::{instrument::WithSubscriber as _, subscriber::NoSubscriber};
 use wardkeep_client::{Member, Replicated, ReplicatedBuilder};
 use wardkeep_proto::{
     Error,
+    backoff::doubling,
     descriptors::Methods,
     fields::Types,
     patterns::{ANY_SERVICE, matches},
@@ -108,7 +109,7 @@ struct Node {
     descriptors: Descriptors,
     /// When to ask again; `None` while it is being asked.
     due: Option<Instant>,
-    pause: Duration,
+    times_asked: u32,
 }
 
 impl Node {
@@ -205,7 +206,7 @@ impl Learner {
                     member,
                     descriptors: node.map(|it| it.descriptors).unwrap_or_default(),
                     due: Some(Instant::now()),
-                    pause: FIRST_PAUSE,
+                    times_asked: 0,
                 },
             };
             nodes.insert(node.member.name.clone(), node);
@@ -255,7 +256,8 @@ impl Learner {
     ) {
         // If it has changed meanwhile, it is being asked again.
         let Some(node) = nodes.get_mut(&asked.name).filter(|node| !node.has_changed(asked)) else { return };
-        (node.due, node.pause) = (Some(Instant::now() + node.pause), LONGEST_PAUSE.min(node.pause * 2));
+        node.due = Some(Instant::now() + doubling(FIRST_PAUSE..=LONGEST_PAUSE, node.times_asked));
+        node.times_asked += 1;
         let is_answered = answer.is_ok();
         match answer {
             Ok(descriptors) if descriptors == node.descriptors => {}
@@ -277,7 +279,7 @@ impl Learner {
         self.publish(nodes);
         self.known.send_modify(|known| {
             let services = Vec::from_iter(nodes.get(&asked.name).into_iter().flat_map(Node::services));
-            let is_untried = |it: &Node| it.member.takes_any_service() && it.member.ready && it.pause == FIRST_PAUSE;
+            let is_untried = |it: &Node| it.member.takes_any_service() && it.member.ready && it.times_asked == 0;
             known.is_unlisted &= nodes.values().any(is_untried) || is_answered;
             if is_answered && asked.takes_any_service() && std::mem::take(&mut known.is_unlisted) && services.is_empty() {
                 tracing::info!(target: "wardkeep::proxy::learn", "{} lists no services by reflection, or wants a token for it; only methods that `safe` or `idempotent` name are repeated", asked.name);

@@ -11,6 +11,7 @@ use std::{
 use futures_util::TryStreamExt as _;
 use tonic::{Request, Response, Status, Streaming, transport::Channel};
 use wardkeep_proto::{
+    backoff::doubling,
     checked::Checked,
     endpoint::{tcp_connector, tls_endpoint},
     error::Code,
@@ -247,14 +248,14 @@ impl Session {
     /// Reconnects to the supervisor, however long that takes. Reports on stderr that it does.
     pub async fn reconnect(&self, lost: &Failure) -> (OperatorClient<CheckedChannel>, Fleet) {
         self.out.progress(&format!("({}; connecting again ...)", lost.message));
-        let mut pause = FIRST_PAUSE;
+        let mut failures = 0;
         loop {
-            tokio::time::sleep(pause).await;
+            tokio::time::sleep(doubling(FIRST_PAUSE..=LONGEST_PAUSE, failures)).await;
             if let Ok(connected) = self.fleet().await {
                 self.out.progress("(connected again)");
                 return connected;
             }
-            pause = (pause * 2).min(LONGEST_PAUSE);
+            failures += 1;
         }
     }
 }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use wardkeep_proto::{
     Error,
+    backoff::doubling,
     error::{Code, OUTCOME_UNKNOWN},
     v1,
 };
@@ -96,8 +97,8 @@ fn back_off(job: &v1::Job, tries: u32, counts: bool, hint: Option<Duration>, ran
     if failures >= tries {
         return After::Never(too_often(failures));
     }
-    let doubled = FIRST_PAUSE.saturating_mul(2_u32.saturating_pow(failures.saturating_sub(1)));
-    let least = hint.unwrap_or_default().min(LONGEST_HINT).max(doubled.min(LONGEST_PAUSE));
+    let doubled = doubling(FIRST_PAUSE..=LONGEST_PAUSE, failures.saturating_sub(1));
+    let least = hint.unwrap_or_default().min(LONGEST_HINT).max(doubled);
     After::Again { pause: least + least.min(LONGEST_PAUSE).mul_f64(random / 2.0), counts }
 }
 

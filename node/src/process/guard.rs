@@ -28,7 +28,7 @@ use tokio::{
     process::{Child, Command},
     time::timeout,
 };
-use wardkeep_proto::new_id;
+use wardkeep_proto::{backoff::doubling, new_id};
 
 use super::ProcessStats;
 
@@ -267,11 +267,12 @@ impl Group {
 
     /// Returns when only zombies are left of the group. The kernel does not announce that.
     pub(crate) async fn emptied(&self) {
-        let (id, mut pause) = (self.id, Duration::from_millis(5));
+        let id = self.id;
+        let mut looks = 0;
         let is_alive = move || ProcessStats::take().is_ok_and(|all| all.usage(id.as_raw()).processes > 0);
         while killpg(id, None).is_ok() && tokio::task::spawn_blocking(is_alive).await.unwrap_or(false) {
-            tokio::time::sleep(pause).await;
-            pause = (2 * pause).min(Duration::from_millis(200));
+            tokio::time::sleep(doubling(Duration::from_millis(5)..=Duration::from_millis(200), looks)).await;
+            looks += 1;
         }
     }
 

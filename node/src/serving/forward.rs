@@ -88,8 +88,7 @@ impl Serve for Forward {
         }
         let (mut head, body) = request.into_parts();
         let (copies, method) = (self.copies.clone(), self.record.method(head.uri.path()));
-        let may_repeat = method.is_some_and(|method| method.idempotent)
-            || self.record.rules.load().may_repeat(head.uri.path());
+        let may_repeat = self.record.rules.load().may_repeat(head.uri.path(), method);
         let retries = self.retries.clone();
         let mut extensions = std::mem::take(&mut head.extensions);
         let parts = extensions.remove().zip(extensions.remove());

@@ -90,8 +90,7 @@ impl Tap {
     ) -> Response<Body> {
         let path = request.uri().path();
         let may_repeat = is_http(path)
-            || self.sides.methods.get(path).is_some_and(|method| method.idempotent)
-            || self.sides.old.record.rules.load().may_repeat(path);
+            || self.sides.old.record.rules.load().may_repeat(path, self.sides.methods.get(path).copied());
         // A 404 must not take a visitor back to the old release.
         let is_at_home = self.is_session_of_candidate(&request);
         let (head, body) = request.into_parts();

@@ -7,6 +7,7 @@ use std::{
 };
 
 use wardkeep_proto::{
+    descriptors::Method,
     patterns::{self, any_matches},
     protocol::http,
     v1::DifferenceKind,
@@ -80,9 +81,11 @@ impl Rules {
         DEFAULT.clone()
     }
 
-    /// Whether a pattern says that a method may be repeated.
-    pub(crate) fn may_repeat(&self, path: &str) -> bool {
-        any_matches(&self.safe, path) || any_matches(&self.idempotent, path)
+    /// Whether a call may run twice, by the descriptor of its method or by a pattern.
+    pub(crate) fn may_repeat(&self, path: &str, method: Option<Method>) -> bool {
+        method.is_some_and(|method| method.idempotent)
+            || any_matches(&self.safe, path)
+            || any_matches(&self.idempotent, path)
     }
 
     fn check_protocol(&self, is_http: bool) -> Result<(), String> {

@@ -197,7 +197,7 @@ impl ServiceRecord {
 
     /// Whether the descriptors or a pattern of the ward say that a call may be carried out more than once.
     pub(crate) fn may_repeat(&self, path: &str) -> bool {
-        self.method(path).is_some_and(|method| method.idempotent) || self.rules.load().may_repeat(path)
+        self.rules.load().may_repeat(path, self.method(path))
     }
 
     /// Whether a pattern of the ward says that a method has no side effects.

@@ -4,6 +4,7 @@
 
 use std::{
     collections::BTreeSet,
+    ops::RangeInclusive,
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -16,6 +17,7 @@ use futures_util::{
 use tokio::time::{sleep, timeout};
 use wardkeep_config::launch::{Launch, LaunchKind};
 use wardkeep_containers::engine::{self, Event, REQUEST_TIMEOUT};
+use wardkeep_proto::backoff::doubling;
 
 use crate::launcher::{
     LauncherEvent,
@@ -26,9 +28,8 @@ use crate::launcher::{
 /// say.
 const RESTART_GRACE: Duration = Duration::from_secs(1);
 
-/// Pauses between attempts to reach an engine: the first, which is doubled after each attempt, and the
-/// longest.
-const RECONNECT_PAUSES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
+/// Pauses between attempts to reach an engine.
+const RECONNECT_PAUSES: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_secs(60);
 
 /// Most containers that are checked at the same time. Further ones are ignored.
 const MAX_CHECKS: usize = 1_024;
@@ -103,21 +104,22 @@ fn nodes(launches: &[Launch], socket: &Path, names: &[String]) -> BTreeSet<Strin
 
 /// Returns the ends and starts of an engine's containers. Reconnects whenever the connection is lost.
 fn changes(socket: PathBuf) -> impl futures_util::Stream<Item = (PathBuf, Change)> {
-    let connections = stream::unfold((socket, RECONNECT_PAUSES.0), |(socket, pause)| async move {
+    let connections = stream::unfold((socket, 0), |(socket, failures)| async move {
         let engine = timeout(REQUEST_TIMEOUT, Engine::reach(&socket)).await;
-        let (pause, events) = match engine {
-            Ok(Ok(engine)) => (RECONNECT_PAUSES.0, engine.changes().boxed()),
+        let (failures, events) = match engine {
+            Ok(Ok(engine)) => (0, engine.changes().boxed()),
             Ok(Err(why)) => {
+                let pause = doubling(RECONNECT_PAUSES, failures);
                 tracing::debug!(target: "wardkeep::launcher::docker::deaths", ?pause, "cannot watch containers, trying again: {why}");
                 sleep(pause).await;
-                ((2 * pause).min(RECONNECT_PAUSES.1), stream::empty().boxed())
+                (failures + 1, stream::empty().boxed())
             }
-            Err(_) => (pause, stream::empty().boxed()),
+            Err(_) => (failures, stream::empty().boxed()),
         };
         let of = socket.clone();
         // The connection was lost: pause before the next attempt.
-        let then = stream::once(sleep(RECONNECT_PAUSES.0)).filter_map(|()| async { None });
-        Some((events.map(move |change| (of.clone(), change)).chain(then), (socket, pause)))
+        let then = stream::once(sleep(*RECONNECT_PAUSES.start())).filter_map(|()| async { None });
+        Some((events.map(move |change| (of.clone(), change)).chain(then), (socket, failures)))
     });
     connections.flatten()
 }

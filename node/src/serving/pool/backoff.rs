@@ -3,6 +3,7 @@
 use std::{ops::RangeInclusive, time::Duration};
 
 use tokio::time::Instant;
+use wardkeep_proto::backoff::doubling;
 
 #[derive(Clone, Copy, Default)]
 pub(super) struct Backoff {
@@ -14,7 +15,7 @@ pub(super) struct Backoff {
 impl Backoff {
     /// Begins a pause. It doubles with each failure, within these limits.
     pub(super) fn fail(&mut self, now: Instant, pauses: RangeInclusive<Duration>) {
-        let pause = pauses.start().saturating_mul(1 << self.failures.min(16)).min(*pauses.end());
+        let pause = doubling(pauses, self.failures);
         self.failures = self.failures.saturating_add(1);
         self.not_before = Some(now + pause);
     }
