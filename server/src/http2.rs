@@ -273,7 +273,8 @@ where
             let Some((Opened { io, caller, outdated, .. }, version)) = greeted else { return };
             let caller = caller.filter(|it| strangers == Strangers::Limited || it.identity().is_some());
             if version != Version::HTTP_2 {
-                let origin = http1::Origin { info, connection: here, caller };
+                let origin =
+                    http1::Origin { info, connection: here, caller, audience: http1::Audience::Visitors };
                 let goaway = select(Box::pin(goaway), outdated).map(drop);
                 end.run_until_cancelled(http1::serve(io, service, origin, goaway)).await;
                 return;

@@ -1,22 +1,14 @@
-//! An HTTP/1.1 server, for metrics and for browsers. Many clients may connect, so connections, headers and time are
+//! A port with HTTP/1.1, for metrics and for browsers. Many clients may connect, so connections, headers and time are
 //! limited.
 //!
 //! On a loopback address it only answers requests to names of this machine. Otherwise a web page could reach
 //! it through a host name of its own that points to this address (DNS rebinding).
 
-use std::{
-    convert::Infallible,
-    net::{IpAddr, SocketAddr},
-    pin::pin,
-    sync::Arc,
-    time::Duration,
-};
+use std::{convert::Infallible, net::IpAddr, pin::pin, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use http::{HeaderValue, Request, Response, StatusCode, header, uri::Authority};
-use http_body_util::{BodyExt as _, Full};
-use hyper::{body::Incoming, server::conn::http1, service::service_fn};
-use hyper_util::rt::{TokioIo, TokioTimer};
+use http_body_util::Full;
 use tokio::{
     net::{TcpListener, TcpStream},
     time::{sleep, timeout},
@@ -30,6 +22,7 @@ use crate::{
     boxed_service::BoxedService,
     error_buffer::ErrorBuffer,
     handshake::{Handshakes, Opened},
+    http1,
     http2::{Acceptor, Limits, Place},
     peer::Peer,
 };
@@ -98,9 +91,9 @@ async fn connection(
     max_age: Duration,
     mut handler: Handler,
 ) {
-    let (limits, stop) = (handler.limits, handler.stop.clone());
+    let limits = handler.limits;
+    let stop = handler.stop.clone();
     let connection = place.connection();
-    let peer = info.as_ref().and_then(TcpConnectInfo::remote_addr);
     let opened = tokio::select! {
         opened = handler.handshakes.open(stream, connection.peer()) => opened,
         _ = connection.has_to_go() => return,
@@ -112,35 +105,23 @@ async fn connection(
         handler.local_only = !is_encrypted && matches!(connection.peer(), Peer::User(_));
         handler.caller = caller.filter(|_| !handler.local_only);
     }
-    let caller = connection.clone();
+
     let origin = Origin { peer: connection.peer(), is_encrypted };
-    let answer = service_fn(move |mut request: Request<Incoming>| {
-        if let Some(info) = &info {
-            request.extensions_mut().insert(info.clone());
-        }
+    let service = tower::service_fn(move |mut request: Request<Body>| {
         request.extensions_mut().insert(origin);
-        let (handler, calling) = (handler.clone(), caller.call());
-        async move {
-            let answer = answer(request, &handler).await;
-            // The connection counts as used until the body has ended.
-            Ok::<_, Infallible>(answer.map(|body| {
-                body.map_frame(move |frame| {
-                    let _ = &calling;
-                    frame
-                })
-            }))
-        }
+        let handler = handler.clone();
+        async move { Ok::<_, Infallible>(answer(request, &handler).await) }
     });
-    // hyper panics if its buffer may not grow to 8 KiB.
-    let header_bytes = usize::try_from(limits.header_bytes).unwrap_or(usize::MAX).max(8 * 1_024);
-    let served = http1::Builder::new()
-        .timer(TokioTimer::new())
-        .header_read_timeout(limits.handshake_timeout)
-        .max_buf_size(header_bytes)
-        .serve_connection(TokioIo::new(io), answer);
-    let mut served = pin!(served);
+    let audience = http1::Audience::Operators {
+        head_timeout: limits.handshake_timeout,
+        head_bytes: limits.header_bytes as usize,
+    };
+    let from = http1::Origin { info, connection: connection.clone(), caller: None, audience };
+    let goaway = CancellationToken::new();
+    let mut served = pin!(http1::serve(io, service, from, goaway.cancelled()));
+
     tokio::select! {
-        ended = served.as_mut() => return closed(peer, ended),
+        () = served.as_mut() => return,
         () = stop.cancelled() => {}
         () = sleep(max_age) => {}
         () = outdated => {}
@@ -148,21 +129,13 @@ async fn connection(
             return;
         },
     }
-    served.as_mut().graceful_shutdown();
-    if let Ok(ended) = timeout(limits.shutdown_grace, served).await {
-        closed(peer, ended);
-    }
+    goaway.cancel();
+    let _ = timeout(limits.shutdown_grace, served).await;
 }
 
-fn closed(peer: Option<SocketAddr>, ended: hyper::Result<()>) {
-    if let Err(error) = ended {
-        tracing::debug!(target: "wardkeep::http1", ?peer, %error, "an HTTP/1.1 connection failed");
-    }
-}
-
-async fn answer(request: Request<Incoming>, handler: &Handler) -> Response<Body> {
+async fn answer(request: Request<Body>, handler: &Handler) -> Response<Body> {
     if handler.access.public_metrics && handler.access.tls.is_some() && request.uri().path() == "/metrics" {
-        return handler.service.serve(request.map(Body::new)).await;
+        return handler.service.serve(request).await;
     }
     if let Some(Err(denied)) =
         handler.caller.as_ref().map(|caller| Allowed::of(HTTP_PORT).check(caller, &request))
@@ -177,11 +150,11 @@ async fn answer(request: Request<Incoming>, handler: &Handler) -> Response<Body>
             "this address answers to localhost, 127.0.0.1 and [::1] only\n",
         );
     }
-    handler.service.serve(request.map(Body::new)).await
+    handler.service.serve(request).await
 }
 
 /// The name is in the request line, or else in `Host`. A request without either does not come from a browser.
-fn names_this_machine(request: &Request<Incoming>) -> bool {
+fn names_this_machine(request: &Request<Body>) -> bool {
     let host = request.headers().get(header::HOST).map(|host| host.to_str().unwrap_or("?"));
     let named = request.uri().authority().map(|authority| authority.as_str()).or(host);
     named.is_none_or(is_loopback)

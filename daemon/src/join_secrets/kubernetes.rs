@@ -7,11 +7,11 @@ use std::{env, error::Error, time::Duration};
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use bytes::Bytes;
 use http::{Method, Request, header};
-use http_body_util::{BodyExt as _, Full, Limited};
-use hyper_util::rt::TokioIo;
+use http_body_util::{BodyExt as _, Limited};
 use serde_json::{Value, json};
-use tokio::{net::TcpStream, task::JoinSet, time::timeout};
+use tokio::{net::TcpStream, time::timeout};
 use wardkeep_proto::tls::ClientTls as _;
+use wardkeep_server::upstream::send_single;
 use wardkeep_tls::MemberTls;
 
 /// Where the kubelet mounts the service account.
@@ -58,17 +58,12 @@ async fn send(method: Method, path: String, body: String) -> Result<Value, Box<d
         .header(header::HOST, "kubernetes.default.svc")
         .header(header::AUTHORIZATION, format!("Bearer {}", account.trim()))
         .header(header::CONTENT_TYPE, "application/merge-patch+json")
-        .body(Full::new(Bytes::from(body)))?;
+        .body(Bytes::from(body))?;
 
     let tls = MemberTls::default().authority(format!("{ACCOUNT}/ca.crt")).for_http1();
     let stream = TcpStream::connect((host.as_str(), port.parse::<u16>()?)).await?;
     let stream = tls.connect(Box::new(stream), &host).await?;
-    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-    // It ends the connection when it is dropped.
-    let mut tasks = JoinSet::new();
-    tasks.spawn(connection);
-
-    let (head, body) = sender.send_request(request).await?.into_parts();
+    let (head, body) = send_single(stream, request).await?.into_parts();
     let body = Limited::new(body, MOST_BYTES).collect().await?.to_bytes();
     let reply: Value = serde_json::from_slice(&body).unwrap_or_default();
     if !head.status.is_success() {

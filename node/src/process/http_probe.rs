@@ -1,14 +1,14 @@
 //! One check of an HTTP probe. A status from 200 to 399 is a success.
 
-use std::{future::pending, time::Duration};
+use std::time::Duration;
 
 use bytes::Bytes;
 use http::{Uri, header, response::Parts};
-use http_body_util::{BodyExt as _, Empty, Limited};
-use hyper_util::rt::TokioIo;
+use http_body_util::{BodyExt as _, Limited};
 use tokio::{net::TcpStream, time::timeout};
 use tower::BoxError;
 use wardkeep_proto::endpoint::port;
+use wardkeep_server::upstream::send_single;
 
 /// Bytes of an answer that are read. Many servers log an error if their answer is not read.
 const MAX_BODY_BYTES: usize = 64 << 10;
@@ -59,7 +59,7 @@ fn follow(base: &Uri, location: &str) -> Result<Option<Uri>, &'static str> {
     Ok(Some(next))
 }
 
-/// Makes a whole URL of a reference (RFC 3986, 5.2).
+/// Makes a whole URL of a reference (RFC 3986, 5.2). The crate `url` would add its Unicode tables to each node.
 fn resolve(base: &Uri, reference: &str) -> String {
     let reference = reference.split('#').next().unwrap_or_default().replace(' ', "%20");
     let (path, query) = reference.split_at(reference.find('?').unwrap_or(reference.len()));
@@ -96,29 +96,18 @@ fn without_dots(path: &str) -> String {
 }
 
 async fn get(uri: &Uri) -> Result<Parts, BoxError> {
-    let stream = TokioIo::new(TcpStream::connect(host_and_port(uri)).await?);
-    let (mut sender, connection) = hyper::client::conn::http1::handshake(stream).await?;
+    let stream = TcpStream::connect(host_and_port(uri)).await?;
     let query = uri.query().map(|query| format!("?{query}")).unwrap_or_default();
     let request = http::Request::get(format!("{}{query}", uri.path()))
         .header(header::HOST, host_and_port(uri))
         .header(header::USER_AGENT, "wardkeep-probe")
         .header(header::CONNECTION, "close")
-        .body(Empty::<Bytes>::new())?;
-    let answer = async move {
-        let (head, body) = sender.send_request(request).await?.into_parts();
-        // The body may never end.
-        let _ = timeout(Duration::from_millis(100), Limited::new(body, MAX_BODY_BYTES).collect()).await;
-        Ok(head)
-    };
-    let driven = async {
-        // Its error is that of the request.
-        let _ = connection.await;
-        pending().await
-    };
-    tokio::select! {
-        answer = answer => answer,
-        never = driven => never,
-    }
+        .body(Bytes::new())?;
+
+    let (head, body) = send_single(Box::new(stream), request).await?.into_parts();
+    // The body may never end.
+    let _ = timeout(Duration::from_millis(100), Limited::new(body, MAX_BODY_BYTES).collect()).await;
+    Ok(head)
 }
 
 #[cfg(test)]

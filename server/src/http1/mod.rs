@@ -15,7 +15,7 @@ use futures_util::{FutureExt as _, StreamExt as _, future::BoxFuture, stream::Fu
 use http::{HeaderValue, Request, Response, StatusCode, header};
 use http_body_util::Full;
 use hyper::{body::Incoming, server::conn::http1, service::service_fn};
-use hyper_util::rt::TokioIo;
+use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::{
     io::{AsyncWriteExt as _, copy, sink},
     time::timeout,
@@ -58,11 +58,41 @@ impl Upgrade {
     }
 }
 
+/// Whom a port is for.
+#[derive(Clone, Copy)]
+pub(crate) enum Audience {
+    /// The visitors of a site. They get the limits that nginx has.
+    Visitors,
+    /// Those of a [web port](crate::web_port). A head has these limits, and a stream may pause for any time.
+    Operators { head_timeout: Duration, head_bytes: usize },
+}
+
+impl Audience {
+    fn builder(self) -> http1::Builder {
+        let mut builder = http1::Builder::new();
+        match self {
+            Self::Visitors => builder
+                .header_read_timeout(None)
+                .max_header_size(MAX_HEAD_BYTES)
+                .max_headers(MAX_FIELDS)
+                .max_buf_size(MAX_BUFFER_BYTES)
+                .title_case_headers(true),
+            // hyper panics if its buffer may not grow to 8 KiB.
+            Self::Operators { head_timeout, head_bytes } => builder
+                .timer(TokioTimer::new())
+                .header_read_timeout(head_timeout)
+                .max_buf_size(head_bytes.max(8 << 10)),
+        };
+        builder
+    }
+}
+
 /// Who is at the other end of a connection.
 pub(crate) struct Origin {
     pub(crate) info: Option<TcpConnectInfo>,
     pub(crate) connection: Arc<Connection>,
     pub(crate) caller: Option<Caller>,
+    pub(crate) audience: Audience,
 }
 
 /// Serves until the connection ends. When `goaway` completes, the request in progress is the last one.
@@ -97,23 +127,25 @@ where
     // hyper can only shut down a connection whose service is `Unpin`.
     let (service, origin, activity, upgrade) = (Box::new(service), &origin, &activity, &upgrade);
     let answer = service_fn(move |request| answer(S::clone(&service), request, origin, activity, upgrade));
-    let mut served = http1::Builder::new()
-        .header_read_timeout(None)
-        .max_header_size(MAX_HEAD_BYTES)
-        .max_headers(MAX_FIELDS)
-        .max_buf_size(MAX_BUFFER_BYTES)
-        .title_case_headers(true)
+    let mut served = origin
+        .audience
+        .builder()
         .serve_connection(TokioIo::new(Watched { io, activity: activity.clone() }), answer);
+    // A web port ends its connections itself.
+    let is_for_visitors = matches!(origin.audience, Audience::Visitors);
     let leave = pin!(async {
         tokio::select! {
             () = goaway => {}
-            _ = origin.connection.has_to_go() => {}
+            _ = origin.connection.has_to_go(), if is_for_visitors => {}
         }
         Event::Leave
     });
     let timed_out = pin!(activity.timed_out().map(|()| Event::TimedOut));
     // This task runs for each request and each reply. The set polls these two only when they are woken.
-    let mut events = FuturesUnordered::from_iter([leave.left_future(), timed_out.right_future()]);
+    let mut events = FuturesUnordered::from_iter([leave.left_future()]);
+    if is_for_visitors {
+        events.push(timed_out.right_future());
+    }
     let ended = loop {
         let event = tokio::select! {
             biased;

@@ -7,6 +7,7 @@ mod health;
 mod pool;
 mod reply;
 mod request;
+mod single;
 
 use std::{sync::Arc, time::Duration};
 
@@ -25,6 +26,7 @@ pub use self::{
     health::{PROBE_IS_REDIRECTED, Unwell, parse_probe},
     reply::Subscription,
     request::Request,
+    single::send_single,
 };
 
 /// If a server has not said `100 Continue` after this time, the caller is asked for the body anyway. curl waits as long.
