@@ -13,6 +13,7 @@
 mod entrance;
 mod health;
 mod http;
+mod label_gate;
 mod labelled;
 mod learn;
 mod members;
@@ -266,10 +267,11 @@ pub async fn run(
     let port = Port {
         router: (!file.is_http()).then_some(router),
         front,
+        gate: None,
         strangers: if is_entrance { Strangers::Welcome } else { Strangers::Limited },
-        tls: guard,
+        tls: if file.is_http() { None } else { guard },
     };
-    servers.spawn(port.serve(threads.serve(listener, None), limits, stop.clone()));
+    servers.spawn(Port::serve(watch::channel(port).1, threads.serve(listener, None), limits, stop.clone()));
     tracing::info!(target: "wardkeep::proxy", directory, identity = identity.map(|it| it.to_string()), "proxy up");
 
     tokio::select! {

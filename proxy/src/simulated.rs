@@ -36,8 +36,13 @@ pub fn simulated_proxy(
     learner.connector = connect(learner.connector);
 
     let front = Front::new(router.clone(), &learner.channel, assignment, Settings::read(&file)?);
-    let port =
-        Arc::new(Port { router: Some(router), front: Some(front), strangers: Strangers::Welcome, tls: None });
+    let port = Arc::new(Port {
+        router: Some(router),
+        front: Some(front),
+        gate: None,
+        strangers: Strangers::Welcome,
+        tls: None,
+    });
     let service = tower::service_fn(move |request| port.call(request).map(Ok::<_, Infallible>));
     let running = async move {
         tokio::join!(learner.run(), report(&learner.channel, calls.as_deref(), ([127, 0, 0, 1], 0).into()));
