@@ -8,7 +8,7 @@
 //!
 //! This crate is an internal part of `wardkeep` and changes with it. Do not depend on it directly.
 #![forbid(unsafe_code)]
-#![allow(missing_docs, reason = "its items are public only for our own crates")]
+#![allow(missing_docs, rustdoc::private_intra_doc_links, reason = "it is public only for our own crates")]
 
 mod entrance;
 mod health;
@@ -83,8 +83,11 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
 const WEB: &str = "gRPC-Web";
 
-/// Checks the settings, and returns a channel with them and the members that they name.
-pub fn check(file: &ProxyFile, has_certificate: bool) -> Result<(ReplicatedBuilder, Given), String> {
+/// A channel with the settings, and the members that they name.
+pub type Checked = (ReplicatedBuilder, Given);
+
+/// Checks the settings.
+pub fn check(file: &ProxyFile, has_certificate: bool) -> Result<Checked, String> {
     if let Some(name) = file.services.iter().find(|name| name.is_empty() || name.contains(['/', ' '])) {
         return Err(format!("{name:?} is not the name of a service; write package.Service"));
     }
@@ -126,7 +129,7 @@ impl Parts {
     /// Health checks fail once `stop` is cancelled.
     fn new(
         file: &ProxyFile,
-        (channel, given): (ReplicatedBuilder, Given),
+        (channel, given): Checked,
         tls: Option<Credentials>,
         standalone: Standalone,
         own_node: Option<(Member, BoxedService)>,
@@ -178,7 +181,7 @@ impl Parts {
 /// Serves until `shutdown` completes, and then lets the calls in progress finish.
 pub async fn run(
     file: ProxyFile,
-    (channel, given): (ReplicatedBuilder, Given),
+    (channel, given): Checked,
     directory: Option<&str>,
     tls: Option<Credentials>,
     entrance: Option<Entrance>,

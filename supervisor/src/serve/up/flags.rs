@@ -1,0 +1,91 @@
+//! What the flags of `up` add to its file.
+
+use std::path::{Path, PathBuf};
+
+use wardkeep_config::{
+    protobuf::sources::ProtoFiles,
+    proxy::{Protocol, ProxyFile},
+    up::{FILE, Source},
+};
+use wardkeep_node::Describe as _;
+use wardkeep_report::repeats::Declaring;
+
+use crate::{
+    cli::args::{HttpArgs, MethodArgs, UpArgs},
+    serve::{absolute, given},
+};
+
+const WARD: &str = "app";
+
+/// The file, and the ward that the flags describe.
+pub(super) fn source(args: &UpArgs) -> Result<Source, String> {
+    let MethodArgs { safe, idempotent, proto, proto_path } = args.methods.clone();
+    let HttpArgs { protocol, once, probe, http2, .. } = *args.http.clone();
+    let file = args.config.clone().or_else(|| Path::new(FILE).exists().then(|| FILE.into()));
+    let (file, given) =
+        (file.as_deref().map(absolute), given(&[("http_listen", args.http_listen.is_some())]));
+    if args.command.is_empty() {
+        return match file {
+            None if !args.docker => Err(format!(
+                "there is no {FILE} here; write one with `wardkeep init`, or name a program: wardkeep up -- python app.py"
+            )),
+            _ if !proto.is_empty() => {
+                Err(format!("--proto is for a command; in {FILE}, write serve = {{ proto = [...] }}"))
+            }
+            _ if args.workers.is_some() => Err(format!(
+                "--workers is for a command; in {FILE}, write serve = {{ workers = N }}, or use the label wardkeep.workers"
+            )),
+            _ if probe.is_some() || http2 => Err(format!(
+                "--probe and --http2 are for a command; in {FILE}, write probe = {{ http = \"/healthz\" }}, or `http2` in `serve`"
+            )),
+            _ => Ok(Source { file, ward: None, services: None, safe, idempotent, once, protocol, given }),
+        };
+    }
+    let texts = |paths: &[PathBuf]| Vec::from_iter(paths.iter().map(|path| path.display().to_string()));
+    let (protos, folders) = (texts(&proto), texts(&proto_path));
+    if !proto.is_empty() {
+        ProtoFiles { files: proto, import_paths: proto_path }.describe(Path::new(""))?;
+    }
+    let (name, command, copies) =
+        (args.name.as_deref().unwrap_or(WARD), args.command.clone(), args.copies.unwrap_or(1));
+    let port = !command.iter().any(|word| word.contains("{socket}"));
+    let is_http = protocol == Some(Protocol::Http);
+    if !is_http && (probe.is_some() || http2) {
+        return Err("--probe and --http2 are for HTTP; add --protocol http".to_owned());
+    }
+    let speaks = if is_http { "http" } else { "grpc" };
+    let stop_first = args.stop_first;
+    let mut ward = toml::toml! {
+        name = name
+        command = command
+        copies = copies
+        serve = { protocol = speaks, http2 = http2, port = port, stop_first = stop_first, proto = protos, proto_path = folders }
+    };
+    if let Some(workers) = args.workers
+        && let Some(toml::Value::Table(serve)) = ward.get_mut("serve")
+    {
+        serve.insert("workers".to_owned(), i64::from(workers.get()).into());
+    }
+    if let Some(path) = probe {
+        ward.extend(toml::toml! { probe = { http = path } });
+    }
+    Ok(Source { file, ward: Some(ward), services: None, safe, idempotent, once, protocol, given })
+}
+
+pub(super) fn add_to_proxy(args: &UpArgs, file: &mut ProxyFile) {
+    file.trusted_proxies.extend(args.http.trusted_proxies.iter().cloned());
+    file.affinity = args.affinity.clone().or(file.affinity.take());
+    file.sticky |= args.http.sticky;
+    file.loose_affinity |= args.http.loose_affinity;
+}
+
+/// How this user would say that a method may be repeated.
+pub(super) fn declaring(args: &UpArgs) -> Declaring {
+    if args.docker {
+        Declaring::WithLabel
+    } else if args.command.is_empty() {
+        Declaring::InFile
+    } else {
+        Declaring::WithFlag
+    }
+}
