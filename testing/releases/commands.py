@@ -34,10 +34,14 @@ def meaning(lab: Lab, words: str) -> str | None:
     return usage[1].strip() if usage else None
 
 
+def before_options(lab: Lab, command: str) -> str:
+    return help_of(lab, command).split("\nOptions:")[0]
+
+
 def subcommands(lab: Lab, command: str) -> list[str]:
-    listed = re.search(r"^Commands:\n((?:  .*\n)+)", help_of(lab, command), re.MULTILINE)
-    names = re.findall(r"^  ([a-z-]+)", listed[1], re.MULTILINE) if listed else []
-    aliases = re.findall(r"\[alias(?:es)?: ([^]]+)]", listed[1]) if listed else []
+    listed = "".join(re.findall(r"^[A-Z].*:\n(  [a-z].*\n(?:  .*\n)*)", before_options(lab, command), re.MULTILINE))
+    names = re.findall(r"^  ([a-z-]+)", listed, re.MULTILINE)
+    aliases = re.findall(r"\[alias(?:es)?: ([^]]+)]", listed)
     names += [alias for found in aliases for alias in re.split(r",\s+", found)]
     return [f"{command} {name}".strip() for name in names if name != "help"]
 

@@ -54,7 +54,8 @@ pub use wardkeep_console::operator::{
 /// # Errors
 /// The exit code that the program must end with: 0 after help or version, 2 after a usage error.
 pub fn read() -> Result<Cli, Exit> {
-    let parsed = Cli::command().try_get_matches_from(words::understood(std::env::args_os().collect()));
+    let parsed = args::help::grouped(Cli::command())
+        .try_get_matches_from(words::understood(std::env::args_os().collect()));
     let parsed = parsed.and_then(|given| {
         let mut cli = Cli::from_arg_matches(&given)?;
         cli.global.timeout_is_given = given.value_source("timeout") == Some(ValueSource::CommandLine);

@@ -8,6 +8,7 @@ mod deploy;
 mod error;
 mod events;
 mod group;
+pub(super) mod help;
 mod job;
 pub(crate) mod list;
 mod node;
@@ -58,7 +59,7 @@ Exit codes: 0 ok, 1 failed, 2 wrong usage or refused, 3 no supervisor (status), 
 /// The request if none is given. The space tells it from a `{}` that the user has typed.
 pub(crate) const NO_REQUEST: &str = "{} ";
 
-/// Supervises gRPC services, background tasks and programs, and sends requests to several of them at once.
+/// Keeps gRPC and HTTP services answering, with self-healing, load balancing, hedging and canary deploys.
 #[derive(Debug, Parser)]
 #[command(name = "wardkeep", version = VERSION, after_help = AFTER_HELP, infer_subcommands = true)]
 // Every command accepts the options for logs, because scripts may pass them. Only the help of `serve` shows
@@ -96,8 +97,8 @@ pub enum Command {
     Serve(Serve),
     /// Load-balance and hedge the calls of any client, on a local port
     #[command(
-        after_help = "Point your gRPC client at the proxy. It finds the nodes that offer a service, and \
-        sends a call to more than one only if its method is marked as idempotent.\n\n\
+        after_help = "Point your gRPC or HTTP client at the proxy. It finds the nodes that offer a service, and \
+        sends a call to more than one only if it may be repeated.\n\n\
         Examples:\n  wardkeep proxy\n  wardkeep proxy --policy all -n 3\n  \
         wardkeep proxy --config proxy.toml"
     )]
