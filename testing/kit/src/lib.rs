@@ -20,6 +20,7 @@ mod peers;
 mod ports;
 mod postgres;
 mod process;
+mod python;
 
 use std::time::Duration;
 
@@ -29,10 +30,11 @@ use tracing_subscriber::EnvFilter;
 pub use fleet::{Events, FleetView, node, ward};
 pub use isolation::{alone, assert_passed, only_test, only_this_test, own_process};
 pub use local::{LocalNode, Running, find};
-pub use peers::{installed, python, shell, skip};
+pub use peers::{installed, shell, skip};
 pub use ports::{free_address, until_free};
 pub use postgres::Postgres;
 pub use process::{FullStream, Printed, Process, lives, signal};
+pub use python::python;
 
 /// How long a test may take, or wait for something.
 pub const PATIENCE: Duration = Duration::from_secs(30);

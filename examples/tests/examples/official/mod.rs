@@ -164,11 +164,12 @@ async fn a_stream_without_a_deadline_lasts_as_long_as_it_takes() {
 /// The same in real time, with real peers. It takes a minute with `WARDKEEP_LONG=1`, and 3 s otherwise.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stream_without_a_deadline_lasts_a_minute_between_all_peers() {
+    let python = python().await;
     let seconds = if wardkeep_kit::long() { 60 } else { 3 };
     let (node, (plain, _server)) = (ward().await, plain(Server::builder()).await);
     let stream = |channel| lasts(channel, seconds, Duration::from_secs(1));
     let peers = async {
-        let Some(python) = python().await else { return };
+        let Some(python) = python else { return };
         let (uri, _server) = grpcio_server(python.clone()).await;
         let seconds = seconds.to_string();
         let address = node.handle.local_addr().to_string();

@@ -35,8 +35,8 @@ fn example(heading: &str, language: &str) -> String {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn grpcio_calls_a_ward_before_and_during_a_rotation() {
+    let Some(python) = python().await else { return };
     within(async {
-        let Some(python) = python().await else { return };
         let fleet = Fleet::init("30d", "").await;
         let node = fleet.node("n", who().allow(["client/*"])).await;
         fleet.join("client", "py").await;
@@ -60,8 +60,8 @@ async fn grpcio_calls_a_ward_before_and_during_a_rotation() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_program_has_the_rules_of_its_nodes_file_while_the_supervisor_is_down() {
+    let Some(python) = python().await else { return };
     within(async {
-        let Some(python) = python().await else { return };
         let mut fleet = Fleet::init("30d", "").await;
         fleet.join("node", "n").await;
         let (web, other) = (fleet.join("client", "web").await, fleet.join("client", "other").await);

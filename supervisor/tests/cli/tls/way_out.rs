@@ -10,8 +10,8 @@ use crate::binary::serve;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_program_calls_as_its_node_and_has_no_more_rights_on_that_node() {
+    let Some(python) = python().await else { return };
     within(async {
-        let Some(python) = python().await else { return };
         let fleet = Fleet::init("30d", "").await;
         let far = fleet.node("far", who().allow(["node/n"]).allow_method("Refund", ["client/billing"])).await;
         fleet.join("node", "n").await;
