@@ -31,7 +31,7 @@ pub use fleet::{Events, FleetView, node, ward};
 pub use isolation::{alone, assert_passed, only_test, only_this_test, own_process};
 pub use local::{LocalNode, Running, find};
 pub use peers::{installed, shell, skip};
-pub use ports::{free_address, until_free};
+pub use ports::{free_address, single_connection, until_free};
 pub use postgres::Postgres;
 pub use process::{FullStream, Printed, Process, lives, signal};
 pub use python::python;

@@ -8,14 +8,13 @@ use std::{
 use tokio::{sync::watch, task::JoinSet, time::timeout};
 use tokio_util::sync::CancellationToken;
 use tonic::transport::Channel;
-use wardkeep_client::endpoint;
 use wardkeep_node::{NodeBuilder, NodeHandle, NodeSnapshot};
 use wardkeep_proto::{
     Error,
     v1::{Ward, WardState},
 };
 
-use crate::{PATIENCE, free_address, isolation::share_cores, until_free};
+use crate::{PATIENCE, free_address, isolation::share_cores, ports::single_connection, until_free};
 
 /// A node, a supervisor or another server that runs in a task. If it is dropped, it ends at once.
 pub struct Running {
@@ -87,9 +86,9 @@ impl LocalNode {
         format!("http://{}", self.handle.local_addr())
     }
 
-    /// A new connection to the node.
+    /// A [single connection](single_connection) to the node.
     pub async fn channel(&self) -> Channel {
-        endpoint(&self.uri()).unwrap().connect().await.unwrap()
+        single_connection(self.handle.local_addr()).await
     }
 
     /// The state of the node.

@@ -1,6 +1,7 @@
 //! Ports for tests that run at the same time.
 
 use std::{
+    future::ready,
     net::TcpStream,
     ops::Range,
     os::{
@@ -9,6 +10,10 @@ use std::{
     },
     sync::Mutex,
 };
+
+use hyper_util::rt::TokioIo;
+use tonic::transport::Channel;
+use wardkeep_client::endpoint;
 
 use crate::until;
 
@@ -50,4 +55,14 @@ fn reserve_block() -> Range<u16> {
 /// a moment after its server has closed it.
 pub async fn until_free(address: &str) {
     until(|| TcpStream::connect(address).is_err()).await;
+}
+
+/// A channel that never connects again. So if the server ends its connection, all further calls fail.
+pub async fn single_connection(address: std::net::SocketAddr) -> Channel {
+    let stream = tokio::net::TcpStream::connect(address).await.unwrap();
+    stream.set_nodelay(true).unwrap();
+    let mut stream = Some(stream);
+    let connector =
+        tower::service_fn(move |_| ready(stream.take().map(TokioIo::new).ok_or("the connection has ended")));
+    endpoint(&format!("http://{address}")).unwrap().connect_with_connector(connector).await.unwrap()
 }

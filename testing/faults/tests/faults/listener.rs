@@ -5,8 +5,11 @@ use std::{net::SocketAddr, time::Duration};
 
 use tokio::time::timeout;
 use wardkeep::supervisor::Supervisor;
-use wardkeep_faults::{attack, pb, pb::answer_client::AnswerClient};
-use wardkeep_kit::Running;
+use wardkeep_faults::{
+    attack,
+    pb::{self, answer_client::AnswerClient},
+};
+use wardkeep_kit::{Running, single_connection};
 use wardkeep_node::{Limits, Node, Ward};
 use wardkeep_proto::v1::{self, operator_client::OperatorClient};
 
@@ -24,23 +27,25 @@ struct Served {
     _running: Running,
 }
 
-async fn channel(address: SocketAddr) -> tonic::transport::Channel {
-    wardkeep_client::endpoint(&format!("http://{address}")).unwrap().connect().await.unwrap()
-}
-
 async fn a_node(limits: Limits) -> Served {
     let ward = Ward::service("answer", |_| wardkeep_faults::node::answering());
     let node = Node::builder("n").ward(ward).limits(limits).bind("127.0.0.1:0").await.unwrap();
     let address = node.local_addr();
     let _running = Running::new(|stop| node.run_until(stop.cancelled_owned()));
-    Served { name: "node", address, path: OF_NODE, channel: channel(address).await, _running }
+    Served { name: "node", address, path: OF_NODE, channel: single_connection(address).await, _running }
 }
 
 async fn a_supervisor(limits: Limits) -> Served {
     let supervisor = Supervisor::builder().limits(limits).bind("127.0.0.1:0").await.unwrap();
     let address = supervisor.local_addr();
     let _running = Running::new(|stop| supervisor.run_until(stop.cancelled_owned()));
-    Served { name: "supervisor", address, path: OF_SUPERVISOR, channel: channel(address).await, _running }
+    Served {
+        name: "supervisor",
+        address,
+        path: OF_SUPERVISOR,
+        channel: single_connection(address).await,
+        _running,
+    }
 }
 
 impl Served {
@@ -126,9 +131,10 @@ async fn connections_beyond_the_limit_wait_for_their_turn() {
     for server in both(limits).await {
         // The open channel uses one of the three connections, hostile peers use the others.
         let strangers = attack::silent(server.address, 6).await;
-        let late = timeout(PATIENCE, channel(server.address)).await.unwrap();
+        let late = timeout(PATIENCE, single_connection(server.address)).await.unwrap();
         drop(late);
         assert_eq!(attack::closed(strangers, PATIENCE).await, 6, "{}", server.name);
-        server.answers().await;
+        // The open one was idle, so it may have been closed to make room.
+        Served { channel: single_connection(server.address).await, ..server }.answers().await;
     }
 }
