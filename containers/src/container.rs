@@ -54,7 +54,7 @@ pub(super) struct Known {
     /// The service of the container whose network it uses, if that container has been removed.
     pub(super) lost_network_of: Option<String>,
     /// When it last became healthy.
-    healthy_at: Option<DateTime<Utc>>,
+    pub(super) healthy_at: Option<DateTime<Utc>>,
 }
 
 impl Known {

@@ -4,18 +4,20 @@
 //! [`container`] and [`labels`] read one container and one service. [`changes`] does what a ward's pool asks for, and
 //! [`settings`] describes the containers that a deploy makes, with [`defaults`] for what comes from their image. [`plan`] says what a deploy
 //! will not do, [`images`] keeps the images that it needs, and [`neighbours`] finds the services that a restart leaves behind.
+//! [`first_check`] shortens the wait for a new container.
 //!
 //! Events only say which container to inspect, and whether it was asked to stop. So a lost one cannot leave a wrong state behind.
 //!
 //! This crate is an internal part of `wardkeep` and changes with it. Do not depend on it directly.
 #![forbid(unsafe_code)]
-#![allow(missing_docs, reason = "its items are public only for our own crates")]
+#![allow(missing_docs, rustdoc::private_intra_doc_links, reason = "it is public only for our own crates")]
 
 mod changes;
 mod connect;
 mod container;
 mod defaults;
 pub mod engine;
+mod first_check;
 mod images;
 mod labels;
 mod neighbours;
@@ -169,7 +171,14 @@ impl Compose {
     /// Keeps the project up to date.
     pub async fn follow(&self) -> Infallible {
         let candidates = std::mem::take(&mut self.project().left_candidates);
-        tokio::join!(self.follow_events(), self.refresh(), self.keep_images(), self.remove_all(candidates)).0
+        tokio::join!(
+            self.follow_events(),
+            self.refresh(),
+            self.keep_images(),
+            self.run_first_checks(),
+            self.remove_all(candidates)
+        )
+        .0
     }
 
     async fn follow_events(&self) -> Infallible {

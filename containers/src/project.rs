@@ -2,7 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
-    net::IpAddr,
+    net::{IpAddr, SocketAddr},
     sync::{Arc, Weak},
     time::Duration,
 };
@@ -17,6 +17,7 @@ use wardkeep_node::{
 
 use super::{
     container::{Known, REPLACES, SERVICE},
+    first_check,
     labels::{Description, dependencies, depends_on},
     settings,
 };
@@ -44,6 +45,8 @@ pub(super) struct Project {
     pub(super) deployed: BTreeMap<String, (String, String)>,
     /// Each service that can be deployed, with the ID of each image that it runs.
     pub(super) running_images: watch::Sender<BTreeSet<(String, String)>>,
+    /// See [`first_check::awaited`].
+    pub(super) awaited: watch::Sender<BTreeSet<(String, SocketAddr)>>,
     /// By ID.
     pub(super) containers: BTreeMap<String, Known>,
     /// The labelled ones, by name.
@@ -213,6 +216,8 @@ impl Project {
                 }
             });
         }
+        let awaited = self.senders.values().flat_map(|it| first_check::awaited(&it.borrow())).collect();
+        self.awaited.send_if_modified(|known| std::mem::replace(known, awaited) != *known);
         let described = |(name, published): (&String, &Published)| {
             let (mut description, before) = (published.description.0.clone(), self.descriptions.borrow());
             description.keys.after = match self.newest(name) {

@@ -323,7 +323,7 @@ def one_replica():
     names, before = project.containers("web"), project.images()
     project.build()
     with trouble("a deploy of one replica", web=1):
-        code, report = deploy()
+        code, report = deploy("--share-volumes")
         assert code == 0, report
     assert is_tidy(names) and project.images() != before
     with trouble("a restart of one replica with a long call", web=1), concurrent.futures.ThreadPoolExecutor() as pool:

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Runs the project in shop/ with and without wardkeep, through the same everyday commands and faults.
 
-[COMPOSE="docker compose"] python3 everyday.py [--steps 50] [--seed 1] [--later SECONDS] [sequence] [database]
+[COMPOSE="docker compose"] python3 everyday.py [--steps 50] [--seed 1] [--later SECONDS] [sequence] [database] [first_check]
 
 It needs what check.py needs, Compose 2 or later, nginx, and the ports 8010 to 8012.
 """
@@ -181,6 +181,24 @@ def database():
         assert shop.sql("SELECT count(*) FROM imported_1", 300) == [12_010_000]
 
 
+def first_check():
+    with Shop("check", 8012) as shop:
+        shop.edit(
+            "docker-compose.yml",
+            '[CMD, grep, -q, ":1F40 00000000:0000", /proc/net/tcp], interval: 2s',
+            '"echo >>/checks; test $$SETTING = 0 || test -e /ready", interval: 1h',
+        )
+        shop.start()
+
+        shop.set(SETTING=1)
+        shop.compose("up -d")
+        until(lambda: len(shop.compose("exec -T web grep ^ /checks", check=False).stdout) >= 3, "failed checks")
+        assert shop.sql("SELECT 1", 2) is None
+        shop.compose("exec -T web sh -c '>/ready'")
+        until(lambda: shop.sql("SELECT 1"), "the new container")
+        print(f"a new container waits for its check, and not for its interval: {shop.status()[1]}", flush=True)
+
+
 def make_nginx_image():
     nginx = shutil.which("nginx")
     script = f"""
@@ -197,9 +215,9 @@ parser = argparse.ArgumentParser()
 parser.add_argument("--steps", type=int, default=50)
 parser.add_argument("--seed", type=int, default=1)
 parser.add_argument("--later", type=int, default=60, help="when to begin to read `status`; it has a minute to be true")
-parser.add_argument("parts", nargs="*", default=["sequence", "database"])
+parser.add_argument("parts", nargs="*", default=["sequence", "database", "first_check"])
 given = parser.parse_args()
 if subprocess.run(["docker", "inspect", "shop-nginx"], capture_output=True, check=False).returncode:
     make_nginx_image()
 for part in given.parts:
-    {"sequence": sequence, "database": database}[part]()
+    {"sequence": sequence, "database": database, "first_check": first_check}[part]()

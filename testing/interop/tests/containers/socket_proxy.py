@@ -10,6 +10,7 @@ import time
 ALLOWED = re.compile(
     r"GET (/version|/events|/containers/json|/containers/\w+/(json|logs|stats)|/images/json|/images/.+/json)"
     r"|POST (/containers/\w+/(start|restart|stop|unpause|rename)|/containers/create|/networks/[^/]+/connect|/images/.+/tag)"
+    r"|POST /containers/\w+/exec|POST /exec/\w+/start|GET /exec/\w+/json"
     r"|DELETE (/containers/\w+|/images/wardkeep-kept:.+)"
 )
 writers, away_until = set(), 0
