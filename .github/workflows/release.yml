@@ -24,7 +24,7 @@ jobs:
           sudo apt-get update
           sudo apt-get install --yes gcc-aarch64-linux-gnu libc6-dev-arm64-cross qemu-user-static
       - run: deploy/release/build
-      - run: testing/interop/tests/packages/check.py dist
+      - run: testing/steps/dist/packages.py dist
       - uses: actions/upload-artifact@v4
         with:
           name: dist

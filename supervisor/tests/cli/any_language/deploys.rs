@@ -1,4 +1,4 @@
-//! Deploys of the program in `examples/deploy`. Its `check.py` tries more bad releases, and kills at each stage.
+//! Deploys of the program in `examples/deploy`. `.ci/run deploys` tries more bad releases, and kills at each stage.
 
 use std::{
     collections::BTreeSet,

@@ -1,0 +1,330 @@
+#!/usr/bin/env python3
+"""Follows docs/tutorial.md as a reader would, in a temporary folder, and checks its three results.
+
+python3 testing/steps/tutorial/ten_minutes.py WARDKEEP
+
+Files, commands and the expected output all come from the page. Only the port of the shop is replaced, by a free one.
+Exits with 1 if a step fails.
+"""
+
+import argparse
+import ast
+import contextlib
+import os
+import re
+import shutil
+import signal
+import socket
+import subprocess
+import sys
+import tempfile
+import time
+from pathlib import Path
+
+from helpers import ROOT, until
+
+PAGE = ROOT / "docs/tutorial.md"
+ADDRESS = "127.0.0.1:8080"
+
+STEP_TIMEOUT_S = 90
+STOP_TIMEOUT_S = 30
+# The page promises ten minutes, and the reader needs half of them to read and type.
+TOTAL_TIMEOUT_S = 300
+# Far above a hedged request on a busy machine, and far below the front's timeout.
+HEDGED_MS = 2000
+
+BLOCK = re.compile(r"^```(\w*)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
+# The paragraph before a file begins with its name.
+FILE_NAME = re.compile(r"`([\w/]+\.\w+)`")
+# The paragraph before a block names its terminal. The commands in these two run until Ctrl-C.
+TERMINAL = re.compile(r"[Tt]erminal ([12])")
+UP, LOAD = "1", "2"
+# These change nothing, so a reader can repeat them until they print what the page shows.
+QUERY = re.compile(r"curl .*|wardkeep (status|graph)")
+LOAD_LINE = re.compile(r"slowest (\d+) ms (\{.*\})")
+RIGHT_REPLY = "Tea costs 250 cents"
+
+# What differs from run to run, and what it is replaced by on both sides of a comparison.
+VARYING = [
+    (r"\b(\d+(\.\d+)? ?(µs|ms|s|m))+\b", "TIME"),
+    (r"\d\d:\d\d UTC", "CLOCK"),
+    (r"[\d.]+(/s| %)", r"N\1"),
+    (r"[1-9]\d* \([1-9]\d*\)", "N (N)"),
+    (r"\d+ in `", "N in `"),
+    (r"copy \d+", "copy N"),
+    (r"(web UI http://127.0.0.1):\d+", r"\1:PORT"),
+]
+
+
+class Failure(Exception):
+    """The tutorial does not work as it is written."""
+
+
+def check(holds, otherwise):
+    if not holds:
+        raise Failure(otherwise)
+
+
+def comparable(output):
+    """The lines without what varies."""
+    lines = [" ".join(line.split()) for line in output.splitlines() if line.strip()]
+    for pattern, replacement in VARYING:
+        lines = [re.sub(pattern, replacement, line) for line in lines]
+    return lines
+
+
+def matches(output, shown):
+    """The page may leave out lines, and the end of a line after `...`. Wards can start in any order."""
+    printed = comparable(output)
+    for line in comparable(shown):
+        found = [it for it in printed if it == line or (line.endswith(" ...") and it.startswith(line[:-3]))]
+        if not found:
+            return False
+        printed.remove(found[0])
+    return True
+
+
+def read(file):
+    """A file of a process, which may have ended."""
+    with contextlib.suppress(OSError):
+        return file.read_bytes()
+    return b""
+
+
+class Terminal:
+    """A command that runs until Ctrl-C."""
+
+    def __init__(self, process, log):
+        self.process, self.log, self.seen = process, log, 0
+
+    def lines(self):
+        """The whole lines that it has printed in this section of the page."""
+        return self.log.read_text(encoding="utf-8").split("\n")[self.seen : -1]
+
+    def output(self):
+        return "\n".join(self.lines())
+
+    def stop(self):
+        self.process.send_signal(signal.SIGINT)
+        return self.process.wait(STOP_TIMEOUT_S)
+
+
+class Reader:
+    """Types what the page says."""
+
+    def __init__(self, folder, wardkeep):
+        self.folder = self.cwd = folder
+        self.terminals = {}
+        # The last command, its exit code and its output.
+        self.command, self.code, self.output = "", 0, ""
+        (folder / "bin").mkdir()
+        (folder / "bin/wardkeep").symlink_to(wardkeep)
+        # A new user has no settings and no certificate.
+        self.env = {key: value for key, value in os.environ.items() if not key.startswith("OTEL_")}
+        for key in [key for key in self.env if key.startswith("WARDKEEP_") and key != "WARDKEEP_CI_RUN"]:
+            del self.env[key]
+        self.env |= {
+            "PATH": f"{folder / 'bin'}{os.pathsep}{os.environ['PATH']}",
+            "WARDKEEP_TLS_DIR": str(folder / "tls"),
+            "XDG_STATE_HOME": str(folder / "state"),
+            # Each process inherits this, which is how `processes` finds them.
+            "TUTORIAL_RUN": str(folder),
+        }
+
+    def processes(self, program=""):
+        """The PIDs of what this reader has started, directly or not, with `program` in its command line."""
+        mark = f"TUTORIAL_RUN={self.folder}".encode()
+        ours = [it for it in Path("/proc").glob("[0-9]*") if mark in read(it / "environ").split(b"\0")]
+        return {int(it.name) for it in ours if program.encode() in read(it / "cmdline")}
+
+    def kill_all(self):
+        for pid in self.processes():
+            with contextlib.suppress(ProcessLookupError):
+                os.kill(pid, signal.SIGKILL)
+        until(lambda: not self.processes(), lambda: f"cannot kill {self.processes()}", STOP_TIMEOUT_S)
+
+    def follow(self, section):
+        for terminal in self.terminals.values():
+            terminal.seen += len(terminal.lines())
+        parts = BLOCK.split(section)
+        terminal = None
+        for at in range(0, len(parts) - 1, 3):
+            before, language, code = parts[at].strip().split("\n\n")[-1], *parts[at + 1 : at + 3]
+            # Output right after a command is in the terminal of that command.
+            if before:
+                terminal = named[1] if (named := TERMINAL.search(before)) else None
+            if language == "sh" and terminal:
+                self.start(terminal, code.strip())
+            elif language == "sh":
+                self.type(code.splitlines())
+            elif language == "text":
+                self.expect(terminal, code)
+            else:
+                name = FILE_NAME.match(before)
+                check(name, f"this block is no command, no output and no file:\n{code}")
+                (self.cwd / name[1]).write_text(code, encoding="utf-8")
+
+    def spawn(self, command, log):
+        with log.open("wb") as file:
+            return subprocess.Popen(
+                ["sh", "-c", command],
+                cwd=self.cwd,
+                env=self.env,
+                stdin=subprocess.DEVNULL,
+                stdout=file,
+                stderr=subprocess.STDOUT,
+                start_new_session=True,
+            )
+
+    def start(self, terminal, command):
+        print(f"$ {command}", flush=True)
+        log = self.folder / f"terminal-{terminal}.log"
+        self.terminals[terminal] = Terminal(self.spawn(f"exec {command}", log), log)
+
+    def check_terminals(self):
+        for name, terminal in self.terminals.items():
+            check(terminal.process.poll() is None, f"terminal {name} has ended:\n{terminal.output()}")
+
+    def run(self, command):
+        # Without this project's `up`, a command would go to whatever has the usual port.
+        self.check_terminals()
+        log = self.folder / "command.log"
+        self.command, self.code = command, self.spawn(command, log).wait(STEP_TIMEOUT_S)
+        self.output = log.read_text(encoding="utf-8")
+
+    def type(self, commands):
+        for command in commands:
+            print(f"$ {command}", flush=True)
+            if command.startswith("cd "):
+                self.cwd /= command.removeprefix("cd ")
+                continue
+            self.run(command)
+            # wardkeep exits with 1 for a stopped release, and for a status with a problem.
+            allowed = (0, 1) if command.startswith("wardkeep ") else (0,)
+            check(self.code in allowed, f"`{command}` exited with {self.code}:\n{self.output}")
+
+    def expect(self, terminal, shown):
+        def output():
+            return self.terminals[terminal].output() if terminal else self.output
+
+        def complaint():
+            return f"the page shows:\n{shown}\nbut the output is:\n{output()}"
+
+        def is_shown():
+            self.check_terminals()
+            if matches(output(), shown):
+                return True
+            if not terminal:
+                check(QUERY.fullmatch(self.command), complaint())
+                self.run(self.command)
+            return False
+
+        until(is_shown, complaint)
+
+    def await_report(self):
+        """Waits for the next line of the load, which covers the requests that have been made so far."""
+        load = self.terminals[LOAD]
+        count = len(load.lines())
+        until(lambda: len(load.lines()) > count, lambda: "the load prints nothing")
+
+    def check_replies(self):
+        """Checks that each request of this section got the right reply. Returns the slowest, in milliseconds."""
+        self.await_report()
+        load = self.terminals[LOAD]
+        reports = [LOAD_LINE.fullmatch(line) for line in load.lines()]
+        is_right = all(report and set(ast.literal_eval(report[2])) == {RIGHT_REPLY} for report in reports)
+        check(is_right, f"a caller got a wrong reply:\n{load.output()}")
+        return max(int(report[1]) for report in reports)
+
+
+def freeze(reader, section):
+    before = reader.processes("prices.py")
+    reader.follow(section)
+    slowest = reader.check_replies()
+    check(slowest < HEDGED_MS, f"a request took {slowest} ms")
+
+    def is_replaced():
+        now = reader.processes("prices.py")
+        return len(now) == len(before) and len(now - before) == 1
+
+    until(is_replaced, lambda: f"the copies were {before}, and are {reader.processes('prices.py')}")
+    print(f"hedged: the slowest request took {slowest} ms, and the frozen copy was replaced")
+
+
+def deploy(reader, section):
+    before = reader.processes("prices.py")
+    reader.follow(section)
+    reader.check_replies()
+    until(lambda: reader.processes("prices.py") == before, lambda: "other copies run than before the deploy")
+    print("deploy: the bad release was stopped, and no caller got its reply")
+
+
+def outage(reader, section):
+    before = reader.processes("front.py") | reader.processes("prices.py")
+    reader.follow(section)
+    check(reader.processes("front.py") | reader.processes("prices.py") == before, "a copy was restarted")
+    # The first of these reports may still have a request from the outage.
+    reader.await_report()
+    load = reader.terminals[LOAD]
+    load.seen += len(load.lines())
+    reader.check_replies()
+    print("outage: the cause was named, nothing was restarted, and the shop answers again")
+
+
+def stop(reader, section):
+    check("Ctrl-C in terminal 2, and then in terminal 1" in section, "the page no longer says how to stop")
+    up = reader.terminals[UP]
+    reader.terminals[LOAD].stop()
+    check(up.stop() == 0, f"`wardkeep up` did not stop cleanly:\n{up.output()}")
+    until(lambda: not reader.processes(), lambda: f"still running: {reader.processes()}", STOP_TIMEOUT_S)
+    printed = up.log.read_text(encoding="utf-8")
+    check("Traceback" not in printed, f"the reader sees a traceback:\n{printed}")
+
+
+# The sections that have a result to check, in the order of the page.
+RESULTS = {
+    "Freeze a copy": freeze,
+    "Deploy a bad release": deploy,
+    "Find the cause of an outage": outage,
+    "Stop everything": stop,
+}
+
+
+def follow_page(wardkeep):
+    with socket.create_server(("127.0.0.1", 0)) as free:
+        page = PAGE.read_text(encoding="utf-8").replace(ADDRESS, f"127.0.0.1:{free.getsockname()[1]}")
+    _, *parts = re.split(r"^## (?:\d+\. )?(.*)$", page, flags=re.MULTILINE)
+    sections = dict(zip(parts[::2], parts[1::2], strict=True))
+    check(RESULTS.keys() <= sections.keys(), f"the page lacks the sections {RESULTS.keys() - sections.keys()}")
+    with tempfile.TemporaryDirectory(prefix="wardkeep-tutorial-") as folder:
+        reader = Reader(Path(folder).resolve(), wardkeep)
+        try:
+            for title, section in sections.items():
+                RESULTS.get(title, Reader.follow)(reader, section)
+        finally:
+            reader.kill_all()
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("wardkeep", metavar="WARDKEEP", help="the program to test")
+    name = parser.parse_args().wardkeep
+    if not (wardkeep := shutil.which(name)):
+        parser.error(f"{name} is not a program")
+    # Leave through the cleanup. A handler for SIGINT also keeps children from inheriting that it is ignored.
+    for number in (signal.SIGINT, signal.SIGTERM):
+        signal.signal(number, lambda number, _: sys.exit(128 + number))
+    begun = time.monotonic()
+    try:
+        follow_page(Path(wardkeep).resolve())
+        took = time.monotonic() - begun
+        check(took < TOTAL_TIMEOUT_S, f"the reader has to wait for {took:.0f} s")
+    except (Failure, subprocess.SubprocessError) as failure:
+        print(f"tutorial: {failure}", file=sys.stderr)
+        return 1
+    print(f"tutorial: every step works as it is written, in {took:.0f} s")
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())
