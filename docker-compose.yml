@@ -1,4 +1,4 @@
-# A supervisor and three nodes with mutual TLS. docs/compose.md has a tour, the profiles, and a smaller start for your own project.
+# A supervisor and three nodes with mutual TLS. docs/guides/compose.md has a tour, the profiles, and a smaller start for your own project.
 #
 #     docker compose up --build -d              (Compose 1 works, too)
 #     docker compose exec supervisor /wardkeep status
@@ -107,7 +107,7 @@ services:
         aliases: [supervisor]
     depends_on: [scan, trigram, sqlite]
 
-  # The profile "ha" has three supervisors that share a PostgreSQL database, and nodes of its own (docs/high-availability.md).
+  # The profile "ha" has three supervisors that share a PostgreSQL database, and nodes of its own (docs/guides/high-availability.md).
   #
   #     docker compose --profile ha up --build -d ha-scan ha-trigram ha-sqlite
   #     docker compose exec supervisors /wardkeep status

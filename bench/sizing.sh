@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Measures an idle fleet of real processes, for docs/production.md: the memory and the CPU of the supervisor and of a node.
+# Measures an idle fleet of real processes, for docs/guides/production.md: the memory and the CPU of the supervisor and of a node.
 #
 #     cargo build --release -p wardkeep && bench/sizing.sh target/release/wardkeep NODES WARDS-OF-EACH
 set -euo pipefail

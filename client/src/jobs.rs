@@ -34,7 +34,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 /// Adds jobs to a supervisor, and gets their replies. Clones share a connection.
 ///
 /// Any unary method can be a job, and its handler needs no change. See
-/// `docs/jobs.md` in the repository for what you can rely on.
+/// `docs/guides/jobs.md` in the repository for what you can rely on.
 ///
 /// ```no_run
 /// use std::time::Duration;

@@ -43,7 +43,7 @@ const FOLLOW_PAUSE: Duration = Duration::from_millis(100);
 const MAX_DIRECTORY_BYTES: usize = 64 << 20;
 
 /// A PostgreSQL database that several supervisors share. One of them leads, and the others stand by. See
-/// `docs/high-availability.md` in the repository.
+/// `docs/guides/high-availability.md` in the repository.
 ///
 /// ```no_run
 /// use wardkeep::supervisor::{SharedStore, Supervisor};

@@ -1,4 +1,4 @@
-# A caller with the proxy as a native sidecar: it starts before the caller, and stops after it. See docs/kubernetes.md.
+# A caller with the proxy as a native sidecar: it starts before the caller, and stops after it. See docs/guides/kubernetes.md.
 apiVersion: v1
 kind: Pod
 metadata: {name: caller}

@@ -1,4 +1,4 @@
-# The service of examples/own-project under wardkeep, with its image unchanged. docs/kubernetes.md explains it.
+# The service of examples/own-project under wardkeep, with its image unchanged. docs/guides/kubernetes.md explains it.
 apiVersion: v1
 kind: ConfigMap
 metadata: {name: notes}

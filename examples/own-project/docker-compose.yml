@@ -1,4 +1,4 @@
-# A project as it is before wardkeep. docs/compose.md adds wardkeep to it in two steps.
+# A project as it is before wardkeep. docs/guides/compose.md adds wardkeep to it in two steps.
 services:
   app:
     build: .

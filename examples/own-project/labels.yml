@@ -1,4 +1,4 @@
-# Adds wardkeep to docker-compose.yml with labels, and an HTTP front. No image changes. See docs/compose.md.
+# Adds wardkeep to docker-compose.yml with labels, and an HTTP front. No image changes. See docs/guides/compose.md.
 services:
   web:
     build: {context: ., dockerfile: web.Dockerfile}

@@ -40,37 +40,37 @@ pub mod pb {
         include_bytes!(concat!(env!("OUT_DIR"), "/wardkeep.examples.v1.bin"));
 }
 
-/// Makes `cargo test --doc` compile the programs in `docs/hosting.md`.
+/// Makes `cargo test --doc` compile the programs in `docs/guides/hosting.md`.
 #[cfg(doctest)]
-#[doc = include_str!("../../docs/hosting.md")]
+#[doc = include_str!("../../docs/guides/hosting.md")]
 pub struct HostWhatYouHave;
 
-/// Makes `cargo test --doc` run the programs in `docs/patterns.md`.
+/// Makes `cargo test --doc` run the programs in `docs/guides/patterns.md`.
 #[cfg(doctest)]
-#[doc = include_str!("../../docs/patterns.md")]
+#[doc = include_str!("../../docs/guides/patterns.md")]
 pub struct Patterns;
 
-/// Makes `cargo test --doc` compile the program in `docs/jobs.md`.
+/// Makes `cargo test --doc` compile the program in `docs/guides/jobs.md`.
 #[cfg(doctest)]
-#[doc = include_str!("../../docs/jobs.md")]
+#[doc = include_str!("../../docs/guides/jobs.md")]
 pub struct JobsPage;
 
-/// Makes `cargo test --doc` compile the examples in `docs/errors.md`.
+/// Makes `cargo test --doc` compile the examples in `docs/guides/errors.md`.
 #[cfg(doctest)]
-#[doc = include_str!("../../docs/errors.md")]
+#[doc = include_str!("../../docs/guides/errors.md")]
 pub struct ErrorsPage;
 
-/// Makes `cargo test --doc` compile the examples in `docs/overload.md`.
+/// Makes `cargo test --doc` compile the examples in `docs/guides/overload.md`.
 #[cfg(doctest)]
-#[doc = include_str!("../../docs/overload.md")]
+#[doc = include_str!("../../docs/guides/overload.md")]
 pub struct OverloadPage;
 
-/// Makes `cargo test --doc` compile the examples in `docs/replication.md`.
+/// Makes `cargo test --doc` compile the examples in `docs/guides/replication.md`.
 #[cfg(doctest)]
-#[doc = include_str!("../../docs/replication.md")]
+#[doc = include_str!("../../docs/guides/replication.md")]
 pub struct ReplicationPage;
 
-/// Makes `cargo test --doc` compile the examples in `docs/security.md`.
+/// Makes `cargo test --doc` compile the examples in `docs/guides/security.md`.
 #[cfg(doctest)]
-#[doc = include_str!("../../docs/security.md")]
+#[doc = include_str!("../../docs/guides/security.md")]
 pub struct SecurityPage;

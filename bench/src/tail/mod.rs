@@ -75,7 +75,7 @@ const NOTES: [&str; 5] = [
     "`tower::hedge` has no budget except its percentile. It takes the first response, even if that is an \
     error, and uses the servers in turn. The naive client multiplies the load. Both have the connection settings \
     of wardkeep's client here. With tonic's own settings, their cancels would break the connections (see \
-    [Cancel](#cancel)).",
+    [Cancel](cancel.md)).",
 ];
 
 /// At all loads, the goodput of our policies is at least 98 % of that of `Single`.

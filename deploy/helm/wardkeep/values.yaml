@@ -1,4 +1,4 @@
-# docs/kubernetes.md explains the chart.
+# docs/guides/kubernetes.md explains the chart.
 
 image:
   # wardkeep is in no public registry. Push the image of the release to yours, and name it here.

@@ -9,7 +9,7 @@ const INTRODUCTION: &str = "\
 # Commands and flags
 
 This page lists every command of `wardkeep` with its flags. `wardkeep COMMAND --help` prints the same texts.
-[The command](../command.md) is the guide. A flag overrides its environment variable, and both override a [key in a file](keys.md).
+[The command](../guides/command.md) is the guide. A flag overrides its environment variable, and both override a [key in a file](keys.md).
 ";
 
 /// The section of a command, and those of its subcommands. `path` is what you type to run it.

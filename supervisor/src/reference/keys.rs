@@ -14,10 +14,10 @@ use super::{check_page, code, markdown, table};
 const INTRODUCTION: &str = r#"# Configuration keys
 
 This page lists every key of the files of `wardkeep up`, a node, a supervisor and a proxy.
-[Configuration files](../configuration.md) describes their format. A duration is a text such as `"500ms"`. A size is a number of bytes, or a text such as `"256MiB"`.
+[Configuration files](configuration.md) describes their format. A duration is a text such as `"500ms"`. A size is a number of bytes, or a text such as `"256MiB"`.
 A key with a dot is in a table: you can write `probe.http = "/up"` or `probe = { http = "/up" }`.
 
-The column *change* says what [`wardkeep config apply`](../configuration.md#apply-changes-while-it-runs) does if you have changed the key:
+The column *change* says what [`wardkeep config apply`](configuration.md#apply-changes-while-it-runs) does if you have changed the key:
 
 | change | meaning |
 |---|---|
@@ -28,7 +28,7 @@ The column *change* says what [`wardkeep config apply`](../configuration.md#appl
 
 ## `wardkeep.toml`
 
-The file of [`wardkeep up`](../up.md) has the keys of [a node's file](#a-nodes-file), except the address `supervisor`. It has two more tables:
+The file of [`wardkeep up`](../guides/up.md) has the keys of [a node's file](#a-nodes-file), except the address `supervisor`. It has two more tables:
 
 | table | keys | change |
 |---|---|---|
@@ -50,26 +50,30 @@ const FILES: [(FileKind, &str, &str, &[&str]); 3] = [
     (
         FileKind::Proxy,
         "A proxy's file",
-        "For [`wardkeep proxy --config FILE`](../proxy.md). To apply a change, restart the proxy.",
+        "For [`wardkeep proxy --config FILE`](../guides/proxy.md). To apply a change, restart the proxy.",
         &[],
     ),
 ];
 
 /// The lists of tables, which have sections of their own: key, guide, and their parts in [`ON_CHANGE`].
 const LISTS: [(&str, &str, &[&str]); 9] = [
-    ("group", "[Groups](../configuration.md#group-in-both-files)", &["group"]),
+    ("group", "[Groups](configuration.md#group-in-both-files)", &["group"]),
     (
         "ward",
-        "[Supervise any program](../wards.md), [gRPC services](../serving.md) and [HTTP services](../http.md)",
+        "[Supervise any program](../guides/wards.md), [gRPC services](../guides/serving.md) and [HTTP services](../guides/http.md)",
         &["ward", "ward without notify", "ward with notify", "ward that serves"],
     ),
-    ("node", "[Nodes to launch](../configuration.md#node-nodes-to-launch)", &["launch"]),
-    ("tenant", "[Overload and tenants](../overload.md)", &["tenant"]),
-    ("service", "[Overload and tenants](../overload.md) and [Security](../security.md)", &["service"]),
-    ("notify", "[Notifications](../console.md#notifications)", &["notify"]),
-    ("queue", "[Queues](../jobs.md#queues)", &["queue"]),
-    ("schedule", "[Schedules](../jobs.md#schedules)", &["schedule"]),
-    ("method", "[The proxy](../proxy.md)", &[]),
+    ("node", "[Nodes to launch](configuration.md#node-nodes-to-launch)", &["launch"]),
+    ("tenant", "[Overload and tenants](../guides/overload.md)", &["tenant"]),
+    (
+        "service",
+        "[Overload and tenants](../guides/overload.md) and [Security](../guides/security.md)",
+        &["service"],
+    ),
+    ("notify", "[Notifications](../guides/console.md#notifications)", &["notify"]),
+    ("queue", "[Queues](../guides/jobs.md#queues)", &["queue"]),
+    ("schedule", "[Schedules](../guides/jobs.md#schedules)", &["schedule"]),
+    ("method", "[The proxy](../guides/proxy.md)", &[]),
 ];
 
 fn page() -> String {

@@ -9,26 +9,26 @@ use super::{check_page, code, markdown, table};
 const INTRODUCTION: &str = "\
 # Metrics
 
-This page lists every metric of the supervisor and the proxy. [Metrics, logs and traces](../metrics.md) tells you how to scrape them.
+This page lists every metric of the supervisor and the proxy. [Metrics, logs and traces](../guides/metrics.md) tells you how to scrape them.
 
 * A gauge whose meaning begins with *whether* is 1 or 0.
 * Counters start from 0 with the supervisor, and those of wards with their node. `wardkeep_events_total` is never reset. Something that has not happened yet is 0, not absent.
 * A missing node keeps its series until it returns or is forgotten, even if the supervisor restarts. A node that left on purpose is only counted in `wardkeep_nodes`, so it triggers no alerts.
 * There are series for each ward and group up to 10,000 of them. Beyond that, there are only the totals by kind and state.
-* Nodes have no port for metrics. The supervisor exports the [results of calls](../results.md) that they report, for each ward that has had calls.
+* Nodes have no port for metrics. The supervisor exports the [results of calls](../guides/results.md) that they report, for each ward that has had calls.
 ";
 
 const OF_PROXY: &str = "
 ## The proxy
 
-[`wardkeep proxy`](../proxy.md) serves these at its own `--http-listen` address.
+[`wardkeep proxy`](../guides/proxy.md) serves these at its own `--http-listen` address.
 ";
 
 /// deploy/obs/collector.yaml defines these.
 const OF_SPANS: &str = "
 ## From traces
 
-If you [export traces](../metrics.md#logs-and-traces), the `spanmetrics` connector in `deploy/obs/collector.yaml` makes these metrics from them.
+If you [export traces](../guides/metrics.md#logs-and-traces), the `spanmetrics` connector in `deploy/obs/collector.yaml` makes these metrics from them.
 Their labels are `service_name`, `span_name` (the method), `span_kind`, `status_code` and `ward`.
 
 | metric | type | meaning |

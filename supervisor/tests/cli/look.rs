@@ -142,10 +142,10 @@ async fn a_large_fleet_fits_one_screen_with_problems_first_and_the_rest_counted(
         at(counted);
     }
     // The documentation shows exactly this output.
-    let page = include_str!("../../../docs/command.md");
+    let page = include_str!("../../../docs/guides/command.md");
     let shown = ran.stdout.replace(&cluster.address, "http://127.0.0.1:7400");
     let shown = shown.split("\n\nTIME").next().unwrap();
-    assert!(page.contains(shown), "docs/command.md does not show\n{shown}");
+    assert!(page.contains(shown), "docs/guides/command.md does not show\n{shown}");
     for whole in [&["status", "--all"][..], &["status", "-o", "wide"]] {
         assert!(cluster.run(whole).await.stdout.lines().count() > 600);
     }

@@ -1,5 +1,5 @@
 //! Deterministic simulation of whole clusters (turmoil): the real supervisor, nodes, wards and client run
-//! over a simulated network and clock, with faults that are generated from a seed. docs/testing.md says what
+//! over a simulated network and clock, with faults that are generated from a seed. docs/explanation/testing.md says what
 //! is simulated, and how to repeat a seed.
 //!
 //! Each simulated world runs in its own process, so that no state is left from another one.

@@ -1,4 +1,4 @@
-//! Writes `docs/benchmarks.md` from the results.
+//! Writes `docs/benchmarks.md` from the results, and a page with the tables of each subject.
 
 use std::{fmt::Write as _, fs};
 
@@ -24,40 +24,64 @@ const HOW_TO_READ: &str = "
 * The last column compares each row with the baseline, by the first column of the table. If other columns are compared, too,
   their headings say so.
 * The clock has steps of about 0.01 µs and takes 0.02 µs itself. Below 0.1 µs, a figure only says that something is very fast.
-* The [glossary](glossary.md) explains terms such as ward, hedging and step-down.
-* `cargo measure` generates this page from `bench/results/*.json`, so edits here are lost.
+* The [glossary](reference/glossary.md) explains terms such as ward, hedging and step-down.
+* `cargo measure` generates these pages from `bench/results/*.json`, so edits here are lost.
 ";
 
 /// Titles that have changed, each with its old anchor, so that links to it keep working.
 const OLD_ANCHORS: &[(&str, &str)] = &[("Web UI", "the-page")];
 
-/// Writes the page again from these results.
+/// Writes the pages again from these results.
 ///
 /// # Errors
-/// Fails if the file cannot be written.
+/// Fails if a file cannot be written.
 pub fn write(reports: &[Report]) -> std::io::Result<()> {
-    fs::write(report::path(PAGE), render(reports))
+    render(reports).into_iter().try_for_each(|(path, text)| fs::write(report::path(&path), text))
 }
 
-fn render(reports: &[Report]) -> String {
-    let mut page = HEAD.to_owned();
+/// The path and the text of each page.
+fn render(reports: &[Report]) -> Vec<(String, String)> {
+    let mut overview = HEAD.to_owned();
     // Writing to a string cannot fail.
-    let _ = summary::write(&mut page, reports);
-    page.push_str(HOW_TO_READ);
+    let _ = summary::write(&mut overview, reports);
+    let _ = subjects(&mut overview, reports);
+    overview.push_str(HOW_TO_READ);
+
+    let mut pages = vec![(PAGE.to_owned(), overview)];
     for report in reports {
+        let mut page = String::new();
         let _ = group(&mut page, report);
+        pages.push((format!("docs/benchmarks/{}.md", report.group), page));
     }
-    page
+    pages
+}
+
+/// Lists the other pages. Each row has the anchors of its tables, because people have linked to those on this page.
+fn subjects(page: &mut String, reports: &[Report]) -> std::fmt::Result {
+    writeln!(page, "\n## All measurements\n\n| subject | goals met | measured |\n|---|--:|---|")?;
+    for Report { title, group, tables, goals, machine, .. } in reports {
+        let old = OLD_ANCHORS.iter().filter(|(of, _)| of == title).map(|(_, anchor)| *anchor);
+        write!(page, "| [{title}](benchmarks/{group}.md)")?;
+        for heading in old.chain([title.as_str()]).chain(tables.iter().map(|it| it.name.as_str())) {
+            write!(page, "<a id=\"{}\"></a>", summary::anchor(heading))?;
+        }
+        let met = goals.iter().filter(|goal| goal.met).count();
+        let met = if goals.is_empty() { "—".to_owned() } else { format!("{met} of {}", goals.len()) };
+        writeln!(page, " | {met} | {} |", machine.date)?;
+    }
+    Ok(())
 }
 
 fn group(page: &mut String, report: &Report) -> std::fmt::Result {
     let machine = &report.machine;
     let versions: Vec<_> =
         machine.versions.iter().map(|(name, version)| format!("{name} {version}")).collect();
-    for (_, anchor) in OLD_ANCHORS.iter().filter(|(title, _)| *title == report.title) {
-        writeln!(page, "\n<a id=\"{anchor}\"></a>")?;
-    }
-    writeln!(page, "\n## {}\n\n    {}\n", report.title, report.command)?;
+    writeln!(page, "# {}\n", report.title)?;
+    writeln!(
+        page,
+        "`{}` generates this page. See [how to read its tables](../benchmarks.md#how-to-read-the-tables).\n",
+        report.command
+    )?;
     writeln!(
         page,
         "{}: {}, {} cores, {} GiB; load average before: {:.1}; {} rounds. {}.",
@@ -77,7 +101,7 @@ fn group(page: &mut String, report: &Report) -> std::fmt::Result {
         )?;
     }
     let drawn = report.curves.first().unwrap_or(&report.tables[0].name);
-    writeln!(page, "\n![{drawn}](benchmarks/{}.svg)", report.group)?;
+    writeln!(page, "\n![{drawn}]({}.svg)", report.group)?;
     if !report.goals.is_empty() {
         writeln!(page, "\nGoals:\n")?;
     }
@@ -94,7 +118,7 @@ fn group(page: &mut String, report: &Report) -> std::fmt::Result {
 }
 
 fn table(page: &mut String, table: &Table, command: &str) -> std::fmt::Result {
-    writeln!(page, "\n### {}\n\n{} (`{command}`)\n", table.name, table.about)?;
+    writeln!(page, "\n## {}\n\n{} (`{command}`)\n", table.name, table.about)?;
     let mut columns = table.columns.clone();
     let is_compared = !table.baseline.is_empty();
     columns.extend(is_compared.then(|| format!("relative to *{}*", table.baseline)));
@@ -123,12 +147,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_page_agrees_with_the_results() {
+    fn the_pages_agree_with_the_results() {
         let reports = report::load().unwrap();
         if std::env::var_os("WARDKEEP_WRITE_DOCS").is_some() {
             write(&reports).unwrap();
         }
-        let page = fs::read_to_string(report::path(PAGE)).unwrap();
-        assert!(page == render(&reports), "{PAGE} is out of date; run this test with WARDKEEP_WRITE_DOCS=1");
+        for (path, text) in render(&reports) {
+            let page = fs::read_to_string(report::path(&path)).unwrap_or_default();
+            assert!(page == text, "{path} is out of date; run this test with WARDKEEP_WRITE_DOCS=1");
+        }
     }
 }

@@ -194,23 +194,20 @@ pub(crate) fn write(page: &mut String, reports: &[Report]) -> fmt::Result {
         // A peer that is not installed has no row.
         let Some((ours, theirs, peer)) = line.figures(reports) else { continue };
         let (ours, theirs, unit) = (number(ours), number(theirs), line.unit);
-        writeln!(page, "| {} | {ours} {unit} | {theirs} {unit} | {peer} |", link(line.what, line.table))?;
+        let Some(report) = reports.iter().find(|it| it.tables.iter().any(|it| it.name == line.table)) else {
+            continue;
+        };
+        let link = format!("[{}](benchmarks/{}.md#{})", line.what, report.group, anchor(line.table));
+        writeln!(page, "| {link} | {ours} {unit} | {theirs} {unit} | {peer} |")?;
     }
     let goals = || reports.iter().flat_map(|report| &report.goals);
-    write!(page, "\n{} of {} goals are met.", goals().filter(|goal| goal.met).count(), goals().count())?;
-    let missed = reports.iter().filter(|report| report.goals.iter().any(|goal| !goal.met));
-    let missed: Vec<_> = missed.map(|report| link(&report.title, &report.title)).collect();
-    if !missed.is_empty() {
-        write!(page, " The others are in {}.", missed.join(", "))?;
-    }
-    writeln!(page)
+    writeln!(page, "\n{} of {} goals are met.", goals().filter(|goal| goal.met).count(), goals().count())
 }
 
-/// A link to a heading of the page.
-fn link(text: &str, heading: &str) -> String {
+pub(crate) fn anchor(heading: &str) -> String {
     let mut anchor = heading.to_lowercase().replace(' ', "-");
     anchor.retain(|it| it.is_alphanumeric() || it == '-');
-    format!("[{text}](#{anchor})")
+    anchor
 }
 
 #[cfg(test)]

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Runs the lines in the table "Real programs" of docs/http.md, and the same programs behind nginx. Users keep using each of them,
+"""Runs the lines in the table "Real programs" of docs/guides/http.md, and the same programs behind nginx. Users keep using each of them,
 at first undisturbed, and then through a rolling restart.
 
 python3 testing/steps/applications/beside_nginx.py WARDKEEP [PROGRAM ...]
@@ -41,7 +41,7 @@ USERS = {
 
 
 def lines():
-    table = (ROOT / "docs/http.md").read_text().split("## Real programs")[1].split("\n## ")[0]
+    table = (ROOT / "docs/guides/http.md").read_text().split("## Real programs")[1].split("\n## ")[0]
     found = dict(re.findall(r"^\| ([\w.]+)[^|]*\| `(wardkeep up [^`]+)` \|", table, re.MULTILINE))
     assert found.keys() == USERS.keys(), found
     return found

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Follows "Your own project" in docs/compose.md, and then breaks the project while callers check each answer.
+"""Follows "Your own project" in docs/guides/compose.md, and then breaks the project while callers check each answer.
 
 It needs the images `wardkeep`, `python` and `postgres`. `.ci/run compose` makes them. Exits with 1 at the first failure.
 """
@@ -23,7 +23,7 @@ import grpc
 from helpers import ROOT, until
 
 EXAMPLE = ROOT / "examples/own-project"
-GUIDE = (ROOT / "docs/compose.md").read_text().split("\n## Your own project\n")[1].split("\n## ")[0]
+GUIDE = (ROOT / "docs/guides/compose.md").read_text().split("\n## Your own project\n")[1].split("\n## ")[0]
 WORK = pathlib.Path(tempfile.mkdtemp(prefix="wardkeep-notes-"))
 COMPOSE = "docker-compose" if shutil.which("docker-compose") else "docker compose"
 # The longest timer after which the supervisor acts is `attend_timeout`, 60 s. This is in seconds, with a margin.

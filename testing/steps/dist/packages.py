@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Installs each package of a release in a clean container, as docs/install.md says, and lets `wardkeep up` serve.
+"""Installs each package of a release in a clean container, as docs/guides/install.md says, and lets `wardkeep up` serve.
 
     packages.py DIST
 

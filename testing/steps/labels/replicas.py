@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Follows "Labels" in docs/compose.md, and then breaks the project under checked load.
+"""Follows "Labels" in docs/guides/compose.md, and then breaks the project under checked load.
 
 [COMPOSE=docker-compose] python3 testing/steps/labels/replicas.py [--later SECONDS] [--deploys N] [PART...]
 

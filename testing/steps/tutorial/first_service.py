@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Follows docs/first-service.md as a reader would, in a temporary folder outside the checkout.
+"""Follows docs/tutorials/first-service.md as a reader would, in a temporary folder outside the checkout.
 
 Files, commands and the expected output all come from the page. The crates come from a clone of the checkout, so
 commit your changes first. Set CARGO_TARGET_DIR to reuse builds. Exits with 1 if a step fails.
@@ -21,7 +21,7 @@ from pathlib import Path
 
 from helpers import ROOT
 
-PAGE = ROOT / "docs/first-service.md"
+PAGE = ROOT / "docs/tutorials/first-service.md"
 
 BUILD_TIMEOUT_S = 3600
 # Nodes connect to a new supervisor after a pause, so the page's output may take a moment to become true.

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Follows docs/tutorial.md as a reader would, in a temporary folder, and checks its three results.
+"""Follows docs/tutorials/tutorial.md as a reader would, in a temporary folder, and checks its three results.
 
 python3 testing/steps/tutorial/ten_minutes.py WARDKEEP
 
@@ -23,7 +23,7 @@ from pathlib import Path
 
 from helpers import ROOT, until
 
-PAGE = ROOT / "docs/tutorial.md"
+PAGE = ROOT / "docs/tutorials/tutorial.md"
 ADDRESS = "127.0.0.1:8080"
 
 STEP_TIMEOUT_S = 90
@@ -319,7 +319,7 @@ def main():
         follow_page(Path(wardkeep).resolve())
         took = time.monotonic() - begun
         check(took < TOTAL_TIMEOUT_S, f"the reader has to wait for {took:.0f} s")
-    except (Failure, subprocess.SubprocessError) as failure:
+    except (Failure, AssertionError, subprocess.SubprocessError) as failure:
         print(f"tutorial: {failure}", file=sys.stderr)
         return 1
     print(f"tutorial: every step works as it is written, in {took:.0f} s")

@@ -269,8 +269,8 @@ async fn a_timeout_in_the_config_is_a_deadline_for_the_call() {
 
 #[test]
 fn the_config_in_the_documentation_is_valid() {
-    let text =
-        std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/replication.md")).unwrap();
+    let text = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/guides/replication.md"))
+        .unwrap();
     let json = text.split("```json\n").nth(1).unwrap().split("```").next().unwrap();
     Stage::new().with(|b| b.service_config(json)).replica("a", |_| Hangs).builder.build().unwrap();
 }

@@ -23,7 +23,7 @@ use crate::binary::{Site, serve, wardkeep};
 
 pub const WHO: &str = "/test.Who/Ask";
 pub const FLEET: &str = "/wardkeep.v1.Operator/GetFleet";
-pub const GUIDE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/security.md");
+pub const GUIDE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/guides/security.md");
 
 pub struct Fleet {
     pub site: Site,

@@ -9,7 +9,7 @@ use crate::{
 };
 
 const DOCTESTS: &str = "examples/src/lib.rs";
-const TUTORIAL: &str = "docs/first-service.md";
+const TUTORIAL: &str = "docs/tutorials/first-service.md";
 const TUTORIAL_PACKAGE: &str = "examples/first-service/";
 
 /// Why this Rust block is not compiled as it is shown.
@@ -48,9 +48,9 @@ fn every_rust_example_is_compiled() {
 #[test]
 fn examples_that_nothing_compiles_are_found() {
     let found = |path, text| findings(&Page::parse(path, text)).len();
-    assert_eq!(found("docs/hosting.md", "```rust\nfn f() {}\n```\n"), 0);
-    assert_eq!(found("docs/hosting.md", "```rust,ignore\nfn f() {}\n```\n"), 1);
-    assert_eq!(found("docs/hosting.md", "```rust\n# fn f() {}\n```\n"), 1);
+    assert_eq!(found("docs/guides/hosting.md", "```rust\nfn f() {}\n```\n"), 0);
+    assert_eq!(found("docs/guides/hosting.md", "```rust,ignore\nfn f() {}\n```\n"), 1);
+    assert_eq!(found("docs/guides/hosting.md", "```rust\n# fn f() {}\n```\n"), 1);
     assert_eq!(found("docs/new.md", "```rust\nfn f() {}\n```\n"), 1);
     assert_eq!(found(TUTORIAL, "```rust\nfn f() {}\n```\n"), 1);
 }

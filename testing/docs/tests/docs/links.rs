@@ -51,11 +51,11 @@ fn every_link_leads_to_a_file_and_a_heading() {
 fn broken_links_are_found() {
     let text = "[a](jobs.md#queues) [b](gone.md) [c](jobs.md#gone) [d](https://example.com/wardkeep)";
     assert_eq!(
-        findings(&Page::parse("docs/new.md", text)),
+        findings(&Page::parse("docs/guides/new.md", text)),
         [
-            "docs/new.md: gone.md: no such file",
-            "docs/new.md: jobs.md#gone: no such heading",
-            "docs/new.md: https://example.com/wardkeep: the project has no public address",
+            "docs/guides/new.md: gone.md: no such file",
+            "docs/guides/new.md: jobs.md#gone: no such heading",
+            "docs/guides/new.md: https://example.com/wardkeep: the project has no public address",
         ]
     );
 }

@@ -1,31 +1,51 @@
-//! The manual is complete and short, and its pages stay where they are.
+//! The manual is complete and short, and old links to its pages work.
 
 use crate::{
     assert_none,
     links::links,
-    page::{Page, entries, read, root},
+    page::{Page, entries, read},
 };
 
 const SUMMARY: &str = "docs/SUMMARY.md";
 
-/// People have linked to these.
-const PUBLISHED: &str = "benchmarks call-trees command compose configuration console deploys errors faults \
-    first-service high-availability history hosting http install jobs metrics overload \
-    patterns production proxy quickstart replication-node replication results \
-    sat-portfolio security serving testing up upgrades wards";
+/// People have linked to these paths in `docs/`.
+const PUBLISHED: &str = "backup call-trees command comparison compose configuration console deploys errors faults \
+    first-service glossary high-availability history hosting http install jobs kubernetes \
+    metrics overload patterns production proxy quickstart replication replication-node results \
+    sat-portfolio security serving testing tutorial up upgrades wards";
 
 #[test]
 fn every_page_is_in_the_table_of_contents() {
     let summary = Page::read(SUMMARY);
     let listed: Vec<_> = links(&summary).map(|link| format!("docs/{link}")).collect();
     let pages = entries().into_iter().filter(|path| path.starts_with("docs/") && path.ends_with(".md"));
+    let pages =
+        pages.filter(|path| !PUBLISHED.split_whitespace().any(|name| *path == format!("docs/{name}.md")));
     assert_none(&pages.filter(|path| path != SUMMARY && !listed.contains(path)).collect::<Vec<_>>());
 }
 
 #[test]
-fn published_pages_stay_at_their_paths() {
-    let paths = PUBLISHED.split_whitespace().map(|name| format!("docs/{name}.md"));
-    assert_none(&paths.filter(|path| !root().join(path).exists()).collect::<Vec<_>>());
+fn old_paths_lead_to_their_pages_in_the_repository_and_in_the_book() {
+    let book = read("book.toml");
+    for name in PUBLISHED.split_whitespace() {
+        let old = Page::read(&format!("docs/{name}.md"));
+        let page = links(&old).next().unwrap().trim_end_matches(".md");
+        assert!(
+            book.contains(&format!("\"/{name}.html\" = \"{page}.html\"")),
+            "book.toml does not redirect {name}"
+        );
+    }
+}
+
+#[test]
+fn each_page_lies_in_the_folder_of_its_part() {
+    for part in read(SUMMARY).split("\n# ").skip(1) {
+        let folder = part.lines().next().unwrap().to_lowercase();
+        let part = Page::parse(SUMMARY, part);
+        assert_none(&Vec::from_iter(
+            links(&part).filter(|it| !it.is_empty() && !it.starts_with(&folder)).map(str::to_owned),
+        ));
+    }
 }
 
 #[test]
@@ -57,8 +77,8 @@ fn the_guide_shows_the_manifests_that_are_tested() {
         let file = read(&format!("examples/kubernetes/{example}.yaml"));
         let (_comment, manifest) = file.split_once('\n').unwrap();
         assert!(
-            read("docs/kubernetes.md").contains(manifest),
-            "docs/kubernetes.md does not show {example}.yaml"
+            read("docs/guides/kubernetes.md").contains(manifest),
+            "docs/guides/kubernetes.md does not show {example}.yaml"
         );
     }
 }

@@ -60,7 +60,7 @@ pub fn measure(rig: &Rig) -> Result<Report> {
 
 fn about(rig: &Rig) -> String {
     format!(
-        "The faults and the method are those of [gRPC](#proxies-p999), with {} `GET` requests in each row, over \
+        "The faults and the method are those of [gRPC](proxies.md#proxies-p999), with {} `GET` requests in each row, over \
         HTTP/1.1 on both \
         sides. wardkeep has its default settings. The others choose the least busy server, keep connections open, check health where \
         they can, and make up to four attempts. None of them can hedge. *HAProxy with a timeout* comes closest: it gives up an \
