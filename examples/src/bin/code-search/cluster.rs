@@ -27,6 +27,9 @@ use wardkeep_proto::{
 use crate::{Failure, say::Say};
 
 pub(crate) const SEARCH: &str = "wardkeep.examples.v1.Search";
+/// Where the command `wardkeep` looks for a supervisor.
+const USUAL_ADDRESS: &str = "127.0.0.1:7400";
+
 /// How long the cluster may take to start. The nodes read all files and build their indexes first.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -57,7 +60,7 @@ impl Cluster {
     /// Starts the supervisor, and waits until all nodes are ready. With `stay`, the supervisor listens where
     /// the command `wardkeep` looks for it by default, if that address is free.
     pub(crate) async fn start(dir: &Path, stay: bool) -> Result<Self, Failure> {
-        let usual = wardkeep::config::file::SUPERVISOR_ADDRESS;
+        let usual = USUAL_ADDRESS;
         let free = stay && tokio::net::TcpListener::bind(usual).await.is_ok();
         let listen = if free { usual } else { "127.0.0.1:0" };
         let program = std::env::current_exe().map_err(Failure::failed)?;
@@ -190,7 +193,7 @@ impl Cluster {
         say.line("Try these commands in a second terminal:\n");
         say.line("  cargo build --bin wardkeep");
         say.line("  export PATH=\"$PWD/target/debug:$PATH\"");
-        if !self.address.ends_with(wardkeep::config::file::SUPERVISOR_ADDRESS) {
+        if !self.address.ends_with(USUAL_ADDRESS) {
             say.line(&format!("  export WARDKEEP_SUPERVISOR={}", self.address));
         }
         for command in [
