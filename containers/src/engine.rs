@@ -60,6 +60,9 @@ pub fn events(
 /// Describes an engine's error and its causes on one line.
 pub fn describe(error: &Error) -> String {
     let text = match error {
+        Error::DockerResponseServerError { message, status_code } if message.is_empty() => {
+            format!("HTTP status {status_code}")
+        }
         Error::DockerResponseServerError { message, .. } => message.clone(),
         Error::RequestTimeoutError => {
             format!("no answer within {}", humantime::format_duration(REQUEST_TIMEOUT))
