@@ -108,6 +108,8 @@ async fn connection(
 
     let origin = Origin { peer: connection.peer(), is_encrypted };
     let service = tower::service_fn(move |mut request: Request<Body>| {
+        // Any page can make a browser call, so a request does not have the rights of the browser's user.
+        request.extensions_mut().remove::<Peer>();
         request.extensions_mut().insert(origin);
         let handler = handler.clone();
         async move { Ok::<_, Infallible>(answer(request, &handler).await) }
@@ -183,7 +185,36 @@ pub fn reply(status: StatusCode, kind: &'static str, text: impl Into<Bytes>) -> 
 
 #[cfg(test)]
 mod tests {
-    use super::is_loopback;
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_request_does_not_count_as_one_of_its_local_user() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let mut browser = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        browser.write_all(b"GET / HTTP/1.0\r\n\r\n").await.unwrap();
+        let service = tower::service_fn(|request: Request<Body>| {
+            let text = format!("has a user: {}", request.extensions().get::<Peer>().is_some());
+            std::future::ready(Ok::<_, Infallible>(plain(StatusCode::OK, text)))
+        });
+        let access = Access { tls: None, public_metrics: false, error_buffer: ErrorBuffer::log_only() };
+        let serving = serve(
+            listener,
+            Arc::new(service),
+            access,
+            Limits::default(),
+            Duration::from_secs(60),
+            CancellationToken::new(),
+        );
+
+        let mut reply = String::new();
+        tokio::select! {
+            () = serving => {}
+            _ = browser.read_to_string(&mut reply) => {}
+        }
+        assert!(reply.ends_with("has a user: false"), "{reply}");
+    }
 
     #[test]
     fn names_of_this_machine_are_told_from_others() {
