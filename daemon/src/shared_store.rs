@@ -46,6 +46,7 @@ const MAX_DIRECTORY_BYTES: usize = 64 << 20;
 /// `docs/guides/high-availability.md` in the repository.
 ///
 /// ```no_run
+/// # use wardkeep_daemon as wardkeep;
 /// use wardkeep::supervisor::{SharedStore, Supervisor};
 ///
 /// # async fn example() -> Result<(), wardkeep_proto::Error> {
