@@ -6,7 +6,7 @@ import time
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 
 
-def until(find, what, seconds=240, pause=0.2):
+def until(find, what, seconds=120, pause=0.2):
     """Returns what `find` returns, once that is true. `what` is a text, or a function that says what is wrong."""
     end = time.monotonic() + seconds
     while not (found := find()):

@@ -64,7 +64,7 @@ def is_well(nodes: int) -> bool:
 
 
 def until_well(nodes: int) -> None:
-    until(lambda: is_well(nodes), complaint(f"{nodes} nodes"))
+    until(lambda: is_well(nodes), complaint(f"{nodes} nodes"), 90)
 
 
 def stays_well(nodes: int) -> None:
@@ -81,7 +81,7 @@ def stays_well(nodes: int) -> None:
 
 
 def until_restarted(container: str) -> None:
-    until(lambda: "launcher's container" in str(wardkeep(f"explain app-{container[:12]}")), complaint("a restart"))
+    until(lambda: "launcher's container" in str(wardkeep(f"explain app-{container[:12]}")), complaint("a restart"), 90)
 
 
 def containers() -> list[str]:
@@ -121,7 +121,7 @@ def trouble(what: str, may_fail: bool = False) -> Iterator[None]:
         time.sleep(2)
         yield
         healed, before = time.monotonic(), len(calls)
-        until(lambda: len(calls) > before + 60, complaint("more calls"))
+        until(lambda: len(calls) > before + 60, complaint("more calls"), 90)
         made = [call for call in calls if call[0] > begun]
     failed = [(at, why) for at, why in made if why]
     print(f"{what}: well after {healed - begun - 2:.0f} s, {len(failed)} of {len(made)} calls failed", flush=True)
@@ -136,7 +136,7 @@ def check() -> None:
     begun = time.monotonic()
     shell("docker compose up --build -d")
     follow("cp step-1.yml")
-    until(lambda: "hello" in follow("acme.Notes/Add", check=False), complaint("the proxy"))
+    until(lambda: "hello" in follow("acme.Notes/Add", check=False), complaint("the proxy"), 90)
     with trouble("step 1, a container paused"):
         shell(f"docker pause {(paused := containers()[0])}; sleep 5; docker unpause {paused}")
     follow("cp step-2.yml")
@@ -158,6 +158,7 @@ def check() -> None:
         until(
             lambda: shell("docker compose exec db pg_isready -h 127.0.0.1 -q && echo up || true"),
             complaint("the database"),
+            90,
         )
     until_well(3)
     stays_well(3)

@@ -50,7 +50,7 @@ def serving(fleet: Fleet) -> set[str]:
     """Who answers the next hundred calls."""
     time.sleep(0.5)
     before = fleet.calls.copy()
-    until(lambda: fleet.calls.total() > before.total() + 100, "calls")
+    until(lambda: fleet.calls.total() > before.total() + 100, "calls", pause=0.05)
     return set(fleet.calls - before)
 
 
@@ -92,7 +92,7 @@ def latency(fleet: Fleet) -> None:
     for turn in range(6):
         if turn % 2:
             fleet.json("deploy", "thumbs", "-y", "--detach", "--calls", "100000", "--node", NODES[0])
-            until(lambda: latest(fleet)["stage"] == "shadow", "the shadow")
+            until(lambda: latest(fleet)["stage"] == "shadow", "the shadow", pause=0.05)
         time.sleep(1)
         first = len(fleet.times)
         time.sleep(10)

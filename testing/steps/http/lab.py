@@ -82,7 +82,7 @@ class Lab(contextlib.ExitStack):
     def up(self, *command, flags=()):
         flags = ["--protocol", "http", "--copies", "3", "--listen", "127.0.0.1:0", *flags]
         self.process = self.start("up", WARDKEEP, "up", *flags, "--", *command)
-        self.entrance = until(lambda: re.search(r"call +http://(\S+)", self.log()), "the entrance")[1]
+        self.entrance = until(lambda: re.search(r"call +http://(\S+)", self.log()), "the entrance", 90)[1]
         self.address = self.entrance
         self.wait_for_copies()
 
@@ -90,7 +90,7 @@ class Lab(contextlib.ExitStack):
         return (self.dir / "up.log").read_text()
 
     def wait_for_copies(self):
-        until(lambda: "3 of 3 ready" in self.wardkeep("ward", "show", "app", check=False).stdout, "three copies")
+        until(lambda: "3 of 3 ready" in self.wardkeep("ward", "show", "app", check=False).stdout, "three copies", 90)
 
     def put_in_front(self, server):
         with socket.create_server(("127.0.0.1", 0)) as free:
@@ -99,7 +99,7 @@ class Lab(contextlib.ExitStack):
         file.write_text((NGINX if server == "nginx" else CADDY).format(address=self.address, behind=self.entrance))
         flags = ["-p", self.dir, "-c"] if server == "nginx" else ["run", "--adapter", "caddyfile", "--config"]
         self.start(server, server, *flags, file)
-        until(lambda: isinstance(ask(self.address, "OPTIONS", "/")[0], int), server)
+        until(lambda: isinstance(ask(self.address, "OPTIONS", "/")[0], int), server, 90)
 
     def copies(self):
         """The first process of each copy."""

@@ -37,7 +37,7 @@ def bad_day(lab, safe_request, use):
         for _ in range(2):
             use()
             os.killpg(victim := lab.copies()[0], signal.SIGKILL)
-            until(lambda victim=victim: len(set(lab.copies()) - {victim}) == 3, "a new copy")
+            until(lambda victim=victim: len(set(lab.copies()) - {victim}) == 3, "a new copy", 90)
             time.sleep(1)
             lab.wait_for_copies()
         for command in (["ward", "restart"], ["deploy"]):

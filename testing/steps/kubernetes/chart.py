@@ -66,7 +66,7 @@ class Release:
     def settle(self):
         for name in ["deployment/notes", "deployment/wardkeep-proxy", "statefulset/wardkeep"]:
             self.kubectl("rollout", "status", name, "--timeout", "5m")
-        until(self.is_well, "`status` to be well")
+        until(self.is_well, "`status` to be well", 240, pause=1)
 
     def step(self, name, action):
         begun = time.monotonic()
@@ -74,7 +74,7 @@ class Release:
         self.settle()
         took = time.monotonic() - begun
         # Calls that the step has left hanging fail within 10 s.
-        before = until(self.counts, "the callers")
+        before = until(self.counts, "the callers", 240, pause=1)
         time.sleep(11)
         after = self.counts()
         assert all(now["failed"] == 0 and now["good"] > then["good"] for then, now in zip(before, after)), after
@@ -110,7 +110,7 @@ class Release:
 
     def scale(self, replicas):
         self.kubectl("scale", "deployment/notes", "--replicas", str(replicas))
-        until(lambda: len(self.cluster.pods("app=notes")) == replicas, f"{replicas} pods")
+        until(lambda: len(self.cluster.pods("app=notes")) == replicas, f"{replicas} pods", 240, pause=1)
 
     def delete_pod(self):
         self.kubectl("delete", "pod", self.cluster.pods("app=notes")[0]["metadata"]["name"])
@@ -126,7 +126,9 @@ class Release:
         self.helm(
             "upgrade", "--set", 'supervisor.config=memory_window = "5m"', "--set", "proxy.podAnnotations.try=second"
         )
-        until(lambda: not before & {pod["metadata"]["uid"] for pod in self.cluster.pods(ours)}, "new pods")
+        until(
+            lambda: not before & {pod["metadata"]["uid"] for pod in self.cluster.pods(ours)}, "new pods", 240, pause=1
+        )
 
     def revoke_token(self):
         def token():
@@ -136,7 +138,7 @@ class Release:
         for entry in json.loads(self.wardkeep("tls", "ls", "-o", "json").stdout)["entries"]:
             if entry["kind"] == "token":
                 assert self.wardkeep("tls", "revoke", entry["id"]).returncode == 0
-        until(lambda: token() != old, "a new token in the Secret")
+        until(lambda: token() != old, "a new token in the Secret", 240, pause=1)
         self.scale(6)
 
     def lose_all_pods(self):
@@ -177,7 +179,12 @@ def main():
     arguments = parser.parse_args()
     with Cluster(arguments.cluster) as cluster:
         load_images(cluster, arguments.image)
-        until(lambda: cluster.kubectl("get", "serviceaccount", "default", check=False).returncode == 0, "the namespace")
+        until(
+            lambda: cluster.kubectl("get", "serviceaccount", "default", check=False).returncode == 0,
+            "the namespace",
+            240,
+            pause=1,
+        )
         cluster.kubectl("apply", "--filename", HERE / "database.yaml")
         cluster.kubectl("wait", "--for", "condition=Ready", "pod/db", "--timeout", "3m")
         for store in arguments.stores:

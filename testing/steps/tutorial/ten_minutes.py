@@ -219,13 +219,13 @@ class Reader:
                 self.run(self.command)
             return False
 
-        until(is_shown, complaint)
+        until(is_shown, complaint, STEP_TIMEOUT_S)
 
     def await_report(self):
         """Waits for the next line of the load, which covers the requests that have been made so far."""
         load = self.terminals[LOAD]
         count = len(load.lines())
-        until(lambda: len(load.lines()) > count, lambda: "the load prints nothing")
+        until(lambda: len(load.lines()) > count, lambda: "the load prints nothing", STEP_TIMEOUT_S)
 
     def check_replies(self):
         """Checks that each request of this section got the right reply. Returns the slowest, in milliseconds."""
@@ -247,7 +247,7 @@ def freeze(reader, section):
         now = reader.processes("prices.py")
         return len(now) == len(before) and len(now - before) == 1
 
-    until(is_replaced, lambda: f"the copies were {before}, and are {reader.processes('prices.py')}")
+    until(is_replaced, lambda: f"the copies were {before}, and are {reader.processes('prices.py')}", STEP_TIMEOUT_S)
     print(f"hedged: the slowest request took {slowest} ms, and the frozen copy was replaced")
 
 
@@ -255,7 +255,11 @@ def deploy(reader, section):
     before = reader.processes("prices.py")
     reader.follow(section)
     reader.check_replies()
-    until(lambda: reader.processes("prices.py") == before, lambda: "other copies run than before the deploy")
+    until(
+        lambda: reader.processes("prices.py") == before,
+        lambda: "other copies run than before the deploy",
+        STEP_TIMEOUT_S,
+    )
     print("deploy: the bad release was stopped, and no caller got its reply")
 
 
