@@ -112,7 +112,7 @@ impl WayOut {
             let reply = if is_grpc(&request) {
                 router.call_for(&owner, request)
             } else {
-                front.call(request, Some(owner.clone()))
+                front.call_for(request, owner.clone())
             };
             reply.map(Ok::<_, Infallible>)
         });

@@ -101,17 +101,16 @@ impl Front {
         Arc::new(Self { router, targets: Targets::new(channel.members(), assignment), settings })
     }
 
-    /// `owner` is set at the way out of a program.
-    pub(super) fn call(
+    /// For a request that has arrived at the way out of a program.
+    pub(super) fn call_for(
         self: &Arc<Self>,
         request: Request<Body>,
-        owner: Option<Owner>,
+        owner: Owner,
     ) -> BoxFuture<'static, Response<Body>> {
         let (front, format) = (self.clone(), Format::of(&request));
         Box::pin(async move {
-            let calls = owner.as_ref().map(|owner| &owner.calls);
             front
-                .exchange(request, owner.as_ref(), calls)
+                .exchange(request, Some(&owner), Some(&owner.calls))
                 .await
                 .unwrap_or_else(|refusal| refusal.reply(format))
         })
