@@ -321,7 +321,10 @@ impl Steward {
             Event::RestartTold { ward, group, counts_for, inner_groups, at } => {
                 self.restart_told(&ward, group.as_ref(), counts_for.as_ref(), &inner_groups, at);
             }
-            Event::NodeSlept { node, slept } => self.extend_pulses(&node, slept),
+            Event::NodeSlept { node, slept } => {
+                self.nodes.entry(node.clone()).and_modify(|node| node.slept = slept);
+                self.extend_pulses(&node, slept);
+            }
             Event::NodeRestartable { node } => self.restartable(&node),
             Event::ThreadsLeaked { node, threads } => self.threads_leaked(&node, threads),
             Event::NodeProcessExited { node, cause } => self.process_exited(&node, &cause),

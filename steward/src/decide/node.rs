@@ -75,14 +75,17 @@ impl Steward {
             return self.note(Some(name), None, What::StaleDropped, cause);
         };
         node.detector.arrived(active_now, &config);
-        node.reported = active_now;
+        // A late report may have waited in the network, with newer pulses behind it.
+        let gap = active_now.saturating_sub(mem::replace(&mut node.reported, active_now));
+        let delay = gap.saturating_sub(config.pulse_interval.saturating_mul(2));
         node.lagging = runtime_lag > config.runtime_stall / 2;
         self.heard(name);
         let Some(node) = self.nodes.get_mut(name) else { return };
         let before = mem::replace(&mut node.lag, runtime_lag);
         // If the lag is smaller than before, the runtime has run in between.
         let again = if runtime_lag < before { Duration::ZERO } else { before };
-        self.extend_pulses(name, runtime_lag.saturating_sub(again));
+        let not_credited = delay.saturating_sub(mem::take(&mut node.slept));
+        self.extend_pulses(name, runtime_lag.saturating_sub(again).max(not_credited));
         let Some(node) = self.nodes.get_mut(name) else { return };
         let (order, busy) = (mem::take(&mut node.order), mem::take(&mut node.busy));
         let awaiting_report = mem::take(&mut node.awaiting_report);

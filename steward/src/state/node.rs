@@ -45,6 +45,8 @@ pub(crate) struct Node {
     /// Table places of wards that look overdue, but for a time that no report covers yet. They are checked
     /// when the next report arrives.
     pub(crate) awaiting_report: Vec<u32>,
+    /// How long it has not run since its last report.
+    pub(crate) slept: Duration,
     pub(crate) launch: Option<Launch>,
     /// The node can restart its own process.
     pub(crate) restartable: bool,

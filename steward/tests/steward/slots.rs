@@ -152,6 +152,20 @@ fn time_in_which_a_nodes_runtime_did_not_run_is_not_held_against_its_wards() {
 }
 
 #[test]
+fn time_that_a_report_has_spent_in_the_network_is_not_held_against_its_wards() {
+    // Four reports arrive together, and the first has just missed a pulse.
+    assert!(!stalls(&[
+        (500, 0, true),
+        (3_400, 0, false),
+        (3_420, 0, true),
+        (3_421, 0, true),
+        (3_422, 0, true)
+    ]));
+    // Reports that are always late do not hide a stall.
+    assert!(stalls(&Vec::from_iter((1..=4).map(|n| (1_400 * n, 0, false)))));
+}
+
+#[test]
 fn time_in_which_a_node_itself_did_not_run_is_not_held_against_its_wards() {
     let mut steward = fleet(&["w"]);
     assert_eq!(pulse(&mut steward, 2 * SECOND, 4 * SECOND, &[0]), []);
