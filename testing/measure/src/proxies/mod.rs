@@ -9,6 +9,7 @@ pub mod ordinary;
 pub mod plain_http;
 mod relay;
 mod server;
+mod settings;
 mod tail;
 mod tier;
 pub mod tiers;
@@ -57,7 +58,7 @@ pub fn measure(rig: &Rig) -> Result<Report> {
     let (group, title) = ("proxies".into(), "Beside other proxies".into());
     let command = format!("cargo measure proxies --calls {} --rounds {}", rig.calls, rig.rounds);
     let mut report = Report { group, title, command, rounds: rig.rounds, ..Default::default() };
-    report.notes.push(way::versions(&[way::Way::Envoy, way::Way::HaProxy, way::Way::Nginx], "way.rs"));
+    report.notes.push(way::versions(&[way::Way::Envoy, way::Way::HaProxy, way::Way::Nginx], "settings.rs"));
     let names_hop = rig.only.iter().any(|word| word == "hop");
     if !names_hop {
         tail::measure(rig, &mut report)?;

@@ -185,7 +185,7 @@ pub fn measure(rig: &Rig) -> Result<Report> {
         rounds: 1,
         goals: goals(&tables[0], &tables[2]),
         tables: tables.into(),
-        notes: vec![super::way::versions(&[Way::Envoy], "way.rs")],
+        notes: vec![super::way::versions(&[Way::Envoy], "settings.rs")],
         ..Default::default()
     })
 }

@@ -1,11 +1,10 @@
-//! The ways to call the servers. The other proxies have the best settings that we found.
+//! The ways to call the servers.
 
-use std::{fs, path::Path, process::Command, sync::Arc, time::Duration};
+use std::{path::Path, process::Command, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::{FutureExt as _, future::BoxFuture};
 use http::uri::PathAndQuery;
-use serde_json::json;
 use tokio::time::{sleep, timeout};
 use tonic::{
     Request, Status,
@@ -15,13 +14,9 @@ use tonic::{
     transport::Endpoint,
 };
 use tonic_prost::ProstCodec;
-use wardkeep_client::{HedgeDelay, Member, Replicated, ReplicationPolicy};
+use wardkeep_client::{Member, Replicated, ReplicationPolicy};
 
-use super::{
-    Process, Result, Rig,
-    plain_http::{settings, wire},
-    server::{node, node_command},
-};
+use super::Result;
 
 pub(super) const DEADLINE: Duration = Duration::from_secs(1);
 /// The most attempts of wardkeep's proxy by default. Each other proxy gets as many.
@@ -55,7 +50,7 @@ pub(super) async fn direct(address: &str) -> Result<Caller> {
     answering(Arc::new(move |question| ask(channel.clone(), question).boxed()), address).await
 }
 
-async fn answering(caller: Caller, address: &str) -> Result<Caller> {
+pub(super) async fn answering(caller: Caller, address: &str) -> Result<Caller> {
     let answers = async {
         while caller((METHOD, "hello".into())).await.is_err() {
             sleep(Duration::from_millis(20)).await;
@@ -115,11 +110,6 @@ impl Way {
         matches!(self, HttpProxy | HttpUp | HttpHaProxy | HaProxyWithTimeout | HttpNginx | Caddy | Traefik)
     }
 
-    /// A plain client of one address in the protocol of this way, once that answers.
-    pub(super) async fn direct(self, address: &str) -> Result<Caller> {
-        if self.is_http() { answering(wire::caller(address), address).await } else { direct(address).await }
-    }
-
     /// The version of its program, or `None` if that is not installed. Empty if it needs none.
     pub(super) fn version(self) -> Option<String> {
         let (program, flag) = match self {
@@ -135,56 +125,6 @@ impl Way {
         text.split([' ', '/', '-', '\n'])
             .find(|word| word.contains('.'))
             .map(|word| word.trim_start_matches('v').to_owned())
-    }
-
-    /// Starts this way for each of the clients. The processes must live as long as the callers.
-    pub(super) async fn open(self, rig: &Rig, setup: &Setup<'_>) -> Result<(Vec<Caller>, Vec<Process>)> {
-        let (mut callers, mut proxies) = (Vec::new(), Vec::new());
-        for _ in 0..setup.clients {
-            match self {
-                Self::All => callers.push(client(setup.members, Some(ReplicationPolicy::All(2)))?),
-                Self::Hedged => {
-                    let policy =
-                        ReplicationPolicy::Hedged { delay: HedgeDelay::Adaptive, max_attempts: ATTEMPTS };
-                    callers.push(client(setup.members, Some(policy))?);
-                }
-                Self::Single => callers.push(client(setup.members, Some(ReplicationPolicy::Single))?),
-                Self::Tower => callers.push((rig.tower)(setup.members)),
-                _ => proxies.push(Process::start(|address| self.command(rig, setup, address))?),
-            }
-        }
-        for proxy in &proxies {
-            callers.push(self.direct(&proxy.address).await?);
-        }
-        Ok((callers, proxies))
-    }
-
-    fn command(self, rig: &Rig, setup: &Setup<'_>, address: &str) -> Result<Command> {
-        let file = setup.dir.join(port(address)?.to_string());
-        let path = file.to_str().ok_or("the temporary folder has no plain name")?;
-        if self.is_http() {
-            return settings::command(self, rig, setup, address, path);
-        }
-        let program = |name, args: &[&str]| {
-            let mut command = Command::new(name);
-            command.args(args);
-            command
-        };
-        let (config, command) = match self {
-            Self::EnvoyHedged | Self::Envoy => {
-                let config = envoy(setup, address, self == Self::EnvoyHedged)?;
-                (String::new(), program("envoy", &["--disable-hot-restart", "--config-yaml", &config]))
-            }
-            Self::HaProxy => (haproxy(setup, address), program("haproxy", &["-db", "-f", path])),
-            Self::Nginx => (nginx(setup, address, path), program("nginx", &["-c", path])),
-            Self::Relay => {
-                (String::new(), (rig.job)(&format!("proxies relay {address} {}", setup.members.join(" "))))
-            }
-            Self::Node => (node(setup.dir)?, node_command(rig, path, address)),
-            _ => (ours(setup, address), (rig.job)(&format!("wardkeep wardkeep proxy --config {path}"))),
-        };
-        fs::write(&file, config)?;
-        Ok(command)
     }
 }
 
@@ -219,80 +159,4 @@ pub(super) fn client(addresses: &[String], policy: Option<ReplicationPolicy>) ->
     }
     let channel = builder.build()?;
     Ok(Arc::new(move |question| ask(channel.clone(), question).boxed()))
-}
-
-fn port(address: &str) -> Result<u16> {
-    Ok(address.parse::<std::net::SocketAddr>()?.port())
-}
-
-/// The servers have no reflection, so the file says what may be repeated.
-fn ours(setup: &Setup<'_>, address: &str) -> String {
-    let methods =
-        [METHOD, SLOW_METHOD].map(|path| format!("[[method]]\nname = '{}'\nidempotent = true\n", &path[1..]));
-    format!("listen = '{address}'\nmembers = {:?}\n{}", setup.members, methods.concat())
-}
-
-fn envoy(setup: &Setup<'_>, address: &str, hedges: bool) -> Result<String> {
-    let socket = |address: &str| -> Result<_> {
-        Ok(json!({"socket_address": {"address": "127.0.0.1", "port_value": port(address)?}}))
-    };
-    let typed = |name: &str| format!("type.googleapis.com/envoy.extensions.{name}");
-    let mut action = json!({"cluster": "work", "timeout": "1s", "retry_policy": {
-        "retry_on": "unavailable,internal,reset,connect-failure", "num_retries": ATTEMPTS - 1, "host_selection_retry_max_attempts": 5,
-        "retry_back_off": {"base_interval": "0.001s"},
-        "retry_host_predicate": [{"name": "previous", "typed_config": {
-            "@type": typed("retry.host.previous_hosts.v3.PreviousHostsPredicate")}}]}});
-    // The slow method is not hedged.
-    let mut routes = vec![json!({"match": {"path": SLOW_METHOD}, "route": action})];
-    if hedges {
-        action["retry_policy"]["per_try_timeout"] = json!("0.012s");
-        action["hedge_policy"] = json!({"hedge_on_per_try_timeout": true});
-    }
-    routes.push(json!({"match": {"prefix": "/"}, "route": action}));
-    let manager = json!({"@type": typed("filters.network.http_connection_manager.v3.HttpConnectionManager"),
-        "stat_prefix": "work", "generate_request_id": false,
-        "route_config": {"virtual_hosts": [{"name": "work", "domains": ["*"], "routes": routes}]},
-        "http_filters": [{"name": "router", "typed_config": {"@type": typed("filters.http.router.v3.Router")}}]});
-    let members = setup.members.iter().map(|it| Ok(json!({"endpoint": {"address": socket(it)?}})));
-    // The retry budget has the share of ours. Hedges get our burst, too. Without them, Envoy's own 3 does better in an outage.
-    let burst = if hedges { 10 } else { 3 };
-    let mut cluster = json!({"name": "work", "lb_policy": "LEAST_REQUEST", "outlier_detection": {},
-        "circuit_breakers": {"thresholds": [{"retry_budget": {"budget_percent": {"value": 20}, "min_retry_concurrency": burst}}]},
-        "typed_extension_protocol_options": {"envoy.extensions.upstreams.http.v3.HttpProtocolOptions": {
-            "@type": typed("upstreams.http.v3.HttpProtocolOptions"), "explicit_http_config": {"http2_protocol_options": {}}}},
-        "load_assignment": {"cluster_name": "work", "endpoints": [{"lb_endpoints": members.collect::<Result<Vec<_>>>()?}]}});
-    if setup.has_health {
-        let interval = format!("{}s", setup.clients as f64 * 0.5);
-        cluster["health_checks"] = json!([{"grpc_health_check": {}, "timeout": "0.5s", "interval": interval,
-            "no_traffic_interval": interval, "unhealthy_threshold": 2, "healthy_threshold": 1}]);
-    }
-    let listener = json!({"address": socket(address)?, "filter_chains": [{"filters": [{"name": "http", "typed_config": manager}]}]});
-    Ok(json!({"static_resources": {"listeners": [listener], "clusters": [cluster]}}).to_string())
-}
-
-fn haproxy(setup: &Setup<'_>, address: &str) -> String {
-    let (members, interval) = (setup.members.iter().enumerate(), setup.clients * 500);
-    let servers =
-        Vec::from_iter(members.map(|(n, it)| format!("server s{n} {it} proto h2 check inter {interval}\n")));
-    format!(
-        "global\nmaxconn 4000\nlisten work\nmode http\nbind {address} proto h2\ntimeout connect 1s\ntimeout client 60s\ntimeout server 60s\n\
-        balance leastconn\nhttp-reuse always\nretry-on all-retryable-errors\nretries {}\noption redispatch 1\n{}",
-        ATTEMPTS - 1,
-        servers.concat()
-    )
-}
-
-fn nginx(setup: &Setup<'_>, address: &str, file: &str) -> String {
-    let servers = Vec::from_iter(setup.members.iter().map(|it| format!("server {it};"))).concat();
-    format!(
-        "daemon off; master_process off; pid {file}.pid; error_log stderr; events {{ worker_connections 4000; }}
-        http {{
-            access_log off; keepalive_requests 1000000000; client_max_body_size 0;
-            upstream work {{ least_conn; {servers} keepalive 128; keepalive_requests 1000000000; }}
-            server {{
-                listen {address} http2;
-                location / {{ grpc_pass grpc://work; grpc_next_upstream error timeout non_idempotent; grpc_next_upstream_tries {ATTEMPTS}; }}
-            }}
-        }}"
-    )
 }
