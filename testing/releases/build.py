@@ -8,14 +8,17 @@ from pathlib import Path
 
 from lab import ROOT
 
+TARGET = ROOT / os.environ.get("CARGO_TARGET_DIR", "target") / "ci/releases"
+
 
 def check_out(commit: str, into: Path) -> None:
     archive = subprocess.run(["git", "-C", ROOT, "archive", commit], stdout=subprocess.PIPE, check=True)
-    subprocess.run(["tar", "-x", "-C", into], input=archive.stdout, check=True)
+    # With the time of now, cargo does not take the build of another release for that of these files.
+    subprocess.run(["tar", "-x", "--touch", "-C", into], input=archive.stdout, check=True)
 
 
 def binary_of(commit: str) -> Path:
-    """Builds the `wardkeep` of a commit, unless it is in the cache. Only the binary is kept."""
+    """Builds the `wardkeep` of a commit, unless it is in the cache. Releases share the builds of dependencies."""
     cache = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "wardkeep-ci"
     binary = cache / f"wardkeep-{commit}"
     if binary.exists():
@@ -28,11 +31,11 @@ def binary_of(commit: str) -> Path:
         # A later compiler may warn about old code, so flags such as `-D warnings` are left out.
         env = {key: value for key, value in os.environ.items() if not key.endswith("RUSTFLAGS")}
         env |= {
-            "CARGO_TARGET_DIR": str(source / "target"),
+            "CARGO_TARGET_DIR": str(TARGET),
             "CARGO_PROFILE_DEV_DEBUG": "false",
             "CARGO_INCREMENTAL": "0",
         }
         cargo = ["cargo", "build", "--quiet", "--locked", "--package", "wardkeep", "--bin", "wardkeep"]
         subprocess.run(cargo, cwd=source, env=env, check=True)
-        shutil.move(source / "target/debug/wardkeep", binary)
+        shutil.move(TARGET / "debug/wardkeep", binary)
     return binary

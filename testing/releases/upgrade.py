@@ -12,6 +12,7 @@ from functools import partial
 from pathlib import Path
 
 import build
+import envelope
 import fleet
 from lab import Failure, Lab, releases, wait_for
 from load import Load
@@ -212,6 +213,8 @@ def main() -> int:
         f"from {last}, supervisor first": partial(under_load, last, old, new, supervisor_first=True),
         f"from {last}, nodes first": partial(under_load, last, old, new, supervisor_first=False),
         f"from {last}, three supervisors": partial(three_supervisors, old, new),
+        f"HTTP from a proxy of {last}": partial(envelope.check, new, proxy=old, node=new),
+        f"HTTP to a node of {last}": partial(envelope.check, new, proxy=new, node=old),
     }
     cases |= {f"a node of {release}": partial(old_node, build.binary_of(release), new) for release in earlier}
     failed = 0
