@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Checks the direction of imports inside each library crate. ARCHITECTURE.md states the rules.
+"""Checks the direction of imports inside each library crate, and log targets. ARCHITECTURE.md states the rules.
 
     .ci/imports.py
 
@@ -16,8 +16,9 @@ from pathlib import Path
 from typing import NamedTuple
 
 ROOT = Path(__file__).resolve().parent.parent
-CRATES = ["proto", "steward", "server", "client", "tls", "node"]
-CRATES += ["report", "config", "containers", "console", "proxy", "daemon", "supervisor"]
+# The parts of the crate `wardkeep`. They log under its name.
+PARTS = ["report", "config", "containers", "console", "proxy", "daemon"]
+CRATES = ["proto", "steward", "server", "client", "tls", "node", *PARTS, "supervisor"]
 
 # Imports that may close a circle: (crate, importer, imported), and why.
 ALLOWED: dict[tuple[str, str, str], str] = {
@@ -228,8 +229,17 @@ def findings(crate: str) -> Iterator[str]:
         yield f"{crate}: a circle of imports: {circle}"
 
 
+def log_lines_without_target(crate: str) -> Iterator[str]:
+    for file in sorted((ROOT / crate / "src").rglob("*.rs")):
+        text = file.read_text(encoding="utf-8")
+        for match in re.finditer(r"\b(trace|debug|info|warn|error)!\((?!\s*target:)", text):
+            line = text.count("\n", 0, match.start()) + 1
+            yield f'{file.relative_to(ROOT)}:{line}: log filters need `target: "wardkeep::MODULE"` here'
+
+
 def main() -> int:
     found = [finding for crate in CRATES for finding in findings(crate)]
+    found += [finding for crate in PARTS for finding in log_lines_without_target(crate)]
     for finding in found:
         print(finding, file=sys.stderr)
     if not found:
