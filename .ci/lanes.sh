@@ -10,7 +10,9 @@ readonly LANES=(
   "compilers: docs lean oldest bench api"
   "installs: upgrade tutorial deb"
   "profiles: counts builds containers compose"
-  "projects: labels"
+  "replicas: labels"
+  "replicas_v1: labels_v1"
+  "one_replica: labels_single"
   "packages: dist kubernetes"
 )
 # For each step: STEP.log, and STEP with its commit, its result and its seconds.

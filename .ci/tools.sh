@@ -26,7 +26,7 @@ readonly CACHE=${XDG_CACHE_HOME:-$HOME/.cache}/wardkeep-ci
 OLDEST_RUST=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)
 readonly OLDEST_RUST
 
-# Installs everything: install_tools FULL, where FULL is true or false
+# Installs what several steps need: install_tools FULL, where FULL is true or false
 install_tools() {
   local packages=("${PACKAGES[@]}")
   [[ $1 == false ]] || packages+=("${PACKAGES_OF_FULL[@]}")
@@ -35,11 +35,6 @@ install_tools() {
   # A build only fetches crates for this platform, but some checks look at all platforms.
   cargo fetch --locked --quiet
   cargo_deny
-  if [[ $1 == true ]]; then
-    cargo_deb
-    cargo_semver_checks
-    oldest_rust
-  fi
 }
 
 # Installs those of the packages that are missing. Without root and apt it only names them.
@@ -104,6 +99,15 @@ cargo_deb() {
 
 mdbook_program() {
   tool mdbook 0.5.2
+}
+
+# Prints the command of Compose 2 or later, or nothing.
+current_compose() {
+  if docker compose version &>/dev/null; then
+    echo docker compose
+  elif from_conda docker-compose 5.5.1; then
+    echo "$CACHE/docker-compose-5.5.1/bin/docker-compose"
+  fi
 }
 
 helm_program() {

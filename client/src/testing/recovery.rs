@@ -77,7 +77,7 @@ fn assert_fair(name: &str, pilot: fn() -> Pilot, illnesses: &[Illness]) {
 fn after_an_outage_of_all_members_each_gets_its_share_again() {
     let outage = |long: u32| [0, 1, 2].map(|server| (server, SECOND * 5, SECOND * (5 + long), Ill::Fails));
     for (name, pilot) in pilots() {
-        for long in [1, 5, 60] {
+        for long in [5, 1, 60].into_iter().take(wardkeep_kit::scaled(1, 3)) {
             assert_fair(name, pilot, &outage(long));
         }
     }
@@ -87,7 +87,7 @@ fn after_an_outage_of_all_members_each_gets_its_share_again() {
 fn whatever_fails_in_whichever_order_each_member_gets_its_share_again() {
     for (name, pilot) in pilots() {
         // With the last two seeds members return one after the other, which takes longest.
-        for seed in [1, 2, 5, 27, 46] {
+        for seed in [1, 2, 5, 27, 46].into_iter().skip(wardkeep_kit::scaled(4, 0)) {
             let mut dice = Dice::new(seed);
             let illness = |_| {
                 let server = usize::try_from(dice.number() % 3).unwrap_or_default();

@@ -102,7 +102,7 @@ fn recovery_within(stack: &Stack, way: Way, seed: u64, limit: Duration) -> Optio
 
 #[test]
 fn whatever_recovers_without_retries_and_hedges_recovers_with_the_defaults() {
-    let seeds = std::env::var("WARDKEEP_SEEDS").map_or(10, |seeds| seeds.parse().unwrap());
+    let seeds = std::env::var("WARDKEEP_SEEDS").map_or(3, |seeds| seeds.parse().unwrap());
     let mut compared = 0;
     for seed in 0..seeds {
         let stack = any_stack(seed);

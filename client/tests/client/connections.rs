@@ -1,6 +1,7 @@
 //! Members that hang or are unreachable, and connections that survive many cancelled calls.
 //!
-//! There are 10,000 calls, or as many as `WARDKEEP_CALLS` says. A million takes minutes in a release build:
+//! There are 2,000 calls, 10,000 in a long run, or as many as `WARDKEEP_CALLS` says.
+//! A million takes minutes in a release build:
 //! `WARDKEEP_CALLS=1000000 cargo test --release --test client connections::losers -- --test-threads 1
 //! --nocapture`.
 
@@ -96,7 +97,7 @@ async fn a_single_call_survives_dead_members() {
 }
 
 fn calls() -> usize {
-    std::env::var("WARDKEEP_CALLS").map_or(10_000, |n| n.parse().unwrap())
+    std::env::var("WARDKEEP_CALLS").map_or(wardkeep_kit::scaled(2_000, 10_000), |n| n.parse().unwrap())
 }
 
 /// A connect timeout that is long enough on a busy machine.

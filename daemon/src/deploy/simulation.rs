@@ -202,7 +202,7 @@ impl Run {
 
 #[test]
 fn whatever_happens_to_both_releases_a_good_one_is_rarely_stopped() {
-    let seeds = if wardkeep_kit::long() { 1_000 } else { 40 };
+    let seeds = wardkeep_kit::scaled(40, 1_000);
     let run = |seed| {
         let mut run = Run::new(seed, false, |_, old| old);
         (run.finish(), run.seconds(), run.deploy.why)

@@ -71,7 +71,7 @@ async fn is_repeating(client: &mut Client) -> bool {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn jobs_are_done_although_nodes_and_the_supervisor_die() {
-    const JOBS: usize = 10_000;
+    let total: usize = wardkeep_kit::scaled(3_000, 10_000);
     const KILLS: usize = 10;
     within_time(Duration::from_secs(180), async {
         let dir = tempfile::tempdir().unwrap();
@@ -80,12 +80,12 @@ async fn jobs_are_done_although_nodes_and_the_supervisor_die() {
         let request =
             |depth| TroubleRequest { kind: Kind::Slow.into(), millis: 20, depth, ..Default::default() };
         let jobs =
-            (0..JOBS as u32).map(|n| NewJob { request: request(n).encode_to_vec(), ..job(Kind::Slow, 0) });
-        for jobs in jobs.collect::<Vec<_>>().chunks(JOBS / 10) {
+            (0..total as u32).map(|n| NewJob { request: request(n).encode_to_vec(), ..job(Kind::Slow, 0) });
+        for jobs in jobs.collect::<Vec<_>>().chunks(total / 10) {
             assert_eq!(add(&mut client, jobs.to_vec()).await.unwrap().len(), jobs.len());
         }
         for kill in 0..KILLS {
-            while count(&mut client, JobState::Done).await < ((kill + 1) * JOBS / (KILLS + 2)) as u64 {
+            while count(&mut client, JobState::Done).await < ((kill + 1) * total / (KILLS + 2)) as u64 {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
             // A job that is there whenever a node dies would be suspected. So those of the last one have to end first.
@@ -99,7 +99,7 @@ async fn jobs_are_done_although_nodes_and_the_supervisor_die() {
         }
         supervisor.stop().await;
         let (supervisor, _view, mut client) = start(&dir).await;
-        while count(&mut client, JobState::Done).await < JOBS as u64 {
+        while count(&mut client, JobState::Done).await < total as u64 {
             assert_eq!(count(&mut client, JobState::Dead).await, 0);
             tokio::time::sleep(Duration::from_millis(20)).await;
         }

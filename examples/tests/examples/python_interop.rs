@@ -75,7 +75,8 @@ async fn race(channel: &Replicated, calls: usize) -> usize {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_python_server_with_default_limits_loses_no_racing_call_and_no_connection() {
     let Some(python) = python().await else { return };
-    let calls = env::var("WARDKEEP_RACING_CALLS").map_or(3_000, |calls| calls.parse().unwrap());
+    let calls = env::var("WARDKEEP_RACING_CALLS")
+        .map_or(wardkeep_kit::scaled(1_000, 3_000), |calls| calls.parse().unwrap());
     let hedged =
         ReplicationPolicy::Hedged { delay: HedgeDelay::Fixed(Duration::from_millis(1)), max_attempts: 2 };
     for policy in [ReplicationPolicy::All(2), hedged] {

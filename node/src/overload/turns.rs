@@ -280,16 +280,15 @@ mod tests {
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn handlers_that_block_hold_up_nobody() {
         let turns = Turns::new(2);
-        turns.computed.store(1, Relaxed);
         turns.long_firsts.store(2 * FORGET_AFTER, Relaxed);
         let (mut blocked, mut ends) = (JoinSet::new(), Vec::new());
         for _ in 0..2 {
+            // Each handler that has lined up resets this.
+            turns.computed.store(u64::MAX, Relaxed);
             let (end, ended) = mpsc::channel::<()>();
             ends.push(end);
             blocked.spawn(take_turns(turns.clone(), async move { block_in_place(|| ended.recv().is_err()) }));
-        }
-        while turns.line.available_permits() > 0 {
-            sleep(Duration::from_millis(1)).await;
+            wardkeep_kit::until(|| turns.computed.load(Relaxed) == 0).await;
         }
         let begun = Instant::now();
         for _ in 0..3 {

@@ -143,7 +143,7 @@ impl Pool {
 fn seeds() -> impl Iterator<Item = (u64, bool)> {
     // In these four, a burst of poison meets a copy that is suspected by chance.
     let rare = [1_200, 6_400, 9_750, 9_950].into_iter().filter(|_| !wardkeep_kit::long());
-    (0..if wardkeep_kit::long() { 20_000 } else { 1_000 }).chain(rare).map(|seed| (seed, seed % 2 == 1))
+    (0..wardkeep_kit::scaled(100, 20_000)).chain(rare).map(|seed| (seed, seed % 2 == 1))
 }
 
 #[test]

@@ -348,7 +348,7 @@ async fn a_database_with_its_own_user_a_migration_a_web_app_and_a_service_start_
     let Some(programs) = Postgres::programs().filter(|_| nix::unistd::geteuid().is_root()) else {
         return wardkeep_kit::skip("it needs root and PostgreSQL");
     };
-    for _ in 0..if wardkeep_kit::long() { 10 } else { 1 } {
+    for _ in 0..wardkeep_kit::scaled(1, 10) {
         within(async {
             let lab = Lab::start().await;
             let (site, port) = (&lab.site, || free_address().replace("127.0.0.1:", ""));

@@ -57,6 +57,7 @@ async fn story() {
 }
 
 #[tokio::test]
+#[ignore = "slow; `.ci/run long` runs it"]
 async fn a_failing_program_harms_no_other_and_status_shows_what_is_wrong_with_each() {
     within_time(PATIENCE, story()).await;
 }

@@ -1,7 +1,7 @@
 //! An overloaded machine or a network that loses packets must not cause restarts.
 //!
 //! Nodes with one pulsing ward each are connected to a supervisor until they have given `WARDKEEP_PULSES`
-//! pulses (default 2,000, and 5,000 with `WARDKEEP_LONG=1`).
+//! pulses (default 160, and 5,000 with `WARDKEEP_LONG=1`).
 #![allow(clippy::print_stdout)]
 
 use std::{
@@ -20,13 +20,12 @@ use tokio::{
     time::{sleep, timeout},
 };
 use wardkeep::supervisor::Supervisor;
-use wardkeep_kit::{alone, assert_passed, long, only_test, only_this_test, skip};
+use wardkeep_kit::{alone, assert_passed, only_test, only_this_test, scaled, skip};
 use wardkeep_node::{Node, Ward};
 use wardkeep_proto::v1::{self, EventKind, WardState};
 
 use crate::fleet_support::{Process, Sup, supervisor_at};
 
-const NODES: usize = 100;
 const PULSE: Duration = Duration::from_millis(500);
 /// Address of the supervisor for [`a_fleet`], which these tests start as a process.
 const ATTEND: &str = "WARDKEEP_FLEET_ATTENDS";
@@ -35,12 +34,12 @@ const INSIDE: &str = "WARDKEEP_INSIDE_LOSSY_NETWORK";
 /// Percent of packets that are lost in each direction.
 const LOSS: &str = "5";
 
+fn fleet_size() -> usize {
+    scaled(20, 100)
+}
+
 fn pulses() -> u64 {
-    std::env::var("WARDKEEP_PULSES").ok().and_then(|text| text.parse().ok()).unwrap_or(if long() {
-        5_000
-    } else {
-        2_000
-    })
+    std::env::var("WARDKEEP_PULSES").ok().and_then(|text| text.parse().ok()).unwrap_or(scaled(160, 5_000))
 }
 
 /// What a run has shown.
@@ -62,7 +61,7 @@ async fn a_fleet() {
     let Ok(uri) = std::env::var(ATTEND) else { return };
     let given = Arc::new(AtomicU64::new(0));
     let mut nodes = JoinSet::new();
-    for n in 0..NODES {
+    for n in 0..fleet_size() {
         let given = given.clone();
         let ward = Ward::task("pulses", move |context| {
             let given = given.clone();
@@ -119,7 +118,7 @@ async fn watch(address: &str) -> Figures {
     let mut fleet = Fleet::start(&sup.uri);
     let running = |fleet: &v1::Fleet| {
         let up = fleet.wards.iter().filter(|ward| ward.state() == WardState::Running).count();
-        (up == NODES).then_some(())
+        (up == fleet_size()).then_some(())
     };
     sup.until(running).await;
     let (first, begun) = (fleet.pulses().await, tokio::time::Instant::now());
@@ -160,7 +159,7 @@ async fn verdicts(sup: &Sup, alarms: &mut Vec<String>) -> usize {
 /// How long a test may take. One that hangs fails.
 fn patience() -> Duration {
     let pulses = u32::try_from(pulses()).unwrap();
-    Duration::from_secs(60) + 4 * PULSE * pulses / u32::try_from(NODES).unwrap()
+    Duration::from_secs(60) + 4 * PULSE * pulses / u32::try_from(fleet_size()).unwrap()
 }
 
 /// Keeps twice as many threads busy as there are cores, until it is dropped.

@@ -2,10 +2,12 @@
 
 use std::time::Duration;
 
-use tokio::sync::watch;
+use tokio::{runtime::Handle, sync::watch, task::block_in_place};
+use tokio_util::sync::CancellationToken;
+use wardkeep_node::Ward;
 use wardkeep_proto::v1::{
     self, EventKind, Verdict, WardState, command::Kind, directory_client::DirectoryClient,
-    node_message::Kind as Up,
+    directory_server::DirectoryServer, node_message::Kind as Up,
 };
 
 use crate::fleet_support::*;
@@ -81,7 +83,16 @@ async fn a_crash_is_noticed_before_the_next_report_and_the_ward_is_restarted() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn work_that_hangs_is_a_stall_and_the_ward_is_not_offered_until_it_was_restarted() {
     with(quick(), async |sup| {
-        let ward = hanging("h").grace(Duration::from_secs(2));
+        // Views can be merged. So the next incarnation waits until one without the offer has been seen.
+        let withdrawal = CancellationToken::new();
+        let is_seen = withdrawal.clone().drop_guard();
+        let ward = Ward::service("h", move |context| {
+            if context.incarnation() > 1 {
+                block_in_place(|| Handle::current().block_on(withdrawal.cancelled()));
+            }
+            DirectoryServer::new(Hanging)
+        });
+        let ward = ward.stall_timeout(Duration::from_millis(300)).grace(Duration::from_secs(2));
         let node = LocalNode::start(attending(&sup, "n").ward(ward)).await;
         sup.runs("n", "h", 1).await;
         let mut views = sup.directory("").await;
@@ -97,13 +108,11 @@ async fn work_that_hangs_is_a_stall_and_the_ward_is_not_offered_until_it_was_res
         let evidence = verdict.evidence.unwrap();
         assert!(evidence.oldest_work.is_some() && evidence.last_pulse.is_some(), "{evidence:?}");
         assert_eq!(verdict.group, "");
+        view_until(&mut views, |view| offers(view).iter().all(|(_, _, ready)| !ready)).await;
+        drop(is_seen);
         let seen = view_until(&mut views, |view| offers(view) == [("h".to_owned(), 2, true)]).await;
         let between = &seen[..seen.len() - 1];
-        // The ward is offered until the verdict. A late report of its node adds views, too.
-        let is_offered = |view: &&v1::DirectoryView| offers(view) == [("h".to_owned(), 1, true)];
-        let after: Vec<_> = between.iter().skip_while(is_offered).collect();
-        assert!(!after.is_empty(), "{between:?}");
-        assert!(after.into_iter().flat_map(offers).all(|(_, _, ready)| !ready), "{between:?}");
+        assert!(between.iter().flat_map(offers).all(|(_, _, ready)| !ready), "{between:?}");
         assert!(call.await.unwrap().is_err());
         assert_eq!(sup.runs("n", "h", 2).await.restarts, 1);
     })

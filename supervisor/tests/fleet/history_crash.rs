@@ -90,6 +90,7 @@ async fn a_restart_after_a_crash_survives_a_supervisor_crash_at_every_point() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; `.ci/run long` runs it"]
 async fn an_operators_restart_survives_a_supervisor_crash_at_every_point() {
     within(async {
         // An operator's restart sends two commands, stop and start. `restart-sent*2` is the start.
@@ -209,6 +210,7 @@ async fn restart_counts_and_quarantines_outlive_supervisor_and_node() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; `.ci/run long` runs it"]
 async fn the_restart_of_a_group_survives_a_supervisor_crash_at_every_point() {
     within(async {
         let points =
@@ -259,6 +261,7 @@ async fn restarts_a_group_once(point: &str, strategy: &str, of_wards: [&str; 2])
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; `.ci/run long` runs it"]
 async fn the_restart_of_a_group_by_its_parent_survives_a_supervisor_crash_at_every_point() {
     within(async {
         // There are two decisions: first the end of the group, then its restart.
@@ -278,6 +281,7 @@ async fn the_restart_of_a_group_by_its_parent_survives_a_supervisor_crash_at_eve
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; `.ci/run long` runs it"]
 async fn the_restart_of_a_group_with_its_siblings_survives_a_supervisor_crash_at_every_point() {
     within(async {
         let points =

@@ -42,7 +42,7 @@ fn whatever_happens_to_a_cluster_it_keeps_its_promises_and_heals() {
 
 #[test]
 fn the_same_seed_leads_to_the_same_world() {
-    for seed in 1..=count("WARDKEEP_TWICE", 2) {
+    for seed in 1..=count("WARDKEEP_TWICE", wardkeep_kit::scaled(1, 2)) {
         let [one, other] = [(); 2].map(|()| seeds::run_in_process(seed, None));
         assert!(!one.trace.is_empty());
         let differ = one.trace.lines().zip(other.trace.lines()).find(|(a, b)| a != b);
@@ -53,6 +53,7 @@ fn the_same_seed_leads_to_the_same_world() {
 
 /// Checks the simulation itself: it must find known bugs.
 #[test]
+#[ignore = "slow; `.ci/run long` runs it"]
 fn known_bugs_in_nodes_are_found_within_100_seeds() {
     for flaw in [Flaw::ForgetsEpochs, Flaw::HurriesStops] {
         let found = first_broken(1..=100, flaw);

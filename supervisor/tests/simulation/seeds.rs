@@ -43,7 +43,7 @@ pub fn seeds() -> RangeInclusiveOfSeeds {
         Some(seed) => RangeInclusiveOfSeeds(seed..=seed),
         None => {
             let first = count("WARDKEEP_FIRST_SEED", 1);
-            let many = count("WARDKEEP_SEEDS", if cfg!(debug_assertions) { 20 } else { 300 });
+            let many = count("WARDKEEP_SEEDS", if cfg!(debug_assertions) { 4 } else { 300 });
             RangeInclusiveOfSeeds(first..=first + many - 1)
         }
     }

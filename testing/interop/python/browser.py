@@ -21,6 +21,7 @@ parser = argparse.ArgumentParser(description=__doc__)
 parser.add_argument("wardkeep", type=os.path.abspath, help="the program")
 parser.add_argument("--pictures", help="save a picture of each screen in this directory")
 parser.add_argument("--large", metavar="URL", help="only scroll through this page with 2,000 wards")
+parser.add_argument("--quick", action="store_true", help="only one cause, one action, and who may act")
 args = parser.parse_args()
 expect.set_options(timeout=60_000)
 cleanup = contextlib.ExitStack()
@@ -271,6 +272,21 @@ def small_fleet(page):
     a_lost_supervisor_is_shown(page, daemon)
 
 
+def one_node(page):
+    supervisor()
+    link = start("web").stdout.readline().strip()
+    page.goto(link)
+    root = page.url
+    service("eu-1", 0, "[[ward]]\nname = 'api'\ncommand = ['sh', '-c', 'echo error: no database >&2; exit 1']")
+    shows(page, "eu-1/api", "no database")
+    search(page, "eu-1/thumbs")
+    shows(page, "running", within="h1")
+    others_can_change_nothing(page, link, root)
+    page.get_by_label("Reason").fill("ticket <OPS-17>")
+    choose(page, "Stop ward eu-1/thumbs")
+    shows(page, "stopped", "ticket <OPS-17>")
+
+
 def large_fleet(page):
     page.goto(args.large)
     shows(page, "2000 wards", within="h1")
@@ -291,6 +307,6 @@ with cleanup, sync_playwright() as playwright:
     browser = playwright.chromium.launch(executable_path=shutil.which("chromium"))
     first, errors = browser.new_page(), []
     first.on("pageerror", lambda error: errors.append(error))
-    (large_fleet if args.large else small_fleet)(first)
+    (large_fleet if args.large else one_node if args.quick else small_fleet)(first)
     assert not errors, errors
     browser.close()

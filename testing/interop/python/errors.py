@@ -20,7 +20,7 @@ import grpc
 
 from check import ERROR_ID_KEY, PATIENCE, SERVICE, Failed, Peer, expect, generate, read_well_formed, require
 
-CALLS = 500 if os.environ.get("WARDKEEP_LONG") == "1" else 100
+CALLS = 500 if os.environ.get("WARDKEEP_LONG") == "1" else 20
 IN_FLIGHT = 16
 KB = 1024
 SIBLINGS = 200

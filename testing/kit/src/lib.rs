@@ -64,6 +64,11 @@ pub fn long() -> bool {
     std::env::var_os("WARDKEEP_LONG").is_some_and(|value| value == "1")
 }
 
+/// How often a test repeats something: `quick` times, or `thorough` times in a [`long`] run.
+pub fn scaled<T>(quick: T, thorough: T) -> T {
+    if long() { thorough } else { quick }
+}
+
 /// Waits until the condition is true.
 pub async fn until(mut so: impl FnMut() -> bool) {
     while !so() {

@@ -131,6 +131,11 @@ impl Puppet {
         F: Fn(Request<Body>) -> R + Send + Sync + 'static,
         R: Future<Output = Response<Body>> + Send + 'static,
     {
+        Self::serve_boxed(Act(Arc::new(move |request| Box::pin(act(request)))), replica).await
+    }
+
+    /// Not generic, or tonic's server would be compiled again for each test.
+    async fn serve_boxed(Act(act): Act, replica: Option<ReplicaServer<Boxed>>) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let uri = format!("http://{}", listener.local_addr().unwrap());
         let (accepted, asked) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicUsize::new(0)));
@@ -142,7 +147,7 @@ impl Puppet {
         let count = asked.clone();
         let act = Act(Arc::new(move |request| {
             count.fetch_add(1, SeqCst);
-            Box::pin(act(request))
+            act(request)
         }));
         let mut server = JoinSet::new();
         server.spawn(async move {

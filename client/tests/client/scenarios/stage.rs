@@ -14,7 +14,7 @@ use http::{HeaderMap, Request, Response};
 use http_body::Frame;
 use tokio::time::{Instant, sleep};
 use tonic::{Code, Status, body::Body};
-use tower::Service;
+use tower::util::BoxCloneSyncService;
 use wardkeep_client::{HedgeDelay, HedgingLimits, Member, Replicated, ReplicatedBuilder, ReplicationPolicy};
 
 pub use crate::common::get_fleet as get;
@@ -53,6 +53,7 @@ pub enum What {
 
 pub use What::*;
 
+type Replica = BoxCloneSyncService<Request<Body>, Response<Body>, tonic::ConnectError>;
 type Log = Arc<Mutex<Vec<(u64, &'static str, What)>>>;
 
 /// The replicas of a test, and the builder of a channel to them.
@@ -97,14 +98,16 @@ impl Stage {
         &self,
         name: &'static str,
         act: impl Fn(usize) -> Does + Send + Sync + 'static,
-    ) -> impl Service<Request<Body>, Response = Response<Body>, Error = tonic::ConnectError, Future: Send>
-    + Clone
-    + Send
-    + Sync
-    + 'static {
-        let (log, born, act) = (self.log.clone(), self.born, Arc::new(act));
+    ) -> Replica {
+        self.boxed_service(name, Arc::new(act))
+    }
+
+    /// Not generic, or the channel's code would be compiled again for each replica of each test.
+    fn boxed_service(&self, name: &'static str, act: Arc<dyn Fn(usize) -> Does + Send + Sync>) -> Replica {
+        let log = self.log.clone();
+        let born = self.born;
         let count = Arc::new(AtomicUsize::new(0));
-        tower::service_fn(move |request: Request<Body>| {
+        Replica::new(tower::service_fn(move |request: Request<Body>| {
             let does = act(count.fetch_add(1, SeqCst));
             let trace = Trace { log: log.clone(), born, name, finished: false };
             trace.note(Started);
@@ -117,7 +120,7 @@ impl Stage {
                 trace.finished = true;
                 reply
             }
-        })
+        }))
     }
 
     pub fn channel(&self) -> Replicated {

@@ -68,12 +68,13 @@ async fn channel(servers: &mut JoinSet<()>, limits: HedgingLimits) -> Replicated
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn five_thousand_racing_calls_to_servers_with_default_limits_all_succeed() {
+async fn thousands_of_racing_calls_to_servers_with_default_limits_all_succeed() {
     let mut servers = JoinSet::new();
     // All copies are sent, however busy this machine is. That is the hard case.
     let channel = channel(&mut servers, HedgingLimits::default().step_down(false)).await;
     // For a long run: WARDKEEP_RACING_CALLS=100000.
-    let calls = std::env::var("WARDKEEP_RACING_CALLS").map_or(5_000, |n| n.parse().unwrap());
+    let calls = std::env::var("WARDKEEP_RACING_CALLS")
+        .map_or(wardkeep_kit::scaled(2_000, 5_000), |n| n.parse().unwrap());
     assert_eq!(race(&channel, calls, 64).await, 0);
     let stats = channel.stats();
     assert_eq!((stats.calls, stats.failed_calls), (calls as u64, 0));

@@ -383,7 +383,7 @@ fn run(seed: u64) -> Result<(), String> {
 
 #[test]
 fn whatever_happens_no_other_release_serves_unseen_and_two_undos_are_one() {
-    let seeds = if wardkeep_kit::long() { 10_000 } else { 150 };
+    let seeds = wardkeep_kit::scaled(50, 10_000);
     let half =
         |first: u64| Vec::from_iter((first..seeds).step_by(2).filter_map(|seed| run(seed).err()).take(50));
     let mut failed = std::thread::scope(|scope| {

@@ -24,7 +24,7 @@ use std::{
 
 use clap::{Parser, ValueEnum};
 use wardkeep_examples::Failure;
-use wardkeep_examples::search::{Corpus, DEFAULT_MAX_BYTES, DataPath, Sqlite, draw};
+use wardkeep_examples::search::{Corpus, DataPath, Sqlite, draw};
 use wardkeep_node::shutdown_signal;
 
 use cluster::Cluster;
@@ -44,10 +44,10 @@ struct Args {
     #[arg(long, value_name = "DIR")]
     corpus: Option<PathBuf>,
     /// Limit for the text to search, in MiB
-    #[arg(long, value_name = "MIB", default_value_t = DEFAULT_MAX_BYTES >> 20, value_parser = clap::value_parser!(u64).range(1..=1024))]
+    #[arg(long, value_name = "MIB", default_value_t = 12, value_parser = clap::value_parser!(u64).range(1..=1024))]
     max_mib: u64,
     /// Number of queries before things break. Each is sent to every node alone, and to all nodes at once
-    #[arg(long, value_name = "N", default_value_t = 800, value_parser = clap::value_parser!(u32).range(20..=100_000))]
+    #[arg(long, value_name = "N", default_value_t = 400, value_parser = clap::value_parser!(u32).range(20..=100_000))]
     queries: u32,
     /// Seed of the queries
     #[arg(long, value_name = "N", default_value_t = 1)]

@@ -73,6 +73,7 @@ fn replicated(uri: &str) -> cases::Channel {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; `.ci/run long` runs it"]
 async fn a_tonic_client_and_a_ward_pass_all_cases() {
     let node = ward().await;
     all_pass(tonic_client(node.uri()).await, &[]).await;
@@ -87,6 +88,7 @@ async fn our_client_and_a_ward_pass_all_cases() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; `.ci/run long` runs it"]
 async fn our_client_and_a_plain_tonic_server_pass_all_cases() {
     let (uri, _server) = plain(Server::builder()).await;
     all_pass(replicated(&uri), &[]).await;
@@ -148,6 +150,7 @@ async fn our_client_and_a_grpcio_server_pass_all_cases() {
 
 /// Lasts an hour of simulated time, longer than any default timeout would allow.
 #[tokio::test(start_paused = true)]
+#[ignore = "slow; `.ci/run long` runs it"]
 async fn a_stream_without_a_deadline_lasts_as_long_as_it_takes() {
     let node = Node::builder("official").ward(Ward::service("official", |_| service::server()));
     TestNode::run(node, async |node| {
@@ -165,7 +168,7 @@ async fn a_stream_without_a_deadline_lasts_as_long_as_it_takes() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stream_without_a_deadline_lasts_a_minute_between_all_peers() {
     let python = python().await;
-    let seconds = if wardkeep_kit::long() { 60 } else { 3 };
+    let seconds = wardkeep_kit::scaled(3, 60);
     let (node, (plain, _server)) = (ward().await, plain(Server::builder()).await);
     let stream = |channel| lasts(channel, seconds, Duration::from_secs(1));
     let peers = async {

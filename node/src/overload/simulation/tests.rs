@@ -303,7 +303,7 @@ fn a_greedy_tenant_takes_nothing_from_modest_ones() {
 /// Whatever the service, the load and the failure: once the cause has gone, all is as before.
 #[test]
 fn after_any_overload_the_ward_is_back_to_normal_within_seconds() {
-    for seed in 0..if wardkeep_kit::long() { 1_000 } else { 150 } {
+    for seed in 0..wardkeep_kit::scaled(40, 1_000) {
         let mut rng = Rng::with_seed(seed);
         let threads = rng.usize(1..=4);
         let time = |rng: &mut Rng, most: f64| {

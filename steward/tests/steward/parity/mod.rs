@@ -35,7 +35,10 @@ fn erl() -> Option<String> {
 #[test]
 fn the_steward_behaves_like_otp_in_random_stories() {
     let Some(erl) = erl() else { return };
-    let (seed, count) = (number("WARDKEEP_PARITY_SEED", 1), number("WARDKEEP_PARITY_STORIES", 10_000));
+    let (seed, count) = (
+        number("WARDKEEP_PARITY_SEED", 1),
+        number("WARDKEEP_PARITY_STORIES", wardkeep_kit::scaled(1_000, 10_000)),
+    );
     eprintln!("parity with OTP: {count} stories from seed {seed}");
     let mut stories: Vec<_> = (seed..seed + count).map(Story::draw).collect();
     let terms: Vec<_> = stories.iter().map(|story| story.term()).collect();

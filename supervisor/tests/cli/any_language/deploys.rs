@@ -320,6 +320,7 @@ async fn without_calls_a_release_is_not_proven_and_the_operator_can_supply_them(
 }
 
 #[tokio::test]
+#[ignore = "slow; `.ci/run long` runs it"]
 async fn a_release_that_has_overwritten_the_old_one_is_a_problem_until_it_is_mended() {
     with_thumbs(async |lab| {
         let node = lab.thumbs("n").await;
@@ -340,6 +341,7 @@ async fn a_release_that_has_overwritten_the_old_one_is_a_problem_until_it_is_men
 }
 
 #[tokio::test]
+#[ignore = "slow; `.ci/run long` runs it"]
 async fn a_deploy_goes_on_after_its_supervisor_is_killed_and_goes_back_after_a_node_is() {
     with_thumbs(async |lab| {
         let (a, b) = (lab.thumbs("a").await, lab.thumbs("b").await);
@@ -404,6 +406,7 @@ async fn a_release_command_runs_once_in_the_fleet_whatever_is_killed_meanwhile()
 
 #[cfg(feature = "postgres")]
 #[tokio::test]
+#[ignore = "slow; `.ci/run long` runs it"]
 async fn whatever_happens_to_the_leader_the_next_one_finishes_its_deploy() {
     let Some(postgres) = wardkeep_kit::Postgres::start() else { return };
     with_thumbs(async |lab| {
@@ -416,7 +419,7 @@ async fn whatever_happens_to_the_leader_the_next_one_finishes_its_deploy() {
         lab.processes.remove(0).killed().await;
         let (other, mut node) = (wardkeep_kit::free_address(), None);
         let all = [DeployStage::Canary, DeployStage::Start, DeployStage::Shadow, DeployStage::Roll];
-        for (number, stage) in (2..).zip(all).take(if wardkeep_kit::long() { all.len() } else { 1 }) {
+        for (number, stage) in (2..).zip(all).take(wardkeep_kit::scaled(1, all.len())) {
             // The node and the commands know only the standby.
             let (leader, mut standby) =
                 (start(&other, "leads").await, start(&lab.site.address, "stands by").await);

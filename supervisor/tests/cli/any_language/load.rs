@@ -93,6 +93,7 @@ async fn only_calls_whose_outcome_is_unknown_fail_while_copies_are_killed_and_re
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; `.ci/run long` runs it"]
 async fn all_jobs_are_done_while_copies_are_killed() {
     let Some(mut lab) = Lab::start().await else { return };
     let node = within(lab.node("n", WORKER, KEYS)).await;

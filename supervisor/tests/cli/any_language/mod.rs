@@ -239,6 +239,7 @@ fn reason(status: &Status) -> String {
 }
 
 #[tokio::test]
+#[ignore = "slow; `.ci/run long` runs it"]
 async fn grpcs_interop_cases_have_the_same_results_directly_through_a_node_and_through_the_proxy() {
     let Some(mut lab) = Lab::start().await else { return };
     // One case sends a thousand calls at once. The adaptive limit would refuse some of them.

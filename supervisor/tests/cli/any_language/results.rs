@@ -32,6 +32,7 @@ async fn nodes(lab: &mut Lab, keys: &str) -> Vec<Client> {
 }
 
 #[tokio::test]
+#[ignore = "slow; `.ci/run long` runs it"]
 async fn a_shared_outage_is_one_problem_that_restarts_nothing_and_ends_by_itself() {
     with_lab(async |lab| {
         let nodes = nodes(lab, "").await;
@@ -129,7 +130,7 @@ async fn a_frozen_copy_loses_its_streams_but_none_that_is_busy_under_a_debugger_
         signal(first, Signal::SIGSTOP);
         signal(second, Signal::SIGSTOP);
         let at_breakpoint = debugged.call("Once", "breakpoint");
-        let long = if wardkeep_kit::long() { 4 * LONG } else { LONG };
+        let long = wardkeep_kit::scaled(LONG, 4 * LONG);
         let computes = busy.call("Once", &format!("compute {}", long.as_secs()));
 
         assert_eq!(stream.message().await.unwrap_err().code(), Code::Unavailable);

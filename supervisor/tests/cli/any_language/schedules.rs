@@ -50,6 +50,7 @@ fn seconds(time: &Value) -> i64 {
 }
 
 #[tokio::test]
+#[ignore = "slow; `.ci/run long` runs it"]
 async fn whatever_happens_to_the_leader_each_due_run_is_carried_out_once_or_counted_as_skipped() {
     let Some(postgres) = wardkeep_kit::Postgres::start() else { return };
     let Some(mut lab) = Lab::start().await else { return };
@@ -84,7 +85,7 @@ async fn whatever_happens_to_the_leader_each_due_run_is_carried_out_once_or_coun
         lab.noted("runs", 1).await;
         let (from, skipped_before) = state().await;
         let mut dice = fastrand::Rng::with_seed(1);
-        for _ in 0..if wardkeep_kit::long() { 20 } else { 2 } {
+        for _ in 0..wardkeep_kit::scaled(2, 20) {
             let leader =
                 usize::from(postgres.sql("SELECT holder FROM wardkeep.lease").ends_with(&addresses[1]));
             sleep(Duration::from_millis(dice.u64(..1_000))).await;

@@ -71,6 +71,7 @@ async fn generated_calls_end_the_same_directly_through_a_node_and_through_the_pr
 }
 
 #[tokio::test]
+#[ignore = "slow; `.ci/run long` runs it"]
 async fn generated_calls_end_the_same_through_the_proxy_to_servers_without_reflection() {
     with_lab(async |lab| {
         lab.compare_plain("generated_calls_to_plain_servers", &["SafeUnary", "SafeDown"]).await
@@ -79,6 +80,7 @@ async fn generated_calls_end_the_same_through_the_proxy_to_servers_without_refle
 }
 
 #[tokio::test]
+#[ignore = "slow; `.ci/run long` runs it"]
 async fn odd_headers_harm_no_other_callers_of_servers_without_reflection() {
     with_lab(async |lab| lab.compare_plain("odd_headers_to_plain_servers", &[]).await).await;
 }
@@ -113,6 +115,7 @@ async fn odd_headers_harm_neither_other_callers_nor_the_standing_of_the_ward() {
 }
 
 #[tokio::test]
+#[ignore = "slow; `.ci/run long` runs it"]
 async fn uploads_that_nobody_reads_hold_up_no_other_call() {
     with_lab(async |lab| lab.compare("stalled_uploads").await).await;
 }

@@ -72,13 +72,20 @@ async fn in_browser(args: &[&str]) {
 }
 
 #[tokio::test]
+#[ignore = "slow; `.ci/run long` runs it"]
 async fn the_page_shows_causes_and_lets_only_its_user_act() {
     // It waits for a leak to be found. On a busy machine, a node measures its programs too rarely for that.
     wardkeep_kit::alone();
     in_browser(&[]).await;
 }
 
+#[tokio::test]
+async fn the_page_shows_a_cause_and_lets_only_its_user_stop_a_ward() {
+    in_browser(&["--quick"]).await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow; `.ci/run long` runs it"]
 async fn the_page_shows_two_thousand_wards() {
     let http = free_address();
     let (site, _supervisor) = supervisor("", &[("WARDKEEP_HTTP_LISTEN", &http)]).await;

@@ -32,6 +32,7 @@ async fn no_call_fails_and_no_session_breaks_while_certificates_and_authority_ar
             loop {
                 assert_eq!(call::<String>(replicated.clone(), WHO, &[]).await.unwrap(), "client/web");
                 calls.set(calls.get() + 1);
+                tokio::time::sleep(Duration::from_millis(wardkeep_kit::scaled(15, 0))).await;
             }
         }));
         let replace = async {

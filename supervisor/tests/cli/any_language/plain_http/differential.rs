@@ -131,7 +131,7 @@ async fn random_requests_and_replies_pass_unchanged() {
         let variables = fs::read_to_string(format!("/proc/{}/environ", web.ok("GET /pid").await)).unwrap();
         let direct =
             format!("127.0.0.1:{}", variables.split('\0').find_map(|it| it.strip_prefix("PORT=")).unwrap());
-        for seed in 0..if wardkeep_kit::long() { 6_000 } else { 240 } {
+        for seed in 0..wardkeep_kit::scaled(240, 6_000) {
             let version = [Version::HTTP_10, Version::HTTP_11, Version::HTTP_2][seed as usize % 3];
             let (expected, body) = exchange(&direct, request(seed, Version::HTTP_11)).await;
             let (mut seen, seen_body) = exchange(&web.0, request(seed, version)).await;
