@@ -10,17 +10,16 @@ use wardkeep_proto::{
     Error,
     error::Code,
     supervisors::Supervisors,
+    sync::Mutex,
     text::clean,
-    tls::{ClientTls, Tls},
+    tls::{ClientTls, Connector, Tls, boxed},
 };
 
 use crate::{
     CallObserver, Codes, ConfigError, Member, Replicated, Stats, WellFormedLayer,
     balance::{Diversity, Members, Wiring},
     call::{KnownMethods, Settings, Shared, body},
-    connection::{
-        AnyChannel, BoxError, Connect, Dial, Dialer, Pool, Tasks, Translate, dial_with, endpoint::Pings,
-    },
+    connection::{AnyChannel, BoxError, Connect, Dialer, Pool, Tasks, Translate, endpoint::Pings},
     error_reports::ErrorReports,
     policy::{AttemptBudget, HedgingLimits, Methods, ReplicationPolicy, Throttle, service_config},
     roster::{
@@ -36,7 +35,7 @@ use crate::{
 pub struct ReplicatedBuilder {
     members: Vec<(Member, Option<AnyChannel>)>,
     directory: Option<(String, String)>,
-    dial: Option<Dial>,
+    dial: Option<Connector>,
     tls: Option<Arc<dyn Tls>>,
     member_tls: Option<Arc<dyn ClientTls>>,
     translate: Option<Translate>,
@@ -149,7 +148,7 @@ impl ReplicatedBuilder {
         C: Service<Uri, Error: Into<BoxError>, Future: Send> + Clone + Send + Sync + 'static,
         C::Response: hyper::rt::Read + hyper::rt::Write + Send + Unpin + 'static,
     {
-        self.dial = Some(dial_with(connector));
+        self.dial = Some(boxed(connector));
         self
     }
 
@@ -441,7 +440,7 @@ impl ReplicatedBuilder {
             members,
             source: roster.source.subscribe(),
             settings,
-            budget: AttemptBudget::new(limits, self.throttle).into(),
+            budget: Mutex::new(AttemptBudget::new(limits, self.throttle)),
             stats,
             methods: KnownMethods { called: Default::default(), declared: self.methods, declarations: 0 }
                 .into(),

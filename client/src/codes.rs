@@ -3,7 +3,7 @@
 use wardkeep_proto::error::Code;
 
 /// A set of gRPC codes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Codes(u32);
 
 impl Codes {

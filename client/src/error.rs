@@ -1,6 +1,6 @@
 //! The errors of calls, attempts and the builder.
 
-use std::{error::Error as StdError, fmt, time::Duration};
+use std::{fmt, time::Duration};
 
 use tonic::Status;
 use wardkeep_proto::error::Code;
@@ -384,27 +384,11 @@ impl Kind for ConfigError {
     }
 }
 
-/// An error and its causes on one line. A cause that the line contains already is left out.
-pub(crate) fn chain(error: &(dyn StdError + 'static)) -> String {
-    let mut line = error.to_string();
-    for cause in std::iter::successors(error.source(), |&e| e.source()).take(16) {
-        let text = cause.to_string();
-        if !line.contains(&text) {
-            line.push_str(": ");
-            line.push_str(&text);
-        }
-    }
-    line
-}
-
-/// Finds the first error of this type among an error and its causes.
-pub(crate) fn find<'a, E: StdError + 'static>(error: &'a (dyn StdError + 'static)) -> Option<&'a E> {
-    std::iter::successors(Some(error), |&e| e.source()).take(16).find_map(|e| e.downcast_ref())
-}
-
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
+
+    use wardkeep_proto::causes::chain;
 
     use super::*;
 

@@ -1,10 +1,7 @@
 //! Sends the errors that a channel makes itself to the supervisor of its directory, so that `wardkeep error show` finds their
 //! IDs. No call waits for that. While the supervisor is away, they wait in a bounded queue. A proxy's reports go the same way.
 
-use std::{
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use http::{Request, Response};
 use tokio::{
@@ -17,6 +14,7 @@ use wardkeep_proto::{
     Error,
     context::Recorder,
     error::unsent::UnsentErrors,
+    sync::Mutex,
     v1::{ErrorRecords, Proxy, operator_client::OperatorClient},
 };
 
@@ -44,13 +42,9 @@ pub(crate) struct ErrorReports {
 }
 
 impl ErrorReports {
-    fn unsent(&self) -> MutexGuard<'_, UnsentErrors> {
-        self.unsent.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(crate) fn recorder(self: Arc<Self>) -> Recorder {
         Recorder::new(move |record| {
-            let mut unsent = self.unsent();
+            let mut unsent = self.unsent.lock();
             unsent.add(record, Instant::now());
             self.is_busy.send_if_modified(|is_busy| !std::mem::replace(is_busy, true));
         })
@@ -86,7 +80,7 @@ impl ErrorReports {
                 // The follower of the directory logs that the supervisor is away.
                 _ => RETRY_PAUSE,
             };
-            self.unsent().give_back(message);
+            self.unsent.lock().give_back(message);
             sleep(pause).await;
         }
     }
@@ -118,7 +112,7 @@ impl ErrorReports {
     }
 
     fn take(&self) -> Option<ErrorRecords> {
-        let mut unsent = self.unsent();
+        let mut unsent = self.unsent.lock();
         let message = unsent.take();
         self.is_busy.send_replace(message.is_some());
         message

@@ -16,7 +16,9 @@ use tokio::{
 use tonic::{Status, transport::Channel};
 use uuid::Uuid;
 use wardkeep_proto::{
-    Error, ResultExt as _, duration, new_id,
+    Error, ResultExt as _,
+    causes::find,
+    duration, new_id,
     supervisors::Supervisors,
     tls::{Server, Tls, connector},
     v1::{self, JobPriority, JobState, jobs_client::JobsClient},
@@ -235,9 +237,7 @@ impl Jobs {
             // The jobs have IDs, so none is stored twice.
             let Err(status) = self.client.clone().add_jobs(request.clone()).await else { return Ok(()) };
             let error = Error::from_status(&status);
-            let mut causes = std::iter::successors(status.source(), |&cause| cause.source());
-            let has_broken =
-                status.source().is_some() && !causes.any(|cause| cause.is::<tonic::ConnectError>());
+            let has_broken = status.source().is_some() && find::<tonic::ConnectError>(&status).is_none();
             is_in_doubt |= has_broken || ["IN_DOUBT", "NO_LEADER", "SHUTTING_DOWN"].contains(&error.reason());
             if is_passing(&status) && begun.elapsed() < ADD_TIMEOUT {
                 sleep(RETRY_INTERVAL).await;

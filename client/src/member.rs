@@ -74,6 +74,23 @@ pub struct Offer {
     pub running: bool,
 }
 
+fn offer_of(offer: v1::Offer) -> Offer {
+    Offer {
+        service: offer.service,
+        ward: offer.ward,
+        incarnation: offer.incarnation,
+        ready: offer.ready,
+        suspected: offer.suspected,
+        missing_methods: offer.missing_methods,
+        copies: offer.copies,
+        repeatable: offer.repeatable,
+        once: offer.once,
+        hosts: offer.hosts,
+        sticky: offer.sticky,
+        running: offer.running,
+    }
+}
+
 impl Member {
     /// Creates a member that is ready and trusted. Nothing else is known about it.
     pub fn new(name: impl Into<String>, uri: impl Into<String>) -> Self {
@@ -118,21 +135,7 @@ impl Member {
     /// Names a service of the member (`package.Service`). A member that names services gets calls to no others. Members that
     /// name none get the calls to all services that no member names.
     pub fn offering(mut self, service: impl Into<String>) -> Self {
-        let (service, ward, missing_methods) = (service.into(), String::new(), Vec::new());
-        self.offers.push(Offer {
-            service,
-            ward,
-            incarnation: 0,
-            ready: true,
-            suspected: false,
-            missing_methods,
-            copies: 0,
-            repeatable: Vec::new(),
-            once: Vec::new(),
-            hosts: Vec::new(),
-            sticky: false,
-            running: false,
-        });
+        self.offers.push(offer_of(v1::Offer { service: service.into(), ready: true, ..Default::default() }));
         self
     }
 
@@ -191,21 +194,7 @@ impl Member {
     /// Converts a member from the directory. Returns `None` if its name or its address is missing.
     pub(crate) fn from_proto(member: v1::Member) -> Option<Self> {
         let node = member.node.filter(|n| !n.name.is_empty() && !n.uri.is_empty())?;
-        let offers = member.offers.into_iter().map(|o| Offer {
-            service: o.service,
-            ward: o.ward,
-            incarnation: o.incarnation,
-            ready: o.ready,
-            suspected: o.suspected,
-            missing_methods: o.missing_methods,
-            copies: o.copies,
-            repeatable: o.repeatable,
-            once: o.once,
-            hosts: o.hosts,
-            sticky: o.sticky,
-            running: o.running,
-        });
-        let offers: Vec<Offer> = offers.collect();
+        let offers: Vec<Offer> = member.offers.into_iter().map(offer_of).collect();
         let mut up = offers.iter().filter(|offer| offer.ready).peekable();
         // The member as a whole is suspected if all its running wards are.
         let wards = up.peek().is_some() && up.all(|offer| offer.suspected);

@@ -3,13 +3,13 @@
 use std::{
     collections::BTreeMap,
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc,
         atomic::{AtomicU64, Ordering::Relaxed},
     },
     time::Duration,
 };
 
-use wardkeep_proto::v1::Fate;
+use wardkeep_proto::{sync::Mutex, v1::Fate};
 
 use crate::Cost;
 
@@ -127,7 +127,7 @@ impl Stats {
     /// Counts a losing attempt that has ended. `cost` is what its member reported; `None` if its stream was
     /// reset.
     pub(crate) fn lost(&self, cost: Option<Cost>) {
-        let mut losers = self.losers.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut losers = self.losers.lock();
         let Some(Cost { fate, wall, busy }) = cost else {
             losers.reset += 1;
             return;
@@ -142,7 +142,7 @@ impl Stats {
     }
 
     pub(crate) fn wins_of(&self, member: &str) -> Arc<AtomicU64> {
-        let mut wins = self.wins.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut wins = self.wins.lock();
         if wins.len() >= MAX_WINS {
             wins.retain(|_, count| Arc::strong_count(count) > 1);
         }
@@ -150,7 +150,7 @@ impl Stats {
     }
 
     pub(crate) fn snapshot(&self) -> StatsSnapshot {
-        let wins = self.wins.lock().unwrap_or_else(PoisonError::into_inner);
+        let wins = self.wins.lock();
         StatsSnapshot {
             calls: self.calls.load(Relaxed),
             failed_calls: self.failed_calls.load(Relaxed),
@@ -163,7 +163,7 @@ impl Stats {
             transparent: self.transparent.load(Relaxed),
             left_to_finish: self.left_to_finish.load(Relaxed),
             lingering: 0,
-            losers: *self.losers.lock().unwrap_or_else(PoisonError::into_inner),
+            losers: *self.losers.lock(),
             ejected: self.ejected.load(Relaxed),
             renewed: self.renewed.load(Relaxed),
             connections: self.connections.load(Relaxed),

@@ -13,6 +13,7 @@ use tonic::{Status, body::Body};
 use tower::{Layer, Service};
 use wardkeep_proto::{
     Error,
+    causes::find,
     context::{self, RequestContext},
     framing::Framing,
     headers::{GRPC_ACCEPT_ENCODING, GRPC_STATUS},
@@ -22,7 +23,7 @@ use crate::{
     AttemptError, CallError,
     call::{Outcome, PassThrough, body, identify, outcome},
     connection::{BoxError, BoxFuture, Peer, peer},
-    find, originated_here,
+    originated_here,
 };
 
 /// A layer that turns every failure of a channel into one well-formed error, whether it is in headers, in

@@ -1,13 +1,9 @@
 //! Shares a result among all who ask for it at about the same time.
 
-use std::{
-    collections::HashMap,
-    hash::Hash,
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{collections::HashMap, hash::Hash, sync::Arc, time::Duration};
 
 use tokio::{sync::OnceCell, time::Instant};
+use wardkeep_proto::sync::Mutex;
 
 use crate::operator::exit::Failure;
 
@@ -51,11 +47,11 @@ impl<K: Eq + Hash, V, const MS: u64> Memo<K, V, MS> {
     }
 
     pub(super) fn clear(&self) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).clear();
+        self.0.lock().clear();
     }
 
     fn entry(&self, key: K) -> Entry<V> {
-        let (mut entries, now) = (self.0.lock().unwrap_or_else(PoisonError::into_inner), Instant::now());
+        let (mut entries, now) = (self.0.lock(), Instant::now());
         entries
             .retain(|_, entry| entry.get().map_or(Arc::strong_count(entry) > 1, |(_, until)| now < *until));
         if entries.len() < MAX_KEYS || entries.contains_key(&key) {

@@ -1,14 +1,10 @@
 //! Asks a supervisor for what consoles show.
 
-use std::{
-    convert::Infallible,
-    sync::Arc,
-    task::{Context, Poll},
-    time::Duration,
-};
+use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use futures_util::{FutureExt as _, TryStreamExt as _, future::BoxFuture};
 use tonic::{Response, Status, body::Body};
+use tower::{service_fn, util::BoxCloneSyncService};
 use wardkeep_proto::v1::{self, jobs_client::JobsClient, operator_client::OperatorClient};
 use wardkeep_report::names::{self, sort};
 use wardkeep_server::boxed_service::BoxedService;
@@ -29,21 +25,10 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 pub(super) const MOST: u32 = 100;
 
 /// A connection to a supervisor, or its services within this process.
-#[derive(Clone)]
-pub(super) struct Link(BoxedService);
+type Link = BoxCloneSyncService<http::Request<Body>, http::Response<Body>, Infallible>;
 
-impl tower::Service<http::Request<Body>> for Link {
-    type Response = http::Response<Body>;
-    type Error = Infallible;
-    type Future = BoxFuture<'static, Result<Self::Response, Infallible>>;
-
-    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
-        Poll::Ready(Ok(()))
-    }
-
-    fn call(&mut self, request: http::Request<Body>) -> Self::Future {
-        self.0.serve(request).map(Ok).boxed()
-    }
+fn link_to(services: BoxedService) -> Link {
+    Link::new(service_fn(move |request| services.serve(request).map(Ok)))
 }
 
 pub enum Supervisor {
@@ -89,10 +74,10 @@ impl Source {
 
     async fn link(&self) -> Result<Link, Failure> {
         let session = match &self.supervisor {
-            Supervisor::Here(services) => return Ok(Link(services.clone())),
+            Supervisor::Here(services) => return Ok(link_to(services.clone())),
             Supervisor::At(session) => session,
         };
-        let connect = async { Ok(Link(Arc::new(session.channel(&session.supervisor).await?))) };
+        let connect = async { Ok(link_to(Arc::new(session.channel(&session.supervisor).await?))) };
         self.known.link.get((), connect.boxed()).await.map(Arc::unwrap_or_clone)
     }
 

@@ -65,7 +65,7 @@ impl ServiceEngine {
 
 impl Compose {
     fn known(&self, id: &str) -> Option<Known> {
-        self.project().containers.get(id).cloned()
+        self.project.lock().containers.get(id).cloned()
     }
 
     /// For a request that waits until a container has stopped.
@@ -75,7 +75,8 @@ impl Compose {
 
     async fn change(&self, container: &Known, change: Change) -> Result<(), Error> {
         let id = container.id();
-        let renews = self.project().role(container) == Role::Member && !matches!(change, Change::Replace(_));
+        let renews =
+            self.project.lock().role(container) == Role::Member && !matches!(change, Change::Replace(_));
         let changed = match change {
             Change::Start => unless_absent(self.patient(container).start_container(id, None).await),
             Change::Restart => unless_absent(self.restart(container).await),
@@ -84,7 +85,7 @@ impl Compose {
         };
         let inspected = self.inspect(id).await;
         if let Some(service) = container.service().filter(|_| renews && changed.is_ok()) {
-            let mut project = self.project();
+            let mut project = self.project.lock();
             project.renewed_at.insert(service.to_owned(), Utc::now());
             project.publish();
         }
@@ -92,7 +93,7 @@ impl Compose {
     }
 
     async fn start_successor(&self, old: &Known, id: &str) -> Result<(), Error> {
-        let deployed = old.service().and_then(|service| self.project().deployed.get(service).cloned());
+        let deployed = old.service().and_then(|service| self.project.lock().deployed.get(service).cloned());
         let deployed = deployed.as_ref().filter(|(image, _)| image == id).map(|(_, name)| name.as_str());
         let name = deployed.or(settings::earlier_name(old, id)).unwrap_or(old.tag());
         let image = Image { id, name, digest: &self.digest_for_compose(old, id).await? };
@@ -114,7 +115,7 @@ impl Compose {
             // Somebody has sent a stop signal, too, and not for a restart.
             (Ok(()), 1..) => docker.stop_container(id, None).await?,
             (Err(_), 1) => {
-                self.project().containers.get_mut(id).into_iter().for_each(Known::note_failed_start)
+                self.project.lock().containers.get_mut(id).into_iter().for_each(Known::note_failed_start)
             }
             _ => {}
         }
@@ -134,7 +135,7 @@ impl Compose {
     /// Gives each container that has taken the place of another its name.
     async fn rename_successors(&self) -> Result<(), Error> {
         let due = {
-            let project = self.project();
+            let project = self.project.lock();
             let is_due = |it: &&Known| {
                 it.label(REPLACES).is_some()
                     && project.role(it) == Role::Member
@@ -156,7 +157,7 @@ impl Compose {
     /// Removes the containers that an earlier process was about to remove. Its candidates may take long to stop, so they are only noted.
     pub(super) async fn clean_up(&self) -> Result<(), Error> {
         let left = {
-            let mut project = self.project();
+            let mut project = self.project.lock();
             project.left_candidates =
                 project.containers.values().filter(|it| it.is_candidate()).cloned().collect();
             let is_replaced = |old: &Known| {
@@ -326,7 +327,7 @@ impl Engine for ServiceEngine {
     }
 
     fn count_calls_in(&self, id: &str, calls: Weak<CopyCalls>) {
-        let mut project = self.compose.project();
+        let mut project = self.compose.project.lock();
         if project.has(id) {
             project.calls.insert(id.to_owned(), calls);
         }

@@ -10,7 +10,7 @@ use bollard::{
 };
 use chrono::{DateTime, Utc};
 use futures_util::{Stream, TryStreamExt as _};
-use wardkeep_proto::text::clean;
+use wardkeep_proto::{causes::chain, text::clean};
 
 /// How long the engine may take to answer one request.
 pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -67,12 +67,7 @@ pub fn describe(error: &Error) -> String {
         Error::RequestTimeoutError => {
             format!("no answer within {}", humantime::format_duration(REQUEST_TIMEOUT))
         }
-        other => {
-            let causes = std::iter::successors(std::error::Error::source(other), |cause| cause.source());
-            causes.map(ToString::to_string).fold(other.to_string(), |text, cause| {
-                if text.contains(&cause) { text } else { format!("{text}: {cause}") }
-            })
-        }
+        other => chain(other),
     };
     clean(&text).split_whitespace().collect::<Vec<_>>().join(" ")
 }

@@ -60,7 +60,7 @@ fn check_of(config: &ContainerConfig) -> Option<(Vec<String>, Duration)> {
 
 impl Compose {
     pub(super) async fn run_first_checks(&self) -> Infallible {
-        let mut awaited = self.project().awaited.subscribe();
+        let mut awaited = self.project.lock().awaited.subscribe();
         let mut begun = BTreeSet::new();
         let mut checks = FuturesUnordered::new();
         loop {
@@ -75,7 +75,7 @@ impl Compose {
     }
 
     async fn check_while_awaited(&self, container: (String, SocketAddr)) {
-        let mut awaited = self.project().awaited.subscribe();
+        let mut awaited = self.project.lock().awaited.subscribe();
         let is_over = async { drop(awaited.wait_for(|all| !all.contains(&container)).await) };
         tokio::select! {
             () = is_over => {}
@@ -85,7 +85,8 @@ impl Compose {
 
     /// Leaves it to the engine if that refuses, or if the check hangs: we could not end it.
     async fn check_until_passed(&self, id: &str, address: SocketAddr) {
-        let check = self.project().containers.get(id).and_then(|it| check_of(it.inspected.config.as_ref()?));
+        let check =
+            self.project.lock().containers.get(id).and_then(|it| check_of(it.inspected.config.as_ref()?));
         let Some((command, limit)) = check else { return };
         while !matches!(timeout(REQUEST_TIMEOUT, TcpStream::connect(address)).await, Ok(Ok(_))) {
             sleep(POLL_INTERVAL).await;
@@ -103,7 +104,7 @@ impl Compose {
             }
         }
 
-        let mut project = self.project();
+        let mut project = self.project.lock();
         if let Some(container) = project.containers.get_mut(id) {
             container.healthy_at = Some(Utc::now());
         }

@@ -60,7 +60,7 @@ impl Compose {
         // An earlier release may have become the parent of another image.
         let listed =
             self.docker.list_images(Some(ListImagesOptions { all: true, ..Default::default() })).await?;
-        let (tags, mut tagged) = (self.project().tags(), BTreeMap::new());
+        let (tags, mut tagged) = (self.project.lock().tags(), BTreeMap::new());
         for tag in tags {
             let id = match self.docker.inspect_image(&tag).await {
                 Err(error) if is_absent(&error) => None,
@@ -68,7 +68,7 @@ impl Compose {
             };
             tagged.insert(tag, id);
         }
-        let mut project = self.project();
+        let mut project = self.project.lock();
         (project.images, project.tagged) =
             (Arc::new(BTreeSet::from_iter(listed.into_iter().map(|it| it.id))), tagged);
         project.publish();
@@ -93,7 +93,7 @@ impl Compose {
 
     /// Tags the images of the services that can be deployed, and removes our tags from those that are long out of use.
     pub(super) async fn keep_images(&self) -> Infallible {
-        let mut running = self.project().running_images.subscribe();
+        let mut running = self.project.lock().running_images.subscribe();
         let mut used_at = BTreeMap::new();
         let mut has_warned = false;
         loop {

@@ -30,7 +30,7 @@ use std::{
     convert::Infallible,
     net::IpAddr,
     pin::pin,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 
@@ -45,6 +45,7 @@ use tokio::{
 };
 use wardkeep_config::containers::Labelled;
 use wardkeep_node::outgoing::CopyCalls;
+use wardkeep_proto::sync::Mutex;
 
 pub(crate) use self::labels::Description;
 use self::{changes::ServiceEngine, container::PROJECT, project::Project};
@@ -116,32 +117,28 @@ impl Compose {
             // The engine remembers its last events. They tell a container that was killed from one that was stopped.
             let mut past = pin!(compose.events_until(Some(Utc::now())));
             while let Some(event) = past.next().await {
-                compose.project().note(&event?);
+                compose.project.lock().note(&event?);
             }
             compose.clean_up().await
         };
         read.await.map_err(|error| format!("the container engine says: {}", describe(&error)))?;
-        compose.project().publish();
+        compose.project.lock().publish();
         Ok(compose)
-    }
-
-    fn project(&self) -> MutexGuard<'_, Project> {
-        self.project.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// What an operator has to know about the engine.
     pub fn warning(&self) -> Option<&'static str> {
-        self.project().is_podman.then_some("Podman is not supported: its events do not tell a stop from a crash, so containers that end are not started again")
+        self.project.lock().is_podman.then_some("Podman is not supported: its events do not tell a stop from a crash, so containers that end are not started again")
     }
 
     /// What the labels of each service say, by its name.
     pub fn descriptions(&self) -> watch::Receiver<BTreeMap<String, Description>> {
-        self.project().descriptions.subscribe()
+        self.project.lock().descriptions.subscribe()
     }
 
     /// The services that are wards now.
     pub fn wards(self: &Arc<Self>) -> Vec<Labelled> {
-        let project = self.project();
+        let project = self.project.lock();
         let ward = |(name, description): (&String, &Description)| {
             let engine = ServiceEngine { compose: self.clone(), service: project.service(name)? };
             Some(description.ward(name, Arc::new(engine)))
@@ -151,12 +148,12 @@ impl Compose {
 
     /// Who counts the calls that come from this address.
     pub fn caller(&self, address: IpAddr) -> Option<Arc<CopyCalls>> {
-        self.project().caller(address)
+        self.project.lock().caller(address)
     }
 
     /// Sets what is wrong with the ports of services, by their names.
     pub fn set_port_problems(&self, problems: BTreeMap<String, String>) {
-        let mut project = self.project();
+        let mut project = self.project.lock();
         if project.port_problems != problems {
             project.port_problems = problems;
             project.publish();
@@ -165,12 +162,12 @@ impl Compose {
 
     /// The address on the engine's machine that leads to this port of our container.
     pub fn published(&self, port: u16) -> Option<String> {
-        self.project().own()?.published(port)
+        self.project.lock().own()?.published(port)
     }
 
     /// Keeps the project up to date.
     pub async fn follow(&self) -> Infallible {
-        let candidates = std::mem::take(&mut self.project().left_candidates);
+        let candidates = std::mem::take(&mut self.project.lock().left_candidates);
         tokio::join!(
             self.follow_events(),
             self.refresh(),
@@ -185,11 +182,11 @@ impl Compose {
         let mut failing_since = None;
         loop {
             let Err(error) = self.follow_stream(&mut failing_since).await else { continue };
-            self.project().are_images_stale = true;
+            self.project.lock().are_images_stale = true;
             self.has_stale.notify_one();
             if failing_since.get_or_insert_with(Instant::now).elapsed() >= SHOWN_AFTER {
                 let why = describe(&error);
-                let mut project = self.project();
+                let mut project = self.project.lock();
                 project.engine_problem = Some(format!(
                     "the container engine cannot be reached, so nothing is healed, and calls go to the containers last seen: {why}"
                 ));
@@ -200,7 +197,7 @@ impl Compose {
     }
 
     fn events_until(&self, until: Option<DateTime<Utc>>) -> impl Stream<Item = Result<Event, Error>> + use<> {
-        engine::events(&self.docker, &[("event", &EVENTS)], Some(self.project().last_event), until)
+        engine::events(&self.docker, &[("event", &EVENTS)], Some(self.project.lock().last_event), until)
     }
 
     async fn follow_stream(&self, failing_since: &mut Option<Instant>) -> Result<(), Error> {
@@ -223,7 +220,7 @@ impl Compose {
 
     fn note_answer(&self, failing_since: &mut Option<Instant>) {
         if failing_since.take().is_some() {
-            let mut project = self.project();
+            let mut project = self.project.lock();
             project.engine_problem = None;
             project.publish();
         }
@@ -231,7 +228,7 @@ impl Compose {
 
     /// Takes an event in at once. Whatever it asks to be inspected must not hold up the news that a container is being stopped.
     fn handle(&self, event: &Event) {
-        let mut project = self.project();
+        let mut project = self.project.lock();
         let id = match event.kind {
             Some(Kind::IMAGE) => None,
             Some(Kind::CONTAINER) if event.attributes.get(PROJECT) == Some(&self.name) => {
@@ -259,7 +256,7 @@ impl Compose {
     async fn refresh(&self) -> Infallible {
         loop {
             let (id, images) = {
-                let mut project = self.project();
+                let mut project = self.project.lock();
                 let id = project.stale.pop_first();
                 let images =
                     id.is_none() && (std::mem::take(&mut project.are_images_stale) || project.has_new_tag());
@@ -275,7 +272,7 @@ impl Compose {
             };
             if asked.is_err() {
                 sleep(RETRY_PAUSE).await;
-                let mut project = self.project();
+                let mut project = self.project.lock();
                 project.stale.extend(id);
                 project.are_images_stale |= images;
             }
@@ -288,7 +285,7 @@ impl Compose {
             Err(error) if is_absent(&error) => None,
             answer => Some(answer?),
         };
-        let mut project = self.project();
+        let mut project = self.project.lock();
         project.set(id, found);
         project.publish();
         Ok(())
@@ -299,14 +296,14 @@ impl Compose {
         let filters = HashMap::from([("label".to_owned(), vec![format!("{PROJECT}={}", self.name)])]);
         let options = ListContainersOptions { all: true, filters: Some(filters), ..Default::default() };
         let listed = self.docker.list_containers(Some(options)).await?;
-        let changed = self.project().differing_from(&listed);
+        let changed = self.project.lock().differing_from(&listed);
         for id in changed {
             self.inspect(&id).await?;
         }
-        if self.project().has_new_tag() {
+        if self.project.lock().has_new_tag() {
             self.look_at_images().await?;
         }
-        self.project().publish();
+        self.project.lock().publish();
         Ok(())
     }
 }

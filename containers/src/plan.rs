@@ -42,7 +42,7 @@ impl Compose {
         };
 
         let image = new.id.unwrap_or_default();
-        let mut project = self.project();
+        let mut project = self.project.lock();
         project.deployed.insert(old.service().unwrap_or_default().to_owned(), (image.clone(), name.clone()));
         let mut notes = project.deploy_notes(old, &name, &image);
         notes.extend(defaults::notes(old, &defaults));

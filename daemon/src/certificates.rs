@@ -4,7 +4,7 @@ use std::{
     collections::BTreeMap,
     convert::Infallible,
     fmt,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     time::{Duration, SystemTime},
 };
 
@@ -15,6 +15,7 @@ use tokio::{
 };
 use wardkeep_proto::{
     identity::{Identity, Role},
+    sync::Mutex,
     v1::{self, EventKind},
 };
 use wardkeep_tls::{
@@ -100,12 +101,8 @@ impl Certificates {
         done.unwrap_or_else(|why| Err(TlsError::File { path: self.file.path(), why: why.to_string() }))
     }
 
-    fn reports(&self) -> MutexGuard<'_, BTreeMap<String, Report>> {
-        self.reports.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(crate) fn report(&self, from: &Identity, used: Details, problem: String) {
-        self.reports().insert(from.to_string(), Report { at: Instant::now(), used, problem });
+        self.reports.lock().insert(from.to_string(), Report { at: Instant::now(), used, problem });
     }
 
     /// Keeps the authority and the supervisor's certificate up to date, and puts changes into the history while
@@ -115,7 +112,7 @@ impl Certificates {
         fleet: watch::Receiver<Option<mpsc::Sender<FleetMessage>>>,
     ) -> Infallible {
         loop {
-            self.reports().retain(|_, report| report.at.elapsed() < REPORT_LIFETIME);
+            self.reports.lock().retain(|_, report| report.at.elapsed() < REPORT_LIFETIME);
             if self.authority.borrow().is_some() {
                 let (this, fleet) = (self.clone(), fleet.borrow().clone());
                 let leads = fleet.is_some();
@@ -150,7 +147,8 @@ impl Certificates {
     fn update(&self, leads: bool, now: SystemTime) -> Result<Vec<Change>, TlsError> {
         let authority = self.read()?;
         let news: Vec<_> = self
-            .reports()
+            .reports
+            .lock()
             .values()
             .map(|it| &it.used)
             .filter(|used| authority.is_news(used, now))
@@ -184,7 +182,7 @@ impl Certificates {
             used: self.own.details(),
             problem: self.own.problem().unwrap_or_default(),
         };
-        let reports = self.reports();
+        let reports = self.reports.lock();
         let running =
             reports.iter().map(|(name, report)| (name.as_str(), report)).chain([("the supervisor", &own)]);
         for (name, Report { used, problem, .. }) in running {

@@ -228,11 +228,10 @@ async fn follow(lasting: &Lasting, own: &str) -> Infallible {
         let supervisor = v1::Supervisor { leadership: waits.then_some(seen), ..Default::default() };
         v1::Fleet { supervisor: Some(supervisor), ..Default::default() }
     };
-    let entries = watch::Sender::new(lasting.config().notify);
     let errors = lasting.error_buffer.clone();
     tokio::select! {
         never = following => never,
-        never = notify::run(entries.subscribe(), without_leader, None, watch::Sender::default(), errors) => never,
+        never = notify::run(lasting.config.subscribe(), without_leader, None, watch::Sender::default(), errors) => never,
     }
 }
 

@@ -6,12 +6,7 @@
 
 mod builder;
 
-use std::{
-    convert::Infallible,
-    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
-    path::Path,
-    sync::Arc,
-};
+use std::{convert::Infallible, net::SocketAddr, path::Path, sync::Arc};
 
 use futures_util::{
     FutureExt as _,
@@ -28,12 +23,13 @@ use tower::service_fn;
 use wardkeep_config::launch::check_shared;
 use wardkeep_console::web;
 use wardkeep_proto::{
-    Error, machine_name,
+    Error,
+    endpoint::reachable,
+    machine_name,
     supervisors::LEADERSHIP,
     v1::{self, certificates_server::CertificatesServer, directory_server::DirectoryServer},
 };
 use wardkeep_server::{
-    error_buffer::ErrorBuffer,
     health::{Health, ServingStatus},
     http2::{self, Listener},
     peer::Peer,
@@ -151,6 +147,26 @@ pub(crate) enum Engine {
 }
 
 impl Engine {
+    /// Leads or stands by until `stop`. Boxed, so that it is compiled here and not for each kind of listener.
+    fn lead(
+        self,
+        lasting: Lasting,
+        address: SocketAddr,
+        stop: CancellationToken,
+    ) -> BoxFuture<'static, Result<(), Error>> {
+        Box::pin(async move {
+            // Watches of the directory end when `lasting` is dropped.
+            let _stop = stop.clone().drop_guard();
+            match self {
+                Self::Own(term, _lock) => term.run(&lasting, stop.cancelled()).await,
+                Self::Shared(store) => {
+                    let own = advertised(store.advertise.as_deref(), address, lasting.tls().is_some());
+                    store.run(&lasting, own, &stop).await
+                }
+            }
+        })
+    }
+
     pub(crate) fn own(
         epoch: epoch::Epoch,
         history: history::Opened,
@@ -212,7 +228,7 @@ impl<L: Listener> Supervisor<L> {
         let Self { builder, listener, http, address, engine, reload } = self;
         let open_to = access::open_to(address, builder.insecure).filter(|_| builder.certificates.is_none());
         let lasting = Lasting {
-            config: builder.settings.into(),
+            config: watch::Sender::new(builder.settings),
             file: builder.config,
             data_dir: builder.data_dir,
             sessions: builder.sessions,
@@ -220,12 +236,7 @@ impl<L: Listener> Supervisor<L> {
             local_uri: local_uri(address),
             open_to: open_to.unwrap_or_default(),
             reload,
-            error_buffer: ErrorBuffer::new(),
-            view: Default::default(),
-            watchers: Default::default(),
-            role: Default::default(),
-            leadership: Default::default(),
-            fleet: Default::default(),
+            ..Lasting::default()
         };
         let (tls, error_buffer) = (lasting.tls(), lasting.error_buffer.clone());
         let epoch = if let Engine::Own(term, _) = &engine { Some(term.epoch) } else { None };
@@ -291,17 +302,7 @@ impl<L: Listener> Supervisor<L> {
             while serving.join_next().await.is_some() {}
             died.map_or(Ok(()), |died| Err(task_failed(died)))
         };
-        let leading = async {
-            // Watches of the directory end when this is dropped.
-            let (lasting, _stop) = (lasting, stop.clone().drop_guard());
-            match engine {
-                Engine::Own(term, _lock) => term.run(&lasting, stop.cancelled()).await,
-                Engine::Shared(store) => {
-                    let own = advertised(store.advertise.as_deref(), address, tls.is_some());
-                    store.run(&lasting, own, &stop).await
-                }
-            }
-        };
+        let leading = engine.lead(lasting, address, stop.clone());
         let (watched, led) = tokio::join!(watching, leading);
         watched.and(led)
     }
@@ -356,13 +357,8 @@ fn advertised(given: Option<&str>, listens: SocketAddr, has_tls: bool) -> String
 
 /// Where processes of this machine reach a listener.
 #[doc(hidden)]
-pub fn local_uri(mut address: SocketAddr) -> String {
-    match address.ip() {
-        IpAddr::V4(ip) if ip.is_unspecified() => address.set_ip(Ipv4Addr::LOCALHOST.into()),
-        IpAddr::V6(ip) if ip.is_unspecified() => address.set_ip(Ipv6Addr::LOCALHOST.into()),
-        _ => {}
-    }
-    format!("http://{address}")
+pub fn local_uri(address: SocketAddr) -> String {
+    format!("http://{}", reachable(address))
 }
 
 /// The gRPC services of the supervisor, and what sets its health.

@@ -4,10 +4,7 @@
 //! the `launcher` send it messages. It publishes immutable snapshots ([`v1::Fleet`] and the view of the directory) and a
 //! log of events. Each term begins with what is in the store.
 
-use std::{
-    path::PathBuf,
-    sync::{Arc, Mutex, PoisonError},
-};
+use std::{path::PathBuf, sync::Arc};
 
 use futures_util::FutureExt as _;
 use tokio::{
@@ -54,9 +51,10 @@ use crate::{
 const FLEET_QUEUE: usize = 1_024;
 
 /// What a supervisor has whether it leads or not.
+#[derive(Default)]
 pub(crate) struct Lasting {
     /// The configuration as it was last applied.
-    pub(crate) config: Mutex<SupervisorConfig>,
+    pub(crate) config: watch::Sender<SupervisorConfig>,
     pub(crate) file: Option<ConfigFile>,
     pub(crate) data_dir: Option<PathBuf>,
     /// Most nodes that are connected at the same time.
@@ -82,7 +80,7 @@ pub(crate) struct Lasting {
 
 impl Lasting {
     pub(crate) fn config(&self) -> SupervisorConfig {
-        self.config.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.config.borrow().clone()
     }
 
     pub(crate) fn tls(&self) -> Option<Arc<dyn Tls>> {
@@ -127,9 +125,6 @@ impl Term {
         let job_stats =
             jobs.as_ref().map_or_else(|| watch::channel(JobStats::default()).1, |jobs| jobs.stats.clone());
         let (trends, notify_failures) = (watch::Sender::default(), watch::Sender::default());
-        let notify = watch::Sender::new(config.notify.clone());
-        let queues = watch::Sender::new(config.limits.queues.clone());
-        let schedules = watch::Sender::new(config.limits.schedules.clone());
         let operator = operator::Api {
             trends: trends.subscribe(),
             notify_failures: notify_failures.subscribe(),
@@ -147,7 +142,7 @@ impl Term {
         let recording = operator::trends::record(picture.subscribe(), trends);
         let published = operator.clone();
         let notifying = notify::run(
-            notify.subscribe(),
+            lasting.config.subscribe(),
             move || published.published(),
             lasting.data_dir.clone(),
             notify_failures,
@@ -188,7 +183,7 @@ impl Term {
             let credentials = lasting.certificates.as_ref().map(|it| it.own.clone());
             let scheduling = jobs::schedules::run(
                 jobs.clone(),
-                schedules.subscribe(),
+                lasting.config.subscribe(),
                 lasting.view.subscribe(),
                 credentials.clone(),
             );
@@ -197,7 +192,7 @@ impl Term {
                 jobs,
                 dispatch,
                 lasting.view.subscribe(),
-                queues.subscribe(),
+                lasting.config.subscribe(),
                 credentials,
                 lease.clone(),
                 stop.clone(),
@@ -212,9 +207,7 @@ impl Term {
             open_to: lasting.open_to,
             error_buffer: error_buffer.clone(),
             jobs: job_stats,
-            notify,
-            queues,
-            schedules,
+            applied: lasting.config.clone(),
         };
         let outbox = Outbox::new(history, followers, &state, path, max_bytes, lease);
         let snapshots = Snapshots::new(picture, lasting.view.clone(), lasting.watchers.clone());
@@ -225,7 +218,7 @@ impl Term {
         let died = tokio::select! {
             () = until => None,
             died = tasks.join_next() => died,
-            died = deciding.join_next() => died.map(|died| died.map(drop)),
+            died = deciding.join_next() => died,
             () = reloads => None,
             never = recording => match never {},
             never = notifying => match never {},
@@ -234,9 +227,7 @@ impl Term {
         lasting.fleet.send_replace(None);
         // When the fleet task ends, all sessions and watch streams end with it.
         let _ = to_fleet.send(FleetMessage::Shutdown).await;
-        if let Some(Ok(config)) = deciding.join_next().await {
-            *lasting.config.lock().unwrap_or_else(PoisonError::into_inner) = config;
-        }
+        deciding.join_next().await;
         while tasks.join_next().await.is_some() {}
         died.map_or(Ok(()), |died| Err(task_failed(died)))
     }

@@ -8,27 +8,11 @@ use wardkeep_server::http2::Listener;
 
 #[doc(hidden)]
 pub use crate::api::metrics::example::example as example_metrics;
+pub use crate::history::disk::Disk;
 use crate::{
     epoch,
-    history::disk,
     supervisor::{Engine, Supervisor, SupervisorBuilder},
 };
-
-/// Where a simulated supervisor keeps its history. The history outlives the supervisor. Clones share it.
-#[derive(Clone, Default)]
-pub struct Disk(disk::Disk);
-
-impl Disk {
-    /// All events in the history.
-    pub fn events(&self) -> Vec<v1::Event> {
-        self.0.events()
-    }
-
-    /// Pending commands as text: decisions whose effect has not been seen yet.
-    pub fn open_intents(&self) -> Vec<String> {
-        self.0.intents()
-    }
-}
 
 impl SupervisorBuilder {
     /// Creates a supervisor on any listener, with its history on `disk`. Each write takes as long as `takes`
@@ -43,7 +27,7 @@ impl SupervisorBuilder {
         disk: &Disk,
         takes: fn() -> Duration,
     ) -> Result<Supervisor<L>, Error> {
-        let (epoch, history) = (epoch::next(None)?, disk.0.open(takes)?);
+        let (epoch, history) = (epoch::next(None)?, disk.open(takes)?);
         Ok(Supervisor {
             builder: self,
             listener,

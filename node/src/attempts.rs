@@ -8,7 +8,7 @@ use std::{
     collections::{HashMap, VecDeque, hash_map::Entry},
     ops::Range,
     sync::{
-        Arc, Mutex, MutexGuard, OnceLock, PoisonError,
+        Arc, MutexGuard, OnceLock,
         atomic::{
             AtomicU8, AtomicU64,
             Ordering::{Relaxed, SeqCst},
@@ -23,7 +23,9 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
 use uuid::Uuid;
 use wardkeep_proto::{
-    Error, duration, timestamp,
+    Error, duration,
+    sync::Mutex,
+    timestamp,
     v1::{self, replica_server},
 };
 use wardkeep_server::wire::to_duration;
@@ -72,7 +74,7 @@ struct Ended {
 impl AttemptRegistry {
     fn shard(&self, name: &AttemptKey) -> MutexGuard<'_, Shard> {
         let last = usize::from(name.0.as_bytes()[15]);
-        self.shards[last % SHARDS].lock().unwrap_or_else(PoisonError::into_inner)
+        self.shards[last % SHARDS].lock()
     }
 
     /// Registers an attempt. Returns `None` if there is no room, or if an attempt with this key is in flight.
@@ -109,7 +111,7 @@ impl AttemptRegistry {
         let ids: Vec<_> = calls.iter().filter_map(|id| Uuid::parse_str(id).ok()).collect();
         let mut found = Vec::new();
         for shard in &self.shards {
-            let shard = shard.lock().unwrap_or_else(PoisonError::into_inner);
+            let shard = shard.lock();
             let is_wanted = |ended: &&Ended| {
                 let (id, number) = ended.name;
                 let has_raced = number > 1 || ended.outcome == v1::AttemptOutcome::Cancelled;
@@ -152,7 +154,7 @@ impl AttemptRegistry {
 
     #[cfg(test)]
     fn known(&self) -> usize {
-        let shards = self.shards.iter().map(|shard| shard.lock().unwrap());
+        let shards = self.shards.iter().map(|shard| shard.lock());
         shards.map(|shard| shard.in_flight.len() + shard.ended.len()).sum()
     }
 }

@@ -10,11 +10,12 @@ use std::{
 
 use bytes::Bytes;
 use chrono::Utc;
+use futures_util::FutureExt as _;
 use http::{Request, Response};
 use tokio::{net::TcpListener, runtime::Handle, sync::mpsc, task::JoinSet, time::Instant};
 use tokio_util::sync::CancellationToken;
 use tonic::body::Body;
-use tower::{BoxError, Layer, Service, util::BoxCloneSyncService};
+use tower::{BoxError, Layer, Service, service_fn, util::BoxCloneSyncService};
 use wardkeep_proto::{
     Error,
     context::ServedBy,
@@ -26,6 +27,7 @@ use wardkeep_proto::{
 };
 use wardkeep_server::{
     accepting_compressed,
+    boxed_service::Serve as _,
     error::ServerError,
     error_buffer::ErrorBuffer,
     health::Health,
@@ -47,7 +49,7 @@ use crate::{
     overload::{ConfiguredLimits, Tenants},
     process::output_files,
     reexec,
-    request::{Audience, NodeLayer, RouteTable, Routing, layers},
+    request::{Audience, NodeLayer, RouteTable, Routing, Wards},
     state_dir::StateDir,
     trial::candidate,
     ward::{Ward, WardTable, rules},
@@ -218,7 +220,10 @@ impl NodeBuilder {
             + 'static,
         B: http_body::Body<Data = Bytes, Error: Into<BoxError>> + Send + 'static,
     {
-        self.layers.push(layers::put_around(layer));
+        self.layers.push(Box::new(move |wards| {
+            let layered = layer.layer(wards);
+            Wards::new(service_fn(move |request| layered.serve(request).map(Ok)))
+        }));
         self
     }
 

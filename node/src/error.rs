@@ -1,6 +1,6 @@
 //! The failures of a node, as kinds of the well-formed error.
 
-use std::{error::Error as StdError, iter, path::PathBuf, time::Duration};
+use std::{path::PathBuf, time::Duration};
 
 use wardkeep_proto::{
     Kind,
@@ -403,11 +403,4 @@ impl Kind for NodeError {
             _ => None,
         }
     }
-}
-
-/// The innermost cause of an error, such as "Connection refused (os error 111)".
-pub(crate) fn root_cause(error: &(dyn StdError + 'static)) -> String {
-    // Limited, because a chain of sources can be circular.
-    let chain = iter::successors(Some(error), |&error| error.source()).take(16);
-    chain.last().unwrap_or(error).to_string()
 }

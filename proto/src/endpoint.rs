@@ -1,7 +1,10 @@
 //! HTTP/2 and TCP settings of outgoing connections: those of clients and nodes, and of your own
 //! `tonic::transport::Channel`.
 
-use std::time::Duration;
+use std::{
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
+    time::Duration,
+};
 
 use http::Uri;
 use hyper_util::client::legacy::connect::HttpConnector;
@@ -25,11 +28,22 @@ pub fn reconnect_backoff(first: Duration, longest: Duration) -> ExponentialBacko
 pub fn without_ipv4_brackets(address: &str) -> String {
     if let Some((before, rest)) = address.split_once('[')
         && let Some((host, after)) = rest.split_once(']')
-        && host.parse::<std::net::Ipv4Addr>().is_ok()
+        && host.parse::<Ipv4Addr>().is_ok()
     {
         return format!("{before}{host}{after}");
     }
     address.to_owned()
+}
+
+/// Where processes of this machine reach a listener.
+#[doc(hidden)]
+pub fn reachable(mut listener: SocketAddr) -> SocketAddr {
+    match listener.ip() {
+        IpAddr::V4(ip) if ip.is_unspecified() => listener.set_ip(Ipv4Addr::LOCALHOST.into()),
+        IpAddr::V6(ip) if ip.is_unspecified() => listener.set_ip(Ipv6Addr::LOCALHOST.into()),
+        _ => {}
+    }
+    listener
 }
 
 /// Default limit for opening a connection.

@@ -29,6 +29,8 @@ pub mod affinity;
 #[doc(hidden)]
 pub mod backoff;
 pub mod batched_writes;
+#[doc(hidden)]
+pub mod causes;
 pub mod checked;
 pub mod context;
 mod convert;
@@ -40,6 +42,8 @@ pub mod error;
 pub mod fields;
 pub mod framing;
 pub mod headers;
+#[doc(hidden)]
+pub mod hooked_io;
 pub mod http2;
 pub mod identity;
 #[doc(hidden)]
@@ -54,6 +58,8 @@ pub mod reflection;
 #[doc(hidden)]
 pub mod retry_budget;
 pub mod supervisors;
+#[doc(hidden)]
+pub mod sync;
 pub mod text;
 pub mod tls;
 pub mod trace;

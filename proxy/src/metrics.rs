@@ -1,12 +1,9 @@
 //! The metrics of a proxy. docs/reference/metrics.md lists them.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, PoisonError},
-};
+use std::{collections::BTreeMap, sync::Arc};
 
 use wardkeep_client::{CallObserver, CallSummary, Ending, Member, MemberStats, Replicated, StatsSnapshot};
-use wardkeep_proto::{error::Code, protocol};
+use wardkeep_proto::{error::Code, protocol, sync::Mutex};
 use wardkeep_server::{
     log_queue,
     metrics::{Family, Histogram, Value, dropped_log_lines, metric},
@@ -49,7 +46,7 @@ pub(super) struct Metrics(Arc<Mutex<BTreeMap<String, OfMethod>>>);
 
 impl CallObserver for Metrics {
     fn called(&self, call: &CallSummary<'_>) {
-        let mut methods = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut methods = self.0.lock();
         let name = protocol::full_name(call.method);
         let name = name.trim_start_matches('/');
         // The names of HTTP requests are our own.
@@ -82,7 +79,7 @@ impl Metrics {
     }
 
     fn families_with(&self, members: &[Member], stats: &StatsSnapshot) -> Vec<Family> {
-        let methods = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let methods = self.0.lock();
         let each = |value: fn(&OfMethod) -> Value| {
             methods.iter().map(move |(name, it)| (vec![("method", name.clone())], value(it)))
         };

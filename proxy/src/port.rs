@@ -58,7 +58,7 @@ impl Port {
             && !is_grpc(&request)
         {
             let calls = self.gate.as_ref().and_then(|gate| gate.caller(&request));
-            return front.call_from(request, calls);
+            return front.call(request, None, calls);
         }
         match (&self.router, &self.gate) {
             (Some(router), Some(gate)) => gate.call(router, request),

@@ -1,11 +1,6 @@
 //! The proxy behind the `WARDKEEP_PROXY` of a node's programs. All of them share it. It starts when the first one connects.
 
-use std::{
-    convert::Infallible,
-    net::{Ipv4Addr, Ipv6Addr, SocketAddr},
-    sync::Arc,
-    time::Duration,
-};
+use std::{convert::Infallible, net::SocketAddr, sync::Arc, time::Duration};
 
 use futures_util::{FutureExt as _, future::BoxFuture};
 use tokio::{
@@ -18,7 +13,7 @@ use tower::BoxError;
 use wardkeep_client::Member;
 use wardkeep_config::proxy::ProxyFile;
 use wardkeep_node::outgoing::way_out::{Owner, Proxy, VARIABLE};
-use wardkeep_proto::{protocol::grpc::is_grpc, v1};
+use wardkeep_proto::{endpoint::reachable, protocol::grpc::is_grpc, v1};
 use wardkeep_server::http2::{self, Limits, Protocols, Strangers};
 use wardkeep_tls::Credentials;
 
@@ -52,17 +47,11 @@ impl WayOut {
     /// `address` is where the node listens.
     pub fn new(
         name: String,
-        mut address: SocketAddr,
+        address: SocketAddr,
         directory: Option<String>,
         tls: Option<Credentials>,
     ) -> Arc<Self> {
-        if address.ip().is_unspecified() {
-            address.set_ip(if address.is_ipv4() {
-                Ipv4Addr::LOCALHOST.into()
-            } else {
-                Ipv6Addr::LOCALHOST.into()
-            });
-        }
+        let address = reachable(address);
         // Without TLS, the call would have the rights of the node's user, and not those of its certificate.
         let uri = format!("{}://{address}", if tls.is_some() { "https" } else { "http" });
         let own = v1::NodeInfo { name, uri, ..Default::default() }.into();
@@ -112,7 +101,7 @@ impl WayOut {
             let reply = if is_grpc(&request) {
                 router.call_for(&owner, request)
             } else {
-                front.call_for(request, owner.clone())
+                front.call(request, Some(owner.clone()), Some(owner.calls.clone()))
             };
             reply.map(Ok::<_, Infallible>)
         });

@@ -10,7 +10,7 @@ use std::{
     collections::{BTreeMap, HashMap},
     convert::Infallible,
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc,
         atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed},
     },
     time::Duration,
@@ -22,6 +22,7 @@ use tokio::{
     task::spawn_blocking,
     time::{Instant, sleep, timeout},
 };
+use wardkeep_proto::sync::Mutex;
 
 use crate::{memory_trim, peer::Peer};
 
@@ -98,14 +99,10 @@ impl Connections {
         Arc::new(Self { most, open: Mutex::default(), left: Notify::new(), trim_due: Notify::new() })
     }
 
-    fn open(&self) -> std::sync::MutexGuard<'_, Open> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Adds a new connection, and makes room for it if necessary. `None` if there is no room.
     pub(crate) async fn admit(self: &Arc<Self>, peer: Peer) -> Option<Place> {
         let place = {
-            let mut open = self.open();
+            let mut open = self.open.lock();
             let id = open.next;
             open.next += 1;
             let connection = Arc::new(Connection {
@@ -127,7 +124,7 @@ impl Connections {
         let room = async {
             loop {
                 let left = self.left.notified();
-                if self.open().all.len() <= self.most + self.margin() {
+                if self.open.lock().all.len() <= self.most + self.margin() {
                     return;
                 }
                 left.await;
@@ -155,7 +152,7 @@ impl Connections {
 
     /// If there are too many connections, asks others to close, or the new one itself.
     fn make_room(&self, newcomer: u64) {
-        let mut open = self.open();
+        let mut open = self.open.lock();
         let staying = |c: &&Arc<Connection>| !c.is_closing.load(Relaxed);
         if open.all.len() <= self.most || open.all.values().filter(staying).count() <= self.most {
             return;
@@ -280,7 +277,7 @@ impl Place {
 
 impl Drop for Place {
     fn drop(&mut self) {
-        let mut open = self.all.open();
+        let mut open = self.all.open.lock();
         open.all.remove(&self.id);
         if open.peak >= TRIM_THRESHOLD && open.all.len() <= open.peak / 4 {
             open.peak = open.all.len();

@@ -1,10 +1,7 @@
 //! Collects the errors of this node. Each error is logged once, in full, and stored until it is sent to the
 //! supervisor, so that its ID can be looked up from anywhere. [`UnsentErrors`] has the limits.
 
-use std::{
-    collections::HashMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-};
+use std::{collections::HashMap, sync::Arc};
 
 use tokio::time::Instant;
 pub use wardkeep_proto::error::unsent::limit_texts;
@@ -12,6 +9,7 @@ use wardkeep_proto::{
     Error,
     context::Recorder,
     error::{Code, unsent::UnsentErrors},
+    sync::Mutex,
     v1,
 };
 
@@ -69,13 +67,9 @@ impl ErrorBuffer {
         Self(Arc::new(Mutex::new(BufferedErrors { destination, ..BufferedErrors::default() })))
     }
 
-    fn errors(&self) -> MutexGuard<'_, BufferedErrors> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Whether the IDs of its errors can be looked up later.
     pub(crate) fn stores(&self) -> bool {
-        !matches!(self.errors().destination, Destination::Nowhere)
+        !matches!(self.0.lock().destination, Destination::Nowhere)
     }
 
     /// Logs an error and stores its record. That reflection does not know something is an answer, so it is left out.
@@ -84,7 +78,7 @@ impl ErrorBuffer {
             return tracing::debug!(error.id = error.id(), "reflection has no answer: {error}");
         }
         error.log();
-        match &mut self.errors().destination {
+        match &mut self.0.lock().destination {
             Destination::Queue(unsent) => unsent.add(error.as_proto(), Instant::now()),
             Destination::Recorder(recorder) => recorder.write(error.as_proto()),
             Destination::Nowhere => {}
@@ -94,7 +88,7 @@ impl ErrorBuffer {
     /// Like [`write`](Self::write), for a caller that is denied or unknown. It must not be able to fill the history, so in
     /// each minute only the first few of the first few callers are kept. The rest is counted.
     pub fn write_limited(&self, caller: &str, error: &Error) {
-        let mut errors = self.errors();
+        let mut errors = self.0.lock();
         if errors.denied[usize::from(error.code() == Code::PermissionDenied)].admits(caller, Instant::now()) {
             drop(errors);
             return self.write(error);
@@ -108,7 +102,7 @@ impl ErrorBuffer {
     /// probably names in the message, and the error stays in the group of the method.
     pub(crate) fn group_by_cause(&self, error: Error) -> Error {
         error.grouped_by_cause(|shared, own| {
-            let causes = &mut self.errors().causes;
+            let causes = &mut self.0.lock().causes;
             (causes.len() < MAX_GROUPS || causes.contains_key(shared))
                 && causes.entry(shared.to_owned()).or_default().admits(own, Instant::now())
         })
@@ -125,14 +119,14 @@ impl ErrorBuffer {
 
     /// Puts back a message that could not be sent. Records that no longer fit are counted.
     pub fn give_back(&self, message: v1::ErrorRecords) {
-        if let Destination::Queue(unsent) = &mut self.errors().destination {
+        if let Destination::Queue(unsent) = &mut self.0.lock().destination {
             unsent.give_back(message);
         }
     }
 
     /// Takes the next message for the supervisor. `None` if there is nothing to report.
     pub fn take(&self) -> Option<v1::ErrorRecords> {
-        let Destination::Queue(unsent) = &mut self.errors().destination else { return None };
+        let Destination::Queue(unsent) = &mut self.0.lock().destination else { return None };
         unsent.take()
     }
 }

@@ -1,16 +1,14 @@
 //! Finds out who has opened a connection. A server with TLS also takes plaintext on the same port: from its own user, for
 //! health checks, and to tell others what to do.
 
-use std::{
-    future::pending,
-    io,
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{future::pending, io, sync::Arc, time::Duration};
 
 use futures_util::future::BoxFuture;
 use tokio::time::{Instant, timeout};
-use wardkeep_proto::tls::{Accepted, Caller, Io, Tls};
+use wardkeep_proto::{
+    sync::Mutex,
+    tls::{Accepted, Caller, Io, Tls},
+};
 
 use crate::{peer::Peer, preface, throttle::Throttle};
 
@@ -50,12 +48,15 @@ impl Handshakes {
             |io, caller| Opened { io, is_encrypted: false, caller, outdated: Box::pin(pending()) };
         let Some(tls) = &self.tls else { return Ok(plaintext(Box::new(io), None)) };
         let opening = async {
-            let io = Box::new(preface::read(io).await?);
-            if !io.is_tls() {
+            let greeted = preface::read(Box::new(io)).await?;
+            if !greeted.is_tls() {
                 let why = "it does not use TLS; connect to https://, with a certificate from `wardkeep join`";
-                return Ok(plaintext(io, (!peer.is_own()).then(|| Caller::Unknown(why.into()))));
+                return Ok(plaintext(
+                    greeted.rewind(),
+                    (!peer.is_own()).then(|| Caller::Unknown(why.into())),
+                ));
             }
-            let Accepted { io, caller, outdated } = tls.accept(io, self.protocol).await?;
+            let Accepted { io, caller, outdated } = tls.accept(greeted.rewind(), self.protocol).await?;
             Ok(Opened { io, is_encrypted: true, caller: Some(caller), outdated })
         };
         let late = |_| {
@@ -77,7 +78,7 @@ impl Handshakes {
             Peer::Address(None) => "an unknown address".to_owned(),
         };
         let line = format!("closed a connection from {from}: {why:.300}");
-        if self.warnings.lock().unwrap_or_else(PoisonError::into_inner).admits(&line, Instant::now()) {
+        if self.warnings.lock().admits(&line, Instant::now()) {
             tracing::warn!("{line}");
         }
     }

@@ -313,7 +313,7 @@ async fn greet(
     match timeout(limit, preface::read(opened.io)).await {
         Ok(Ok(greeted)) if greeted.is_http2() || protocols == Protocols::GrpcAndHttp => {
             let version = if greeted.is_http2() { Version::HTTP_2 } else { Version::HTTP_11 };
-            return Some((Opened { io: Box::new(greeted), ..opened }, version));
+            return Some((Opened { io: greeted.rewind(), ..opened }, version));
         }
         Ok(Ok(greeted)) => {
             if greeted.is_tls() && !opened.is_encrypted {

@@ -8,7 +8,12 @@ use std::{
     task::{Context, Poll},
 };
 
-use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, ReadBuf, copy, sink};
+use bytes::BytesMut;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, ReadBuf, copy, sink};
+use wardkeep_proto::{
+    hooked_io::{Hook, Hooked, Polled},
+    tls::Io,
+};
 
 /// The first bytes of every HTTP/2 client (RFC 9113, section 3.4).
 const PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
@@ -20,32 +25,32 @@ const GREETING_BYTES: usize = PREFACE.len() + 9;
 /// would be reset, and the client would not see the answer.
 const MAX_DISCARDED_BYTES: u64 = 64 * 1024;
 
-/// A connection whose first bytes have been read. Reading from it returns them again.
-pub(crate) struct Greeted<I> {
-    io: I,
-    greeting: [u8; GREETING_BYTES],
-    /// Number of bytes in `greeting` that have been read...
-    read: usize,
-    /// ...and number of these that have been returned to the reader.
-    passed: usize,
+/// A connection whose first bytes have been read.
+pub(crate) struct Greeted {
+    io: Box<dyn Io>,
+    greeting: BytesMut,
 }
 
 /// Reads the first bytes of a client. This has no time limit of its own.
 ///
 /// # Errors
 /// Fails if the connection ends too early.
-pub(crate) async fn read<I: AsyncRead + Unpin>(io: I) -> io::Result<Greeted<I>> {
-    let mut greeted = Greeted { io, greeting: [0; GREETING_BYTES], read: 0, passed: 0 };
-    while greeted.is_http2() && greeted.read < GREETING_BYTES {
-        match greeted.io.read(&mut greeted.greeting[greeted.read..]).await? {
-            0 => return Err(io::ErrorKind::UnexpectedEof.into()),
-            n => greeted.read += n,
+pub(crate) async fn read(io: Box<dyn Io>) -> io::Result<Greeted> {
+    let mut greeted = Greeted { io, greeting: BytesMut::with_capacity(GREETING_BYTES) };
+    while greeted.is_http2() && greeted.greeting.len() < GREETING_BYTES {
+        if greeted.io.read_buf(&mut greeted.greeting).await? == 0 {
+            return Err(io::ErrorKind::UnexpectedEof.into());
         }
     }
     Ok(greeted)
 }
 
-impl<I> Greeted<I> {
+impl Greeted {
+    /// The connection from its first byte on.
+    pub(crate) fn rewind(self) -> Box<dyn Io> {
+        Box::new(Hooked { io: self.io, hook: Unread(self.greeting) })
+    }
+
     /// Whether the client begins with a TLS handshake (RFC 8446, section 5.1).
     pub(crate) fn is_tls(&self) -> bool {
         self.greeting[0] == 22
@@ -53,12 +58,10 @@ impl<I> Greeted<I> {
 
     /// Whether the bytes read so far are those of an HTTP/2 client.
     pub(crate) fn is_http2(&self) -> bool {
-        let said = self.read.min(PREFACE.len());
+        let said = self.greeting.len().min(PREFACE.len());
         self.greeting[..said] == PREFACE[..said]
     }
-}
 
-impl<I: AsyncRead + AsyncWrite + Unpin> Greeted<I> {
     /// Answers in HTTP/1.1 that this server speaks only HTTP/2. Clients that started with TLS
     /// show this text, or report that the server does not use TLS.
     ///
@@ -83,44 +86,14 @@ impl<I: AsyncRead + AsyncWrite + Unpin> Greeted<I> {
     }
 }
 
-impl<I: AsyncRead + Unpin> AsyncRead for Greeted<I> {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        buf: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        if self.passed == self.read {
-            return Pin::new(&mut self.io).poll_read(cx, buf);
+struct Unread(BytesMut);
+
+impl Hook for Unread {
+    fn read(&mut self, io: Pin<&mut dyn Io>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Polled<()> {
+        if self.0.is_empty() {
+            return io.poll_read(cx, buf);
         }
-        let end = self.read.min(self.passed + buf.remaining());
-        buf.put_slice(&self.greeting[self.passed..end]);
-        self.passed = end;
+        buf.put_slice(&self.0.split_to(self.0.len().min(buf.remaining())));
         Poll::Ready(Ok(()))
-    }
-}
-
-impl<I: AsyncWrite + Unpin> AsyncWrite for Greeted<I> {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.io).poll_write(cx, buf)
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.io).poll_flush(cx)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.io).poll_shutdown(cx)
-    }
-
-    fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        bufs: &[io::IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.io).poll_write_vectored(cx, bufs)
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        self.io.is_write_vectored()
     }
 }

@@ -6,14 +6,12 @@
 //! request that is answered. A connection that has used it up is told to go away.
 
 use std::{
-    sync::{
-        Mutex, PoisonError,
-        atomic::{AtomicU64, Ordering::Relaxed},
-    },
+    sync::atomic::{AtomicU64, Ordering::Relaxed},
     time::Duration,
 };
 
 use tokio::{sync::Notify, time::Instant};
+use wardkeep_proto::sync::Mutex;
 
 /// How many resets an answered request makes up for. When clients race, a node wins some of the calls.
 const RESETS_PER_ANSWER: u64 = 16;
@@ -56,7 +54,7 @@ impl ResetBudget {
 
     /// Records that a request was reset before it was looked at.
     pub(crate) fn abandoned(&self, now: Instant) {
-        let mut account = self.account.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut account = self.account.lock();
         let answered = self.answered.load(Relaxed);
         let earned_by_answers = (answered - account.answered).saturating_mul(RESETS_PER_ANSWER);
         let elapsed = now.saturating_duration_since(account.filled_at);

@@ -6,7 +6,7 @@ use std::{
     future::pending,
     io,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, MutexGuard},
     time::{Duration, SystemTime},
 };
 
@@ -26,8 +26,10 @@ use wardkeep_proto::{
     Error,
     checked::Checked,
     endpoint::reconnect_backoff,
+    hooked_io::Hooked,
     identity::Identity,
     supervisors::Supervisors,
+    sync::Mutex,
     tls::{Accepted, Caller, Io, Server, Tls, connector},
     v1::{CertificateFiles, RenewRequest, certificates_client::CertificatesClient},
 };
@@ -282,7 +284,7 @@ impl Credentials {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        let mut state = self.0.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.0.state.lock();
         if Instant::now() >= state.next_look {
             state.reload(&self.0.dir);
         }
@@ -295,7 +297,8 @@ impl Credentials {
 
     fn revocable(&self, io: impl Io, key: String) -> Box<dyn Io> {
         let this = self.clone();
-        Box::new(Revocable::new(io, move || this.current().trust.revoked.contains(&key)))
+        let hook = Revocable::new(move || this.current().trust.revoked.contains(&key));
+        Box::new(Hooked { io: Box::new(io), hook })
     }
 
     /// Waits until the certificate of a client, which `checked` has accepted, is no longer valid.

@@ -1,78 +1,54 @@
-//! A connection that fails once the key of its peer is revoked.
+//! Makes a connection fail once the key of its peer is revoked.
 
 use std::{
-    io::{self, IoSlice},
+    io,
     pin::Pin,
     task::{Context, Poll},
     time::Duration,
 };
 
-use tokio::{
-    io::{AsyncRead, AsyncWrite, ReadBuf},
-    time::Instant,
+use tokio::{io::ReadBuf, time::Instant};
+use wardkeep_proto::{
+    hooked_io::{Hook, Polled},
+    tls::Io,
 };
 
 /// A busy connection is checked this often.
 const INTERVAL: Duration = Duration::from_millis(250);
 
-pub(crate) struct Revocable<I, F> {
-    io: I,
+pub(crate) struct Revocable<F> {
     is_revoked: F,
     checked_at: Instant,
 }
 
-impl<I: Unpin, F: Fn() -> bool> Revocable<I, F> {
-    pub(crate) fn new(io: I, is_revoked: F) -> Self {
-        Self { io, is_revoked, checked_at: Instant::now() }
+impl<F: Fn() -> bool> Revocable<F> {
+    pub(crate) fn new(is_revoked: F) -> Self {
+        Self { is_revoked, checked_at: Instant::now() }
     }
 
-    fn checked(&mut self) -> io::Result<Pin<&mut I>> {
+    fn check(&mut self) -> io::Result<()> {
         if self.checked_at.elapsed() >= INTERVAL {
             if (self.is_revoked)() {
                 return Err(io::Error::other("the certificate of the peer was revoked"));
             }
             self.checked_at = Instant::now();
         }
-        Ok(Pin::new(&mut self.io))
+        Ok(())
     }
 }
 
-impl<I: AsyncRead + Unpin, F: Fn() -> bool + Unpin> AsyncRead for Revocable<I, F> {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        buf: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        match self.checked()?.poll_read(cx, buf) {
+impl<F: Fn() -> bool + Unpin> Hook for Revocable<F> {
+    fn read(&mut self, io: Pin<&mut dyn Io>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Polled<()> {
+        self.check()?;
+        match io.poll_read(cx, buf) {
             // The peer's process has ended without a goodbye. HTTP notices by itself if a message was cut off.
             Poll::Ready(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => Poll::Ready(Ok(())),
             other => other,
         }
     }
-}
 
-impl<I: AsyncWrite + Unpin, F: Fn() -> bool + Unpin> AsyncWrite for Revocable<I, F> {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        self.checked()?.poll_write(cx, bytes)
-    }
-
-    fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        parts: &[IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        self.checked()?.poll_write_vectored(cx, parts)
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        self.io.is_write_vectored()
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.io).poll_flush(cx)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.io).poll_shutdown(cx)
+    fn write(&mut self, _size: usize, write: impl FnOnce() -> Polled<usize>) -> Polled<usize> {
+        self.check()?;
+        write()
     }
 }

@@ -167,10 +167,10 @@ impl Members {
                 )),
             };
             if before.is_some_and(|peer| has_returned(&peer.member, &member)) {
-                link.health().returned(self.wiring.since_created(now));
+                link.health.lock().returned(self.wiring.since_created(now));
             }
             let no_ward_ready = !member.offers.is_empty() && member.offers.iter().all(|offer| !offer.ready);
-            link.health().set_silent(self.wiring.since_created(now), member.is_silent);
+            link.health.lock().set_silent(self.wiring.since_created(now), member.is_silent);
             link.set_reported(match member.suspected && !member.is_silent {
                 _ if !member.ready || no_ward_ready => Condition::Unhealthy,
                 true => Condition::Suspected,
@@ -212,7 +212,7 @@ impl Members {
         if let [only] = &view[..]
             && (only.member.is_listed || only.member.offers.is_empty())
         {
-            let busy = only.link.health().utilisation(asking.at).unwrap_or_default();
+            let busy = only.link.health.lock().utilisation(asking.at).unwrap_or_default();
             let spare = self.spare([only].into_iter(), path, asking);
             return Some(CallTargets { links: vec![only.link.clone()], equals: 1, utilisation: busy, spare });
         }
@@ -253,7 +253,7 @@ impl Members {
             });
         }
         let look = |peer: &&Peer| {
-            let mut health = peer.link.health();
+            let mut health = peer.link.health.lock();
             health.considered(peers.len());
             health.look(asking)
         };
@@ -265,7 +265,7 @@ impl Members {
             None => choose(&candidates, turn),
             Some(Affinity::Cache(_)) => affinity::choose(&mut candidates, &looks),
             Some(Affinity::Session { .. }) => {
-                let keeps = peers.iter().map(|peer| peer.link.health().keeps_sessions(asking.at));
+                let keeps = peers.iter().map(|peer| peer.link.health.lock().keeps_sessions(asking.at));
                 affinity::choose_for_session(&mut candidates, keeps)
             }
         };
@@ -298,7 +298,7 @@ impl Members {
         let at = self.wiring.since_created(now);
         let view = self.view.load();
         let stats = view.iter().map(|peer| {
-            let health = peer.link.health();
+            let health = peer.link.health.lock();
             let mean = health.known_mean().filter(|mean| mean.is_finite());
             let stats = MemberStats {
                 in_flight: health.occupancy.open(),

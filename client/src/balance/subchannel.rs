@@ -3,7 +3,7 @@
 use std::{
     net::SocketAddr,
     sync::{
-        Arc, Mutex, MutexGuard, OnceLock, PoisonError,
+        Arc, OnceLock,
         atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
     },
     time::Duration,
@@ -13,14 +13,15 @@ use http::HeaderMap;
 use tokio::{sync::watch, time::Instant};
 use uuid::Uuid;
 use wardkeep_proto::{
+    causes::chain,
     headers::{LOAD, find_header},
     load::Departure,
+    sync::Mutex,
 };
 
 use crate::{
     Cost, Member, Stats,
     balance::{Condition, MemberHealth, Room, Sample},
-    chain,
     connection::{
         AnyChannel, BoxFuture, ConnectError, Dialer, Peer, Pool, Stream, Tasks, Withdrawals,
         endpoint::{Pings, address},
@@ -72,7 +73,8 @@ pub(crate) struct Subchannel {
     is_node: AtomicBool,
     /// Created when it is first needed.
     withdrawals: OnceLock<Withdrawals>,
-    health: Mutex<MemberHealth>,
+    /// What is known about the member from earlier calls.
+    pub(crate) health: Mutex<MemberHealth>,
 }
 
 impl Subchannel {
@@ -105,13 +107,8 @@ impl Subchannel {
             frozen: OnceLock::new(),
             is_node: AtomicBool::new(member.is_node && member.trusted),
             withdrawals: OnceLock::new(),
-            health: MemberHealth::new(member.workers).into(),
+            health: Mutex::new(MemberHealth::new(member.workers)),
         }
-    }
-
-    /// What is known about the member from earlier calls.
-    pub(crate) fn health(&self) -> MutexGuard<'_, MemberHealth> {
-        self.health.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Waits until a request can be sent over a connection of our own.
@@ -164,7 +161,7 @@ impl Subchannel {
 
     /// Records what an attempt of a method says about the member's health.
     pub(crate) fn record(&self, now: Instant, method: u64, sample: Sample) {
-        if self.health().record(self.wiring.since_created(now), method, sample) {
+        if self.health.lock().record(self.wiring.since_created(now), method, sample) {
             self.wiring.stats.ejected.fetch_add(1, Relaxed);
             tracing::debug!(node = self.peer.name, ?sample, "member put on probation");
             self.wiring.suspicions.send_modify(|n| *n += 1);
@@ -174,12 +171,12 @@ impl Subchannel {
     /// See [`MemberHealth::asked`].
     pub(crate) fn asked(&self, now: Instant, is_first: bool) {
         self.attempts.fetch_add(1, Relaxed);
-        self.health().asked(self.wiring.since_created(now), is_first);
+        self.health.lock().asked(self.wiring.since_created(now), is_first);
     }
 
     /// Sets what the directory says about the member.
     pub(crate) fn set_reported(&self, reported: Condition) {
-        let before = std::mem::replace(&mut self.health().reported, reported);
+        let before = std::mem::replace(&mut self.health.lock().reported, reported);
         if before < reported {
             self.wiring.suspicions.send_modify(|n| *n += 1);
         }
@@ -187,7 +184,7 @@ impl Subchannel {
 
     /// The member's condition, as the directory or its own record says.
     pub(crate) fn condition(&self, now: Instant) -> Condition {
-        self.health().condition(self.wiring.since_created(now))
+        self.health.lock().condition(self.wiring.since_created(now))
     }
 
     /// The headers of a reply have arrived. `ours`: they are from a wardkeep node.
@@ -228,17 +225,20 @@ impl Subchannel {
         let load = find_header(trailers, &LOAD).and_then(|load| load.to_str().ok()?.parse().ok());
         if let Some(load) = load.filter(|load| self.peer.trusted && (0.0..=1.0).contains(load)) {
             let at = self.wiring.since_created(Instant::now());
-            self.health().told_load(at, load);
+            self.health.lock().told_load(at, load);
         }
     }
 
     pub(crate) fn room(&self, now: Instant) -> Room {
-        Room { free: self.health().free_workers(self.wiring.since_created(now)), is_node: self.is_node() }
+        Room {
+            free: self.health.lock().free_workers(self.wiring.since_created(now)),
+            is_node: self.is_node(),
+        }
     }
 
     pub(crate) fn enter(self: &Arc<Self>, now: Instant, departure: Departure) -> InFlight {
         let sent = self.wiring.since_created(now);
-        self.health().occupancy.begin(sent);
+        self.health.lock().occupancy.begin(sent);
         InFlight { link: self.clone(), sent, departure }
     }
 }
@@ -260,6 +260,6 @@ pub(crate) struct InFlight {
 impl Drop for InFlight {
     fn drop(&mut self) {
         let now = self.link.wiring.since_created(Instant::now());
-        self.link.health().occupancy.end(now, self.sent, self.departure);
+        self.link.health.lock().occupancy.end(now, self.sent, self.departure);
     }
 }

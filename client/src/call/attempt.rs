@@ -2,7 +2,7 @@
 
 use std::{
     pin::pin,
-    sync::{Arc, PoisonError, atomic::Ordering::Relaxed},
+    sync::{Arc, atomic::Ordering::Relaxed},
     time::Duration,
 };
 
@@ -13,6 +13,7 @@ use tower::{Service as _, ServiceExt as _};
 use tracing::{Instrument as _, Span, field};
 use wardkeep_proto::{
     Error, call_span,
+    causes::find,
     context::{self, RequestContext},
     headers::{AFFINITY, GRPC_ACCEPT_ENCODING, HEDGE, RETRY, SERVED_BY, TIED, find_header},
     load::Departure,
@@ -24,7 +25,6 @@ use crate::{
     balance::{Sample, Subchannel},
     call::{AttemptOutcome, Call, Outcome, Record, Verdict, lost, progress::Progress},
     connection::{AnyChannel, BoxError, FROZEN},
-    find,
 };
 
 /// gRFC A6: the number of earlier attempts.
@@ -173,11 +173,11 @@ impl RunningAttempt {
         let took = now.saturating_duration_since(self.started);
         if let Some(Record { sample, is_timed }) = record(took) {
             let session = self.call.rules.session;
-            if session.is_none() || self.link.health().is_evidence(sample, session) {
+            if session.is_none() || self.link.health.lock().is_evidence(sample, session) {
                 self.link.record(now, self.call.method.key, sample);
             }
             if is_timed {
-                self.call.method.timings.lock().unwrap_or_else(PoisonError::into_inner).record(now, took);
+                self.call.method.timings.lock().record(now, took);
             }
         }
     }

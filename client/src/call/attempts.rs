@@ -131,7 +131,11 @@ impl RunningAttempts {
             let declined = self.declined.filter(|(number, _)| !self.has_running_before(*number));
             if let Some((number, until)) = declined {
                 if until <= Instant::now() {
-                    self.race.close_account(call.started.elapsed(), Some(number), &mut call.shared.budget());
+                    self.race.close_account(
+                        call.started.elapsed(),
+                        Some(number),
+                        &mut call.shared.budget.lock(),
+                    );
                     return self.deliver(number);
                 }
                 wake = Some(wake.map_or(until, |wake| wake.min(until)));
@@ -157,7 +161,7 @@ impl RunningAttempts {
             let room = |link: &Arc<Subchannel>| link.room(now);
             decision = match event {
                 Some(event) => {
-                    self.race.step(passed, event, &mut shared.budget(), &shared.stats, condition, room)
+                    self.race.step(passed, event, &mut shared.budget.lock(), &shared.stats, condition, room)
                 }
                 None => Decision::Wait,
             };
@@ -370,7 +374,7 @@ impl Drop for RunningAttempts {
     /// Tells the budget if the call has had no result, and cancels the attempts that still run.
     fn drop(&mut self) {
         if self.race.has_open_account() {
-            self.race.close_account(self.call.started.elapsed(), None, &mut self.call.shared.budget());
+            self.race.close_account(self.call.started.elapsed(), None, &mut self.call.shared.budget.lock());
         }
         if self.begun.iter().all(|begun| begun.running.is_none()) {
             return;

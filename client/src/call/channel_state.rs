@@ -2,7 +2,7 @@
 
 use std::{
     collections::HashMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, atomic::Ordering::Acquire},
+    sync::{Arc, PoisonError, RwLock, atomic::Ordering::Acquire},
     time::Duration,
 };
 
@@ -11,7 +11,7 @@ use tokio::{
     sync::watch,
     time::{Instant, timeout},
 };
-use wardkeep_proto::{affinity::Affinity, protocol::http::is_http};
+use wardkeep_proto::{affinity::Affinity, protocol::http::is_http, sync::Mutex};
 
 use crate::{
     CallError, CallObserver, Codes, FATAL, Stats,
@@ -92,16 +92,12 @@ pub(crate) struct Shared {
     pub(crate) settings: Settings,
     pub(crate) stats: Arc<Stats>,
     pub(crate) methods: RwLock<KnownMethods>,
+    /// Lock it before the health of a member.
     pub(crate) budget: Mutex<AttemptBudget>,
     pub(crate) tasks: Tasks,
 }
 
 impl Shared {
-    /// Lock it before the health of a member.
-    pub(crate) fn budget(&self) -> MutexGuard<'_, AttemptBudget> {
-        self.budget.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(crate) fn method(&self, path: &str) -> Arc<Method> {
         let latest = self.members.declarations.load(Acquire);
         {

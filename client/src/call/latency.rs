@@ -1,13 +1,11 @@
 //! Recent latencies of each method, for percentiles. They cover the current window of time and the one before
 //! it. [`Window`] does no I/O and gets the time from its caller.
 
-use std::{
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use hdrhistogram::Histogram;
 use tokio::time::Instant;
+use wardkeep_proto::sync::Mutex;
 
 /// Length of a window.
 const WINDOW_LENGTH: Duration = Duration::from_secs(10);

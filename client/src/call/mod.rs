@@ -23,7 +23,7 @@ pub(crate) use self::{attempts::*, channel_state::*, latency::*, outcome::*, rac
 
 use std::{
     pin::{Pin, pin},
-    sync::{Arc, PoisonError, atomic::Ordering::Relaxed},
+    sync::{Arc, atomic::Ordering::Relaxed},
 };
 
 use http::{Response, request::Parts};
@@ -102,9 +102,9 @@ pub(crate) fn call(
         // 3. How many copies are allowed. There are fewer while the members are busy.
         let plan = &payload.plan(plan);
         let began_at = shared.members.wiring.since_created(started);
-        let latencies = || timings.lock().unwrap_or_else(PoisonError::into_inner);
+        let latencies = || timings.lock();
         let info = CallInfo { method: method.key, began_at };
-        let level = shared.budget().begin_call(info, targets.utilisation, plan.policy.width().0);
+        let level = shared.budget.lock().begin_call(info, targets.utilisation, plan.policy.width().0);
         let rules = Rules {
             rounds: settings.hedging_limits.rounds,
             spread: spread(context.request_id),

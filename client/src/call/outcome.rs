@@ -11,19 +11,19 @@ use http::Response;
 use tokio::{sync::Notify, time::Instant};
 use tonic::body::Body;
 use uuid::Uuid;
-use wardkeep_proto::error::Code;
 use wardkeep_proto::{
     Error,
     context::{RequestContext, sync_scope},
     framing::messages,
     headers::{GRPC_STATUS, REFUSED},
 };
+use wardkeep_proto::{causes::find, error::Code};
 
 use crate::{
     AttemptError,
     call::{Method, Outcome, Pushback, Shared, Template},
     connection::{ConnectError, HeadersTooLarge, NotSent, Peer},
-    find, originated_here,
+    originated_here,
     policy::Rules,
 };
 

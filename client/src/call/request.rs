@@ -3,7 +3,7 @@
 
 use std::{
     pin::{Pin, pin},
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     task::{Context, Poll, ready},
 };
 
@@ -12,7 +12,7 @@ use http::{HeaderMap, request::Parts};
 use http_body::{Body as HttpBody, Frame};
 use http_body_util::BodyExt as _;
 use tonic::{Status, body::Body};
-use wardkeep_proto::framing::Framing;
+use wardkeep_proto::{framing::Framing, sync::Mutex};
 
 use crate::{
     AttemptPhase, CallError,
@@ -82,14 +82,14 @@ impl Payload {
     pub(crate) fn can_be_resent(&self) -> bool {
         match self {
             Self::Shared(_) => true,
-            Self::Once(passed) => !passed.lock().unwrap_or_else(PoisonError::into_inner).cannot_replay,
+            Self::Once(passed) => !passed.lock().cannot_replay,
         }
     }
 
     /// Why a streamed body could not be read to its end.
     pub(crate) fn failure(&self) -> Option<Status> {
         let Self::Once(passed) = self else { return None };
-        passed.lock().unwrap_or_else(PoisonError::into_inner).failure.clone()
+        passed.lock().failure.clone()
     }
 
     /// Buffers a body of at most `limit` bytes. The body of a unary request is one chunk, which is not copied.
@@ -221,7 +221,7 @@ impl HttpBody for Sending {
             }
             Some(Payload::Once(body)) => {
                 this.progress.reached(AttemptPhase::Send);
-                let mut body = body.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut body = body.lock();
                 if this.turn == 0 {
                     body.turn += 1;
                     this.turn = body.turn;
@@ -242,7 +242,7 @@ impl HttpBody for Sending {
 
     fn is_end_stream(&self) -> bool {
         let Some(Payload::Once(body)) = &self.payload else { return self.payload.is_none() };
-        let body = body.lock().unwrap_or_else(PoisonError::into_inner);
+        let body = body.lock();
         let caught_up = body.cannot_replay || self.sent >= body.kept.len();
         // It has no turn before it is polled.
         body.turn == self.turn

@@ -13,15 +13,16 @@ use http::Uri;
 use hyper_util::rt::TokioIo;
 use tokio::net::lookup_host;
 use tokio_util::task::TaskTracker;
-use tower::{Service, ServiceExt as _, service_fn, util::BoxCloneSyncService};
+use tower::{ServiceExt as _, service_fn};
 use wardkeep_proto::{
+    causes::chain,
     endpoint::{NO_CERTIFICATE, is_tls, port},
     supervisors::Supervisors,
-    tls::{self, ClientTls, Server, Tls, bare_host, boxed, encrypts},
+    tls::{ClientTls, Connector, Server, Tls, bare_host, boxed, encrypts},
 };
 
 use crate::{
-    Member, Stats, chain,
+    Member, Stats,
     connection::{
         AnyChannel, BoxError, BoxFuture, CancelLimits, ConnectError, Connection, Driver, Io,
         endpoint::tcp_connector, first_to_answer, interleaved,
@@ -30,42 +31,31 @@ use crate::{
 
 const NO_ADDRESS: &str = "the host name has no address";
 
-/// Opens a connection to an address.
-pub(crate) type Dial = BoxCloneSyncService<Uri, Box<dyn Io>, BoxError>;
-
 /// Opens a connection to one member, with TLS if it has that, and speaks nothing on it.
-pub(crate) type Connect = Arc<dyn Fn() -> BoxFuture<Result<Box<dyn tls::Io>, BoxError>> + Send + Sync>;
+pub(crate) type Connect = Arc<dyn Fn() -> BoxFuture<Result<Box<dyn Io>, BoxError>> + Send + Sync>;
 
 /// Makes the channel to a member that does not speak gRPC.
 pub(crate) type Translate = Arc<dyn Fn(&Member, Connect) -> AnyChannel + Send + Sync>;
 
-/// Turns a connector of any type into a [`Dial`] service.
-pub(crate) fn dial_with<C>(connector: C) -> Dial
-where
-    C: Service<Uri, Response: Io, Error: Into<BoxError>, Future: Send> + Clone + Send + Sync + 'static,
-{
-    Dial::new(connector.map_response(|io| Box::new(io) as Box<dyn Io>).map_err(Into::into))
-}
-
 /// Connects to a Unix socket, whatever the address is.
 #[cfg(unix)]
-fn dial_socket(path: String) -> Dial {
-    dial_with(service_fn(move |_: Uri| {
+fn dial_socket(path: String) -> Connector {
+    boxed(service_fn(move |_: Uri| {
         let path = path.clone();
         async move { tokio::net::UnixStream::connect(path).await.map(TokioIo::new) }
     }))
 }
 
 #[cfg(not(unix))]
-fn dial_socket(_: String) -> Dial {
-    Dial::new(service_fn(|_: Uri| std::future::ready(Err("this system has no Unix sockets".into()))))
+fn dial_socket(_: String) -> Connector {
+    Connector::new(service_fn(|_: Uri| std::future::ready(Err("this system has no Unix sockets".into()))))
 }
 
 /// Opens the connections of a channel, to all of its members.
 #[derive(Clone)]
 pub(crate) struct Dialer {
     /// A connector of the user, or that of a Unix socket. It gets the name of the host.
-    dial: Option<Dial>,
+    dial: Option<Connector>,
     pub(crate) tls: Option<Arc<dyn Tls>>,
     /// Replaces `tls` for members with `https://` that are not from the directory.
     pub(crate) member_tls: Option<Arc<dyn ClientTls>>,
@@ -89,7 +79,7 @@ pub(crate) struct Dialer {
 impl Dialer {
     /// Without `dial`, host names are looked up here, and connections are opened over TCP.
     pub(crate) fn new(
-        dial: Option<Dial>,
+        dial: Option<Connector>,
         timeout: Duration,
         cancels: CancelLimits,
         stats: Arc<Stats>,
@@ -142,11 +132,11 @@ impl Dialer {
         let connector = self.connector(tls, accepted.clone());
         let connect = async |address: Uri| {
             let io = connector.clone().oneshot(address).await?;
-            Connection::open(io, self.cancels.per_second, self.tasks.clone()).await
+            Connection::open(io.into_inner(), self.cancels.per_second, self.tasks.clone()).await
         };
         let opening = async {
             let best = match &self.supervisors {
-                Some(supervisors) => supervisors.best(boxed(connector.clone()), self.dial.is_none()).await?,
+                Some(supervisors) => supervisors.best(connector.clone(), self.dial.is_none()).await?,
                 None => None,
             };
             let addresses = self.addresses(best.as_ref().unwrap_or(uri)).await?;
@@ -187,7 +177,7 @@ impl Dialer {
                     first.unwrap_or_else(|| Err(NO_ADDRESS.into()))
                 };
                 let why = match tokio::time::timeout(dialer.timeout, opening).await {
-                    Ok(Ok(io)) => return Ok(Box::new(TokioIo::new(io)) as Box<dyn tls::Io>),
+                    Ok(Ok(io)) => return Ok(io.into_inner()),
                     Ok(Err(error)) => chain(&*error),
                     Err(_) => format!("no connection within {} ms", dialer.timeout.as_millis()),
                 };
@@ -197,22 +187,22 @@ impl Dialer {
     }
 
     /// Opens connections up to the point where HTTP/2 begins. Sets `accepted` when a server has accepted one.
-    fn connector(&self, tls: Option<Arc<dyn Tls>>, accepted: Arc<AtomicBool>) -> Dial {
+    fn connector(&self, tls: Option<Arc<dyn Tls>>, accepted: Arc<AtomicBool>) -> Connector {
         let (dial, server) =
-            (self.dial.clone().unwrap_or_else(|| dial_with(tcp_connector())), self.server.clone());
+            (self.dial.clone().unwrap_or_else(|| boxed(tcp_connector())), self.server.clone());
         let member_tls = self.member_tls.clone();
-        Dial::new(service_fn(move |address: Uri| {
+        Connector::new(service_fn(move |address: Uri| {
             let (dial, server, accepted) = (dial.clone(), server.clone(), accepted.clone());
             let (tls, member_tls) = (tls.clone(), member_tls.clone());
             async move {
                 let io = dial.oneshot(address).await?;
                 accepted.store(true, Relaxed);
                 let handshake = match (member_tls, tls, server) {
-                    (Some(tls), _, Server::Host(host)) => tls.connect(Box::new(TokioIo::new(io)), &host),
-                    (_, Some(tls), server) => tls.connect(Box::new(TokioIo::new(io)), server),
+                    (Some(tls), _, Server::Host(host)) => tls.connect(io.into_inner(), &host),
+                    (_, Some(tls), server) => tls.connect(io.into_inner(), server),
                     _ => return Ok(io),
                 };
-                Ok(Box::new(TokioIo::new(handshake.await?)) as Box<dyn Io>)
+                Ok(TokioIo::new(handshake.await?))
             }
         }))
     }

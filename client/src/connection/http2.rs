@@ -4,25 +4,26 @@
 //! complete at once gets a task, which ends with its call.
 
 use std::{
-    pin::Pin,
-    sync::{Arc, Mutex, MutexGuard, PoisonError, atomic::AtomicUsize},
-    task::{Context, Poll, Waker, ready},
+    sync::{Arc, atomic::AtomicUsize},
+    task::{Context, Poll, Waker},
     time::Duration,
 };
 
 use bytes::Bytes;
+use futures_util::FutureExt as _;
 use h2::{
     PingPong,
     client::{self, SendRequest},
 };
 use http::{Request, Response};
-use hyper_util::rt::TokioIo;
 use tokio::{select, time::Instant};
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 use tonic::body::Body;
 use wardkeep_proto::{
     batched_writes::BatchedWrites,
+    hooked_io::Hooked,
     http2::{ReceivedBody, send_body, until_silent},
+    sync::Mutex,
 };
 
 use crate::connection::{
@@ -42,7 +43,7 @@ pub(super) struct Connection {
     requests: SendRequest<Bytes>,
     settings: Settings,
     tasks: TaskTracker,
-    cancels: Mutex<Cancels>,
+    pub(super) cancels: Mutex<Cancels>,
     opened: Instant,
 }
 
@@ -54,8 +55,8 @@ impl Connection {
         cancels_per_second: u32,
         tasks: TaskTracker,
     ) -> Result<(Self, Driver), BoxError> {
-        let (io, settings) = SettingsReader::new(io);
-        let io = BatchedWrites::new(TokioIo::new(io));
+        let (io, settings) = SettingsReader::attach(io);
+        let io = BatchedWrites::new(io);
         let received = io.received();
         let (requests, mut driven) = endpoint::http2().handshake(io).await?;
         let pings = driven.ping_pong();
@@ -89,16 +90,16 @@ impl Connection {
         !matches!(ready, Poll::Ready(Err(_)))
     }
 
-    pub(super) fn cancels(&self) -> MutexGuard<'_, Cancels> {
-        self.cancels.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Sends a request. The future waits for the headers of the reply. It keeps `guard`, and so does the reply's
+    /// Sends a request. Dropping the future cancels the call. It keeps `guard`, and so does the reply's
     /// body, until it is dropped.
     ///
     /// # Errors
     /// Fails with [`HeadersTooLarge`], or if the connection is closed.
-    pub(super) fn send<G>(&self, request: Request<Body>, guard: G) -> Result<ReplyFuture<G>, BoxError> {
+    pub(super) fn send<G: Unpin + Send + 'static>(
+        &self,
+        request: Request<Body>,
+        guard: G,
+    ) -> Result<impl Future<Output = Reply> + Send + use<G>, BoxError> {
         if let Some(limit) = self.settings.max_header_bytes {
             check(&request, limit as usize)?;
         }
@@ -110,9 +111,12 @@ impl Connection {
             Err(error) => return Err(error.into()),
         };
         let sending = send_body(body, stream).map(|rest| AbortOnDropHandle::new(self.tasks.spawn(rest)));
-        Ok(ReplyFuture { reply, rest: Some((sending, guard)) })
+        let receive = |stream| Body::new(ReceivedBody::new(stream, (sending, guard)));
+        Ok(reply.map(|reply| Ok(reply?.map(receive))))
     }
 }
+
+pub(crate) type Reply = Result<Response<Body>, BoxError>;
 
 const CLOSED: &str = "the connection ended before the server sent its SETTINGS";
 
@@ -124,42 +128,25 @@ pub(crate) struct SentRequest {
 
 impl SentRequest {
     pub(super) fn new(connection: Arc<Connection>) -> Self {
-        let number = connection.cancels().started();
+        let number = connection.cancels.lock().started();
         Self { connection, number }
     }
 
     /// The headers of the reply have arrived. `ours`: they are from a wardkeep node.
     pub(crate) fn answered(&self, ours: bool) {
-        self.connection.cancels().answered(self.number, ours);
+        self.connection.cancels.lock().answered(self.number, ours);
     }
 
     /// Whether its stream may be reset now, `age` after it was sent. If so, the reset is counted.
     pub(crate) fn may_reset(&self, now: Instant, age: Duration) -> bool {
         let at = now.saturating_duration_since(self.connection.opened);
-        self.connection.cancels().take(at, age)
-    }
-}
-
-/// Waits for the headers of a reply. Dropping it cancels the call.
-pub(crate) struct ReplyFuture<G> {
-    reply: client::ResponseFuture,
-    /// The task that sends the rest of the request, and the caller's guard.
-    rest: Option<(Option<AbortOnDropHandle<()>>, G)>,
-}
-
-impl<G: Unpin + Send + 'static> Future for ReplyFuture<G> {
-    type Output = Result<Response<Body>, BoxError>;
-
-    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let reply = ready!(Pin::new(&mut self.reply).poll(cx))?;
-        let rest = self.rest.take();
-        Poll::Ready(Ok(reply.map(|stream| Body::new(ReceivedBody::new(stream, rest)))))
+        self.connection.cancels.lock().take(at, age)
     }
 }
 
 /// Does the connection's I/O.
 pub(super) struct Driver {
-    connection: client::Connection<BatchedWrites<TokioIo<SettingsReader>>>,
+    connection: client::Connection<BatchedWrites<Hooked<SettingsReader>>>,
     pings: Option<PingPong>,
     /// Number of bytes that the server has sent.
     received: Arc<AtomicUsize>,

@@ -19,23 +19,18 @@ pub(crate) use self::{
     dial::*, happy_eyeballs::*, http2::*, peer::*, pool::*, reset_budget::*, tasks::*, withdrawal::*,
 };
 
-use std::{error::Error as StdError, future::Future, pin::Pin, sync::Arc};
+use std::{future::Future, pin::Pin, sync::Arc};
 
 use http::{Request, Response};
 use tonic::body::Body;
+pub(crate) use tower::BoxError;
 use tower::util::BoxCloneSyncService;
-pub(crate) use wardkeep_proto::endpoint;
+pub(crate) use wardkeep_proto::{endpoint, tls::Io};
 
-pub(crate) type BoxError = Box<dyn StdError + Send + Sync>;
 pub(crate) type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
 /// A channel for gRPC requests, of any type.
 pub(crate) type AnyChannel = BoxCloneSyncService<Request<Body>, Response<Body>, BoxError>;
-
-/// A byte stream in both directions, such as a TCP connection.
-pub(crate) trait Io: hyper::rt::Read + hyper::rt::Write + Send + Unpin + 'static {}
-
-impl<T: hyper::rt::Read + hyper::rt::Write + Send + Unpin + 'static> Io for T {}
 
 /// No connection could be opened, so nothing was sent. It can be cloned because all calls that waited for the
 /// connection get this error.

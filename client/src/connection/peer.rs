@@ -7,15 +7,15 @@ use std::error::Error as StdError;
 
 use http::{HeaderMap, HeaderName, StatusCode, header, response};
 use tonic::body::Body;
-use wardkeep_proto::error::Code;
 use wardkeep_proto::{
     Error,
     error::{Came, ERROR_ID_KEY, add_id, read_headers, write_headers},
     framing::{Framing, encoding},
     headers::{GRPC_DETAILS, GRPC_MESSAGE, GRPC_STATUS, SERVED_BY, find_header},
 };
+use wardkeep_proto::{causes::chain, error::Code};
 
-use crate::{AttemptError, chain, originated_here};
+use crate::{AttemptError, originated_here};
 
 /// Keys that belong in trailers. In the headers of a reply, callers would mistake them for the error of the
 /// call.

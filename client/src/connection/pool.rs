@@ -4,7 +4,7 @@
 
 use std::{
     pin::pin,
-    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak, atomic::Ordering::Relaxed},
+    sync::{Arc, MutexGuard, Weak, atomic::Ordering::Relaxed},
     time::Duration,
 };
 
@@ -16,10 +16,10 @@ use tokio::{
     time::{Instant, sleep},
 };
 use tonic::body::Body;
-use wardkeep_proto::headers::find_header;
+use wardkeep_proto::{headers::find_header, sync::Mutex};
 
 use crate::connection::{
-    BoxError, ConnectError, Connection, Dialer, Driver, ReplyFuture, SentRequest, Silent, endpoint::Pings,
+    BoxError, ConnectError, Connection, Dialer, Driver, Reply, SentRequest, Silent, endpoint::Pings,
 };
 
 /// Connections to one server at a time. A proxy puts the calls of many callers on them, and each of those would have had a
@@ -123,17 +123,13 @@ impl Pool {
             return self.clone();
         }
         let current = Handle::current().id();
-        let mut pools = self.of_runtimes.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut pools = self.of_runtimes.lock();
         if let Some((_, pool)) = pools.iter().find(|(runtime, _)| *runtime == current) {
             return pool.clone();
         }
         let pool = Arc::new(Self::new(self.uri.clone(), self.dialer.clone()));
         pools.push((current, pool.clone()));
         pool
-    }
-
-    fn open(&self) -> MutexGuard<'_, Open> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Whether the server answers the handshake of a new connection. gRPC's libraries do that while all handlers are busy.
@@ -158,7 +154,7 @@ impl Pool {
     }
 
     async fn wait(self: &Arc<Self>, pings: Pings) -> Result<Stream, ConnectError> {
-        let mut before = self.open().failures;
+        let mut before = self.open.lock().failures;
         // Created once, outside the loop: the semaphore is fair, so the call keeps its place in the queue.
         let mut permit = pin!(self.free.acquire());
         let mut long_wait = pin!(sleep(LONG_WAIT).fuse());
@@ -181,7 +177,7 @@ impl Pool {
 
     /// Tells the operator that a call waits because of the server's limit.
     fn report_wait(&self) {
-        let mut open = self.open();
+        let mut open = self.open.lock();
         // Without a connection, the call waits for that, and gets an error if it does not come.
         let Some(allowed) = open.connections.last().map(|shared| shared.allowed) else { return };
         self.dialer.stats.waited_for_stream.fetch_add(1, Relaxed);
@@ -207,12 +203,12 @@ impl Pool {
     /// Takes a stream for a permit. `None` if the permit belonged to a connection that has ended.
     fn take(self: &Arc<Self>, permit: SemaphorePermit<'_>, pings: Pings) -> Option<Stream> {
         permit.forget();
-        let mut open = self.open();
+        let mut open = self.open.lock();
         loop {
             // Prefer the oldest connections, so that the newer ones become idle and can be closed.
             let free = open.connections.iter_mut().filter(|shared| shared.free() > 0);
             let shared = free.min_by_key(|shared| shared.taken.saturating_sub(BUSY))?;
-            let is_worn = shared.connection.cancels().total >= self.dialer.cancels.renew_after;
+            let is_worn = shared.connection.cancels.lock().total >= self.dialer.cancels.renew_after;
             if is_worn || !shared.connection.is_open() {
                 self.dialer.stats.renewed.fetch_add(u64::from(is_worn), Relaxed);
                 let which = shared.connection.clone();
@@ -233,7 +229,7 @@ impl Pool {
     }
 
     fn give_back(&self, connection: &Arc<Connection>) {
-        let mut open = self.open();
+        let mut open = self.open.lock();
         if let Some(shared) = open.connections.iter_mut().find(|s| Arc::ptr_eq(&s.connection, connection)) {
             shared.taken -= 1;
             if shared.free() > 0 {
@@ -259,7 +255,7 @@ impl Pool {
     /// # Errors
     /// Fails if no connection is open, and an attempt to open one has failed since.
     fn open_another(self: &Arc<Self>, before: &mut u64, pings: Pings) -> Result<(), ConnectError> {
-        let mut open = self.open();
+        let mut open = self.open.lock();
         self.retire(&mut open, |shared| !shared.connection.is_open());
         for shared in &mut open.connections {
             shared.follow_limit(&self.free);
@@ -296,7 +292,7 @@ impl Pool {
     /// Removes this connection if it is not the only one and no call has used it since the last check.
     /// Returns whether it is no longer in the pool.
     fn close_if_idle(&self, which: &Weak<Connection>) -> bool {
-        let mut open = self.open();
+        let mut open = self.open.lock();
         let is_it = |shared: &PooledConnection| std::ptr::eq(Arc::as_ptr(&shared.connection), which.as_ptr());
         let further = open.connections.len() > 1;
         let Some(shared) = open.connections.iter_mut().find(|shared| is_it(shared)) else { return true };
@@ -326,7 +322,7 @@ impl Opening {
         };
         let (which, streams) = (Arc::downgrade(&connection), connection.streams());
         let further = {
-            let mut open = self.pool.open();
+            let mut open = self.pool.open.lock();
             open.connections.push(PooledConnection { connection, allowed: streams, taken: 0, used: true });
             self.pool.free.add_permits(streams);
             open.connections.len() > 1
@@ -351,7 +347,7 @@ impl Opening {
 
 impl Drop for Opening {
     fn drop(&mut self) {
-        let mut open = self.pool.open();
+        let mut open = self.pool.open.lock();
         open.opening = false;
         if let Some(error) = self.error.take() {
             open.failures += 1;
@@ -398,7 +394,10 @@ impl Stream {
     /// # Errors
     /// Fails with [`HeadersTooLarge`](crate::connection::http2::HeadersTooLarge) if the server would not
     /// accept the request's headers, or with the reason why no reply came.
-    pub(crate) fn send(self, mut request: Request<Body>) -> Result<ReplyFuture<Self>, BoxError> {
+    pub(crate) fn send(
+        self,
+        mut request: Request<Body>,
+    ) -> Result<impl Future<Output = Reply> + Send, BoxError> {
         let mut target = std::mem::take(request.uri_mut()).into_parts();
         target.scheme = self.pool.uri.scheme().cloned();
         target.authority = self.pool.uri.authority().cloned();
@@ -451,14 +450,14 @@ mod tests {
     async fn no_further_connection_is_opened_while_streams_are_free() {
         let opened = Arc::new(Mutex::new(Vec::new()));
         let servers = opened.clone();
-        let dial = crate::connection::dial::dial_with(tower::service_fn(move |_: Uri| {
+        let dial = wardkeep_proto::tls::boxed(tower::service_fn(move |_: Uri| {
             let servers = servers.clone();
             async move {
                 // Large enough that neither side has to wait for the other to read.
                 let (ours, mut theirs) = duplex(1 << 16);
                 let no_limits = [0, 0, 0, 4, 0, 0, 0, 0, 0];
                 theirs.write_all(&no_limits).await?;
-                servers.lock().unwrap().push(theirs);
+                servers.lock().push(theirs);
                 Ok::<_, std::io::Error>(TokioIo::new(ours))
             }
         }));
@@ -469,13 +468,13 @@ mod tests {
         let second = pool.wait(Pings::Allowed).await.unwrap();
         assert!(Arc::ptr_eq(&first.connection, &second.connection));
         tokio::task::yield_now().await;
-        assert_eq!(opened.lock().unwrap().len(), 1);
+        assert_eq!(opened.lock().len(), 1);
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_limit_that_the_server_sets_later_is_followed() {
         let (accepted, mut servers) = tokio::sync::mpsc::channel(2);
-        let dial = crate::connection::dial::dial_with(tower::service_fn(move |_: Uri| {
+        let dial = wardkeep_proto::tls::boxed(tower::service_fn(move |_: Uri| {
             let accepted = accepted.clone();
             async move {
                 let (ours, mut theirs) = duplex(1 << 16);

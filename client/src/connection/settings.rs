@@ -9,11 +9,14 @@ use std::{
     task::{Context, Poll, ready},
 };
 
-use hyper::rt::{Read, ReadBuf, ReadBufCursor, Write};
-use tokio::sync::oneshot;
-use wardkeep_proto::http2::MAX_FRAME_SIZE;
+use tokio::{io::ReadBuf, sync::oneshot};
+use wardkeep_proto::{
+    hooked_io::{Hook, Hooked, IgnoreClosed, Polled},
+    http2::MAX_FRAME_SIZE,
+    tls::Io,
+};
 
-use crate::connection::{BoxError, Io};
+use crate::connection::BoxError;
 
 /// Bytes of a frame's header: length, type, flags and stream ID.
 const FRAME_HEADER: usize = 9;
@@ -59,17 +62,16 @@ impl FirstFrame {
 
 type SettingsResult = Result<Settings, BoxError>;
 
-/// A connection that reports the server's SETTINGS while it is read. All bytes are passed on unchanged.
+/// Reports the server's SETTINGS while a connection is read. All bytes are passed on unchanged.
 pub(crate) struct SettingsReader {
-    io: Box<dyn Io>,
     /// `None` once the SETTINGS have been reported.
     waiting: Option<(FirstFrame, oneshot::Sender<SettingsResult>)>,
 }
 
 impl SettingsReader {
-    pub(crate) fn new(io: Box<dyn Io>) -> (Self, oneshot::Receiver<SettingsResult>) {
+    pub(crate) fn attach(io: Box<dyn Io>) -> (Hooked<Self>, oneshot::Receiver<SettingsResult>) {
         let (sender, receiver) = oneshot::channel();
-        (Self { io, waiting: Some((FirstFrame::default(), sender)) }, receiver)
+        (Hooked { io, hook: Self { waiting: Some((FirstFrame::default(), sender)) } }, receiver)
     }
 
     fn report(&mut self, result: SettingsResult) {
@@ -80,78 +82,32 @@ impl SettingsReader {
     }
 }
 
-impl Read for SettingsReader {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        mut buf: ReadBufCursor<'_>,
-    ) -> Poll<io::Result<()>> {
-        let this = &mut *self;
-        let Some((frame, _)) = this.waiting.as_mut().filter(|_| buf.remaining() > 0) else {
-            return Pin::new(&mut this.io).poll_read(cx, buf);
+impl Hook for SettingsReader {
+    fn read(&mut self, io: Pin<&mut dyn Io>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Polled<()> {
+        let Some((frame, _)) = self.waiting.as_mut().filter(|_| buf.remaining() > 0) else {
+            return io.poll_read(cx, buf);
         };
-        let mut space = [0; 1_024];
-        let room = buf.remaining().min(space.len());
-        let mut read = ReadBuf::new(&mut space[..room]);
-        if let Err(error) = ready!(Pin::new(&mut this.io).poll_read(cx, read.unfilled())) {
-            this.report(Err(io::Error::new(error.kind(), error.to_string()).into()));
+        let before = buf.filled().len();
+        if let Err(error) = ready!(io.poll_read(cx, buf)) {
+            self.report(Err(io::Error::new(error.kind(), error.to_string()).into()));
             return Poll::Ready(Err(error));
         }
-        let bytes = read.filled();
-        buf.put_slice(bytes);
+        let bytes = &buf.filled()[before..];
         if bytes.is_empty() {
-            this.report(Err("the server closed the connection before it sent its SETTINGS".into()));
+            self.report(Err("the server closed the connection before it sent its SETTINGS".into()));
         } else if let Some(settings) = frame.feed(bytes) {
-            this.report(settings.map_err(Into::into));
+            self.report(settings.map_err(Into::into));
         }
         Poll::Ready(Ok(()))
     }
-}
 
-/// Pretends that a write to a closed connection succeeded.
-///
-/// The server may have sent a GOAWAY before it closed the connection, which says which calls it did not
-/// process. A write error would end the connection before that frame is read. Reading ends it anyway, once
-/// all frames have been read.
-fn ignore_closed(written: io::Result<usize>, all: usize) -> io::Result<usize> {
-    use io::ErrorKind::{BrokenPipe, ConnectionReset};
-    match written {
-        Err(error) if matches!(error.kind(), BrokenPipe | ConnectionReset) => Ok(all),
-        written => written,
-    }
-}
-
-impl Write for SettingsReader {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        let all = bytes.len();
-        Pin::new(&mut self.io).poll_write(cx, bytes).map(|written| ignore_closed(written, all))
-    }
-
-    fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        bytes: &[io::IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        let all = bytes.iter().map(|part| part.len()).sum();
-        Pin::new(&mut self.io).poll_write_vectored(cx, bytes).map(|written| ignore_closed(written, all))
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        self.io.is_write_vectored()
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.io).poll_flush(cx)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.io).poll_shutdown(cx)
+    fn write(&mut self, size: usize, write: impl FnOnce() -> Polled<usize>) -> Polled<usize> {
+        IgnoreClosed.write(size, write)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use hyper_util::rt::TokioIo;
     use proptest::prelude::*;
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
@@ -189,7 +145,7 @@ mod tests {
         let (ours, mut theirs) = tokio::io::duplex(64);
         theirs.write_all(b"the last call was 7").await.unwrap();
         drop(theirs);
-        let mut io = TokioIo::new(SettingsReader::new(Box::new(TokioIo::new(ours))).0);
+        let mut io = SettingsReader::attach(Box::new(ours)).0;
         io.write_all(b"call 9").await.unwrap();
         let mut said = String::new();
         io.read_to_string(&mut said).await.unwrap();

@@ -56,7 +56,7 @@ struct MethodRecord {
 #[derive(Debug)]
 pub(crate) struct AttemptBudget {
     limits: HedgingLimits,
-    hedges: HedgeLimit,
+    pub(crate) hedges: HedgeLimit,
     /// `retryThrottling` of the service config.
     throttle: Option<Throttle>,
     /// For each number of copies that a policy sends at once: one, two, three, and more.
@@ -185,16 +185,6 @@ impl AttemptBudget {
     fn record(&mut self, call: CallInfo) -> &mut MethodRecord {
         let has_room = self.methods.len() < MAX_METHODS || self.methods.contains_key(&call.method);
         self.methods.entry(if has_room { call.method } else { 0 }).or_default()
-    }
-
-    /// Takes a hedge from the channel's budget; false if there is none. `again`: the call was refused one before.
-    pub(crate) fn take_hedge(&mut self, again: bool) -> bool {
-        self.hedges.take(again)
-    }
-
-    /// Returns a hedge to the budget, because a copy was withdrawn before its work began.
-    pub(crate) fn give_back(&mut self) {
-        self.hedges.give_back();
     }
 
     /// Whether gRFC A6's throttle stops further attempts.

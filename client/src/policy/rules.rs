@@ -121,7 +121,7 @@ pub(crate) fn of(
 }
 
 /// What a race may do.
-#[derive(Clone, Copy, Debug, PartialEq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(crate) struct Rules {
     /// Whether the request may be sent to several members.
     pub(crate) repeatable: bool,
@@ -173,27 +173,15 @@ impl Rules {
     /// The request is sent once. Another member gets it only if the first has never seen it.
     pub(crate) fn once(fatal: Codes) -> Self {
         Self {
-            repeatable: false,
             first: 1,
             most: usize::MAX,
             targets: usize::MAX,
-            saturated: false,
-            delay: None,
-            is_adaptive: false,
-            is_delay_guessed: false,
-            spends_idle_time: false,
-            tied: None,
-            quiet: None,
-            eager: false,
             ours: true,
-            retry: None,
-            rounds: 0,
             spread: 0.5,
             until: Duration::MAX,
             equal: 1,
             fatal,
-            call: CallInfo::default(),
-            session: None,
+            ..Self::default()
         }
     }
 }

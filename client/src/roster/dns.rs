@@ -32,7 +32,7 @@ pub(super) async fn follow(roster: Arc<Roster>, changed: Arc<Notify>) {
 async fn repeat(roster: &Arc<Roster>, changed: &Notify) {
     let (mut suspicions, mut failing) = (roster.members.suspicions(), BTreeSet::new());
     loop {
-        let names = roster.list().names();
+        let names = roster.list.lock().names();
         failing.retain(|name| names.contains(name));
         let mut look_ups = FuturesUnordered::from_iter(names.into_iter().map(look_up));
         while let Some((name, found)) = look_ups.next().await {
@@ -50,7 +50,7 @@ async fn repeat(roster: &Arc<Roster>, changed: &Notify) {
         roster.change(|list| std::mem::take(&mut list.waits_for_names));
         let pause = async {
             sleep(SHORT_INTERVAL).await;
-            if failing.is_empty() && roster.list().checks.are_all_well() {
+            if failing.is_empty() && roster.list.lock().checks.are_all_well() {
                 _ = timeout(INTERVAL - SHORT_INTERVAL, suspicions.changed()).await;
             }
         };

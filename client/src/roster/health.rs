@@ -37,7 +37,7 @@ pub(super) async fn follow(roster: Arc<Roster>, link: Weak<Subchannel>) {
 }
 
 async fn follow_whole(roster: &Arc<Roster>, link: &Weak<Subchannel>) {
-    let name = roster.list().health_name.clone().unwrap_or_default();
+    let name = roster.list.lock().health_name.clone().unwrap_or_default();
     let (mut answered, mut health) = (Instant::now(), Health::Pending);
     while let Some(link) = link.upgrade() {
         let answer = check(&link, &name, health).await;
@@ -67,7 +67,7 @@ async fn follow_services(roster: &Arc<Roster>, link: &Weak<Subchannel>) {
     let (mut changes, mut next_round) = (roster.source.subscribe(), Instant::now());
     while let Some(link) = link.upgrade() {
         let is_round = next_round <= Instant::now();
-        let mut services = roster.list().checks.services_of(&link.peer.name);
+        let mut services = roster.list.lock().checks.services_of(&link.peer.name);
         services.retain(|_, health| is_round || *health == Health::Pending);
         join_all(services.into_iter().map(|(service, before)| check_service(roster, &link, service, before)))
             .await;

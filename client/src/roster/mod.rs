@@ -9,15 +9,13 @@ mod dns;
 mod health;
 pub(crate) mod list;
 
-use std::{
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use tokio::{
     sync::{Notify, watch},
     time::{Instant, timeout},
 };
+use wardkeep_proto::sync::Mutex;
 
 use self::{
     checks::{Awaited, WAIT_FOR_REST},
@@ -46,20 +44,21 @@ impl Roster {
     pub(crate) fn new(mut list: List, members: Arc<Members>, checks_health: bool) -> Arc<Self> {
         list.checks_health = checks_health;
         let source = watch::Sender::new(list.source());
-        let roster =
-            Arc::new(Self { list: list.into(), members, source, checks_health, names: Mutex::default() });
+        let roster = Arc::new(Self {
+            list: Mutex::new(list),
+            members,
+            source,
+            checks_health,
+            names: Mutex::default(),
+        });
         roster.follow_names();
         roster.change(|_| true);
         roster
     }
 
-    fn list(&self) -> MutexGuard<'_, List> {
-        self.list.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Changes the list. `change` returns whether there is news for calls.
     fn change(self: &Arc<Self>, change: impl FnOnce(&mut List) -> bool) {
-        let mut list = self.list();
+        let mut list = self.list.lock();
         if change(&mut list) {
             self.publish(&mut list);
         }
@@ -100,13 +99,13 @@ impl Roster {
         if self.checks_health && self.has_to_wait(service, Instant::now()) {
             self.wait(service, WAIT_FOR_FIRST).await;
         }
-        let list = self.list();
+        let list = self.list.lock();
         list.checks.health_of(service, &self.members.published.borrow())
     }
 
     /// Notes that a service is used. Returns whether there are first checks to wait for.
     fn has_to_wait(self: &Arc<Self>, service: &str, now: Instant) -> bool {
-        let mut list = self.list();
+        let mut list = self.list.lock();
         if list.given.is_empty() {
             return false;
         }
@@ -132,14 +131,14 @@ impl Roster {
     async fn until(&self, service: &str, is_over: impl Fn(Awaited) -> bool) {
         // Not `wait_for`, which would lock the list while it holds the lock of `source`. `publish` has the other order.
         let mut changes = self.source.subscribe();
-        while !is_over(self.list().awaited(service)) {
+        while !is_over(self.list.lock().awaited(service)) {
             _ = changes.changed().await;
         }
     }
 
     /// Replaces the user's members.
     pub(crate) fn give(self: &Arc<Self>, members: Vec<Member>) -> Result<(), ConfigError> {
-        list::check(&members, &self.list().labels)?;
+        list::check(&members, &self.list.lock().labels)?;
         self.change(|list| {
             list.given = members;
             true
@@ -150,8 +149,8 @@ impl Roster {
 
     /// Has the names in the list looked up now, and from now on.
     fn follow_names(self: &Arc<Self>) {
-        let has_names = !self.list().names().is_empty();
-        match &mut *self.names.lock().unwrap_or_else(PoisonError::into_inner) {
+        let has_names = !self.list.lock().names().is_empty();
+        match &mut *self.names.lock() {
             Some(changed) => changed.notify_one(),
             names if has_names => {
                 let changed = Arc::new(Notify::new());

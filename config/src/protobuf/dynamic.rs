@@ -1,16 +1,14 @@
-//! Messages whose type is known only at run time: parsing from JSON, and a codec for tonic.
+//! Messages whose type is known only at run time: from JSON, and on the wire.
 
+use bytes::Bytes;
 use prost::Message as _;
-use prost_reflect::{DescriptorPool, DynamicMessage, Kind, MessageDescriptor};
+use prost_reflect::{DescriptorPool, DynamicMessage, Kind, MessageDescriptor, MethodDescriptor};
 use prost_types::{
     DescriptorProto, FileDescriptorSet,
     field_descriptor_proto::{Label, Type},
 };
 use serde_json::Value as Json;
-use tonic::{
-    Status,
-    codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder},
-};
+use tonic::Status;
 use wardkeep_report::format::one_line;
 
 use super::mapping;
@@ -66,42 +64,13 @@ fn type_name(field: &prost_reflect::FieldDescriptor) -> String {
     }
 }
 
-/// Codec of one method. It holds the type of the reply. A request message knows its own type.
-#[derive(Clone, Debug)]
-pub struct DynamicCodec(pub MessageDescriptor);
-
-impl Codec for DynamicCodec {
-    type Encode = DynamicMessage;
-    type Decode = DynamicMessage;
-    type Encoder = Self;
-    type Decoder = Self;
-
-    fn encoder(&mut self) -> Self {
-        self.clone()
-    }
-
-    fn decoder(&mut self) -> Self {
-        self.clone()
-    }
+pub fn encoded(request: &DynamicMessage) -> Bytes {
+    request.encode_to_vec().into()
 }
 
-impl Encoder for DynamicCodec {
-    type Item = DynamicMessage;
-    type Error = Status;
-
-    fn encode(&mut self, item: DynamicMessage, buffer: &mut EncodeBuf<'_>) -> Result<(), Status> {
-        item.encode(buffer).map_err(|e| Status::internal(format!("the request cannot be encoded: {e}")))
-    }
-}
-
-impl Decoder for DynamicCodec {
-    type Item = DynamicMessage;
-    type Error = Status;
-
-    fn decode(&mut self, buffer: &mut DecodeBuf<'_>) -> Result<Option<DynamicMessage>, Status> {
-        let decoded = DynamicMessage::decode(self.0.clone(), buffer);
-        decoded.map(Some).map_err(|e| Status::internal(format!("the reply cannot be decoded: {e}")))
-    }
+pub fn reply_of(method: &MethodDescriptor, encoded: &[u8]) -> Result<DynamicMessage, Status> {
+    let decoded = DynamicMessage::decode(method.output(), encoded);
+    decoded.map_err(|e| Status::internal(format!("the reply cannot be decoded: {e}")))
 }
 
 #[cfg(test)]

@@ -1,5 +1,6 @@
 //! Messages whose types are known only at run time: their descriptors, and their form in JSON.
 
+pub mod codec;
 pub mod dynamic;
 mod editions;
 pub mod json;

@@ -6,6 +6,7 @@ use serde_json::{Value as Json, json};
 use tonic::Status;
 use wardkeep_proto::{
     Error,
+    causes::root_cause,
     error::{Code, UNEXPECTED_LINE, UNEXPECTED_LINE_WITHOUT_ID},
 };
 use wardkeep_report::{format::one_line, words::word};
@@ -108,7 +109,7 @@ impl Failure {
 
     /// Nothing answers at `address`. The message names the innermost cause of `error`.
     pub fn unreachable(address: &str, error: &(dyn StdError + 'static)) -> Self {
-        let cause = root_cause(error);
+        let cause = one_line(&root_cause(error));
         Self::new(Exit::Unreachable, format!("cannot reach {address}: {cause}"))
     }
 
@@ -122,7 +123,7 @@ impl Failure {
             if status.code() == Code::Unavailable {
                 return Self::unreachable(address, source);
             }
-            let lost = format!("lost the connection to {address}: {}", root_cause(source));
+            let lost = format!("lost the connection to {address}: {}", one_line(&root_cause(source)));
             return Self::new(Exit::Unreachable, lost);
         }
         let error = Error::from_status(status);
@@ -229,14 +230,6 @@ fn exit_for(error: &Error) -> Exit {
         Code::InvalidArgument | Code::FailedPrecondition => Exit::Usage,
         _ => Exit::Failed,
     }
-}
-
-/// The innermost cause: "Connection refused (os error 111)", not "transport error".
-fn root_cause(error: &(dyn StdError + 'static)) -> String {
-    /// Bounds a cyclic chain of sources.
-    const MOST: usize = 32;
-    let chain = std::iter::successors(Some(error), |&e| e.source()).take(MOST);
-    chain.last().map(|e| one_line(&e.to_string())).unwrap_or_default()
 }
 
 #[cfg(test)]

@@ -9,7 +9,6 @@
 use std::{
     net::SocketAddr,
     path::{Path, PathBuf},
-    sync::{Mutex, PoisonError},
     time::Duration,
 };
 
@@ -17,6 +16,7 @@ use http::{Request, Response, StatusCode, header};
 use serde_json::json;
 use subtle::ConstantTimeEq as _;
 use tonic::body::Body;
+use wardkeep_proto::sync::Mutex;
 use wardkeep_server::web_port::{Origin, plain};
 
 use crate::operator::{
@@ -97,7 +97,7 @@ impl Login {
     /// `None` if links are made elsewhere.
     pub(super) fn print_link(&self) -> Result<Option<String>, Failure> {
         let Links::Printed { address, out, secret } = &self.links else { return Ok(None) };
-        print(out, &address.to_string(), &secret.lock().unwrap_or_else(PoisonError::into_inner)).map(Some)
+        print(out, &address.to_string(), &secret.lock()).map(Some)
     }
 
     /// Returns the path within the site, or else the answer.
@@ -128,7 +128,7 @@ impl Login {
     fn use_link(&self, given: &str) -> bool {
         match &self.links {
             Links::Printed { secret: link, .. } => {
-                let mut link = link.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut link = link.lock();
                 is_same(&link, given).then(|| *link = secret()).is_some()
             }
             Links::Folder(_) if given.len() != 32 || !given.bytes().all(|byte| byte.is_ascii_hexdigit()) => {

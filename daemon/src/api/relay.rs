@@ -2,12 +2,7 @@
 //!
 //! A call is checked where it arrives. The leader trusts other supervisors to say who has made it, and checks it again.
 
-use std::{
-    future::pending,
-    net::SocketAddr,
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{future::pending, net::SocketAddr, sync::Arc, time::Duration};
 
 use futures_util::{
     FutureExt as _, StreamExt as _,
@@ -27,6 +22,7 @@ use tower::ServiceExt as _;
 use wardkeep_proto::{
     headers::{FORWARDED_FOR, ON_BEHALF_OF},
     identity::{Identity, Role as CertifiedRole},
+    sync::Mutex,
     tls::{Caller, Connector},
     v1,
 };
@@ -79,7 +75,7 @@ impl Leader {
     }
 
     fn connection(&self, service: usize) -> Arc<Channel> {
-        let all = &mut self.connections.lock().unwrap_or_else(PoisonError::into_inner)[service];
+        let all = &mut self.connections.lock()[service];
         let free = all.iter().find(|it| Arc::strong_count(it) <= CALLS_PER_CONNECTION).cloned();
         let chosen = free.unwrap_or_else(|| {
             let new = Arc::new(self.endpoint.connect_with_connector_lazy(self.connector.clone()));

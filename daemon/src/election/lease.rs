@@ -1,15 +1,13 @@
 //! The right to lead, as its holder sees it.
 
-use std::{
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use chrono::{TimeDelta, Utc};
 use tokio::{
     sync::watch,
     time::{Instant, timeout_at},
 };
+use wardkeep_proto::sync::Mutex;
 
 /// A lease that this supervisor has taken. Clones are the same lease. Once it has ended, it stays so.
 ///
@@ -101,7 +99,7 @@ impl Lease {
         }
         // Nodes that ask while it ends anyway cost nothing.
         if self.highest() == 0 {
-            let mut moves = self.moves.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut moves = self.moves.lock();
             moves.retain(|(_, at)| at.elapsed() < MOVES.0);
             if moves.len() >= MOVES.1 || moves.iter().any(|(name, _)| name == node) {
                 return false;
@@ -116,7 +114,7 @@ impl Lease {
     /// The higher epoch was not stored, so the node may ask again.
     pub(super) fn has_not_moved(&self) {
         if self.highest() > 0 {
-            self.moves.lock().unwrap_or_else(PoisonError::into_inner).pop();
+            self.moves.lock().pop();
         }
     }
 

@@ -7,7 +7,7 @@ use std::{collections::BTreeSet, time::Duration};
 use chrono::{DateTime, Utc};
 use tokio::time::Instant;
 use wardkeep_proto::{
-    date, new_id, timestamp,
+    date, new_id,
     v1::{self, DeployOutcome as Outcome, DeployStage as Stage, command::Kind},
 };
 use wardkeep_report::{deploys, format::list, releases, services, words::word};
@@ -21,7 +21,7 @@ use crate::{
         undo::{self, Undo},
     },
     error::SupervisorError,
-    fleet::{node_record::NodeRecord, state::Fleet},
+    fleet::{effects::new_event, node_record::NodeRecord, state::Fleet},
 };
 
 /// Time between two looks at the deploys, and between two orders that are not confirmed.
@@ -227,13 +227,9 @@ impl Fleet {
                     self.record_deploy(deploy, &reason, actor);
                 }
                 Effect::RecordReleases(service) => {
-                    let (ward, text) = (service.ward.clone(), releases::summary(&service));
-                    self.add_deploy_event(v1::Event {
-                        ward,
-                        text,
-                        releases: Some(service.into()),
-                        ..Default::default()
-                    });
+                    let event =
+                        new_event(v1::EventKind::Deploy, "", &service.ward, releases::summary(&service));
+                    self.add_deploy_event(v1::Event { releases: Some(service.into()), ..event });
                 }
                 Effect::Order { node, order } => self.order_trial(&node, *order),
                 Effect::Tell { node, releases } => {
@@ -253,23 +249,13 @@ impl Fleet {
         let text = format!("{what} of {}: {state}", deploys::subject(&deploy));
         let v1::DeployTarget { node, ward, .. } =
             deploy.targets.get(deploy.current as usize).cloned().unwrap_or_default();
-        self.add_deploy_event(v1::Event {
-            node,
-            ward,
-            text,
-            actor,
-            deploy: Some(deploy),
-            ..Default::default()
-        });
+        let event = new_event(v1::EventKind::Deploy, &node, &ward, text);
+        self.add_deploy_event(v1::Event { actor, deploy: Some(deploy), ..event });
     }
 
     fn add_deploy_event(&mut self, event: v1::Event) {
         tracing::info!(target: "wardkeep::fleet::deploys", actor = event.actor, "{}", wardkeep_proto::text::clean(&event.text));
-        self.add_event(v1::Event {
-            at: Some(timestamp(Utc::now())),
-            kind: v1::EventKind::Deploy.into(),
-            ..event
-        });
+        self.add_event(event);
         self.next_look_at_deploys = None;
     }
 

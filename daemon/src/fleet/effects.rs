@@ -26,11 +26,16 @@ use crate::{
     launcher::LauncherCommand,
 };
 
+/// An event that happens now.
+pub(super) fn new_event(kind: v1::EventKind, node: &str, ward: &str, text: String) -> v1::Event {
+    let at = Some(timestamp(Utc::now()));
+    v1::Event { at, kind: kind.into(), node: node.into(), ward: ward.into(), text, ..Default::default() }
+}
+
 /// Logs an event that does not come from the steward, and returns it.
 pub(super) fn logged_event(kind: v1::EventKind, node: &str, text: String, actor: &str) -> v1::Event {
     tracing::info!(target: "wardkeep::fleet::effects", node, actor, "{text}");
-    let at = Some(timestamp(Utc::now()));
-    v1::Event { at, kind: kind.into(), node: node.into(), text, actor: actor.into(), ..Default::default() }
+    v1::Event { actor: actor.into(), ..new_event(kind, node, "", text) }
 }
 
 impl Fleet {
@@ -121,16 +126,9 @@ impl Fleet {
                 let text =
                     format!("restarts it because it is an outlier among its replicas: {}", cause.reason);
                 tracing::info!(target: "steward", "{ward}: {text}");
-                self.add_event(v1::Event {
-                    at: Some(timestamp(Utc::now())),
-                    kind: v1::EventKind::Steward.into(),
-                    node: ward.node.to_string(),
-                    ward: ward.ward.to_string(),
-                    incarnation,
-                    text,
-                    error: cause.error_id.map(|id| v1::Error { id: id.to_string(), ..Default::default() }),
-                    ..Default::default()
-                });
+                let error = cause.error_id.map(|id| v1::Error { id: id.to_string(), ..Default::default() });
+                let event = new_event(v1::EventKind::Steward, &ward.node, &ward.ward, text);
+                self.add_event(v1::Event { incarnation, error, ..event });
             }
             let mut latest = Cause::default();
             for action in actions {

@@ -6,14 +6,15 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use chrono::Utc;
 use wardkeep_proto::v1::EventKind;
+use wardkeep_report::names::short_name;
 
 use crate::fleet::{
-    node_record::{NodeRecord, is_unreachable, ward_name},
+    node_record::{NodeRecord, is_unreachable},
     state::Fleet,
 };
 
 fn ward_names(record: &NodeRecord) -> impl Iterator<Item = &str> {
-    record.wards.values().map(|known| ward_name(&known.ward))
+    record.wards.values().map(|known| short_name(&known.ward))
 }
 
 /// Whether an ephemeral node is over. One that has said goodbye still finishes its jobs, for as long as it has announced.

@@ -52,7 +52,7 @@ use std::{
 
 use chrono::Utc;
 use tokio::{sync::mpsc, time::Instant};
-use wardkeep_config::{file::SupervisorConfig, launch::LaunchKind};
+use wardkeep_config::launch::LaunchKind;
 use wardkeep_proto::{machine_name, timestamp, v1};
 use wardkeep_server::{access, metrics::Histogram};
 use wardkeep_steward::{Cause, Event, Steward};
@@ -147,7 +147,7 @@ impl Fleet {
     }
 
     /// Runs until it is shut down. Returns the configuration as it was last applied.
-    pub(crate) async fn run(mut self, mut inbox: mpsc::Receiver<FleetMessage>) -> SupervisorConfig {
+    pub(crate) async fn run(mut self, mut inbox: mpsc::Receiver<FleetMessage>) {
         let (epoch, version) = (self.settings.epoch, env!("CARGO_PKG_VERSION"));
         let what =
             if self.outbox.lease.is_some() { "a supervisor took the lead" } else { "the supervisor started" };
@@ -221,9 +221,12 @@ impl Fleet {
             let throttle =
                 &mut self.denied_events[usize::from(error.code == tonic::Code::PermissionDenied as i32)];
             if error.domain == access::DOMAIN && throttle.admits(&error.what, Instant::now()) {
-                let node = error.node.clone();
-                let (at, kind) = (Some(timestamp(Utc::now())), v1::EventKind::Denied.into());
-                self.add_event(v1::Event { at, kind, node, text: error.what.clone(), ..Default::default() });
+                self.add_event(effects::new_event(
+                    v1::EventKind::Denied,
+                    &error.node,
+                    "",
+                    error.what.clone(),
+                ));
             }
             self.outbox.error(error);
         }
@@ -256,17 +259,15 @@ impl Fleet {
         REMEMBERED + self.origin.elapsed()
     }
 
-    async fn end(mut self) -> SupervisorConfig {
+    async fn end(mut self) {
         self.collect_own_errors();
         self.record_event(v1::EventKind::Steward, "", "the supervisor stopped".to_owned(), "");
         self.outbox.close().await;
-        self.settings.config
     }
 
     /// The lease has ended. Nothing more is decided or written, and requests are dropped until the term is over.
-    async fn resign(self, is_over: bool, mut inbox: mpsc::Receiver<FleetMessage>) -> SupervisorConfig {
+    async fn resign(self, is_over: bool, mut inbox: mpsc::Receiver<FleetMessage>) {
         while !is_over && inbox.recv().await.is_some_and(|msg| !matches!(msg, FleetMessage::Shutdown)) {}
-        self.settings.config
     }
 
     /// How long the loop may sleep. Deadlines can come from peers and lie arbitrarily far in the future, so
@@ -330,7 +331,11 @@ impl Fleet {
             FleetMessage::ReadOutput { wanted, answer } => {
                 self.read_output(&wanted, answer);
             }
-            FleetMessage::FindAttempts { call_ids, answers } => self.find_attempts(&call_ids, &answers),
+            FleetMessage::FindAttempts { call_ids, answers } => {
+                for session in self.nodes.values_mut().filter_map(|record| record.session.as_mut()) {
+                    session.find_attempts(&call_ids, &answers);
+                }
+            }
             FleetMessage::Record { kind, node, text, actor } => {
                 self.record_event(kind, node.as_deref().unwrap_or(NAME), text, &actor)
             }

@@ -16,6 +16,7 @@ use tokio::{
 use tonic::Status;
 use uuid::Uuid;
 use wardkeep_proto::{duration, v1};
+use wardkeep_report::names::short_name;
 use wardkeep_server::wire;
 use wardkeep_steward::{Beats, GroupSpec, Phase, Slots, Steward, Verdict, WardId, WardView};
 
@@ -113,7 +114,7 @@ pub(crate) struct WardRecord {
 
 impl WardRecord {
     fn new(ward: v1::Ward, steward_slot: u32) -> Self {
-        let name = ward_name(&ward).into();
+        let name = short_name(&ward).into();
         let progress = progress(ward.incarnation, ward.state());
         Self { name, ward, activity: Activity::default(), steward_slot, progress, memory: None }
     }
@@ -289,7 +290,7 @@ impl NodeRecord {
         }
         let behind = |(ward, slot): (&v1::Ward, u32)| {
             // A ward that left and joined again has a new slot, and its incarnations start over.
-            let known = self.slot(ward_name(ward)).filter(|known| *known >= slot);
+            let known = self.slot(short_name(ward)).filter(|known| *known >= slot);
             let known = known.and_then(|slot| self.wards.get(&slot));
             known.is_some_and(|known| known.progress > progress(ward.incarnation, ward.state()))
         };
@@ -505,11 +506,6 @@ pub(crate) fn cores(before: &v1::ProcessUsage, now: &v1::ProcessUsage) -> Option
     let elapsed = at(now)?.duration_since(at(before)?).ok().filter(|elapsed| !elapsed.is_zero())?;
     let used = cpu(now)?.checked_sub(cpu(before)?).filter(|_| before.pid == now.pid)?;
     Some(used.as_secs_f64() / elapsed.as_secs_f64())
-}
-
-/// The name of a ward. Empty if it has no spec.
-pub(crate) fn ward_name(ward: &v1::Ward) -> &str {
-    ward.spec.as_ref().map(|spec| spec.name.as_str()).unwrap_or_default()
 }
 
 /// The slots of the wards in a `Hello`. If it does not list them, wards are numbered from 0.

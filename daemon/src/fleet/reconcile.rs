@@ -8,13 +8,14 @@ use wardkeep_proto::{
     date,
     v1::{self, EventKind, WardState},
 };
+use wardkeep_report::names::short_name;
 use wardkeep_steward::{Event, Steward, Time, WardId};
 
 use crate::{
     failpoint,
     fleet::{
         decision::{Decision, Requester},
-        node_record::{NodeRecord, live_ward, ward_name},
+        node_record::{NodeRecord, live_ward},
         outbox::PendingCommands,
     },
     history::{
@@ -103,7 +104,7 @@ pub(crate) fn outcome(intent: &PendingCommand, hello: &v1::Hello, boot: &str, ep
 }
 
 fn ward_outcome(intent: &PendingCommand, hello: &v1::Hello, epoch: u64) -> Option<String> {
-    let Some(ward) = hello.wards.iter().find(|ward| ward_name(ward) == intent.ward) else {
+    let Some(ward) = hello.wards.iter().find(|ward| short_name(ward) == intent.ward) else {
         return Some("its node no longer hosts it".to_owned());
     };
     let n = ward.incarnation;

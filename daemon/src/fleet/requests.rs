@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::oneshot;
 use wardkeep_config::file::SupervisorConfig;
 use wardkeep_proto::{
     Error, duration,
@@ -210,17 +210,6 @@ impl Fleet {
         }
     }
 
-    /// Asks all nodes for attempts of these calls.
-    pub(crate) fn find_attempts(
-        &mut self,
-        call_ids: &[String],
-        answers: &mpsc::Sender<Vec<v1::EndedAttempt>>,
-    ) {
-        for session in self.nodes.values_mut().filter_map(|record| record.session.as_mut()) {
-            session.find_attempts(call_ids, answers);
-        }
-    }
-
     // --- configuration files ---
 
     /// Applies the supervisor's own file. `now` is what it contains now.
@@ -244,9 +233,7 @@ impl Fleet {
         self.outbox.retain(Retention { max_age, max_bytes });
         let before = std::mem::replace(&mut self.settings.config, now.clone());
         self.fatal_requests.deaths = now.block_after_deaths;
-        self.settings.notify.send_replace(now.notify);
-        self.settings.queues.send_replace(now.limits.queues.clone());
-        self.settings.schedules.send_replace(now.limits.schedules.clone());
+        self.settings.applied.send_replace(now.clone());
         if self.fatal_requests.set_limits(v1::CallLimits { schedules: Vec::new(), ..now.limits }) {
             self.send_rules();
         }

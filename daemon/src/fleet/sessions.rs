@@ -9,15 +9,17 @@ use wardkeep_proto::{
     Error, date, duration, timestamp,
     v1::{self, node_message::Kind as Up, steward_message::Kind as Down},
 };
+use wardkeep_report::names::short_name;
 use wardkeep_server::wire;
 use wardkeep_steward::{Departure, Event, GroupSpec, Member, Phase, Verdict, WardId};
 
 use crate::{
     error::SupervisorError,
     fleet::{
+        effects::new_event,
         fatal_requests::{self, methods},
         messages::{Attach, SessionId},
-        node_record::{NodeRecord, Session, ward_name},
+        node_record::{NodeRecord, Session},
         reconcile,
         state::Fleet,
         validate,
@@ -411,7 +413,7 @@ impl Fleet {
         let runs = |service: &str| {
             self.nodes.iter().filter(|(_, record)| record.session.is_some()).any(|(node, record)| {
                 let Some((_, ward)) = fatal_requests::ward_with(record, service) else { return false };
-                let id = WardId::new(node.clone(), ward_name(ward));
+                let id = WardId::new(node.clone(), short_name(ward));
                 self.steward.ward(&id).is_some_and(|view| view.phase == Phase::Running)
             })
         };
@@ -430,9 +432,8 @@ impl Fleet {
 
     fn record_unblocked(&mut self, requests: &[v1::RequestId], why: &str, actor: &str) {
         let text = format!("nodes accept blocked requests to {} again: {why}", methods(requests));
-        let (at, kind) = (Some(timestamp(Utc::now())), v1::EventKind::RequestUnblocked.into());
-        let (requests, actor) = (requests.to_vec(), actor.to_owned());
-        self.add_event(v1::Event { at, kind, text, requests, actor, ..Default::default() });
+        let event = new_event(v1::EventKind::RequestUnblocked, "", "", text);
+        self.add_event(v1::Event { requests: requests.to_vec(), actor: actor.to_owned(), ..event });
     }
 
     /// Tells all nodes which requests to refuse.
@@ -482,9 +483,7 @@ impl Fleet {
 
     fn record_ward_event(&mut self, node: &str, ward: &str, text: &str) {
         tracing::info!(target: "wardkeep::fleet::sessions", node, ward, "{text}");
-        let (node, ward, text) = (node.to_owned(), ward.to_owned(), text.to_owned());
-        let (at, kind) = (Some(timestamp(Utc::now())), v1::EventKind::Steward.into());
-        self.add_event(v1::Event { at, kind, node, ward, text, ..Default::default() });
+        self.add_event(new_event(v1::EventKind::Steward, node, ward, text.to_owned()));
     }
 
     /// Somebody declares other groups than before: a node, or the supervisor's configuration (`None`).

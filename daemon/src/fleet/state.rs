@@ -9,7 +9,7 @@ use tokio::{
     sync::{mpsc, watch},
     time::Instant,
 };
-use wardkeep_config::file::{ConfigFile, NotifyEntry, SupervisorConfig};
+use wardkeep_config::file::{ConfigFile, SupervisorConfig};
 use wardkeep_server::{error_buffer::ErrorBuffer, metrics::Histogram, throttle::Throttle};
 use wardkeep_steward::Steward;
 
@@ -36,12 +36,8 @@ pub(crate) struct Settings {
     pub(crate) open_to: &'static str,
     /// The supervisor's own errors.
     pub(crate) error_buffer: ErrorBuffer,
-    /// Passes on changes of `[[notify]]`.
-    pub(crate) notify: watch::Sender<Vec<NotifyEntry>>,
-    /// Passes on changes of `[[queue]]`.
-    pub(crate) queues: watch::Sender<Vec<wardkeep_proto::v1::ChangeQueueRequest>>,
-    /// The same for its schedules.
-    pub(crate) schedules: watch::Sender<Vec<wardkeep_proto::v1::Schedule>>,
+    /// Passes on changes of `config`, also to the next term.
+    pub(crate) applied: watch::Sender<SupervisorConfig>,
     pub(crate) jobs: watch::Receiver<JobStats>,
 }
 

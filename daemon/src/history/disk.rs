@@ -1,11 +1,11 @@
 //! A history for tests and simulations: it is in memory, but outlives its supervisor.
 
 use std::{
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, MutexGuard},
     time::Duration,
 };
 
-use wardkeep_proto::{Error, v1};
+use wardkeep_proto::{Error, sync::Mutex, v1};
 
 use crate::{
     error::{StoreError, SupervisorError},
@@ -19,9 +19,9 @@ use crate::{
     },
 };
 
-/// The storage of a simulated history. Clones share the same data.
+/// Where a simulated supervisor keeps its history. The history outlives the supervisor. Clones share it.
 #[derive(Clone)]
-pub(crate) struct Disk(Arc<Mutex<SqlStore>>);
+pub struct Disk(Arc<Mutex<SqlStore>>);
 
 impl Default for Disk {
     #[expect(clippy::expect_used, reason = "only for tests")]
@@ -32,7 +32,7 @@ impl Default for Disk {
 
 impl Disk {
     pub(crate) fn store(&self) -> MutexGuard<'_, SqlStore> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Returns a store on this disk. Each commit first calls `before`, and fails if that does.
@@ -52,12 +52,12 @@ impl Disk {
     }
 
     /// Returns all stored events.
-    pub(crate) fn events(&self) -> Vec<v1::Event> {
+    pub fn events(&self) -> Vec<v1::Event> {
         self.store().page(&Filter::default(), 0, usize::MAX).unwrap_or_default()
     }
 
-    /// Describes the pending commands that are still open.
-    pub(crate) fn intents(&self) -> Vec<String> {
+    /// Pending commands as text: decisions whose effect has not been seen yet.
+    pub fn open_intents(&self) -> Vec<String> {
         let open = self.store().state(0).map(|state| state.intents).unwrap_or_default();
         open.iter().map(|intent| format!("{intent:?}")).collect()
     }

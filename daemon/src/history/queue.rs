@@ -5,11 +5,12 @@
 
 use std::{
     collections::{BTreeSet, VecDeque},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
 };
 
 use chrono::{DateTime, Utc};
 use tokio::sync::Notify;
+use wardkeep_proto::sync::Mutex;
 
 use crate::history::store::{Change, Store, Write};
 
@@ -79,12 +80,6 @@ pub(crate) struct QueuedWrite {
 
 /// A read that waits for the writer, which alone uses the store.
 pub(crate) type ReadRequest = Box<dyn FnOnce(&mut dyn Store, &Shared) + Send>;
-
-impl Shared {
-    pub(crate) fn queue(&self) -> MutexGuard<'_, Queue> {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
 
 impl Queue {
     /// Queues a write and returns its ticket.

@@ -1,4 +1,4 @@
-//! The rules for jobs: which run next and where, and what follows their end. A [`Store`] keeps them.
+//! The rules for jobs: which run next and where, and what follows their end. A [`SqlJobs`] keeps them.
 //!
 //! All methods may block, and all are called from one thread.
 
@@ -31,7 +31,8 @@ use crate::{
     jobs::{
         reason,
         retry::{After, after},
-        store::{Key, Store, millis, owned_key},
+        sql::SqlJobs,
+        store::{Key, millis, owned_key},
     },
 };
 
@@ -43,7 +44,7 @@ const WAIT_BUCKETS: &[f64] = &[0.01, 0.1, 1.0, 10.0, 60.0, 600.0, 3_600.0, 36_00
 
 /// See the [module](self).
 pub(crate) struct JobBook {
-    store: Box<dyn Store>,
+    store: SqlJobs,
     /// Set until the running jobs of the last supervisor have been taken over.
     opened_at: Option<DateTime<Utc>>,
     /// `None` after writes were undone. Then it is read again.
@@ -139,14 +140,14 @@ fn may_still_run(job: &v1::Job, error: &wardkeep_proto::Error, begun: bool) -> b
 
 impl JobBook {
     /// Takes over the jobs of a store. Those that were running when the last supervisor ended may still run.
-    pub(crate) fn open(store: Box<dyn Store>, now: DateTime<Utc>) -> Result<Self, StoreError> {
+    pub(crate) fn open(store: SqlJobs, now: DateTime<Utc>) -> Result<Self, StoreError> {
         let mut book = Self::new(store, now);
         book.take_over()?;
         Ok(book)
     }
 
     /// Like [`Self::open`], but writes nothing yet. The running jobs are taken over before the first transaction.
-    pub(crate) fn new(store: Box<dyn Store>, now: DateTime<Utc>) -> Self {
+    pub(crate) fn new(store: SqlJobs, now: DateTime<Utc>) -> Self {
         Self {
             store,
             opened_at: Some(now),
@@ -182,12 +183,12 @@ impl JobBook {
         Ok(self.summary_and_store()?.0)
     }
 
-    fn summary_and_store(&mut self) -> Result<(&mut Summary, &mut dyn Store), StoreError> {
+    fn summary_and_store(&mut self) -> Result<(&mut Summary, &mut SqlJobs), StoreError> {
         let summary = match &mut self.summary {
             Some(summary) => summary,
-            unknown => unknown.insert(Summary::of(&mut *self.store)?),
+            unknown => unknown.insert(Summary::of(&mut self.store)?),
         };
-        Ok((summary, &mut *self.store))
+        Ok((summary, &mut self.store))
     }
 
     pub(crate) fn begin(&mut self) -> Result<(), StoreError> {
@@ -429,7 +430,7 @@ impl JobBook {
             more |= self.store.remove_old(state, now.timestamp_millis(), BATCH)? == BATCH;
         }
         match &mut self.summary {
-            Some(summary) if more => summary.recount(&mut *self.store)?,
+            Some(summary) if more => summary.recount(&mut self.store)?,
             // This also heals it if the database has lost writes in a failover.
             summary => *summary = None,
         }

@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Request, Status, client::Grpc, metadata::MetadataValue};
 use uuid::Uuid;
 use wardkeep_client::{HedgingLimits, Member, Replicated};
-use wardkeep_config::convert::with;
+use wardkeep_config::{convert::with, file::SupervisorConfig, protobuf::codec::RawCodec};
 use wardkeep_proto::{
     Error, date,
     error::{Code, Kind, OUTCOME_UNKNOWN},
@@ -32,7 +32,6 @@ use crate::{
     jobs::{
         Dispatch, Jobs, Taken,
         book::{Offers, Outcome},
-        codec::RawCodec,
         store::Delivery,
     },
 };
@@ -146,7 +145,7 @@ pub(crate) async fn run(
     jobs: Jobs,
     dispatch: Dispatch,
     mut view: watch::Receiver<Arc<v1::DirectoryView>>,
-    mut queues: watch::Receiver<Vec<v1::ChangeQueueRequest>>,
+    mut config: watch::Receiver<SupervisorConfig>,
     tls: Option<Credentials>,
     lease: Option<Lease>,
     stop: CancellationToken,
@@ -170,10 +169,10 @@ pub(crate) async fn run(
     };
     stop.run_until_cancelled(async {
         // No job begins before its limits apply.
-        configure(&jobs, &mut queues).await;
+        configure(&jobs, &mut config).await;
         let follows_file = async {
-            while queues.changed().await.is_ok() {
-                configure(&jobs, &mut queues).await;
+            while config.changed().await.is_ok() {
+                configure(&jobs, &mut config).await;
             }
         };
         tokio::join!(looks, sends, follows_file)
@@ -190,9 +189,9 @@ pub(crate) async fn run(
 }
 
 /// Applies the settings of queues in the supervisor's file.
-async fn configure(jobs: &Jobs, queues: &mut watch::Receiver<Vec<v1::ChangeQueueRequest>>) {
+async fn configure(jobs: &Jobs, config: &mut watch::Receiver<SupervisorConfig>) {
     loop {
-        let file = queues.borrow_and_update().clone();
+        let file = config.borrow_and_update().limits.queues.clone();
         let Err(error) = jobs.store(move |book| book.configure(&file, Utc::now())).await else { return };
         tracing::warn!(target: "wardkeep::jobs::deliver", "{error}");
         sleep(RETRY_INTERVAL).await;

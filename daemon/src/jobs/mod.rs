@@ -8,7 +8,6 @@
 //!   something, it also takes the jobs that can run, so that they need no transaction of their own.
 
 pub mod book;
-mod codec;
 pub(crate) mod deliver;
 mod rate;
 mod reason;
@@ -20,7 +19,7 @@ pub mod store;
 use std::{
     collections::HashMap,
     path::Path,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, MutexGuard},
     thread,
     time::Duration,
 };
@@ -31,7 +30,7 @@ use tokio::{
     time::Instant,
 };
 use tokio_util::sync::CancellationToken;
-use wardkeep_proto::{Error, v1};
+use wardkeep_proto::{Error, sync::Mutex, v1};
 use wardkeep_server::metrics::Histogram;
 
 use crate::{
@@ -139,7 +138,7 @@ impl Jobs {
     pub(crate) async fn open_with(
         place: String,
         dir: Option<Arc<Path>>,
-        open: impl FnOnce() -> Result<Box<dyn store::Store>, StoreError> + Send + 'static,
+        open: impl FnOnce() -> Result<sql::SqlJobs, StoreError> + Send + 'static,
     ) -> Result<Opened, Error> {
         let unusable = |what: String| SupervisorError::Jobs { what: format!("cannot use {place}: {what}") };
         let is_full = dir.as_deref().is_some_and(disk::is_full);
@@ -242,12 +241,8 @@ impl Jobs {
     }
 
     pub(crate) fn running(&self) -> MutexGuard<'_, HashMap<String, CancellationToken>> {
-        lock(&self.running)
+        self.running.lock()
     }
-}
-
-fn lock(cancels: &Cancels) -> MutexGuard<'_, HashMap<String, CancellationToken>> {
-    cancels.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Carries out requests, as many as are waiting in one transaction.
@@ -293,7 +288,7 @@ fn write(
 impl Taker {
     /// Takes the jobs that can run, and says when to look again. `None` if that has failed.
     fn take(&mut self, book: &mut JobBook) -> Option<(Vec<Delivery>, Option<DateTime<Utc>>)> {
-        book.stopping.retain(|job| lock(&self.running).contains_key(&job.call_id));
+        book.stopping.retain(|job| self.running.lock().contains_key(&job.call_id));
         let offers = self.offers.borrow().clone().filter(|_| !self.taken.is_closed());
         let (Some(offers), now) = (offers, Utc::now()) else { return Some(Default::default()) };
         if now < self.paused_until {
@@ -314,7 +309,7 @@ impl Taker {
                 taken.into_iter().map(|delivery| (delivery, CancellationToken::new())).collect();
             let cancels =
                 taken.iter().map(|(delivery, cancel)| (delivery.job.call_id.clone(), cancel.clone()));
-            lock(&self.running).extend(cancels);
+            self.running.lock().extend(cancels);
             // This fails if the supervisor is ending. The next one asks for these jobs.
             let _ = self.taken.blocking_send(taken);
         }

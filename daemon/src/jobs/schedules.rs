@@ -15,6 +15,7 @@ use tokio::{
 };
 use tonic::{Code, Status, client::Grpc};
 use wardkeep_config::{
+    file::SupervisorConfig,
     protobuf::{self, dynamic, grown, is_idempotent},
     schedules::Timetable,
 };
@@ -50,11 +51,12 @@ const ASKED_NODES: usize = 3;
 /// Adds the jobs of the schedules in `file`, until this is dropped.
 pub(crate) async fn run(
     jobs: Jobs,
-    mut file: watch::Receiver<Vec<v1::Schedule>>,
+    mut file: watch::Receiver<SupervisorConfig>,
     mut view: watch::Receiver<Arc<v1::DirectoryView>>,
     tls: Option<Credentials>,
 ) {
-    let (mut plans, mut asked_at) = (planned(&file.borrow_and_update(), &[]), Instant::now());
+    let (mut plans, mut asked_at) =
+        (planned(&file.borrow_and_update().limits.schedules, &[]), Instant::now());
     loop {
         let (nodes, asks_all) = (view.borrow_and_update().clone(), asked_at.elapsed() >= ASK_INTERVAL);
         if asks_all {
@@ -80,7 +82,7 @@ pub(crate) async fn run(
         tokio::select! {
             () = sleep(pause) => {}
             Ok(()) = nodes_changed, if plans.iter().any(|plan| plan.call.is_none()) => {}
-            Ok(()) = file.changed() => plans = planned(&file.borrow_and_update(), &plans),
+            Ok(()) = file.changed() => plans = planned(&file.borrow_and_update().limits.schedules, &plans),
         }
     }
 }

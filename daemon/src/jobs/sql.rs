@@ -8,15 +8,14 @@ use prost::Message as _;
 use rusqlite::{params, types::Type};
 use wardkeep_proto::v1::{self, JobState};
 
-use self::writes::Writes;
-pub(crate) use self::writes::hold_unrepeatable;
+pub(crate) use self::writes::{SqlJobs, hold_unrepeatable};
 use crate::{
     database::{
-        Bulk, Database, Row, Values, body, number,
+        Bulk, Row, Values, body, number,
         sqlite::{Schema, Sqlite},
     },
     error::StoreError,
-    jobs::store::{Among, Delivery, First, Key, Line, Millis, Number, Store, kept_by_default},
+    jobs::store::{Among, Delivery, First, Key, Line, Millis, Number, kept_by_default},
 };
 
 /// "wdkj".
@@ -98,26 +97,17 @@ const REMOVE: Bulk = Bulk {
 const OLD: &str = "DELETE FROM job WHERE number IN
     (SELECT number FROM job WHERE state = ?1 AND ended < ?2 LIMIT ?3) RETURNING 1";
 
-/// See the [module](self).
-pub(crate) struct SqlJobs {
-    db: Writes,
-}
-
 impl SqlJobs {
-    pub(crate) fn on(db: Box<dyn Database>) -> Box<dyn Store> {
-        Box::new(Self { db: Writes::to(db) })
-    }
-
     /// Opens an SQLite file, or creates it.
     ///
     /// # Errors
     /// Fails with a message of one line that says what to do.
-    pub(crate) fn open(path: &Path) -> Result<Box<dyn Store>, StoreError> {
+    pub(crate) fn open(path: &Path) -> Result<Self, StoreError> {
         Ok(Self::on(Box::new(Sqlite::open(path, &SCHEMA)?)))
     }
 
     #[cfg(test)]
-    pub(crate) fn in_memory() -> Box<dyn Store> {
+    pub(crate) fn in_memory() -> Self {
         Self::on(Box::new(Sqlite::in_memory(&SCHEMA).unwrap()))
     }
 
@@ -131,66 +121,40 @@ impl SqlJobs {
         if wanted.is_empty() {
             return Ok(Vec::new());
         }
-        self.db.read()?.query_all(query, wanted)?.iter().map(body).collect()
-    }
-}
-
-impl Store for SqlJobs {
-    fn begin(&mut self) {
-        self.db.begin();
+        self.read()?.query_all(query, wanted)?.iter().map(body).collect()
     }
 
-    fn commit(&mut self) -> Result<(), StoreError> {
-        self.db.commit()
-    }
-
-    fn savepoint(&mut self) {
-        self.db.savepoint();
-    }
-
-    fn release(&mut self, keep: bool) -> Result<(), StoreError> {
-        self.db.release(keep)
-    }
-
-    fn insert(&mut self, job: &v1::Job, ready: Option<Millis>, request: Vec<u8>) -> Result<(), StoreError> {
-        self.db.insert(job, ready, request)
-    }
-
-    fn update(
-        &mut self,
-        job: &v1::Job,
-        ready: Option<Millis>,
-        reply: Option<&[u8]>,
-    ) -> Result<(), StoreError> {
-        self.db.update(job, ready, reply)
-    }
-
-    fn jobs(&mut self, ids: &[&str]) -> Result<Vec<v1::Job>, StoreError> {
+    /// The jobs that have one of these IDs, in any order.
+    pub(crate) fn jobs(&mut self, ids: &[&str]) -> Result<Vec<v1::Job>, StoreError> {
         self.jobs_with(&WITH_ID, ids.iter().map(|&id| vec![id.to_owned().into()]))
     }
 
-    fn records(&mut self, id: &str) -> Result<Vec<v1::JobRecord>, StoreError> {
+    /// Up to two jobs whose ID starts with `id`.
+    pub(crate) fn records(&mut self, id: &str) -> Result<Vec<v1::JobRecord>, StoreError> {
         // This is the highest character, so every ID that starts with `id` is below `end`.
         let end = format!("{id}{}", char::MAX);
         let sql = "SELECT body, request, reply FROM job WHERE id >= ?1 AND id < ?2 LIMIT 2";
-        self.db.read()?.rows(sql, params![id, end], |row| {
+        self.read()?.rows(sql, params![id, end], |row| {
             let reply = row.get::<Option<Vec<u8>>>(2)?.unwrap_or_default();
             Ok(v1::JobRecord { job: Some(body(row)?), request: row.get(1)?, reply })
         })
     }
 
-    fn highest_ids(&mut self, limit: usize) -> Result<Vec<String>, StoreError> {
-        self.db.read()?.rows(HIGHEST, params![number(limit)], |row| row.get(0))
+    /// The highest IDs.
+    pub(crate) fn highest_ids(&mut self, limit: usize) -> Result<Vec<String>, StoreError> {
+        self.read()?.rows(HIGHEST, params![number(limit)], |row| row.get(0))
     }
 
-    fn waiting(&mut self, keys: Vec<Key>) -> Result<Vec<v1::Job>, StoreError> {
+    /// The jobs with one of these keys that neither run nor have ended, in any order.
+    pub(crate) fn waiting(&mut self, keys: Vec<Key>) -> Result<Vec<v1::Job>, StoreError> {
         self.jobs_with(
             &WITH_KEY,
             keys.into_iter().map(|(method, key)| vec![method.into(), key.into(), RUNNING.into()]),
         )
     }
 
-    fn page(
+    /// The jobs that are in one of these queues and states, and have one of these numbers.
+    pub(crate) fn page(
         &mut self,
         among: &[Among],
         numbers: Range<Number>,
@@ -201,56 +165,71 @@ impl Store for SqlJobs {
         let mut found: Vec<Number> = Vec::new();
         for (queue, state) in among {
             let wanted = params![queue, state, numbers.start, numbers.end, number(limit)];
-            found.append(&mut self.db.read()?.rows(sql, wanted, |row| row.get(0))?);
+            found.append(&mut self.read()?.rows(sql, wanted, |row| row.get(0))?);
         }
         if found.is_empty() {
             return Ok(Vec::new());
         }
         found.sort_unstable_by_key(|number| sign * number);
         let wanted = found.into_iter().take(limit).map(|number| vec![number.into()]).collect();
-        let rows = self.db.read()?.query_all(&WITH_NUMBER, wanted)?;
+        let rows = self.read()?.query_all(&WITH_NUMBER, wanted)?;
         let mut jobs =
             rows.iter().map(|row| Ok((row.get(1)?, body(row)?))).collect::<Result<Vec<_>, StoreError>>()?;
         jobs.sort_by_key(|(number, _): &(Number, _)| sign * number);
         Ok(jobs)
     }
 
-    fn runnable(&mut self, line: &Line, limit: usize) -> Result<Vec<(Millis, Delivery)>, StoreError> {
+    /// The ready jobs of a line that no job with their key holds up, the oldest first, and since when they are ready.
+    pub(crate) fn runnable(
+        &mut self,
+        line: &Line,
+        limit: usize,
+    ) -> Result<Vec<(Millis, Delivery)>, StoreError> {
         let ready = |row: &Row| Ok((row.get(1)?, Delivery { job: body(row)?, request: row.get(2)? }));
-        self.db.read()?.rows(
+        self.read()?.rows(
             READY,
             params![line.queue, line.service, line.priority, RUNNING, number(limit)],
             ready,
         )
     }
 
-    fn first_runnable(&mut self, line: &Line) -> Result<Option<Millis>, StoreError> {
-        self.db.read()?.value(FIRST, params![line.queue, line.service, line.priority, RUNNING, 1])
+    /// Since when the first of these is ready.
+    pub(crate) fn first_runnable(&mut self, line: &Line) -> Result<Option<Millis>, StoreError> {
+        self.read()?.value(FIRST, params![line.queue, line.service, line.priority, RUNNING, 1])
     }
 
-    fn first_ready(&mut self, line: &Line) -> Result<Option<Millis>, StoreError> {
-        self.db.read()?.value(OLDEST, params![line.queue, line.service, line.priority])
+    /// Since when the oldest job of a line is ready, even if it is held up.
+    pub(crate) fn first_ready(&mut self, line: &Line) -> Result<Option<Millis>, StoreError> {
+        self.read()?.value(OLDEST, params![line.queue, line.service, line.priority])
     }
 
-    fn due(&mut self, now: Millis, limit: usize) -> Result<Vec<v1::Job>, StoreError> {
-        self.db.read()?.rows(DUE, params![now, number(limit)], body)
+    /// The jobs whose `due_at` has come, the earliest first.
+    pub(crate) fn due(&mut self, now: Millis, limit: usize) -> Result<Vec<v1::Job>, StoreError> {
+        self.read()?.rows(DUE, params![now, number(limit)], body)
     }
 
-    fn next_due(&mut self) -> Result<Option<Millis>, StoreError> {
-        self.db.read()?.value(NEXT, &[])
+    pub(crate) fn next_due(&mut self) -> Result<Option<Millis>, StoreError> {
+        self.read()?.value(NEXT, &[])
     }
 
-    fn remove_old(&mut self, state: JobState, now: Millis, limit: usize) -> Result<usize, StoreError> {
+    /// Removes jobs in this state whose time to be kept is over. Returns how many.
+    pub(crate) fn remove_old(
+        &mut self,
+        state: JobState,
+        now: Millis,
+        limit: usize,
+    ) -> Result<usize, StoreError> {
         let before = now - kept_by_default(state).num_milliseconds();
-        Ok(self.db.write()?.query(OLD, params![state as i32, before, number(limit)])?.len())
+        Ok(self.write()?.query(OLD, params![state as i32, before, number(limit)])?.len())
     }
 
-    fn remove(&mut self, jobs: Vec<Number>) -> Result<(), StoreError> {
-        self.db.write()?.execute_all(&REMOVE, jobs.into_iter().map(|number| vec![number.into()]).collect())
+    pub(crate) fn remove(&mut self, jobs: Vec<Number>) -> Result<(), StoreError> {
+        self.write()?.execute_all(&REMOVE, jobs.into_iter().map(|number| vec![number.into()]).collect())
     }
 
-    fn counts(&mut self) -> Result<Vec<(String, v1::JobCount)>, StoreError> {
-        self.db.read()?.rows(
+    /// How many jobs there are, by the name of their queue. No count is 0.
+    pub(crate) fn counts(&mut self) -> Result<Vec<(String, v1::JobCount)>, StoreError> {
+        self.read()?.rows(
             "SELECT queue, service, state, jobs FROM job_count WHERE jobs > 0 ORDER BY 1, 2, 3",
             &[],
             |row| {
@@ -260,30 +239,36 @@ impl Store for SqlJobs {
         )
     }
 
-    fn queues(&mut self) -> Result<Vec<v1::JobQueue>, StoreError> {
-        self.db.read()?.rows("SELECT body FROM queue ORDER BY name", &[], body)
+    /// The queues that have settings of their own.
+    pub(crate) fn queues(&mut self) -> Result<Vec<v1::JobQueue>, StoreError> {
+        self.read()?.rows("SELECT body FROM queue ORDER BY name", &[], body)
     }
 
-    fn set_queue(&mut self, name: &str, settings: Option<&v1::JobQueue>) -> Result<(), StoreError> {
+    /// Stores the settings of a queue, or removes them.
+    pub(crate) fn set_queue(
+        &mut self,
+        name: &str,
+        settings: Option<&v1::JobQueue>,
+    ) -> Result<(), StoreError> {
         match settings.map(v1::JobQueue::encode_to_vec) {
-            Some(body) => self.db.write()?.upsert("queue", ("name", "body"), params![name, body]),
-            None => self.db.write()?.execute("DELETE FROM queue WHERE name = ?1", params![name]),
+            Some(body) => self.write()?.upsert("queue", ("name", "body"), params![name, body]),
+            None => self.write()?.execute("DELETE FROM queue WHERE name = ?1", params![name]),
         }
     }
 
-    fn used_until(&mut self, queue: &str, key: &str) -> Result<Option<f64>, StoreError> {
-        self.db
-            .read()?
-            .value("SELECT until FROM rate_used WHERE queue = ?1 AND key = ?2", params![queue, key])
+    /// Until when a queue, or a key in it, has used up its [rate](super::rate).
+    pub(crate) fn used_until(&mut self, queue: &str, key: &str) -> Result<Option<f64>, StoreError> {
+        self.read()?.value("SELECT until FROM rate_used WHERE queue = ?1 AND key = ?2", params![queue, key])
     }
 
-    fn use_until(&mut self, queue: &str, key: &str, until: f64) -> Result<(), StoreError> {
-        self.db.write()?.upsert("rate_used", ("queue, key", "until"), params![queue, key, until])
+    pub(crate) fn use_until(&mut self, queue: &str, key: &str, until: f64) -> Result<(), StoreError> {
+        self.write()?.upsert("rate_used", ("queue, key", "until"), params![queue, key, until])
     }
 
-    fn tidy(&mut self, now: Millis) -> Result<(), StoreError> {
-        self.db.write()?.execute("DELETE FROM job_count WHERE jobs = 0", &[])?;
-        self.db.write()?.execute("DELETE FROM rate_used WHERE until < ?1", params![now as f64])
+    /// Removes rates and counts that no longer matter.
+    pub(crate) fn tidy(&mut self, now: Millis) -> Result<(), StoreError> {
+        self.write()?.execute("DELETE FROM job_count WHERE jobs = 0", &[])?;
+        self.write()?.execute("DELETE FROM rate_used WHERE until < ?1", params![now as f64])
     }
 }
 

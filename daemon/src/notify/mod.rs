@@ -18,7 +18,7 @@ use tokio::{
     sync::watch,
     time::{Instant, sleep},
 };
-use wardkeep_config::file::NotifyEntry;
+use wardkeep_config::file::SupervisorConfig;
 use wardkeep_proto::v1;
 use wardkeep_report::{alarms::Diagnosis, format::now};
 use wardkeep_server::error_buffer::ErrorBuffer;
@@ -35,9 +35,9 @@ const FILE: &str = "notified.json";
 /// By the name of the program.
 type Saved = BTreeMap<String, Vec<SavedProblem>>;
 
-/// Tells the programs in `entries` about the problems of the fleet. Dropping the future kills those that run.
+/// Tells the programs of `[[notify]]` about the problems of the fleet. Dropping the future kills those that run.
 pub(crate) async fn run(
-    entries: watch::Receiver<Vec<NotifyEntry>>,
+    config: watch::Receiver<SupervisorConfig>,
     fleet: impl Fn() -> v1::Fleet,
     data_dir: Option<PathBuf>,
     failures: watch::Sender<Vec<String>>,
@@ -47,7 +47,7 @@ pub(crate) async fn run(
     let (mut recipients, mut running) =
         (load(file.as_deref()).await.unwrap_or_default(), FuturesUnordered::new());
     loop {
-        let entries = entries.borrow().clone();
+        let entries = config.borrow().notify.clone();
         recipients.retain(|name, it| it.is_being_told() || entries.iter().any(|entry| entry.name == *name));
         failures.send_replace(recipients.values().filter_map(|it| it.failure.clone()).collect());
         let fleet = if entries.is_empty() { v1::Fleet::default() } else { fleet() };

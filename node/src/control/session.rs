@@ -27,6 +27,7 @@ use tower::{ServiceExt as _, retry::backoff::Backoff as _};
 use wardkeep_proto::{
     Error,
     batched_writes::BatchedWrites,
+    causes::root_cause,
     checked::Checked,
     endpoint::{endpoint, is_tls, reconnect_backoff, tls_endpoint},
     supervisors::Supervisors,
@@ -38,7 +39,7 @@ use wardkeep_proto::{
 };
 use wardkeep_server::{error_buffer::ErrorBuffer, peer};
 
-use crate::error::{NodeError, root_cause};
+use crate::error::NodeError;
 
 /// Capacity of the queue of messages to the supervisor. If it is full, the supervisor has stopped reading,
 /// and the control loop drops the session.

@@ -17,14 +17,14 @@ use std::{
     fmt,
     hash::Hasher as _,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 
 use arc_swap::ArcSwapOption;
 use tokio::time::Instant;
 use uuid::Uuid;
-use wardkeep_proto::v1;
+use wardkeep_proto::{sync::Mutex, v1};
 
 use self::{
     call_file::{CallFile, Run, Stamped, was_harmless},
@@ -102,10 +102,6 @@ struct Rules {
 }
 
 impl FatalRequests {
-    fn notes(&self) -> MutexGuard<'_, Notes> {
-        self.notes.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Begins to note requests, in a file that belongs to the node of this name at this supervisor. Returns what the
     /// last process was working on when it died.
     pub(crate) fn open(&self, node: &str, supervisor: &str, boot: Uuid) -> Option<v1::DeadProcess> {
@@ -113,7 +109,7 @@ impl FatalRequests {
         let _ = std::fs::create_dir(std::env::temp_dir());
         match CallFile::open(&path(node, supervisor), boot) {
             Ok((file, died)) => {
-                self.notes().file = Some(file);
+                self.notes.lock().file = Some(file);
                 died
             }
             Err(error) => {
@@ -125,18 +121,18 @@ impl FatalRequests {
 
     /// Stops noting requests, because the process ends in order.
     pub(crate) fn close(&self) {
-        drop(self.notes().file.take());
+        drop(self.notes.lock().file.take());
     }
 
     /// Takes note of what identifies the release of this process.
     pub(crate) fn set_node_release(&self, release: &[u8]) {
-        self.notes().node_release = release_hash(release);
+        self.notes.lock().node_release = release_hash(release);
     }
 
     /// Takes note of what identifies the release of a program that serves.
     pub(crate) fn set_ward_release(&self, slot: u32, release: &[u8]) {
         let hash = release_hash(release);
-        let mut notes = self.notes();
+        let mut notes = self.notes.lock();
         notes.owes_releases |= notes.ward_releases.insert(slot, hash) != Some(hash);
     }
 
@@ -145,7 +141,7 @@ impl FatalRequests {
         if !self.supervisor_takes_evidence() {
             return None;
         }
-        let mut notes = self.notes();
+        let mut notes = self.notes.lock();
         let mut evidence = v1::RequestEvidence { successes: notes.successes.take(), ..Default::default() };
         if std::mem::take(&mut notes.owes_releases) {
             evidence.succeeded_suspects =
@@ -173,7 +169,7 @@ impl FatalRequests {
         let key = std::array::from_fn(|part| u64::from_le_bytes(parts[part]));
         let hash = |blocked: &v1::BlockedRequest| blocked.request.as_ref().map_or(0, |request| request.hash);
         let blocked = rules.blocked.into_iter().map(|blocked| (hash(&blocked), blocked)).collect();
-        let mut notes = self.notes();
+        let mut notes = self.notes.lock();
         notes.successes.watch(&rules.suspects);
         notes.owes_releases = true;
         let has_suspects = !rules.suspects.is_empty();
@@ -190,7 +186,8 @@ impl FatalRequests {
 
     /// The requests that this run of a ward is working on. They do not count again if the process dies.
     pub(crate) fn unfinished(&self, run: Run) -> Vec<v1::RequestId> {
-        let mut requests = self.notes().file.as_mut().map(|file| file.unfinished(run)).unwrap_or_default();
+        let mut requests =
+            self.notes.lock().file.as_mut().map(|file| file.unfinished(run)).unwrap_or_default();
         requests.retain(|request| self.is_to_report(request));
         requests
     }
@@ -256,7 +253,7 @@ impl Recogniser {
         if let Some(blocked) = blocked.filter(|_| self.rules.told.elapsed() < BLOCKED_ALONE) {
             return Some(Recognised::Blocked(blocked.clone()));
         }
-        let mut notes = self.requests.notes();
+        let mut notes = self.requests.notes.lock();
         let request = Stamped { hash, stamp: self.rules.stamp, release: notes.release_of(self.run.ward) };
         let slot = notes.file.as_mut().and_then(|file| file.note(&self.method, request, self.run));
         drop(notes);
@@ -285,14 +282,14 @@ pub(crate) struct NotedRequest {
 impl NotedRequest {
     /// See [`CallFile::cut_off`].
     pub(crate) fn cut_off(&self) -> Option<v1::RequestId> {
-        let request = self.requests.notes().file.as_mut()?.cut_off(self.slot?)?;
+        let request = self.requests.notes.lock().file.as_mut()?.cut_off(self.slot?)?;
         self.requests.is_to_report(&request).then_some(request)
     }
 
     /// The ward has begun its reply. A death does not count against the request any more.
     pub(crate) fn reply_begun(&mut self) {
         if let Some(slot) = self.slot.take()
-            && let Some(file) = &mut self.requests.notes().file
+            && let Some(file) = &mut self.requests.notes.lock().file
         {
             file.ended(slot, self.request.hash);
         }
@@ -311,7 +308,7 @@ impl fmt::Debug for NotedRequest {
 
 impl Drop for NotedRequest {
     fn drop(&mut self) {
-        let mut notes = self.requests.notes();
+        let mut notes = self.requests.notes.lock();
         let Notes { file: Some(file), successes, .. } = &mut *notes else { return };
         if let Some(slot) = self.slot {
             file.ended(slot, self.request.hash);

@@ -3,7 +3,7 @@
 use std::{
     collections::{BTreeMap, VecDeque},
     sync::{
-        Arc, Mutex, MutexGuard, OnceLock, PoisonError,
+        Arc, MutexGuard, OnceLock,
         atomic::{AtomicBool, Ordering::Relaxed},
     },
     time::Duration,
@@ -12,7 +12,7 @@ use std::{
 use chrono::Utc;
 use tokio::time::Instant;
 use uuid::Uuid;
-use wardkeep_proto::{Error, context::RequestContext, v1};
+use wardkeep_proto::{Error, context::RequestContext, sync::Mutex, v1};
 use wardkeep_server::wire::MOST_DEPENDENCIES;
 
 use super::{OutgoingCalls, RETRY_PAUSE, Registry, canary::Reply};
@@ -108,11 +108,11 @@ impl CopyCalls {
     }
 
     pub(super) fn ward(&self) -> &OutgoingCalls {
-        self.ward.get_or_init(|| self.registry.wards().entry(self.slot).or_default().clone())
+        self.ward.get_or_init(|| self.registry.wards.lock().entry(self.slot).or_default().clone())
     }
 
     pub(super) fn state(&self) -> MutexGuard<'_, CopyState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Describes the latest calls of a proxy, which is in no node. Call it once a second, with the time since its start.

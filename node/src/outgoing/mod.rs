@@ -15,14 +15,14 @@ pub mod way_out;
 
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError, atomic::AtomicBool},
+    sync::{Arc, MutexGuard, atomic::AtomicBool},
     time::Duration,
 };
 
 use chrono::{DateTime, Utc};
 use futures_util::future::AbortHandle;
 use tokio::time::Instant;
-use wardkeep_proto::{Error, duration, protocol::http::is_unnamed, v1};
+use wardkeep_proto::{Error, duration, protocol::http::is_unnamed, sync::Mutex, v1};
 use wardkeep_server::wire::{MAX_FAILURE_RATE, MOST_DEPENDENCIES};
 
 pub use self::copy::CopyCalls;
@@ -44,17 +44,13 @@ pub(crate) struct Registry {
 }
 
 impl Registry {
-    fn wards(&self) -> MutexGuard<'_, BTreeMap<u32, Arc<OutgoingCalls>>> {
-        self.wards.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// The wards that have made calls.
     pub(crate) fn all(&self) -> Vec<(u32, Arc<OutgoingCalls>)> {
-        self.wards().iter().map(|(slot, calls)| (*slot, calls.clone())).collect()
+        self.wards.lock().iter().map(|(slot, calls)| (*slot, calls.clone())).collect()
     }
 
     pub(crate) fn forget(&self, slot: u32) {
-        self.wards().remove(&slot);
+        self.wards.lock().remove(&slot);
     }
 }
 
@@ -165,7 +161,7 @@ impl State {
 
 impl OutgoingCalls {
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Describes the latest calls. Call it once a second. `now` and `today` are the same moment.

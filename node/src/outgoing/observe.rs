@@ -20,6 +20,7 @@ use wardkeep_proto::{
     error::{Code, read_headers},
     headers::{self, GRPC_STATUS, find_header},
     outgoing::{Observer, Reply},
+    protocol::grpc::is_about_server,
 };
 
 use super::{
@@ -57,11 +58,6 @@ impl Observer for CopyCalls {
             Ok(reply.map(|body| Body::new(Observed { body, call })))
         })
     }
-}
-
-/// Health checks and reflection are no dependency.
-fn is_about_server(path: &str) -> bool {
-    path.starts_with("/grpc.health.") || path.starts_with("/grpc.reflection.")
 }
 
 /// Counts as cancelled if it is dropped before its end.

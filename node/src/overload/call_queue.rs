@@ -6,7 +6,7 @@ mod load;
 mod permit;
 
 use std::{
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, MutexGuard},
     time::Duration,
 };
 
@@ -14,6 +14,7 @@ use tokio::{
     sync::oneshot,
     time::{Instant, timeout},
 };
+use wardkeep_proto::sync::Mutex;
 
 use self::load::{LoadAverage, Reported};
 pub(crate) use self::permit::CallPermit;
@@ -132,9 +133,9 @@ impl WaitingCall {
         loop {
             if let Ok(answer) = timeout(left().min(LOOK_INTERVAL), &mut self.answer).await {
                 // The queue answers all calls.
-                return answer.unwrap_or_else(|_| Err(queue.refusal(&queue.lock())));
+                return answer.unwrap_or_else(|_| Err(queue.refusal(&queue.admission.lock())));
             }
-            let mut admission = queue.lock();
+            let mut admission = queue.admission.lock();
             admission.advance(queue.now());
             if left().is_zero() && admission.time_out(self.position) {
                 return Err(queue.refusal(&admission));
@@ -148,7 +149,7 @@ impl Drop for WaitingCall {
     fn drop(&mut self) {
         // Otherwise it has had its answer.
         if self.answer.is_empty() && !self.answer.is_terminated() {
-            self.queue.lock().give_up(self.queue.now(), self.position);
+            self.queue.admission.lock().give_up(self.queue.now(), self.position);
         }
     }
 }
@@ -165,10 +166,6 @@ impl CallQueue {
         })
     }
 
-    fn lock(&self) -> MutexGuard<'_, Admission<Waiter>> {
-        self.admission.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn at(&self, instant: Instant) -> Duration {
         instant.saturating_duration_since(self.created)
     }
@@ -179,7 +176,7 @@ impl CallQueue {
 
     /// Sets how many copies take calls. With none, the first calls are admitted, and find out whether one is coming.
     pub(crate) fn set_copies(self: &Arc<Self>, copies: usize) {
-        let mut admission = self.lock();
+        let mut admission = self.admission.lock();
         admission.advance(self.now());
         admission.workers = self.settings.workers.map(|workers| workers * copies.max(1));
         self.admit(admission);
@@ -187,7 +184,7 @@ impl CallQueue {
 
     /// Whether a call would be admitted at once.
     pub(crate) fn has_room(&self) -> bool {
-        self.lock().has_room()
+        self.admission.lock().has_room()
     }
 
     /// A call has arrived.
@@ -198,7 +195,7 @@ impl CallQueue {
         tenant: Option<&Arc<Tenant>>,
     ) -> Entry {
         let mut answer = None;
-        let mut admission = self.lock();
+        let mut admission = self.admission.lock();
         let arrival = admission.arrive(self.at(now), call, tenant, || {
             let (waiter, receiver) = oneshot::channel();
             answer = Some(receiver);
@@ -224,7 +221,7 @@ impl CallQueue {
             drop(admission);
             // If the caller has just left, the permit comes back, is dropped, and admits the next call.
             let _ = waiter.send(answer);
-            admission = self.lock();
+            admission = self.admission.lock();
         }
     }
 
@@ -254,7 +251,7 @@ mod tests {
 
     /// How many calls are in progress, and how many wait.
     fn counts(queue: &CallQueue) -> (usize, usize) {
-        let admission = queue.lock();
+        let admission = queue.admission.lock();
         (admission.inside(), admission.waiting())
     }
 

@@ -4,14 +4,12 @@
 //! calls that are refused for the same reason within a moment get the same reply. Its error was logged once, and
 //! its ID leads there.
 
-use std::{
-    sync::{Mutex, PoisonError},
-    time::Duration,
-};
+use std::time::Duration;
 
 use http::{HeaderMap, Response};
 use tokio::time::Instant;
 use tonic::body::Body;
+use wardkeep_proto::sync::Mutex;
 
 /// How long a reply is used again.
 const SHARED_FOR: Duration = Duration::from_millis(100);
@@ -23,7 +21,7 @@ pub(crate) struct Refusal(Mutex<Option<(Instant, HeaderMap)>>);
 impl Refusal {
     /// Returns the latest refusal, or makes a new one. A refusal has no body.
     pub(crate) fn reply(&self, now: Instant, make: impl FnOnce() -> Response<Body>) -> Response<Body> {
-        let mut latest = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut latest = self.0.lock();
         if let Some((_, headers)) = latest.as_ref().filter(|(at, _)| now < *at + SHARED_FOR) {
             let mut response = Response::new(Body::empty());
             *response.headers_mut() = headers.clone();

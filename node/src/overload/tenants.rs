@@ -11,7 +11,7 @@ use std::{
     collections::HashMap,
     fmt,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicUsize, Ordering::Relaxed},
     },
     time::Duration,
@@ -19,6 +19,7 @@ use std::{
 
 use http::{HeaderMap, HeaderName};
 use tokio::time::Instant;
+use wardkeep_proto::sync::Mutex;
 
 use super::refusal::Refusal;
 
@@ -261,17 +262,13 @@ impl Tenant {
         Arc::new(Self::new(name.into(), &TenantLimits::new().share(share), Duration::ZERO))
     }
 
-    fn buckets(&self) -> MutexGuard<'_, Vec<Bucket>> {
-        self.buckets.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Admits a call if no limit is in the way.
     fn enter(self: &Arc<Self>, now: Duration) -> Result<(), OverLimit> {
         let over = |limit: String, wait| OverLimit { tenant: self.clone(), limit, wait };
         if let Some(limit) = self.concurrency.filter(|limit| self.inside.load(Relaxed) >= *limit) {
             return Err(over(format!("{limit} calls at a time"), Duration::from_millis(100)));
         }
-        let mut buckets = self.buckets();
+        let mut buckets = self.buckets.lock();
         buckets.iter_mut().for_each(|bucket| bucket.refill(now));
         let full = buckets.iter().filter_map(|bucket| Some((bucket.wait()?, bucket.rate)));
         if let Some((wait, rate)) = full.max_by_key(|(wait, _)| *wait) {
@@ -287,7 +284,8 @@ impl Tenant {
 
     fn charge(&self, unit: Unit, amount: f64) {
         if self.is_metered {
-            self.buckets()
+            self.buckets
+                .lock()
                 .iter_mut()
                 .filter(|bucket| bucket.rate.unit == unit)
                 .for_each(|it| it.left -= amount);
@@ -308,7 +306,7 @@ impl Tenant {
 
     /// Nothing would be lost if it was forgotten.
     fn is_idle(&self, now: Duration) -> bool {
-        let mut buckets = self.buckets();
+        let mut buckets = self.buckets.lock();
         buckets.iter_mut().for_each(|bucket| bucket.refill(now));
         self.inside.load(Relaxed) == 0 && buckets.iter().all(|bucket| bucket.left >= bucket.rate.amount)
     }
@@ -355,7 +353,7 @@ impl TenantTable {
     }
 
     fn find(&self, name: &str, now: Duration) -> Arc<Tenant> {
-        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.known.lock();
         if let Some(tenant) = known.get(name) {
             return tenant.clone();
         }
@@ -429,7 +427,7 @@ mod tests {
         for n in 0..MAX_TENANTS * 2 {
             let _ = table.enter(&headers(&n.to_string()), now);
         }
-        assert!(table.known.lock().unwrap().len() <= MAX_TENANTS + 1);
+        assert!(table.known.lock().len() <= MAX_TENANTS + 1);
     }
 
     #[test]

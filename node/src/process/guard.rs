@@ -15,7 +15,7 @@ use std::{
     fmt::Display,
     io::{self, ErrorKind, PipeWriter, Write as _},
     process::Stdio,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 
@@ -28,7 +28,7 @@ use tokio::{
     process::{Child, Command},
     time::timeout,
 };
-use wardkeep_proto::{backoff::doubling, new_id};
+use wardkeep_proto::{backoff::doubling, new_id, sync::Mutex};
 
 use super::ProcessStats;
 
@@ -109,10 +109,6 @@ pub(crate) struct Group {
 }
 
 impl Guard {
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Starts a program that leads a process group of its own.
     ///
     /// The state stays locked until the program is registered. Otherwise [`Self::owns_process`] could be
@@ -122,7 +118,7 @@ impl Guard {
     /// Fails if the program cannot be started.
     pub(crate) fn start(self: &Arc<Self>, mut command: Command) -> io::Result<(Child, Group)> {
         let mark = new_id();
-        let mut state = self.state();
+        let mut state = self.0.lock();
         state.ensure_started();
         state.send('?', mark);
         let child = command.env(MARK_VARIABLE, mark.to_string()).spawn()?;
@@ -137,7 +133,7 @@ impl Guard {
 
     /// Writes lines that had to wait, and replaces a guard process that has ended. Call it at intervals.
     pub(crate) fn maintain(&self) {
-        let mut state = self.state();
+        let mut state = self.0.lock();
         if let Some(process) = &mut state.process {
             let ended = !matches!(process.shell.try_wait(), Ok(None));
             if ended || write(&process.pipe, &mut process.unwritten).is_err() {
@@ -149,20 +145,20 @@ impl Guard {
     /// Whether a child of this process is a program or the guard process. Such children must not be reaped as
     /// orphans.
     pub(crate) fn owns_process(&self, pid: i32) -> bool {
-        let state = self.state();
+        let state = self.0.lock();
         let shell = state.process.as_ref().and_then(|process| process.shell.id());
         state.groups.contains(&pid) || shell.is_some_and(|shell| shell.cast_signed() == pid)
     }
 
     /// Whether this process group belongs to a program, or belonged to one that has ended recently.
     pub(crate) fn owns_group(&self, group: i32) -> bool {
-        let state = self.state();
+        let state = self.0.lock();
         state.groups.contains(&group) || state.past_groups.contains(&group)
     }
 
     /// Ends the guard process and waits for it. It kills the groups that are still listed.
     pub(crate) async fn dismiss(&self) {
-        let Some(GuardProcess { mut shell, pipe, .. }) = self.state().process.take() else { return };
+        let Some(GuardProcess { mut shell, pipe, .. }) = self.0.lock().process.take() else { return };
         drop(pipe);
         if timeout(STOP_TIMEOUT, shell.wait()).await.is_err() {
             let _ = shell.start_kill();
@@ -286,7 +282,7 @@ impl Group {
 impl Drop for Group {
     fn drop(&mut self) {
         self.signal(Signal::SIGKILL);
-        let mut state = self.guard.state();
+        let mut state = self.guard.0.lock();
         state.groups.remove(&self.id.as_raw());
         if state.past_groups.len() >= MAX_PAST_GROUPS {
             state.past_groups.pop_front();
@@ -317,9 +313,9 @@ mod tests {
         let guard = Arc::new(Guard::default());
         let (mut kept, kept_id) = group_of_sleepers();
         let (mut ended, ended_id) = group_of_sleepers();
-        guard.state().ensure_started();
+        guard.0.lock().ensure_started();
         for (id, sign) in [(kept_id, '+'), (ended_id, '+'), (kept_id, '-')] {
-            guard.state().send(sign, id.as_raw());
+            guard.0.lock().send(sign, id.as_raw());
         }
         guard.dismiss().await;
         assert!(!timeout(Duration::from_secs(10), ended.wait()).await.unwrap().unwrap().success());
@@ -331,13 +327,13 @@ mod tests {
     #[tokio::test]
     async fn a_program_that_was_just_being_started_is_found_by_its_mark() {
         let guard = Arc::new(Guard::default());
-        guard.state().ensure_started();
+        guard.0.lock().ensure_started();
         let marks = [(); 3].map(|()| new_id());
         let mut begun = marks.map(|mark| sleepers().env(MARK_VARIABLE, mark.to_string()).spawn().unwrap());
-        guard.state().send('?', marks[0]);
-        guard.state().send('+', i32::MAX);
-        guard.state().send('-', i32::MAX);
-        guard.state().send('?', marks[1]);
+        guard.0.lock().send('?', marks[0]);
+        guard.0.lock().send('+', i32::MAX);
+        guard.0.lock().send('-', i32::MAX);
+        guard.0.lock().send('?', marks[1]);
         guard.dismiss().await;
         let ended = timeout(Duration::from_secs(10), begun[1].wait()).await.unwrap().unwrap();
         assert!(!ended.success());
@@ -352,10 +348,10 @@ mod tests {
         let guard = Arc::new(Guard::default());
         let (mut child, group) = guard.start(sleepers()).unwrap();
         let id = group.id();
-        let first = guard.state().process.as_ref().unwrap().shell.id().unwrap();
+        let first = guard.0.lock().process.as_ref().unwrap().shell.id().unwrap();
         kill(Pid::from_raw(first.cast_signed()), Signal::SIGKILL).unwrap();
         let replaced = async {
-            while guard.state().process.as_ref().and_then(|process| process.shell.id()) == Some(first) {
+            while guard.0.lock().process.as_ref().and_then(|process| process.shell.id()) == Some(first) {
                 guard.maintain();
                 tokio::task::yield_now().await;
             }
@@ -370,19 +366,19 @@ mod tests {
     #[tokio::test]
     async fn a_guard_that_does_not_read_does_not_block_the_node() {
         let guard = Arc::new(Guard::default());
-        guard.state().ensure_started();
-        let shell = guard.state().process.as_ref().unwrap().shell.id().unwrap();
+        guard.0.lock().ensure_started();
+        let shell = guard.0.lock().process.as_ref().unwrap().shell.id().unwrap();
         let shell = Pid::from_raw(shell.cast_signed());
         kill(shell, Signal::SIGSTOP).unwrap();
         // No process group can have this ID.
         for _ in 0..20_000 {
-            guard.state().send('+', i32::MAX);
-            guard.state().send('-', i32::MAX);
+            guard.0.lock().send('+', i32::MAX);
+            guard.0.lock().send('-', i32::MAX);
         }
-        assert!(!guard.state().process.as_ref().unwrap().unwritten.is_empty());
+        assert!(!guard.0.lock().process.as_ref().unwrap().unwritten.is_empty());
         kill(shell, Signal::SIGCONT).unwrap();
         let caught_up = async {
-            while !guard.state().process.as_ref().unwrap().unwritten.is_empty() {
+            while !guard.0.lock().process.as_ref().unwrap().unwritten.is_empty() {
                 guard.maintain();
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }

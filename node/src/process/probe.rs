@@ -8,16 +8,13 @@ use tonic::transport::{Channel, Endpoint};
 use tonic_health::pb::{
     HealthCheckRequest, health_check_response::ServingStatus, health_client::HealthClient,
 };
-use wardkeep_proto::{Error, endpoint::endpoint, error::Code};
+use wardkeep_proto::{Error, causes::root_cause, endpoint::endpoint, error::Code};
 use wardkeep_server::upstream::parse_probe;
 
-use crate::{
-    error::root_cause,
-    process::{
-        Guard, LastWords, Program,
-        http_probe::{self, Redirects, host_and_port},
-        subprocess,
-    },
+use crate::process::{
+    Guard, LastWords, Program,
+    http_probe::{self, Redirects, host_and_port},
+    subprocess,
 };
 
 /// Bytes of a command's output that are kept.

@@ -2,11 +2,11 @@
 
 use std::{
     collections::VecDeque,
-    sync::{Mutex, MutexGuard, OnceLock, PoisonError},
+    sync::{MutexGuard, OnceLock},
 };
 
 use chrono::{DateTime, Utc};
-use wardkeep_proto::{cut, date, v1};
+use wardkeep_proto::{cut, date, sync::Mutex, v1};
 
 use crate::process::{
     LastWords,
@@ -146,21 +146,21 @@ impl Tail {
 
     /// Keeps the output in these files, too. Call it before the first line.
     pub(crate) fn attach(&self, files: OutputFiles) {
-        let kept = &mut *self.kept();
+        let kept = &mut *self.kept.lock();
         kept.inherited = files.last_sequence();
         kept.newest = kept.inherited;
-        self.files.get_or_init(|| files.into());
+        self.files.get_or_init(|| Mutex::new(files));
     }
 
     pub(crate) fn has_unwritten(&self) -> bool {
-        !self.kept().unwritten.is_empty()
+        !self.kept.lock().unwritten.is_empty()
     }
 
     /// Writes the lines that wait for the disk, and returns the files. It may block.
     pub(crate) fn flush(&self) -> Option<MutexGuard<'_, OutputFiles>> {
-        let mut files = self.files.get()?.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut files = self.files.get()?.lock();
         let (bytes, limit) = {
-            let kept = &mut *self.kept();
+            let kept = &mut *self.kept.lock();
             (std::mem::take(&mut kept.unwritten), kept.limits.disk)
         };
         if !bytes.is_empty() {
@@ -171,17 +171,13 @@ impl Tail {
 
     /// Changes how much is kept.
     pub(crate) fn limit(&self, limits: OutputLimits) {
-        let kept = &mut *self.kept();
+        let kept = &mut *self.kept.lock();
         kept.limits = limits;
         kept.trim();
     }
 
-    fn kept(&self) -> MutexGuard<'_, Kept> {
-        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(super) fn push(&self, line: v1::OutputLine) {
-        let kept = &mut *self.kept();
+        let kept = &mut *self.kept.lock();
         kept.newest += 1;
         kept.bytes += size(&line);
         let line = v1::OutputLine { sequence: kept.newest, ..line };
@@ -194,13 +190,13 @@ impl Tail {
 
     /// Sequence number of the newest line, or 0 if there has been none.
     pub(crate) fn newest(&self) -> u64 {
-        self.kept().newest
+        self.kept.lock().newest
     }
 
     /// The last lines that an incarnation printed to standard error, or to standard output if standard error
     /// is empty.
     pub(crate) fn last_words(&self, source: Source<'_>) -> LastWords {
-        let kept = self.kept();
+        let kept = self.kept.lock();
         let of = |stream| {
             let lines = kept.dropped.iter().chain(&kept.lines).rev();
             let its = lines.filter(|line| {
@@ -217,7 +213,7 @@ impl Tail {
     /// `most` limits the number of lines and of bytes. If there are more, the first ones are returned, and
     /// the caller asks again for the rest. At least one line is returned, whatever its length.
     pub(crate) fn read(&self, asked: &v1::ReadOutput, most: (usize, usize)) -> v1::Output {
-        let (kept, mut page) = (self.kept(), Page::new(most));
+        let (kept, mut page) = (self.kept.lock(), Page::new(most));
         let begin = kept.begin(asked);
         let skipped = kept.lines.partition_point(|line| begin.is_after(line));
         kept.lines.range(skipped..).all(|line| page.add(line.clone()));
@@ -226,7 +222,7 @@ impl Tail {
 
     /// Whether lines that were asked for may be on disk only. A reader that asks for nothing special gets those in memory.
     pub(crate) fn needs_disk(&self, asked: &v1::ReadOutput) -> bool {
-        let kept = self.kept();
+        let kept = self.kept.lock();
         let (begin, first) = (kept.begin(asked), kept.newest + 1 - kept.lines.len() as u64);
         let is_older = begin.sequence < first && kept.lines.front().is_none_or(|line| !begin.is_after(line));
         self.files.get().is_some() && is_older && (!begin.is_exact || asked.after_sequence > 0)
@@ -234,7 +230,7 @@ impl Tail {
 
     /// Like [`read`](Self::read), from the disk. It may block.
     pub(crate) fn read_disk(&self, asked: &v1::ReadOutput, most: (usize, usize)) -> v1::Output {
-        let (begin, mut page) = (self.kept().begin(asked), Page::new(most));
+        let (begin, mut page) = (self.kept.lock().begin(asked), Page::new(most));
         if let Some(files) = self.flush() {
             files.read(|line| begin.is_after(line), |line| page.add(line));
         }
@@ -297,7 +293,7 @@ mod tests {
     fn no_lines_are_kept_if_the_limit_is_zero() {
         let tail = tail(0, 10_000);
         print(&tail, "secret");
-        assert!(tail.kept().dropped.is_empty());
+        assert!(tail.kept.lock().dropped.is_empty());
         let page = tail.read(&ask(0, 0), MOST);
         assert_eq!((page.lines.len(), page.dropped, page.newest_sequence), (0, 1, 1));
     }
@@ -356,7 +352,7 @@ mod tests {
         }
         let words = tail.last_words(Source { ward: "w", incarnation: 0, copy: 0 });
         assert_eq!(words.reason.as_deref(), Some(headline));
-        assert_eq!(tail.kept().dropped.len(), MAX_SEARCHED_LINES);
+        assert_eq!(tail.kept.lock().dropped.len(), MAX_SEARCHED_LINES);
     }
 
     proptest! {
@@ -371,9 +367,9 @@ mod tests {
             for size in &sizes {
                 print(&tail, &"x".repeat(*size));
             }
-            prop_assert!(tail.kept().bytes <= bytes && tail.kept().lines.len() <= lines);
-            let counted: usize = tail.kept().lines.iter().map(size).sum();
-            prop_assert_eq!(counted, tail.kept().bytes);
+            prop_assert!(tail.kept.lock().bytes <= bytes && tail.kept.lock().lines.len() <= lines);
+            let counted: usize = tail.kept.lock().lines.iter().map(size).sum();
+            prop_assert_eq!(counted, tail.kept.lock().bytes);
             let (mut after, mut seen, mut dropped) = (0, 0, 0);
             loop {
                 let page = tail.read(&ask(after, 0), (most, 500));

@@ -7,7 +7,7 @@ use tonic::body::Body;
 use wardkeep_proto::{
     headers::{ENTRANCE, ON_BEHALF_OF, OTHER_USER, find_header},
     identity::{Identity, Role},
-    protocol::grpc::method_of,
+    protocol::grpc::{is_about_server, method_of},
     tls::Caller,
 };
 use wardkeep_server::{
@@ -93,7 +93,7 @@ pub(crate) fn check(
     let (path, is_public) = (request.uri().path(), || request.extensions().get::<Public>().is_some());
     match (target, caller) {
         (Some(RouteTarget::BuiltIn(_)), _) => Allowed::of(path).check(caller, request),
-        _ if is_about_node(path) => Allowed::of(path).check(caller, request),
+        _ if is_about_server(path) => Allowed::of(path).check(caller, request),
         (None, _) if is_public() => Ok(()),
         (Some(RouteTarget::Ward(route)), _) if is_public() && !has_rules(route, configured) => Ok(()),
         (_, Caller::Unknown(why)) => Err(Denied::unknown(request.extensions(), path, why)),
@@ -116,11 +116,6 @@ fn has_rules(route: &Route, configured: &ConfiguredLimits) -> bool {
     route.allow.has_rules() || configured.allow.load().contains_key(&*route.ward)
 }
 
-/// Whether this is health or reflection. Wards can answer these in place of the node.
-fn is_about_node(path: &str) -> bool {
-    path.starts_with("/grpc.health.") || path.starts_with("/grpc.reflection.")
-}
-
 /// A node without TLS cannot tell who calls. So only root and its own user may call a ward that has rules.
 fn check_without_certificate(
     request: &Request<Body>,
@@ -131,7 +126,7 @@ fn check_without_certificate(
     // Calls from within this process have no peer.
     let is_stranger = || request.extensions().get::<Peer>().is_some_and(|peer| !peer.is_own());
     let path = request.uri().path();
-    if has_rules(route, configured) && is_stranger() && !is_about_node(path) {
+    if has_rules(route, configured) && is_stranger() && !is_about_server(path) {
         let why = "the ward has `allow`, and its node has no certificate, so only root and the node's user may call it";
         return Err(Denied::unknown(request.extensions(), path, why));
     }

@@ -31,24 +31,6 @@ pub(crate) enum Rejection {
     Ended(Error),
 }
 
-impl From<QueueFull> for Rejection {
-    fn from(full: QueueFull) -> Self {
-        Self::Full(full)
-    }
-}
-
-impl From<OverLimit> for Rejection {
-    fn from(over: OverLimit) -> Self {
-        Self::OverLimit(over)
-    }
-}
-
-impl From<Error> for Rejection {
-    fn from(error: Error) -> Self {
-        Self::Ended(error)
-    }
-}
-
 /// The reply to a hedge for which the ward has no room. That is no error, and is not counted: the call has another attempt.
 pub(super) fn refuse_hedge(live: &Live, headers: &HeaderMap) -> Option<Response<Body>> {
     let text = |name| find_header(headers, &name)?.to_str().ok();
@@ -90,10 +72,10 @@ impl Call {
         // The ward may have begun to stop since the router found its route. It might not wait for this call.
         let mut now = Instant::now();
         if self.should_end(now) || self.incarnation().is_stopped() {
-            return Err(self.ending().into());
+            return Err(Rejection::Ended(self.ending()));
         }
         let permit = match entry {
-            None => return Ok(self.begin(now).map(|()| None)?),
+            None => return self.begin(now).map(|()| None).map_err(Rejection::Ended),
             Some(Entry::Admitted(permit)) => permit,
             Some(entry) => Box::pin(self.wait_for_permit(entry)).await.inspect(|_| now = Instant::now())?,
         };
@@ -103,10 +85,10 @@ impl Call {
             yield_now().await;
             now = Instant::now();
             if self.should_end(now) {
-                return Err(self.ending().into());
+                return Err(Rejection::Ended(self.ending()));
             }
         }
-        self.begin(now)?;
+        self.begin(now).map_err(Rejection::Ended)?;
         Ok(Some(Arc::new(permit)))
     }
 
@@ -115,8 +97,8 @@ impl Call {
         let entered = context::scope(self.context().clone(), async {
             tokio::select! {
                 biased;
-                () = self.cancelled_or_expired() => Err(self.ending().into()),
-                () = incarnation.stopped() => Err(self.ending().into()),
+                () = self.cancelled_or_expired() => Err(Rejection::Ended(self.ending())),
+                () = incarnation.stopped() => Err(Rejection::Ended(self.ending())),
                 admitted = entry.admitted() => admitted.map_err(Rejection::Full),
             }
         });

@@ -149,7 +149,7 @@ async fn find(
     });
     loop {
         let found = {
-            let mut memory = reply_cache.memory();
+            let mut memory = reply_cache.memory.lock();
             let found = memory.find(&key, hash, Instant::now());
             match &found {
                 Found::Running(run) if !run.cancellation.is_cancelled() => {
@@ -248,7 +248,7 @@ impl RunningCall {
             Err(rejection) => call.reject(rejection),
         };
         let answer = Arc::new(CachedReply::read(reply, &self.key.1).await);
-        let mut memory = self.reply_cache.memory();
+        let mut memory = self.reply_cache.memory.lock();
         if answer.succeeded() {
             memory.complete(&self.key, answer.clone(), answer.bytes(), Instant::now());
         } else {
@@ -263,7 +263,7 @@ impl RunningCall {
 impl Drop for RunningCall {
     fn drop(&mut self) {
         if !self.stored {
-            self.reply_cache.memory().forget_failed(&self.key);
+            self.reply_cache.memory.lock().forget_failed(&self.key);
             self.run.stage.send_replace(Stage::Dropped);
         }
     }
@@ -306,7 +306,7 @@ impl DedupeWait {
 impl Drop for DedupeWait {
     fn drop(&mut self) {
         // `find` adds callers under the same lock, so none can join a run that is being cancelled here.
-        let _memory = self.reply_cache.memory();
+        let _memory = self.reply_cache.memory.lock();
         if self.run.callers.fetch_sub(1, Relaxed) == 1 {
             match &self.run.alone {
                 Some(alone) if !self.call.is_cancelled() => _ = alone.send_replace(Some(Instant::now())),

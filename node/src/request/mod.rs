@@ -12,13 +12,12 @@ pub(crate) mod dedupe;
 pub(crate) mod early_headers;
 pub(crate) mod handler;
 pub(crate) mod isolated;
-pub(crate) mod layers;
 pub(crate) mod outcome;
 pub(crate) mod routes;
 pub(crate) mod shadowed;
 
 pub use self::audience::*;
-pub(crate) use self::{body::*, call::*, layers::*, routes::*};
+pub(crate) use self::{body::*, call::*, routes::*};
 
 use std::{
     convert::Infallible,
@@ -37,7 +36,7 @@ use futures_util::{
 use http::{Request, Response};
 use tokio::time::Instant;
 use tonic::body::Body;
-use tower::Service;
+use tower::{Service, util::BoxCloneSyncService};
 use uuid::Uuid;
 use wardkeep_proto::{
     Error,
@@ -61,7 +60,7 @@ use crate::{
     attempts::AttemptRegistry,
     error::NodeError,
     overload::{ConfiguredLimits, Entry, Priority, TenantTable},
-    request::{dedupe::Detached, shadowed::Shadowed},
+    request::{admission::Rejection, dedupe::Detached, shadowed::Shadowed},
     results::Caller,
     ward::{CallParts, Live, ReplyCache, Route},
 };
@@ -69,6 +68,12 @@ use crate::{
 /// The service behind a node's listener. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Router(Arc<Routing>);
+
+/// All service wards of a node, as one tower service.
+pub(crate) type Wards = BoxCloneSyncService<Request<Body>, Response<Body>, Infallible>;
+
+/// Wraps the service wards in one layer.
+pub(crate) type NodeLayer = Box<dyn FnOnce(Wards) -> Wards + Send>;
 
 /// What a [`Router`] knows.
 #[derive(Clone)]
@@ -230,7 +235,7 @@ pub(crate) fn serve(
         }
         match tenants.enter(request.headers(), now) {
             Ok(entered) => _ = call.tenant.set(Arc::new(entered)),
-            Err(over) => return Box::pin(ready(call.reject(over.into()))),
+            Err(over) => return Box::pin(ready(call.reject(Rejection::OverLimit(over)))),
         }
     }
 
@@ -249,7 +254,7 @@ pub(crate) fn serve(
 
     // 6. The ward admits the call, lets it wait, or refuses it because it is overloaded.
     let entry = match call.arrive(now) {
-        Some(Entry::Refused(full)) => return Box::pin(ready(call.reject(full.into()))),
+        Some(Entry::Refused(full)) => return Box::pin(ready(call.reject(Rejection::Full(full)))),
         entry => entry,
     };
     Box::pin(run(call, entry, registration, request))

@@ -1,10 +1,7 @@
 //! Counts how a call has ended, once, if its handler has begun. [`results`](crate::results) has the rules.
 
 use std::{
-    sync::{
-        PoisonError,
-        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
-    },
+    sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
     time::Duration,
 };
 
@@ -90,7 +87,7 @@ impl Call {
         if !self.live.forwards() {
             return Some(look(self.incarnation().calls()));
         }
-        self.parts.copy.lock().unwrap_or_else(PoisonError::into_inner).as_deref().map(look)
+        self.parts.copy.lock().as_deref().map(look)
     }
 
     pub(crate) fn count_error(&self, error: &Error) {
@@ -119,7 +116,7 @@ impl Call {
             self.with_copy(|copy| copy.call_ended(outcome == Outcome::Failed));
         }
         let took = answered.unwrap_or_else(|| timing.arrived.elapsed());
-        let mut results = self.live.record.results.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut results = self.live.record.results.lock();
         results.add(&self.context().method, (outcome, took), timing.caller, error);
     }
 

@@ -1,11 +1,6 @@
 //! What a copy of either kind needs while it runs: checks, time limits, and time for its last calls.
 
-use std::{
-    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
-    pin::pin,
-    sync::Arc,
-    time::Duration,
-};
+use std::{net::SocketAddr, pin::pin, sync::Arc, time::Duration};
 
 use futures_util::FutureExt as _;
 use tokio::{
@@ -13,6 +8,7 @@ use tokio::{
     task::spawn_blocking,
     time::{Instant, sleep, timeout},
 };
+use wardkeep_proto::endpoint::reachable;
 
 use super::{
     copies::Worker,
@@ -221,14 +217,4 @@ impl Checks {
         let for_streams = if state.is_given_up { patience } else { grace };
         state.calls.values().all(|call| since.elapsed() >= if call.streams { for_streams } else { patience })
     }
-}
-
-/// The address by which this machine reaches a listener.
-fn reachable(mut listener: SocketAddr) -> SocketAddr {
-    match listener.ip() {
-        IpAddr::V4(ip) if ip.is_unspecified() => listener.set_ip(Ipv4Addr::LOCALHOST.into()),
-        IpAddr::V6(ip) if ip.is_unspecified() => listener.set_ip(Ipv6Addr::LOCALHOST.into()),
-        _ => {}
-    }
-    listener
 }

@@ -15,7 +15,7 @@ use super::{
     checks::{CHECK_INTERVAL, Checks},
     copies::{Activity, Place, Worker},
     offer,
-    run::{Launched, Orders, Run},
+    run::{Orders, Run},
     upstream::{Address, Fault, Known},
 };
 use crate::{
@@ -66,7 +66,7 @@ pub(super) async fn read_output(
 }
 
 impl Run {
-    fn observer(
+    pub(super) fn observer(
         self: Arc<Self>,
         engine: Arc<dyn Engine>,
         (image, container): (&str, &Known),
@@ -88,41 +88,15 @@ impl Run {
             engine,
         }
     }
-
-    pub(super) fn adopt(
-        self: Arc<Self>,
-        engine: Arc<dyn Engine>,
-        container: Container,
-        number: u64,
-        orders: Orders,
-        changed: Arc<Notify>,
-    ) -> Launched {
-        let observer =
-            self.observer(engine, (&container.image, &Arc::new(container.clone().into())), number, changed);
-        (observer.checks.worker.clone(), async move { observer.run(&container, orders).await }.boxed())
-    }
-
-    pub(super) fn start_candidate(
-        self: Arc<Self>,
-        engine: Arc<dyn Engine>,
-        image: String,
-        number: u64,
-        orders: Orders,
-        changed: Arc<Notify>,
-    ) -> Launched {
-        let known = Known::default();
-        let observer = self.observer(engine, (&image, &known), number, changed);
-        (observer.checks.worker.clone(), observer.run_candidate(image, known, orders).boxed())
-    }
 }
 
-struct Observer {
-    checks: Checks,
+pub(super) struct Observer {
+    pub(super) checks: Checks,
     engine: Arc<dyn Engine>,
 }
 
 impl Observer {
-    async fn run_candidate(self, image: String, known: Known, orders: Orders) -> Ended {
+    pub(super) async fn run_candidate(self, image: String, known: Known, orders: Orders) -> Ended {
         let started = self.engine.start_candidate(&image, &[]).await.and_then(|id| {
             let found = self.engine.service().borrow().containers.iter().find(|it| it.id == id).cloned();
             found.ok_or_else(|| "somebody has removed it".to_owned())
@@ -158,7 +132,7 @@ impl Observer {
     }
 
     /// Returns when this run of the container has ended, or the copy has been told to leave and has finished its calls.
-    async fn run(&self, container: &Container, orders: Orders) -> Ended {
+    pub(super) async fn run(&self, container: &Container, orders: Orders) -> Ended {
         let Checks { run, worker, changed, .. } = &self.checks;
         self.engine.count_calls_in(&container.id, Arc::downgrade(&worker.outgoing));
         let mut output = Box::pin(read_output(&*self.engine, container, self.checks.source(), &run.tail));

@@ -9,7 +9,7 @@ mod lease;
 use std::{
     collections::{BTreeMap, HashMap, VecDeque},
     fmt,
-    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak, atomic::AtomicBool},
+    sync::{Arc, MutexGuard, OnceLock, Weak, atomic::AtomicBool},
     time::Duration,
 };
 
@@ -23,6 +23,7 @@ use uuid::Uuid;
 use wardkeep_proto::{
     affinity::{self, Affinity, BadSessions},
     load::Occupancy,
+    sync::Mutex,
     v1,
 };
 use wardkeep_steward::Siblings;
@@ -202,7 +203,7 @@ impl Worker {
     }
 
     pub(super) fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Records a fault in a call, and the request if it may have killed the process.
@@ -242,14 +243,14 @@ pub(crate) struct Copies {
     /// CPU time of all copies so far.
     cpu: Mutex<Duration>,
     /// By number. Lock it before the state of a copy.
-    siblings: Mutex<Siblings<u64>>,
+    pub(super) siblings: Mutex<Siblings<u64>>,
     origin: Instant,
     standings: Mutex<Standings>,
     /// All that may have calls: also candidates, and those that finish their last ones.
     workers: Mutex<Vec<Weak<Worker>>>,
     /// Somebody has stopped all containers.
     pub(super) are_stopped: AtomicBool,
-    pages: Mutex<Pages>,
+    pub(crate) pages: Mutex<Pages>,
     /// The IDs of nodes that may have another release, and until when.
     asset_nodes: Mutex<(Vec<u32>, Duration)>,
 }
@@ -275,17 +276,9 @@ impl Default for Copies {
 }
 
 impl Copies {
-    pub(super) fn siblings(&self) -> MutexGuard<'_, Siblings<u64>> {
-        self.siblings.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    pub(crate) fn pages(&self) -> MutexGuard<'_, Pages> {
-        self.pages.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Whether requests for this path have lately waited like long polls.
     pub(crate) fn has_long_polls(&self, path: &str) -> bool {
-        self.pages().is_long_poll(path, self.now())
+        self.pages.lock().is_long_poll(path, self.now())
     }
 
     /// The time for [`Self::siblings`].
@@ -295,7 +288,7 @@ impl Copies {
 
     /// Sets who takes calls. After this, no other copy gets a new one.
     pub(super) fn set(&self, ready: Option<Vec<Arc<Worker>>>) {
-        let standings = self.standings.lock().unwrap_or_else(PoisonError::into_inner);
+        let standings = self.standings.lock();
         for worker in ready.iter().flatten() {
             worker.state().is_withheld = standings.withholds(&worker.started);
         }
@@ -305,13 +298,13 @@ impl Copies {
 
     /// Sets how many calls each copy handles at once, if the user has said so.
     pub(super) fn declare_workers(&self, workers: Option<usize>) {
-        *self.declared_workers.lock().unwrap_or_else(PoisonError::into_inner) = workers;
+        *self.declared_workers.lock() = workers;
         self.count_workers();
     }
 
     /// The queue for the declared workers. It stays the same while its settings do.
     pub(crate) fn queue(&self, settings: QueueSettings) -> Arc<CallQueue> {
-        let mut known = self.queue.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.queue.lock();
         known.take_if(|queue| queue.settings != settings);
         let queue = known.get_or_insert_with(|| CallQueue::new(settings)).clone();
         drop(known);
@@ -321,10 +314,10 @@ impl Copies {
 
     /// Tells the ready copies and their queue how many workers they have.
     fn count_workers(&self) {
-        let workers = *self.declared_workers.lock().unwrap_or_else(PoisonError::into_inner);
+        let workers = *self.declared_workers.lock();
         let ready = self.ready.borrow().clone().unwrap_or_default();
         ready.iter().for_each(|worker| worker.state().occupancy.declared = workers);
-        if let Some(queue) = &*self.queue.lock().unwrap_or_else(PoisonError::into_inner) {
+        if let Some(queue) = &*self.queue.lock() {
             queue.set_copies(ready.len());
         }
     }
@@ -334,7 +327,7 @@ impl Copies {
         for worker in self.ready.borrow().iter().flatten() {
             worker.state().is_withheld = standings.withholds(&worker.started);
         }
-        *self.standings.lock().unwrap_or_else(PoisonError::into_inner) = standings;
+        *self.standings.lock() = standings;
     }
 
     /// The numbers of all copies but one. Consecutive turns leave different ones.
@@ -382,7 +375,7 @@ impl Copies {
 
     /// Resets the age of the calls in these slices of a heartbeat, if their copy only waits for a dependency.
     pub(crate) fn excuse_waiting(&self, heart: &Heartbeat, slices: &[usize], limit: Duration) {
-        let mut workers = self.workers.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut workers = self.workers.lock();
         workers.retain(|worker| worker.strong_count() > 0);
         for worker in workers.iter().filter_map(Weak::upgrade) {
             let is_overdue =
@@ -398,7 +391,7 @@ impl Copies {
 
     /// Notes a process that has been started.
     pub(super) fn add(&self, worker: &Arc<Worker>) {
-        let mut workers = self.workers.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut workers = self.workers.lock();
         workers.retain(|worker| worker.strong_count() > 0);
         workers.push(Arc::downgrade(worker));
     }
@@ -445,7 +438,7 @@ impl Copies {
 
     /// Records what each copy uses, and returns the sum.
     pub(crate) fn measure(&self, stats: &ProcessStats) -> Usage {
-        let (mut sum, mut cpu) = (Usage::default(), self.cpu.lock().unwrap_or_else(PoisonError::into_inner));
+        let (mut sum, mut cpu) = (Usage::default(), self.cpu.lock());
         for worker in self.ready.borrow().iter().flatten() {
             let now = worker.usage(stats);
             let mut state = worker.state();

@@ -445,7 +445,7 @@ impl Pool {
             self.to_replace = pending.or(Some((copy, Instant::now())));
             return;
         }
-        self.copies.siblings().replaces(self.copies.now(), self.started + 1);
+        self.copies.siblings.lock().replaces(self.copies.now(), self.started + 1);
         self.members.iter_mut().for_each(|member| member.is_convicted |= member.worker.number == copy);
         self.report(Some(v1::CopyExit {
             copy,

@@ -22,7 +22,7 @@ pub(super) struct Verdict {
 /// Judges the copies.
 pub(super) fn judge(copies: &Copies, ready: &[&Worker], rules: &Rules) -> Verdict {
     let (now, mut verdict) = (copies.now(), Verdict::default());
-    let siblings: &mut Siblings<u64> = &mut copies.siblings();
+    let siblings: &mut Siblings<u64> = &mut copies.siblings.lock();
     siblings.tolerate(rules.max_failure_rate);
     siblings.retain(|number| ready.iter().any(|worker| worker.number == *number));
     siblings.judge(now);

@@ -1,13 +1,12 @@
 //! Decides whether a call that one copy has lost goes to another. It does so only while that mostly succeeds: if all copies
 //! die of a call, or of a missing database, a repeat only kills one more.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, time::Duration};
 
-use wardkeep_proto::retry_budget::{Repeat, RetryBudget};
+use wardkeep_proto::{
+    retry_budget::{Repeat, RetryBudget},
+    sync::Mutex,
+};
 
 /// If two copies lose calls within this time, the fault may be one that all share.
 const TOGETHER: Duration = Duration::from_secs(2);
@@ -27,13 +26,9 @@ struct Method {
 pub(super) struct Retries(Mutex<BTreeMap<String, Method>>);
 
 impl Retries {
-    fn methods(&self) -> MutexGuard<'_, BTreeMap<String, Method>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// A copy has begun a call, and has lost it. Returns the repeat that the call may have.
     pub(super) fn lost(&self, now: Duration, path: &str, copy: u64) -> Option<Repeat> {
-        let mut methods = self.methods();
+        let mut methods = self.0.lock();
         if methods.len() >= MAX_METHODS {
             methods.clear();
         }
@@ -51,7 +46,7 @@ impl Retries {
 
     /// A copy has answered a call. `repeat` is what [`Self::lost`] has returned for it.
     pub(super) fn answered(&self, now: Duration, path: &str, repeat: Option<Repeat>) {
-        if let Some(method) = self.methods().get_mut(path) {
+        if let Some(method) = self.0.lock().get_mut(path) {
             if repeat.is_some() {
                 method.budget.repeat_succeeded();
             }
@@ -61,7 +56,7 @@ impl Retries {
 
     /// Another copy has lost the repeat, too.
     pub(super) fn lost_again(&self, now: Duration, path: &str, repeat: Repeat) {
-        if let Some(method) = self.methods().get_mut(path) {
+        if let Some(method) = self.0.lock().get_mut(path) {
             method.budget.repeat_failed(now, repeat);
         }
     }

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use futures_util::future::BoxFuture;
+use futures_util::{FutureExt as _, future::BoxFuture};
 use tokio::{
     sync::{Notify, watch},
     time::Instant,
@@ -13,7 +13,7 @@ use wardkeep_steward::WardSpec;
 
 use super::{
     copies::Worker,
-    upstream::{Address, Upstream},
+    upstream::{Address, Known, Upstream},
 };
 use crate::{
     error::NodeError,
@@ -29,13 +29,13 @@ const MIN_AGE_AT_LIMIT: Duration = Duration::from_secs(10);
 
 /// An incarnation of a program that serves.
 pub(crate) struct Run {
-    pub(super) incarnation: Arc<Incarnation>,
-    pub(super) program: Arc<Program>,
-    pub(super) release: Kept,
-    pub(super) serve: Serve,
-    pub(super) spec: Arc<WardSpec>,
-    pub(super) route: Arc<Route>,
-    pub(super) tail: Arc<Tail>,
+    pub(crate) incarnation: Arc<Incarnation>,
+    pub(crate) program: Arc<Program>,
+    pub(crate) release: Kept,
+    pub(crate) serve: Serve,
+    pub(crate) spec: Arc<WardSpec>,
+    pub(crate) route: Arc<Route>,
+    pub(crate) tail: Arc<Tail>,
 }
 
 /// Tells a copy to end. All times count from `since`.
@@ -65,18 +65,6 @@ pub(super) enum Launch {
 pub(super) type Launched = (Arc<Worker>, BoxFuture<'static, Ended>);
 
 impl Run {
-    pub(crate) fn new(
-        incarnation: Arc<Incarnation>,
-        program: Arc<Program>,
-        release: Kept,
-        spec: Arc<WardSpec>,
-        route: Arc<Route>,
-        tail: Arc<Tail>,
-    ) -> Arc<Self> {
-        let serve = program.serve.clone().unwrap_or_default();
-        Arc::new(Self { incarnation, program, release, serve, spec, route, tail })
-    }
-
     /// Why a copy has to be replaced, if it has to.
     pub(super) fn worn_out(&self, memory: u64, calls: u64, age: Duration) -> Option<String> {
         // If the limit is too low for a new copy, that must not keep the machine busy with starts.
@@ -122,9 +110,16 @@ impl Run {
         changed: Arc<Notify>,
     ) -> Result<Launched, Ended> {
         match (what, self.program.engine.clone()) {
-            (Launch::Container(it), Some(engine)) => Ok(self.adopt(engine, *it, number, orders, changed)),
-            (Launch::Candidate(it), Some(engine)) => {
-                Ok(self.start_candidate(engine, it, number, orders, changed))
+            (Launch::Container(container), Some(engine)) => {
+                let known = Known::new(Container::clone(&container).into());
+                let observer = self.observer(engine, (&container.image, &known), number, changed);
+                let worker = observer.checks.worker.clone();
+                Ok((worker, async move { observer.run(&container, orders).await }.boxed()))
+            }
+            (Launch::Candidate(image), Some(engine)) => {
+                let known = Known::default();
+                let observer = self.observer(engine, (&image, &known), number, changed);
+                Ok((observer.checks.worker.clone(), observer.run_candidate(image, known, orders).boxed()))
             }
             _ => self.start_process(number, orders, changed),
         }

@@ -4,7 +4,7 @@ use std::{
     fmt, io,
     net::SocketAddr,
     path::PathBuf,
-    sync::{Arc, Mutex, OnceLock, PoisonError},
+    sync::{Arc, OnceLock},
     task::{Context, Poll, Waker},
     time::Duration,
 };
@@ -25,6 +25,7 @@ use wardkeep_proto::{
     endpoint,
     error::Code,
     http2::{ReceivedBody, send_body},
+    sync::Mutex,
     tls::Io,
 };
 use wardkeep_server::upstream::{self as http_upstream, Failure};
@@ -215,7 +216,7 @@ impl Upstream {
     pub(super) fn close(&self) {
         self.http.iter().for_each(|http| http.close());
         for connections in [&self.shared, &self.uploads] {
-            let mut open = connections.open.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut open = connections.open.lock();
             open.drain(..).for_each(|(connection, _)| connection.driver.abort());
         }
     }
@@ -233,14 +234,14 @@ impl Connections {
                 return Ok(free);
             }
             let new = Arc::new(Connection::open(address).await?);
-            self.open.lock().unwrap_or_else(PoisonError::into_inner).push((new.clone(), 1));
+            self.open.lock().push((new.clone(), 1));
             Ok(new)
         };
         Box::pin(timeout(OPEN_TIMEOUT, open)).await.unwrap_or(Err(Fault::Silent))
     }
 
     fn free(&self, most: usize) -> Option<Arc<Connection>> {
-        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut open = self.open.lock();
         open.retain(|(connection, calls)| *calls < RENEW_AFTER && connection.is_open());
         let is_full = open.len() >= MAX_CONNECTIONS;
         // The list has one reference, and each call another.

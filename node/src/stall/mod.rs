@@ -10,7 +10,7 @@ mod stacks;
 
 use std::{
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError, Weak,
+        Arc, Weak,
         atomic::{
             AtomicBool, AtomicI32,
             Ordering::{Acquire, Relaxed, Release},
@@ -26,7 +26,7 @@ use tokio::{
     task::spawn_blocking,
     time::{Instant, sleep, timeout_at},
 };
-use wardkeep_proto::{error::Frames, v1::Activity};
+use wardkeep_proto::{error::Frames, sync::Mutex, v1::Activity};
 
 /// Most calls and tasks that are looked at because they are the oldest, and as many because they have a thread.
 const MAX_TRACKED: usize = 8;
@@ -39,10 +39,6 @@ const POLL_TIME: Duration = Duration::from_millis(25);
 
 thread_local! {
     static THREAD: i32 = gettid().as_raw();
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// What is tracked, with the method of its call.
@@ -83,7 +79,7 @@ impl Tracker {
         let (thread, waker, is_asked, seen) = Default::default();
         let tracked = Arc::new(Tracked { code, thread, waker, is_asked, seen });
         tracked.set_working(true);
-        let mut all = lock(&self.0);
+        let mut all = self.0.lock();
         if all.len() == all.capacity() {
             all.retain(|tracked| tracked.strong_count() > 0);
             // So that the next clean-up is as many calls away as it has entries to look at.
@@ -96,7 +92,7 @@ impl Tracker {
 
     /// What the code is doing: what blocks a thread first, and then what has waited longest.
     pub(crate) async fn inspect(&self, deadline: Instant) -> Vec<Activity> {
-        let mut all: Vec<_> = lock(&self.0).iter().filter_map(Weak::upgrade).collect();
+        let mut all: Vec<_> = self.0.lock().iter().filter_map(Weak::upgrade).collect();
         all.retain(|it| it.thread.load(Relaxed) != 0 || it.since().is_some());
         all.sort_by_cached_key(|it| it.since());
         let mut younger = all.split_off(all.len().min(MAX_TRACKED));
@@ -159,7 +155,7 @@ impl Tracked {
             return tracked.run(|| poll(cx));
         }
         let note = |stack| {
-            let (spans, mut seen) = (current_spans(), lock(&tracked.seen));
+            let (spans, mut seen) = (current_spans(), tracked.seen.lock());
             if seen.waits.len() < MAX_WAITS {
                 seen.waits.push((stack, spans));
             }
@@ -171,16 +167,16 @@ impl Tracked {
 
     /// Says whether the next step is up to the ward, and not to its caller.
     pub(crate) fn set_working(&self, is_working: bool) {
-        let since = &mut lock(&self.seen).since;
+        let since = &mut self.seen.lock().since;
         *since = is_working.then(|| since.unwrap_or_else(Instant::now));
     }
 
     fn since(&self) -> Option<Instant> {
-        lock(&self.seen).since
+        self.seen.lock().since
     }
 
     fn waits(&self) -> Vec<Activity> {
-        let waits = std::mem::take(&mut lock(&self.seen).waits);
+        let waits = std::mem::take(&mut self.seen.lock().waits);
         if waits.is_empty() {
             let does = if self.is_asked.load(Relaxed) { "gets no thread to run on" } else { "waits" };
             return vec![self.activity(does, Frames::default())];

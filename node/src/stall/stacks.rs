@@ -7,10 +7,7 @@
 use std::{
     mem::{ManuallyDrop, MaybeUninit},
     ptr,
-    sync::{
-        Mutex, PoisonError,
-        atomic::{AtomicI32, AtomicUsize, Ordering::SeqCst},
-    },
+    sync::atomic::{AtomicI32, AtomicUsize, Ordering::SeqCst},
     task::{Context, RawWaker, RawWakerVTable, Waker},
     time::Duration,
 };
@@ -22,7 +19,7 @@ use nix::{
     unistd::{getpid, gettid},
 };
 use tokio::time::Instant;
-use wardkeep_proto::error::Frames;
+use wardkeep_proto::{error::Frames, sync::Mutex};
 
 const MAX_FRAMES: usize = 64;
 
@@ -52,7 +49,7 @@ fn addresses() -> [usize; MAX_FRAMES] {
 /// itself. Blocks.
 pub(super) fn of_thread(thread: &AtomicI32, deadline: Instant) -> Option<Frames> {
     static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
-    let _turn = ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner);
+    let _turn = ONE_AT_A_TIME.lock();
     // A thread that waits for a disk does not answer. That must leave time for others.
     let (thread, deadline) = (thread.load(SeqCst), deadline.min(Instant::now() + Duration::from_millis(40)));
     if Instant::now() >= deadline || thread == 0 || STATE.load(SeqCst) == WRITING || !install_handler() {

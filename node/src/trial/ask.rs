@@ -87,7 +87,7 @@ impl Tap {
         request.headers_mut().insert(headers::GRPC_TIMEOUT, format_timeout(shadowed.patience));
         let reply = match (asked, self.control()) {
             (Asked::Candidate, _) => {
-                self.state().sent_to_candidate += 1;
+                self.state.lock().sent_to_candidate += 1;
                 self.sides.new.serve(request)
             }
             (Asked::Old(_), control) if shadowed.avoids_copies => control?.serve(request),

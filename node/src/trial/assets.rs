@@ -75,7 +75,7 @@ impl Tap {
                 served.iter().any(is_beside) || !served.is_empty() && !unserved.iter().any(is_beside);
             // A build in place may have removed the assets of the old release, too.
             let was_our_folder =
-                is_hashed(target) && self.sides.pool.pages().has_served_assets_beside(target);
+                is_hashed(target) && self.sides.pool.pages.lock().has_served_assets_beside(target);
             if was_our_folder || is_our_folder && !unserved.contains(&target) {
                 return Some((status, format!("{target} is missing")));
             }
@@ -95,8 +95,8 @@ impl Tap {
         let is_excepted = is_excepted(&self.sides.old.record.rules.load().once, visit.path());
         let request = Shadowed::of_http(page.request.head.clone(), visit);
         let key = (side, request.key());
-        let known = self.state().assets.get(&key).copied();
-        if known.is_some() || is_excepted || self.state().assets.len() >= MAX_FETCHED {
+        let known = self.state.lock().assets.get(&key).copied();
+        if known.is_some() || is_excepted || self.state.lock().assets.len() >= MAX_FETCHED {
             return known;
         }
 
@@ -110,7 +110,7 @@ impl Tap {
             status if envelopes::lacks_asset(&reply) => Fetched::Missing(status.map_or(0, |it| it.as_u16())),
             _ => Fetched::Served,
         };
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.assets.insert(key, fetched);
         if side == Side::New && fetched == Fetched::Served {
             state.coverage.answered(request.key(), false);

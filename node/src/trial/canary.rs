@@ -35,7 +35,7 @@ impl Tap {
         }
         // A ward with one copy can keep state in memory without any affinity.
         let needs_old_copy = |visit: &Visit| {
-            visit.is_long_poll() || visit.has_session() && self.state().are_sessions_in_memory
+            visit.is_long_poll() || visit.has_session() && self.state.lock().are_sessions_in_memory
         };
         if self.sides.copies == 1 && visit.is_some_and(needs_old_copy) {
             return false;
@@ -44,7 +44,7 @@ impl Tap {
         let share = 1.0 / SHARE.max(self.sides.copies + 1) as f64;
         // A long poll that is still open does not mean that the candidate hangs.
         let ends_soon = self.is_unary(path) && !visit.is_some_and(|it| self.is_long_poll(it));
-        self.state().canary.of(self.name(path)).is_candidates_turn(share, ends_soon)
+        self.state.lock().canary.of(self.name(path)).is_candidates_turn(share, ends_soon)
     }
 
     /// Makes and counts a call. Tells the caller's node which release has answered, so that it can count how the caller fares with each.
@@ -75,7 +75,7 @@ impl Tap {
             return self.send_to(Side::Old, |it| old.serve(it), request).await;
         }
 
-        self.state().coverage.writes += u64::from(!is_safe);
+        self.state.lock().coverage.writes += u64::from(!is_safe);
         let path = request.uri().path();
         if !self.is_unary(path) || is_http(path) && !is_safe {
             return self.send_to(Side::New, |it| self.sides.new.serve(it), request).await;

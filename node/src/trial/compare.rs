@@ -131,7 +131,7 @@ impl Tap {
             return None;
         }
         if self.lacks_session(sample, &new).await {
-            let mut state = self.state();
+            let mut state = self.state.lock();
             state.are_sessions_in_memory |= !sample.has_token();
             state.coverage.unknown_sessions += 1;
             return None;
@@ -165,7 +165,7 @@ impl Tap {
         match sample.origin {
             Origin::NodeFirst if is_late => None,
             origin if new.http_status() == Some(StatusCode::TOO_MANY_REQUESTS) => {
-                let mut state = self.state();
+                let mut state = self.state.lock();
                 state.is_rate_limited |= origin == Origin::NodeAgain;
                 (!state.is_rate_limited).then_some(new)
             }
@@ -193,7 +193,7 @@ impl Tap {
 
     fn count(&self, sample: &Sample, new: &Ending, is_compared: bool, is_warm: bool) {
         let is_timed = is_warm && sample.origin != Origin::NodeFirst;
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let counts = state.shadow.of(&sample.method);
         counts.count(Side::Old, &sample.old, is_timed);
         counts.count(Side::New, new, is_timed);
@@ -222,14 +222,14 @@ impl Tap {
         for field in differing() {
             self.note_request(sample, field, lines, || replies::excerpts(field, replies));
         }
-        self.state().shadow.of(&sample.method).count_findings(findings)
+        self.state.lock().shadow.of(&sample.method).count_findings(findings)
     }
 
     /// Counts a difference that needs no second look. `excerpts` are for its example.
     pub(super) fn count_certain(&self, sample: &Sample, field: FieldTrial, excerpts: [String; 2]) {
         let field = sample.with_route(field);
         self.note_request(sample, &field, 0, || excerpts.map(Vec::from));
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let counts = state.shadow.of(&sample.method);
         counts.field(&field).confirmed = true;
         counts.count_findings(vec![(field, Finding::Difference)]);
@@ -266,7 +266,9 @@ impl Tap {
             let changed = self.differing(sample, new, &again);
             fields.retain(|field| !replies::covers(&changed, &field.name));
         }
-        fields.iter().for_each(|field| self.state().shadow.of(&sample.method).field(field).confirmed = true);
+        fields
+            .iter()
+            .for_each(|field| self.state.lock().shadow.of(&sample.method).field(field).confirmed = true);
     }
 
     async fn confirm_failure(&self, sample: &Sample) {
@@ -282,11 +284,11 @@ impl Tap {
                 .await
                 .is_none_or(|it| it.status != sample.old.status)
             {
-                self.state().shadow.of(&sample.method).refuted_failures += 1;
+                self.state.lock().shadow.of(&sample.method).refuted_failures += 1;
                 return;
             }
         }
-        self.state().shadow.of(&sample.method).confirmed_failures += 1;
+        self.state.lock().shadow.of(&sample.method).confirmed_failures += 1;
     }
 
     /// Finds the fields in which two answers differ, and which of those are noise. `None` if there is no second answer to tell.
@@ -311,7 +313,7 @@ impl Tap {
         let mut open = Vec::new();
         let extras = replies::extras(&self.sides.types, old);
         let first_turn = {
-            let mut state = self.state();
+            let mut state = self.state.lock();
             let counts = state.shadow.of(&sample.method);
             let known_extras = counts.know(extras);
             // A process that has just started may not have set all fields yet, such as its uptime.

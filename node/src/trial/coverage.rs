@@ -61,7 +61,7 @@ impl Tap {
         lines: u32,
         excerpts: impl FnOnce() -> [Vec<u8>; 2],
     ) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let Some(requests) = state.coverage.differs(sample.request.key(), Group::of(field)) else { return };
         let counted = state.shadow.of(&sample.method).field(field);
         counted.requests += 1;
@@ -80,7 +80,7 @@ impl Tap {
                 old,
                 new,
             };
-            self.state().coverage.unsent_examples.push(example);
+            self.state.lock().coverage.unsent_examples.push(example);
         }
     }
 }

@@ -22,10 +22,7 @@ mod shadow;
 mod tally;
 pub(crate) mod usage;
 
-use std::{
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use futures_util::future::BoxFuture;
 use http::{Request, Response, Uri};
@@ -40,6 +37,7 @@ use wardkeep_proto::{
     descriptors::Methods,
     fields::Types,
     protocol::http::{is_http, is_marked_safe, visit::Visit},
+    sync::Mutex,
     v1,
 };
 use wardkeep_server::{boxed_service::BoxedService, deploys::schema::Schema};
@@ -151,10 +149,6 @@ impl Tap {
         (tap.clone(), AbortOnDropHandle::new(runtime.spawn(shadow::run(tap, queue))))
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(crate) fn set(&self, mode: Mode) {
         // A page of the candidate asks for its assets within moments.
         if mode == Mode::Canary
@@ -162,12 +156,12 @@ impl Tap {
         {
             candidate.lend_assets();
         }
-        self.state().mode = mode;
+        self.state.lock().mode = mode;
     }
 
     /// Adds the counts to a report.
     pub(crate) fn report(&self, trial: &mut v1::Trial) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.coverage.report(trial);
         trial.shadow = state.shadow.message();
         trial.canary = state.canary.message();
@@ -187,7 +181,7 @@ impl Tap {
 
     /// Whether a method that no descriptors have gets a name. The first few do, unless their service is described.
     fn has_room_for(&self, path: &str) -> bool {
-        let mut named = self.undescribed.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut named = self.undescribed.lock();
         named.contains(path)
             || named.len() < MAX_UNDESCRIBED
                 && wardkeep_server::wire::check_text("", path).is_ok()
@@ -209,10 +203,10 @@ impl Tap {
     ) -> BoxFuture<'static, Response<Body>> {
         let (tap, path) = (self.clone(), request.uri().path());
         let (name, is_unary) = (self.name(path).to_owned(), self.is_unary(path));
-        tally(&mut self.state()).of(&name).begin(side);
+        tally(&mut self.state.lock()).of(&name).begin(side);
         observed(left(&request), 0, serve(request), move |ending| {
             let is_timed = is_unary && Instant::now() >= tap.sides.warm_at;
-            tally(&mut tap.state()).of(&name).end(side, &ending, is_timed);
+            tally(&mut tap.state.lock()).of(&name).end(side, &ending, is_timed);
         })
     }
 
@@ -239,7 +233,8 @@ fn left(request: &Request<Body>) -> Option<Duration> {
 
 impl Intercept for Tap {
     fn serve(self: Arc<Self>, live: &Live, request: Request<Body>) -> BoxFuture<'static, Response<Body>> {
-        let mode = if request.extensions().get::<Again>().is_some() { Mode::Pass } else { self.state().mode };
+        let mode =
+            if request.extensions().get::<Again>().is_some() { Mode::Pass } else { self.state.lock().mode };
         match mode {
             Mode::Pass => live.service.serve(request),
             Mode::Shadow => self.sample(live, request),

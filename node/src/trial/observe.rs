@@ -2,14 +2,14 @@
 
 use std::{
     pin::Pin,
-    task::{Context, Poll, ready},
+    task::{Poll, ready},
     time::Duration,
 };
 
 use bytes::Bytes;
 use futures_util::{FutureExt as _, StreamExt as _, future::BoxFuture, stream};
 use http::{HeaderMap, Response, StatusCode};
-use http_body::Frame;
+use http_body::{Body as _, Frame};
 use http_body_util::{BodyExt as _, BodyStream, StreamBody};
 use tokio::time::Instant;
 use tonic::body::Body;
@@ -138,13 +138,13 @@ pub(super) fn observed(
     Box::pin(reply.map(move |reply| {
         observer.keep_metadata(Some(reply.headers()));
         let Some(status) = Status::of(reply.headers()) else {
-            return reply.map(|body| Body::new(Observed { body, observer }));
+            return reply.map(|body| observed_body(body, observer));
         };
         if reply.extensions().get::<Subscription>().is_some() {
             observer.body = None;
         } else if keep > 0 && status_in(reply.headers()).is_some() {
             observer.at_head = Some((status, begun.elapsed()));
-            return reply.map(|body| Body::new(Observed { body, observer }));
+            return reply.map(|body| observed_body(body, observer));
         }
         // That a caller or a service is refused is an answer.
         let may_pass = matches!(status.code, Code::Unavailable | Code::ResourceExhausted);
@@ -153,21 +153,9 @@ pub(super) fn observed(
     }))
 }
 
-struct Observed<F: FnOnce(Ending)> {
-    body: Body,
-    observer: Observer<F>,
-}
-
-impl<F: FnOnce(Ending) + Unpin> http_body::Body for Observed<F> {
-    type Data = Bytes;
-    type Error = tonic::Status;
-
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
-        let Self { body, observer } = &mut *self;
-        let frame = ready!(Pin::new(body).poll_frame(cx));
+fn observed_body(mut body: Body, mut observer: Observer<impl FnOnce(Ending) + Send + 'static>) -> Body {
+    let frames = stream::poll_fn(move |cx| {
+        let frame = ready!(Pin::new(&mut body).poll_frame(cx));
         match &frame {
             Some(Ok(frame)) => match frame.data_ref() {
                 Some(chunk) => {
@@ -186,7 +174,8 @@ impl<F: FnOnce(Ending) + Unpin> http_body::Body for Observed<F> {
             }
         }
         Poll::Ready(frame)
-    }
+    });
+    Body::new(StreamBody::new(frames))
 }
 
 /// The body of a unary request or reply, in memory.

@@ -69,7 +69,7 @@ impl Rounds {
         let envelope =
             Request::post(routes.path("").0).header(headers::SAFE, "1").header(headers::SHADOW, "1");
         let (head, ()) = envelope.body(()).ok()?.into_parts();
-        tap.state().coverage.is_incomplete = true;
+        tap.state.lock().coverage.is_incomplete = true;
         Some(Self { tap, head, routes, pages: Vec::new(), calls: 0 })
     }
 
@@ -89,7 +89,8 @@ impl Rounds {
         }
         let mut home = sides
             .pool
-            .pages()
+            .pages
+            .lock()
             .home
             .clone()
             .unwrap_or_else(|| Visit { first: Part::default(), headers }.beside("/"));
@@ -133,7 +134,7 @@ impl Rounds {
         let home = self.home();
         let probe =
             self.tap.sides.probe.as_ref().and_then(Uri::path_and_query).map(|it| home.beside(it.as_str()));
-        let visited = Vec::from_iter(self.tap.sides.pool.pages().public().cloned());
+        let visited = Vec::from_iter(self.tap.sides.pool.pages.lock().public().cloned());
         for visit in [home].into_iter().chain(probe).chain(visited) {
             self.add_if_new(visit);
         }
@@ -156,11 +157,11 @@ impl Rounds {
                 self.try_page(index).await;
                 index += 1;
                 if uses_public_pages && self.tap.sides.warm_at.elapsed() > ROUND_TIME {
-                    self.tap.state().coverage.is_incomplete = false;
+                    self.tap.state.lock().coverage.is_incomplete = false;
                 }
             }
             if is_warm {
-                self.tap.state().coverage.is_incomplete = false;
+                self.tap.state.lock().coverage.is_incomplete = false;
             } else {
                 sleep(LONG_PAUSE).await;
             }
@@ -170,12 +171,12 @@ impl Rounds {
     /// Waits until the next request is due. Returns whether the shadow stage goes on.
     async fn pause(&self) -> bool {
         let has_enough = {
-            let state = self.tap.state();
+            let state = self.tap.state.lock();
             !state.coverage.is_incomplete && self.calls + state.shadowable_calls >= ENOUGH_CALLS
         };
         sleep(if has_enough { LONG_PAUSE } else { PAUSE }).await;
 
-        let is_shadowing = || self.tap.state().mode == Mode::Shadow;
+        let is_shadowing = || self.tap.state.lock().mode == Mode::Shadow;
         while is_shadowing() && self.tap.sides.old.current.load().as_deref().is_some_and(is_busy) {
             sleep(LONG_PAUSE).await;
         }
@@ -185,7 +186,7 @@ impl Rounds {
     async fn try_page(&mut self, index: usize) {
         for _ in 0..SLOW_REPEATS {
             let page = &self.pages[index];
-            let is_limited = page.origin == Origin::NodeAgain && self.tap.state().is_rate_limited;
+            let is_limited = page.origin == Origin::NodeAgain && self.tap.state.lock().is_rate_limited;
             if page.is_done || is_limited || !self.pause().await || !self.compare(index).await {
                 return;
             }
@@ -207,7 +208,7 @@ impl Rounds {
         };
         request.avoids_copies = is_private;
         if !is_comparable(&old) {
-            tap.state().is_rate_limited |= old.http_status() == Some(StatusCode::TOO_MANY_REQUESTS);
+            tap.state.lock().is_rate_limited |= old.http_status() == Some(StatusCode::TOO_MANY_REQUESTS);
             self.pages[index].is_done = true;
             return false;
         }
@@ -227,7 +228,7 @@ impl Rounds {
         let Some(new) = tap.compare(&sample).await else { return origin == Origin::NodeFirst };
 
         let do_both_fail = !sample.old.is_answer() && !new.is_answer();
-        if do_both_fail && tap.sides.pool.pages().public().any(|it| key_of(it) == key_of(&visit)) {
+        if do_both_fail && tap.sides.pool.pages.lock().public().any(|it| key_of(it) == key_of(&visit)) {
             tap.confirm_lost_page(&sample).await;
         }
         // Further failures of the old release would count against its copies.

@@ -23,7 +23,7 @@ impl Tap {
         };
         let services = Vec::from_iter(self.sides.services.iter().filter(can_compare));
         if !services.is_empty() {
-            self.state().schema_changes = Some(old.changes_to(new, services));
+            self.state.lock().schema_changes = Some(old.changes_to(new, services));
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Picks the calls that are sent to the candidate after the old release has answered them. No caller waits for that.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use futures_util::{StreamExt as _, future::BoxFuture, stream::FuturesUnordered};
 use http::{HeaderValue, Request, Response, request::Parts};
@@ -13,6 +13,7 @@ use wardkeep_proto::{
     framing::Framing,
     headers,
     protocol::http::{is_excepted, is_http},
+    sync::Mutex,
 };
 use wardkeep_server::boxed_service::BoxedService;
 
@@ -60,10 +61,10 @@ impl Tap {
         if !self.is_safe(&request)
             || self.sides.methods.get(request.uri().path()).is_some_and(|it| it.streams())
         {
-            self.state().other_calls += 1;
+            self.state.lock().other_calls += 1;
             return live.service.serve(request);
         }
-        self.state().shadowable_calls += 1;
+        self.state.lock().shadowable_calls += 1;
 
         let (head, body) = request.into_parts();
         let place = self.reserve(live, &head);
@@ -98,8 +99,8 @@ impl Tap {
             .filter(|it| it.first.is_last && !is_excepted(&rules.once, it.path()) && !self.is_long_poll(it));
         let Some(visit) = visit else {
             drop(place);
-            self.state().shadowable_calls -= 1;
-            self.state().other_calls += 1;
+            self.state.lock().shadowable_calls -= 1;
+            self.state.lock().other_calls += 1;
             return old.serve(request).await;
         };
 
@@ -155,7 +156,7 @@ fn sample_grpc(
     let reading = read.clone();
     let request = request.map(|body| {
         Body::new(body.map_frame(move |frame| {
-            let (kept, framing) = &mut *reading.lock().unwrap_or_else(PoisonError::into_inner);
+            let (kept, framing) = &mut *reading.lock();
             let chunk = frame.data_ref().map_or(&[][..], |chunk| chunk);
             framing.feed(chunk);
             if kept.len() + chunk.len() <= MAX_BYTES {
@@ -165,7 +166,7 @@ fn sample_grpc(
         }))
     });
     observed(left(&request), MAX_BYTES, old.serve(request), move |old| {
-        let (body, framing) = std::mem::take(&mut *read.lock().unwrap_or_else(PoisonError::into_inner));
+        let (body, framing) = std::mem::take(&mut *read.lock());
         if framing.begun == 1 && body.len() == framing.longest + 5 && is_comparable(&old) {
             let request = Shadowed::of_grpc(place.head, body.into());
             place.permit.send(Sample { at_a_time: place.at_a_time, ..Sample::new(request, old) });
@@ -185,7 +186,7 @@ pub(super) async fn run(tap: Arc<Tap>, mut queue: mpsc::Receiver<Sample>) {
         while running.len() >= sample.at_a_time {
             running.next().await;
         }
-        if matches!(tap.state().mode, Mode::Shadow | Mode::Canary) {
+        if matches!(tap.state.lock().mode, Mode::Shadow | Mode::Canary) {
             let tap = &tap;
             running.push(async move {
                 let _turn = tap.turn.read().await;

@@ -87,17 +87,17 @@ pub(crate) async fn measure(tap: Arc<Tap>, old: Arc<Copies>, new: Arc<Copies>) {
     loop {
         ticks.tick().await;
         let Ok(Ok(stats)) = spawn_blocking(ProcessStats::take).await else { continue };
-        let (mode, is_warm) = (tap.state().mode, Instant::now() >= tap.sides.warm_at);
+        let (mode, is_warm) = (tap.state.lock().mode, Instant::now() >= tap.sides.warm_at);
         // In the canary it has few calls, and what it uses while it is idle would count for them.
         let counts =
             is_warm && (mode == Mode::Shadow || mode == Mode::Canary && new_meter.calls < FEWEST_CALLS);
         let old_bytes = (!matches!(mode, Mode::Rolling | Mode::Rolled))
             .then(|| old_meter.measure(old.totals(&stats), counts));
-        let shadowed = tap.state().sent_to_candidate;
+        let shadowed = tap.state.lock().sent_to_candidate;
         let candidate =
             new.totals(&stats).into_iter().map(|it| Totals { calls: it.calls + shadowed, ..it }).collect();
         let new_bytes = new_meter.measure(candidate, counts);
-        let mut state = tap.state();
+        let mut state = tap.state.lock();
         let usage = state.usage.get_or_insert_default();
         usage.old_bytes = usage.old_bytes.max(old_bytes.unwrap_or_default());
         usage.old_cpu = old_meter.per_call().map(duration);

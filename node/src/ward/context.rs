@@ -4,7 +4,7 @@ use std::{
     future::poll_fn,
     pin::pin,
     sync::{
-        Arc, Mutex, OnceLock, PoisonError, Weak,
+        Arc, OnceLock, Weak,
         atomic::{AtomicBool, Ordering::SeqCst},
     },
     time::Duration,
@@ -16,6 +16,7 @@ use wardkeep_proto::{
     Error,
     context::{self, RequestContext},
     identity::Identity,
+    sync::Mutex,
 };
 use wardkeep_server::panics;
 
@@ -132,7 +133,7 @@ impl WardContext {
     /// Notes which copy of a program works on the call.
     pub(crate) fn set_copy(&self, copy: Arc<CopyCalls>) {
         if let Some(call) = &self.call {
-            *call.copy.lock().unwrap_or_else(PoisonError::into_inner) = Some(copy);
+            *call.copy.lock() = Some(copy);
         }
     }
 

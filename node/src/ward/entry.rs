@@ -179,14 +179,15 @@ impl HostedWard {
     /// What the pool needs to run copies of a ward's program in the latest incarnation.
     pub(crate) fn run(&self, ward: &Ward, release: Kept) -> Option<Arc<Run>> {
         let (more, program) = (self.more.as_ref()?, ward.program()?.clone());
-        Some(Run::new(
-            self.incarnation.clone()?,
+        Some(Arc::new(Run {
+            incarnation: self.incarnation.clone()?,
+            serve: program.serve.clone().unwrap_or_default(),
             program,
             release,
-            ward.spec.clone(),
-            more.route.clone()?,
-            more.tail.clone()?,
-        ))
+            spec: ward.spec.clone(),
+            route: more.route.clone()?,
+            tail: more.tail.clone()?,
+        }))
     }
 
     /// Set if it is a program that serves.

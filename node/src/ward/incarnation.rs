@@ -2,7 +2,7 @@
 
 use std::{
     sync::{
-        Arc, Mutex, MutexGuard, OnceLock, PoisonError,
+        Arc, MutexGuard, OnceLock,
         atomic::{
             AtomicBool, AtomicU32, AtomicU64,
             Ordering::{Relaxed, SeqCst},
@@ -31,6 +31,7 @@ use wardkeep_proto::{
     cut,
     headers::SERVED_BY,
     outgoing::{Observer, Reply},
+    sync::Mutex,
     v1,
 };
 use wardkeep_server::{error_buffer::ErrorBuffer, peer::Peer, well_formed::Place};
@@ -381,12 +382,12 @@ impl Incarnation {
 
     pub(crate) fn set_status(&self, mut status: String) {
         cut(&mut status, MAX_STATUS_BYTES);
-        *self.parts().status.lock().unwrap_or_else(PoisonError::into_inner) = status;
+        *self.parts().status.lock() = status;
     }
 
     /// The status line that the ward has set, if any.
     pub(crate) fn status(&self) -> Option<MutexGuard<'_, String>> {
-        self.parts.get().map(|parts| parts.status.lock().unwrap_or_else(PoisonError::into_inner))
+        self.parts.get().map(|parts| parts.status.lock())
     }
 
     /// Ends the incarnation because of a panic. Only the first one counts.

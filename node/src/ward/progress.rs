@@ -1,10 +1,11 @@
 //! How far a call has come.
 
-use std::sync::{Arc, Mutex, PoisonError, atomic::AtomicBool};
+use std::sync::{Arc, atomic::AtomicBool};
 
 use http::{HeaderMap, HeaderValue};
 use wardkeep_proto::{
     headers::{GRPC_STATUS, find_header},
+    sync::Mutex,
     v1,
 };
 
@@ -61,11 +62,11 @@ impl CallProgress {
 
     /// The process that worked on the call has died. Returns the request if it may be the cause.
     pub(crate) fn cut_off(&self) -> Option<v1::RequestId> {
-        self.noted.lock().unwrap_or_else(PoisonError::into_inner).request.as_ref()?.cut_off()
+        self.noted.lock().request.as_ref()?.cut_off()
     }
 
     pub(crate) fn note(&self, request: Option<NotedRequest>) {
-        let mut noted = self.noted.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut noted = self.noted.lock();
         if !noted.answered {
             noted.request = request;
         }
@@ -77,7 +78,7 @@ impl CallProgress {
     /// A Rust handler that fails has its status in the headers. The reply of a program may still fail in its trailers,
     /// so [`Self::program_ended`] has to follow.
     pub(crate) fn answered(&self, head: Option<&HeaderMap>, is_program: bool) {
-        let mut noted = self.noted.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut noted = self.noted.lock();
         noted.answered = true;
         let Some(mut request) = noted.request.take() else { return };
         let Some(head) = head else { return };
@@ -95,7 +96,7 @@ impl CallProgress {
 
     /// The reply of a program has ended with these trailers.
     pub(crate) fn program_ended(&self, trailers: &HeaderMap) {
-        let request = self.noted.lock().unwrap_or_else(PoisonError::into_inner).request.take();
+        let request = self.noted.lock().request.take();
         if let Some(request) = request {
             request.end(find_header(trailers, &GRPC_STATUS).is_some_and(is_success));
         }

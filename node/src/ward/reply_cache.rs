@@ -6,7 +6,7 @@
 use std::{
     collections::{HashMap, VecDeque},
     hash::RandomState,
-    sync::{Arc, Mutex, MutexGuard, PoisonError, atomic::AtomicUsize},
+    sync::{Arc, atomic::AtomicUsize},
     time::Duration,
 };
 
@@ -17,7 +17,10 @@ use tokio::{sync::watch, time::Instant};
 use tokio_util::sync::CancellationToken;
 use tonic::body::Body;
 use uuid::Uuid;
-use wardkeep_proto::descriptors::{Method, Methods};
+use wardkeep_proto::{
+    descriptors::{Method, Methods},
+    sync::Mutex,
+};
 use wardkeep_server::well_formed::refuse;
 
 use crate::error::NodeError;
@@ -160,7 +163,7 @@ impl<R: Clone, P: Clone> CallMemory<R, P> {
 /// The deduplicated methods of a ward, and the calls to them that it remembers.
 #[derive(Debug)]
 pub(crate) struct ReplyCache {
-    memory: Mutex<CallMemory<Arc<SharedRun>, Arc<CachedReply>>>,
+    pub(crate) memory: Mutex<CallMemory<Arc<SharedRun>, Arc<CachedReply>>>,
     pub(crate) max_bytes: usize,
     pub(crate) hasher: RandomState,
 }
@@ -230,10 +233,6 @@ impl ReplyCache {
     /// Whether calls to a method are deduplicated.
     pub(crate) fn covers(method: Method) -> bool {
         !method.no_side_effects && !method.streams()
-    }
-
-    pub(crate) fn memory(&self) -> MutexGuard<'_, CallMemory<Arc<SharedRun>, Arc<CachedReply>>> {
-        self.memory.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

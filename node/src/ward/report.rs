@@ -1,6 +1,6 @@
 //! What the control loop reads from the table of wards: heartbeats, changes and resource usage.
 
-use std::{sync::PoisonError, time::Duration};
+use std::time::Duration;
 
 use chrono::Utc;
 use wardkeep_proto::{duration, v1};
@@ -77,8 +77,7 @@ impl WardTable {
             let Some(more) = &mut hosted.more else { continue };
             let Some(route) = &more.route else { continue };
             let rate = hosted.ward.rules.max_failure_rate;
-            let results =
-                route.record.results.lock().unwrap_or_else(PoisonError::into_inner).close(now, today, rate);
+            let results = route.record.results.lock().close(now, today, rate);
             let copies =
                 || more.pool.as_ref().map(|pool| pool.copies.results(now, today, rate)).unwrap_or_default();
             let results = results.map(|results| v1::Results { copies: copies(), ..results });

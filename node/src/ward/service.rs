@@ -8,7 +8,7 @@ use std::{
     convert::Infallible,
     future::{pending, ready},
     sync::{
-        Arc, Mutex, OnceLock, PoisonError,
+        Arc, OnceLock,
         atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
     },
     time::Duration,
@@ -23,6 +23,7 @@ use wardkeep_proto::{
     descriptors::{Method, Methods},
     patterns,
     protocol::grpc::method_of,
+    sync::Mutex,
     v1,
 };
 use wardkeep_server::{boxed_service::BoxedService, panics::Contained, wire};
@@ -182,12 +183,12 @@ pub(crate) trait Intercept: Send + Sync {
 impl ServiceRecord {
     pub(crate) fn intercept(&self, by: Option<Arc<dyn Intercept>>) {
         self.is_intercepted.store(by.is_some(), Relaxed);
-        *self.interceptor.lock().unwrap_or_else(PoisonError::into_inner) = by;
+        *self.interceptor.lock() = by;
     }
 
     #[inline]
     pub(crate) fn interceptor(&self) -> Option<Arc<dyn Intercept>> {
-        let locked = || self.interceptor.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let locked = || self.interceptor.lock().clone();
         self.is_intercepted.load(Relaxed).then(locked)?
     }
 
@@ -271,7 +272,7 @@ impl Route {
         }
         let paths =
             Vec::from_iter(services.iter().flat_map(|service| methods.of(service)).map(|(path, _)| path));
-        let mut warned = self.record.idle_patterns.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut warned = self.record.idle_patterns.lock();
         let all = rules.safe.iter().chain(&rules.idempotent);
         let idle =
             Vec::from_iter(all.filter(|it| !paths.iter().any(|path| patterns::matches(it, path))).cloned());

@@ -3,14 +3,14 @@
 
 use std::{
     collections::{HashMap, VecDeque},
-    sync::{LazyLock, Mutex, MutexGuard, PoisonError},
+    sync::LazyLock,
     time::Duration,
 };
 
 use tokio::time::Instant;
 use uuid::Uuid;
 
-use crate::{context::RequestContext, error::record::Error, v1};
+use crate::{context::RequestContext, error::record::Error, sync::Mutex, v1};
 
 /// Length of the window in which errors of a group are limited.
 const WINDOW: Duration = Duration::from_secs(10);
@@ -83,16 +83,18 @@ impl Error {
 /// number is logged only when the next error of the group occurs.
 pub fn tell_kept_back(now: Instant) {
     // The lock is released before anything is logged.
-    let finished = limiter().take_finished(now);
+    let finished = LIMITER.lock().take_finished(now);
     for (group, kept_back) in finished {
         log_kept_back(&group, kept_back);
     }
 }
 
+static LIMITER: LazyLock<Mutex<LogLimiter>> = LazyLock::new(Mutex::default);
+
 /// Whether to log an error of this group. A line that belongs to no error has an empty ID, and any text as its
 /// group.
 pub(crate) fn admits(group: &str, id: &str) -> bool {
-    let admitted = limiter().admit(group, id, Instant::now());
+    let admitted = LIMITER.lock().admit(group, id, Instant::now());
     if let Some(kept_back @ 1..) = admitted {
         log_kept_back(group, kept_back);
     }
@@ -128,11 +130,6 @@ impl std::fmt::Display for Stack<'_> {
         }
         Ok(())
     }
-}
-
-fn limiter() -> MutexGuard<'static, LogLimiter> {
-    static LIMITER: LazyLock<Mutex<LogLimiter>> = LazyLock::new(Mutex::default);
-    LIMITER.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Decides which errors are logged.

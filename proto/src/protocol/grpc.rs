@@ -22,3 +22,8 @@ pub fn is_grpc<B>(request: &Request<B>) -> bool {
     let rest = content_type.and_then(|text| text.as_bytes().strip_prefix(b"application/grpc"));
     request.version() == Version::HTTP_2 && matches!(rest, Some([] | [b'+' | b';', ..]))
 }
+
+/// Whether a call asks for health or reflection, and so belongs to no ward.
+pub fn is_about_server(path: &str) -> bool {
+    path.starts_with("/grpc.health.") || path.starts_with("/grpc.reflection.")
+}

@@ -101,33 +101,18 @@ impl Front {
         Arc::new(Self { router, targets: Targets::new(channel.members(), assignment), settings })
     }
 
-    /// For a request that has arrived at the way out of a program.
-    pub(super) fn call_for(
+    /// `owner` is set at the way out of a program. `calls` are those of the caller, if that is a copy of a ward.
+    pub(super) fn call(
         self: &Arc<Self>,
         request: Request<Body>,
-        owner: Owner,
-    ) -> BoxFuture<'static, Response<Body>> {
-        let (front, format) = (self.clone(), Format::of(&request));
-        Box::pin(async move {
-            front
-                .exchange(request, Some(&owner), Some(&owner.calls))
-                .await
-                .unwrap_or_else(|refusal| refusal.reply(format))
-        })
-    }
-
-    /// `calls` are those of the container that calls, if that is a copy of a ward.
-    pub(super) fn call_from(
-        self: &Arc<Self>,
-        request: Request<Body>,
+        owner: Option<Owner>,
         calls: Option<Arc<CopyCalls>>,
     ) -> BoxFuture<'static, Response<Body>> {
-        let (front, format) = (self.clone(), Format::of(&request));
+        let front = self.clone();
+        let format = Format::of(&request);
         Box::pin(async move {
-            front
-                .exchange(request, None, calls.as_ref())
-                .await
-                .unwrap_or_else(|refusal| refusal.reply(format))
+            let exchanged = front.exchange(request, owner.as_ref(), calls.as_ref()).await;
+            exchanged.unwrap_or_else(|refusal| refusal.reply(format))
         })
     }
 

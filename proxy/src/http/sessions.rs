@@ -3,10 +3,7 @@
 //! The [`Home`] of a session is in a cookie of ours. If the session is named by a header or by the program's own cookie, it is in
 //! a table instead. The channel and the node do the routing.
 
-use std::{
-    collections::HashMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-};
+use std::{collections::HashMap, sync::Arc};
 
 use http::{HeaderMap, HeaderName, HeaderValue, Response, header};
 use tonic::body::Body;
@@ -16,6 +13,7 @@ use wardkeep_proto::{
     affinity::{self, Affinity, COOKIE_PREFIX, Home},
     headers::{AFFINITY, COPY, find_header},
     load::hash,
+    sync::Mutex,
 };
 
 use super::head::FORWARDED_PROTO;
@@ -89,10 +87,6 @@ impl Sessions {
         Ok(Self { source, is_loose: file.loose_affinity, is_sticky: file.sticky, homes: Arc::default() })
     }
 
-    fn homes(&self) -> MutexGuard<'_, Homes> {
-        self.homes.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Tells the `envelope` of a request where that belongs. Returns `None` if its reply needs no [`Self::end`].
     pub(super) fn begin(
         &self,
@@ -116,7 +110,7 @@ impl Sessions {
 
         let ward = hash(ward.as_bytes());
         let key = value.as_ref().map(|value| table_key(ward, value));
-        let home = key.and_then(|key| self.homes().get(key));
+        let home = key.and_then(|key| self.homes.lock().get(key));
         if let Some(value) = value {
             Affinity::write_session(envelope, value, home);
         }
@@ -137,11 +131,11 @@ impl Sessions {
             VisitKind::OwnCookie { .. } => {}
             VisitKind::Keyed { ward, key } => {
                 if has_moved && let Some(key) = key {
-                    self.homes().insert(key, home);
+                    self.homes.lock().insert(key, home);
                 }
                 if let Some(KeySource::Cookie(name)) = &self.source {
                     for value in set_cookies(reply, name).filter_map(key_value) {
-                        self.homes().insert(table_key(ward, &value), home);
+                        self.homes.lock().insert(table_key(ward, &value), home);
                     }
                 }
             }

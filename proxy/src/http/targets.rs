@@ -2,7 +2,7 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, MutexGuard},
     time::Duration,
 };
 
@@ -22,6 +22,7 @@ use wardkeep_proto::{
         },
         service_of,
     },
+    sync::Mutex,
 };
 
 use super::problem::Refusal;
@@ -116,7 +117,7 @@ impl Targets {
     }
 
     fn table(&self) -> MutexGuard<'_, Table> {
-        let mut table = self.table.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut table = self.table.lock();
         if table.members.has_changed().unwrap_or(false) {
             table.follow(&self.assignment);
         }

@@ -6,7 +6,7 @@ use std::{
     convert::Infallible,
     future::{poll_fn, ready},
     pin::{Pin, pin},
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 
@@ -22,9 +22,13 @@ use tokio::{
 };
 use tonic::{body::Body, transport::server::TcpConnectInfo};
 use tower::Service;
-use wardkeep_proto::tls::{Caller, Io};
+use wardkeep_proto::{
+    hooked_io::Hooked,
+    sync::Mutex,
+    tls::{Caller, Io},
+};
 
-use self::watched::{Activity, Watched};
+use self::watched::{Activity, Watcher};
 use crate::connections::Connection;
 
 /// The largest head of a request. Browsers send up to 4 KiB for each cookie.
@@ -54,7 +58,7 @@ impl Upgrade {
     }
 
     fn replace(&self, then: Option<Continuation>) -> Option<Continuation> {
-        std::mem::replace(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner), then)
+        std::mem::replace(&mut self.0.lock(), then)
     }
 }
 
@@ -130,7 +134,7 @@ where
     let mut served = origin
         .audience
         .builder()
-        .serve_connection(TokioIo::new(Watched { io, activity: activity.clone() }), answer);
+        .serve_connection(TokioIo::new(Hooked { io, hook: Watcher(activity.clone()) }), answer);
     // A web port ends its connections itself.
     let is_for_visitors = matches!(origin.audience, Audience::Visitors);
     let leave = pin!(async {

@@ -2,22 +2,23 @@
 //! for bodies.
 
 use std::{
-    io::{self, IoSlice},
     pin::Pin,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, MutexGuard},
     task::{Context, Poll, ready},
     time::Duration,
 };
 
 use bytes::Bytes;
 use http_body::{Body as HttpBody, Frame, SizeHint};
+use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
-use tokio::{
-    io::{AsyncRead, AsyncWrite, ReadBuf},
-    time::sleep,
-};
+use tokio::{io::ReadBuf, time::sleep};
 use tonic::{Status, body::Body};
-use wardkeep_proto::tls::Io;
+use wardkeep_proto::{
+    hooked_io::{Hook, Polled},
+    sync::Mutex,
+    tls::Io,
+};
 
 use super::MAX_HEAD_BYTES;
 use crate::connections::Calling;
@@ -78,7 +79,7 @@ pub(super) struct Activity(Mutex<State>);
 
 impl Activity {
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Completes when the caller has taken too long.
@@ -135,7 +136,13 @@ pub(super) struct Exchange {
 impl Exchange {
     pub(super) fn until_end_of(self, body: Body) -> Body {
         // What is in memory is sent at once.
-        if body.size_hint().exact().is_some() { body } else { Body::new(Download { body, _exchange: self }) }
+        if body.size_hint().exact().is_some() {
+            return body;
+        }
+        Body::new(body.map_frame(move |frame| {
+            let _until_the_end = &self;
+            frame
+        }))
     }
 }
 
@@ -147,25 +154,7 @@ impl Drop for Exchange {
     }
 }
 
-type Polled = Poll<Option<Result<Frame<Bytes>, Status>>>;
-
-struct Download {
-    body: Body,
-    _exchange: Exchange,
-}
-
-impl HttpBody for Download {
-    type Data = Bytes;
-    type Error = Status;
-
-    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Polled {
-        Pin::new(&mut self.body).poll_frame(cx)
-    }
-
-    fn is_end_stream(&self) -> bool {
-        self.body.is_end_stream()
-    }
-}
+type NextFrame = Poll<Option<Result<Frame<Bytes>, Status>>>;
 
 struct Upload {
     body: Incoming,
@@ -176,7 +165,7 @@ impl HttpBody for Upload {
     type Data = Bytes;
     type Error = Status;
 
-    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Polled {
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> NextFrame {
         let polled = Pin::new(&mut self.body).poll_frame(cx);
         let mut state = self.activity.state();
         state.waits_for_body = polled.is_pending();
@@ -199,61 +188,25 @@ impl Drop for Upload {
     }
 }
 
-/// A connection that tells its [`Activity`] what happens.
-pub(super) struct Watched {
-    pub(super) io: Box<dyn Io>,
-    pub(super) activity: Arc<Activity>,
-}
+/// Tells the [`Activity`] of a connection what happens.
+pub(super) struct Watcher(pub(super) Arc<Activity>);
 
-impl Watched {
-    fn note_write(&self, written: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
-        let mut state = self.activity.state();
+impl Hook for Watcher {
+    fn read(&mut self, io: Pin<&mut dyn Io>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Polled<()> {
+        let before = buf.filled().len();
+        ready!(io.poll_read(cx, buf))?;
+        self.0.state().received(&buf.filled()[before..]);
+        Poll::Ready(Ok(()))
+    }
+
+    fn write(&mut self, _size: usize, write: impl FnOnce() -> Polled<usize>) -> Polled<usize> {
+        let written = write();
+        let mut state = self.0.state();
         state.waits_to_write = written.is_pending();
         if written.is_ready() {
             state.waited = Duration::ZERO;
         }
         written
-    }
-}
-
-impl AsyncRead for Watched {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        buf: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        let before = buf.filled().len();
-        ready!(Pin::new(&mut self.io).poll_read(cx, buf))?;
-        self.activity.state().received(&buf.filled()[before..]);
-        Poll::Ready(Ok(()))
-    }
-}
-
-impl AsyncWrite for Watched {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        let written = Pin::new(&mut self.io).poll_write(cx, bytes);
-        self.note_write(written)
-    }
-
-    fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        bytes: &[IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        let written = Pin::new(&mut self.io).poll_write_vectored(cx, bytes);
-        self.note_write(written)
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        self.io.is_write_vectored()
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.io).poll_flush(cx)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.io).poll_shutdown(cx)
     }
 }
 

@@ -4,15 +4,13 @@
 //! `OPTIONS *` until it has answered once, and when it leaves requests unanswered. Any answer will do. At other times a check
 //! only connects, so the server's log stays clean.
 
-use std::{
-    sync::{Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{sync::MutexGuard, time::Duration};
 
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode, Uri, Version, header, response::Parts};
 use http_body_util::{BodyExt as _, Limited};
 use hyper::body::Incoming;
 use tokio::time::{Instant, timeout};
+use wardkeep_proto::sync::Mutex;
 
 use super::{
     Failure, Upstream,
@@ -84,7 +82,7 @@ struct State {
 
 impl Health {
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     pub(super) fn asked(&self, headers: &HeaderMap) {

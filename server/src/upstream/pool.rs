@@ -3,13 +3,7 @@
 //! A server may close an idle connection just when a request is on its way. Then nobody knows whether it was carried out. A safe
 //! request is simply sent again. Any other takes a connection that was used a moment ago, or a new one.
 
-use std::{
-    io::{self, IoSlice},
-    pin::Pin,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    task::{Context, Poll},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use futures_util::FutureExt as _;
 use http::{Request, Response};
@@ -19,13 +13,16 @@ use hyper::{
 };
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use tokio::{
-    io::{AsyncRead, AsyncWrite, ReadBuf},
     runtime::{self, Handle},
     time::Instant,
 };
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 use tower::BoxError;
-use wardkeep_proto::tls::Io;
+use wardkeep_proto::{
+    hooked_io::{Hooked, IgnoreClosed},
+    sync::Mutex,
+    tls::Io,
+};
 
 use super::{Connect, request::Upload};
 
@@ -90,17 +87,13 @@ impl Pool {
         Arc::new(Self { connect, idle, shared, closed })
     }
 
-    fn idle(&self) -> MutexGuard<'_, Vec<Idle>> {
-        self.idle.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(super) fn close(&self) {
         self.closed.cancel();
     }
 
     /// Closes the connections that have been idle for so long.
     pub(super) fn close_idle(&self, age: Duration) {
-        self.idle().retain(|idle| idle.since.elapsed() < age && !idle.connection.sender.is_closed());
+        self.idle.lock().retain(|idle| idle.since.elapsed() < age && !idle.connection.sender.is_closed());
     }
 
     /// Opens a connection, and speaks nothing on it.
@@ -130,14 +123,14 @@ impl Pool {
             Reuse::JustUsed => JUST_USED,
             Reuse::Never => return None,
         };
-        let (here, mut idle) = (Handle::current().id(), self.idle());
+        let (here, mut idle) = (Handle::current().id(), self.idle.lock());
         let latest =
             idle.iter().rposition(|it| it.connection.runtime == here && it.connection.sender.is_ready())?;
         (idle[latest].since.elapsed() < max_age).then(|| idle.remove(latest).connection)
     }
 
     async fn open_http1(&self) -> Result<Http1, BoxError> {
-        let socket = TokioIo::new(Socket(self.open().await?));
+        let socket = TokioIo::new(Hooked { io: self.open().await?, hook: IgnoreClosed });
         let mut builder = http1::Builder::new();
         builder.title_case_headers(true).max_buf_size(MAX_BUFFER_BYTES);
         // RFC 9112, sections 5.1 and 5.2: a proxy mends these.
@@ -189,59 +182,9 @@ impl Connection {
     /// Keeps the connection for another request.
     pub(super) fn give_back(self) {
         let Sender::Http1(connection, pool) = self.sender else { return };
-        let mut idle = pool.idle();
+        let mut idle = pool.idle.lock();
         if idle.len() < MAX_IDLE_CONNECTIONS && !connection.sender.is_closed() {
             idle.push(Idle { connection, since: Instant::now() });
         }
-    }
-}
-
-/// A connection that ignores that its server has closed it while we write. The server may have replied before, for example
-/// with 413, and hyper would end at the error without reading that. Reading ends the connection anyway.
-pub(super) struct Socket(pub(super) Box<dyn Io>);
-
-fn ignore_closed(written: io::Result<usize>, all: usize) -> io::Result<usize> {
-    match written {
-        Err(error) if matches!(error.kind(), io::ErrorKind::BrokenPipe | io::ErrorKind::ConnectionReset) => {
-            Ok(all)
-        }
-        written => written,
-    }
-}
-
-impl AsyncRead for Socket {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        buf: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_read(cx, buf)
-    }
-}
-
-impl AsyncWrite for Socket {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.0).poll_write(cx, bytes).map(|written| ignore_closed(written, bytes.len()))
-    }
-
-    fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        bytes: &[IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        let all = bytes.iter().map(|part| part.len()).sum();
-        Pin::new(&mut self.0).poll_write_vectored(cx, bytes).map(|written| ignore_closed(written, all))
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        self.0.is_write_vectored()
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_flush(cx)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_shutdown(cx)
     }
 }

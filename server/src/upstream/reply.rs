@@ -23,16 +23,14 @@ use tokio_util::task::AbortOnDropHandle;
 use tonic::{Status, body::Body};
 use wardkeep_proto::{
     headers::HTTP_STATUS,
+    hooked_io::{Hooked, IgnoreClosed},
     protocol::http::{
         envelope::{Part, write_fields},
         has_item, items, remove_hop_by_hop, write_ending,
     },
 };
 
-use super::{
-    Failure, Request,
-    pool::{Connection, Socket},
-};
+use super::{Failure, Request, pool::Connection};
 use crate::tunnel::{self, Received};
 
 /// A reply is held back until it is complete, up to this size. If its server dies or pauses meanwhile, another can answer.
@@ -147,8 +145,8 @@ async fn upgrade(
     let upgraded = hyper::upgrade::on(&mut reply).await?;
     drop(connection);
     // Without hyper's wrapper, which would keep its buffer.
-    let upgraded = upgraded.downcast::<TokioIo<Socket>>().map_err(|_| Failure::Closed(None))?;
-    let (reading, writing) = tokio::io::split(upgraded.io.into_inner().0);
+    let upgraded = upgraded.downcast::<TokioIo<Hooked<IgnoreClosed>>>().map_err(|_| Failure::Closed(None))?;
+    let (reading, writing) = tokio::io::split(upgraded.io.into_inner().io);
     let headers = reply.headers_mut();
     remove_hop_by_hop_except_upgrade(headers);
     let first =

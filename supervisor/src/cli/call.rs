@@ -9,7 +9,7 @@ use prost_reflect::{DynamicMessage, MethodDescriptor};
 use tokio::time::Instant;
 use tonic::{Response, Status, client::Grpc, codec::CompressionEncoding};
 use wardkeep_client::{HedgingLimits, Replicated, ReplicationPolicy, Winner};
-use wardkeep_config::protobuf::{dynamic::DynamicCodec, is_idempotent, json};
+use wardkeep_config::protobuf::{codec::RawCodec, dynamic, is_idempotent, json};
 use wardkeep_console::operator::{
     exit::{Exit, Failure},
     session::{MAX_REPLY_BYTES, Session},
@@ -94,27 +94,27 @@ async fn send(
 ) -> Result<Exit, Failure> {
     let started = Instant::now();
     let path: PathAndQuery = path.parse().map_err(|_| Failure::usage(format!("{path:?} is not a method")))?;
-    let codec = DynamicCodec(method.output());
     let mut grpc = Grpc::new(channel)
         .max_decoding_message_size(MAX_REPLY_BYTES)
         .accept_compressed(CompressionEncoding::Gzip);
-    let request = session.request(message);
+    let request = session.request(dynamic::encoded(&message));
     let exchange = async {
         grpc.ready().await.map_err(|e| Status::from_error(e.into()))?;
         if method.is_server_streaming() {
-            let response = grpc.server_streaming(request, path, codec).await?;
+            let response = grpc.server_streaming(request, path, RawCodec).await?;
             let summary = winner(&response, started);
             let mut stream = response.into_inner();
             while let Some(reply) = stream.message().await? {
-                let line = json::text(&types.reply(&reply).await, false);
+                let line = json::text(&types.reply(&dynamic::reply_of(method, &reply)?).await, false);
                 if let Err(failure) = session.out.line(&line) {
                     return Ok(Response::new(Err(failure)));
                 }
             }
             Ok(Response::new(Ok(summary)))
         } else {
-            let response = grpc.unary(request, path, codec).await?;
-            let text = json::text(&types.reply(response.get_ref()).await, session.out.terminal);
+            let response = grpc.unary(request, path, RawCodec).await?;
+            let reply = dynamic::reply_of(method, response.get_ref())?;
+            let text = json::text(&types.reply(&reply).await, session.out.terminal);
             Ok(Response::new(session.out.line(&text).map(|()| winner(&response, started))))
         }
     };

@@ -14,9 +14,9 @@ use futures_util::{
 use http::uri::PathAndQuery;
 use prost_reflect::{DynamicMessage, MethodDescriptor};
 use tokio::time::Instant;
-use tonic::{Status, client::Grpc};
+use tonic::{Response, Status, client::Grpc};
 use wardkeep_client::Replicated;
-use wardkeep_config::protobuf::{dynamic::DynamicCodec, is_idempotent, json};
+use wardkeep_config::protobuf::{codec::RawCodec, dynamic, is_idempotent, json};
 use wardkeep_console::operator::{
     exit::{Exit, Failure},
     session::{MAX_REPLY_BYTES, Session},
@@ -46,11 +46,12 @@ pub(crate) async fn call_each(
     let path: PathAndQuery = path.parse().map_err(|_| Failure::usage(format!("{path:?} is not a method")))?;
     let call = |place: usize, message: DynamicMessage| {
         let mut grpc = Grpc::new(channel.clone()).max_decoding_message_size(MAX_REPLY_BYTES);
-        let (path, request) = (path.clone(), session.request(message));
+        let (path, request) = (path.clone(), session.request(dynamic::encoded(&message)));
         async move {
             let exchange = async {
                 grpc.ready().await.map_err(|e| Status::from_error(e.into()))?;
-                grpc.unary(request, path, DynamicCodec(method.output())).await
+                let reply = grpc.unary(request, path, RawCodec).await?;
+                dynamic::reply_of(method, reply.get_ref()).map(Response::new)
             };
             (place, session.answer(method.full_name(), exchange).await)
         }

@@ -2,12 +2,12 @@
 
 use std::{
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     time::SystemTime,
 };
 
 use rcgen::{KeyPair, PublicKeyData as _};
-use wardkeep_proto::identity::Role;
+use wardkeep_proto::{identity::Role, sync::Mutex};
 
 use super::{
     shared::{Sealed, Secret, SharedStore},
@@ -94,7 +94,7 @@ impl AuthorityFile {
     /// # Errors
     /// Fails if the file is missing or damaged, or if other users can read it.
     pub fn read(&self) -> Result<Arc<Authority>, TlsError> {
-        let mut last = self.last_read.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.last_read.lock();
         let Some((store, _)) = &self.shared else {
             let stamp = files::stamp(&self.path());
             return match &*last {

@@ -182,7 +182,7 @@ impl<M: Clone + PartialEq> Race<M> {
         } else if budget.is_throttled() || is_over_budget {
             (false, None)
         } else if self.rounds.is_pausing {
-            (budget.take_hedge(false), Some(&stats.rounds))
+            (budget.hedges.take(false), Some(&stats.rounds))
         } else if self.is_replacement() {
             (true, None)
         } else {

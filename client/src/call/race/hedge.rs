@@ -170,7 +170,7 @@ impl<M: Clone + PartialEq> Race<M> {
     }
 
     fn count_hedge(&mut self, budget: &mut AttemptBudget) -> bool {
-        let is_allowed = budget.take_hedge(self.hedges.refused);
+        let is_allowed = budget.hedges.take(self.hedges.refused);
         self.hedges.counted += usize::from(is_allowed);
         self.hedges.refused |= !is_allowed;
         is_allowed
@@ -180,6 +180,6 @@ impl<M: Clone + PartialEq> Race<M> {
     pub(super) fn account_for_withdrawals(&mut self, copies: usize, budget: &mut AttemptBudget) {
         let unused = self.hedges.counted.min(copies);
         self.hedges.counted -= unused;
-        (0..unused).for_each(|_| budget.give_back());
+        (0..unused).for_each(|_| budget.hedges.give_back());
     }
 }

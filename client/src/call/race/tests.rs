@@ -391,12 +391,12 @@ fn a_copy_that_is_withdrawn_before_its_work_began_returns_its_hedge() {
         race.step(STEP, Event::Due, &mut budget, &stats, |_| Condition::Healthy, |_| Default::default()),
         Start(1)
     );
-    assert!(!budget.take_hedge(true));
+    assert!(!budget.hedges.take(true));
     assert_eq!(
         race.step(STEP, Event::Began(1), &mut budget, &stats, |_| Condition::Healthy, |_| Default::default()),
         Withdraw(vec![2])
     );
-    assert!(budget.take_hedge(true));
+    assert!(budget.hedges.take(true));
 }
 
 fn again(rules: Rules) -> Rules {

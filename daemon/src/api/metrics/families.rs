@@ -26,7 +26,7 @@ use crate::{
 
 fn counts<const L: usize>(keys: [&'static str; L], counts: &Counts<L>) -> Vec<(Labels, Value)> {
     let labels = |values: &[&'static str; L]| keys.into_iter().zip(values.map(str::to_owned)).collect();
-    counts.iter().map(|(values, count)| (labels(values), Value::Counter(number(*count)))).collect()
+    counts.iter().map(|(values, count)| (labels(values), Value::Counter(*count as f64))).collect()
 }
 
 fn histograms(key: &'static str, histograms: &Histograms) -> Vec<(Labels, Value)> {
@@ -63,11 +63,6 @@ fn leader(leads: bool) -> Family {
     .gauge(flag(leads))
 }
 
-#[expect(clippy::cast_precision_loss, reason = "Prometheus values are floating-point numbers")]
-fn number(count: u64) -> f64 {
-    count as f64
-}
-
 fn flag(is: bool) -> f64 {
     f64::from(u8::from(is))
 }
@@ -79,10 +74,10 @@ fn supervisor(measured: &Measured) -> Vec<Family> {
             .series([(vec![("version", supervisor.version)], Value::Gauge(1.0))]),
         leader(true),
         metric("wardkeep_epoch", "Epoch of the supervisor; nodes refuse commands with a lower one")
-            .gauge(number(supervisor.epoch)),
-        metric("wardkeep_sessions", "Connected nodes").gauge(number(measured.sessions as u64)),
+            .gauge(supervisor.epoch as f64),
+        metric("wardkeep_sessions", "Connected nodes").gauge(measured.sessions as f64),
         metric("wardkeep_directory_watchers", "Clients that watch the directory")
-            .gauge(number(measured.watchers as u64)),
+            .gauge(measured.watchers as f64),
     ]
 }
 
@@ -135,7 +130,7 @@ fn nodes(fleet: &v1::Fleet) -> Vec<Family> {
     }
     let states = states
         .into_iter()
-        .map(|(state, count)| (vec![("state", state.to_owned())], Value::Gauge(number(count))));
+        .map(|(state, count)| (vec![("state", state.to_owned())], Value::Gauge(count as f64)));
     // A node that left on purpose needs no monitoring.
     let here = fleet.nodes.iter().filter(|node| !node.left);
     let known: Vec<_> = here.filter_map(|node| Some((node, node.info.as_ref()?))).collect();
@@ -199,7 +194,7 @@ fn wards(fleet: &v1::Fleet) -> Vec<Family> {
     }
     let states = states
         .into_iter()
-        .map(|([kind, state], count)| (vec![("kind", kind), ("state", state)], Value::Gauge(number(count))));
+        .map(|([kind, state], count)| (vec![("kind", kind), ("state", state)], Value::Gauge(count as f64)));
     let few = fleet.wards.len() <= MAX_WARD_SERIES;
     let each: &[v1::Ward] = if few { &fleet.wards } else { &[] };
     let of = |value: &dyn Fn(&v1::Ward) -> Option<Value>| -> Vec<(Labels, Value)> {
@@ -210,7 +205,7 @@ fn wards(fleet: &v1::Fleet) -> Vec<Family> {
         each.iter().filter_map(series).collect()
     };
     let gauge = |value: f64| Some(Value::Gauge(value));
-    let count = |count: u64| Some(Value::Counter(number(count)));
+    let count = |count: u64| Some(Value::Counter(count as f64));
     let is_up = |ward: &v1::Ward| ward.state() == WardState::Running && ward.verdict() == Verdict::Healthy;
     vec![
         metric("wardkeep_wards", "Wards by kind and state").series(states),
@@ -222,11 +217,11 @@ fn wards(fleet: &v1::Fleet) -> Vec<Family> {
         )
         .series(of(&|ward| gauge(flag(ward.state() == WardState::Quarantined || ward.retry.is_some())))),
         metric("wardkeep_ward_incarnation", "Incarnation of the ward")
-            .series(of(&|ward| gauge(number(ward.incarnation)))),
+            .series(of(&|ward| gauge(ward.incarnation as f64))),
         metric("wardkeep_ward_restarts_total", "Restarts of the ward by a steward, not by operators")
             .series(of(&|ward| count(ward.restarts))),
         metric("wardkeep_ward_work_in_progress", "Units of work in progress")
-            .series(of(&|ward| gauge(number(ward.work_in_progress)))),
+            .series(of(&|ward| gauge(ward.work_in_progress as f64))),
         metric(
             "wardkeep_ward_oldest_work_seconds",
             "Age of the oldest unit of work in progress; 0 if there is none",
@@ -266,7 +261,7 @@ fn wards(fleet: &v1::Fleet) -> Vec<Family> {
             "wardkeep_ward_resident_memory_bytes",
             "Resident memory of a process ward and the processes it started",
         )
-        .series(of(&|ward| gauge(number(ward.usage.as_ref()?.resident_bytes)))),
+        .series(of(&|ward| gauge(ward.usage.as_ref()?.resident_bytes as f64))),
         metric("wardkeep_ward_cpu_seconds_total", "CPU time of a process ward and the processes it started")
             .series(of(&|ward| Some(Value::Counter(seconds(ward.usage.as_ref()?.cpu.as_ref()))))),
     ]
@@ -300,9 +295,9 @@ fn results(fleet: &v1::Fleet) -> Vec<Family> {
             "Calls that the ward has answered or failed. For HTTP, the method is the route. An empty \
              method stands for those beyond the first 32",
         )
-        .series(of(&|it| Some(Value::Counter(number(it.calls_total))))),
+        .series(of(&|it| Some(Value::Counter(it.calls_total as f64)))),
         metric("wardkeep_ward_call_failures_total", "Calls that have failed by the ward's fault")
-            .series(of(&|it| Some(Value::Counter(number(it.failures_total))))),
+            .series(of(&|it| Some(Value::Counter(it.failures_total as f64)))),
         metric("wardkeep_ward_call_p50_seconds", "Median latency of the latest calls")
             .series(of(&|it| Some(Value::Gauge(seconds(Some(it.p50.as_ref()?)))))),
         metric("wardkeep_ward_call_p99_seconds", "99th percentile of the latency of the latest calls")
@@ -333,7 +328,7 @@ fn groups(fleet: &v1::Fleet) -> Vec<Family> {
 fn errors(measured: &Measured) -> Vec<Family> {
     let totals = measured.errors;
     let count = |malformed: &str, count: u64| {
-        (vec![("malformed", malformed.to_owned())], Value::Counter(number(count)))
+        (vec![("malformed", malformed.to_owned())], Value::Counter(count as f64))
     };
     let well_formed = totals.seen.saturating_sub(totals.malformed);
     vec![
@@ -349,7 +344,7 @@ fn errors(measured: &Measured) -> Vec<Family> {
             "wardkeep_error_groups",
             "Different failures among the errors that are known now, at most 1,000",
         )
-        .gauge(number(totals.groups as u64)),
+        .gauge(totals.groups as f64),
         metric("wardkeep_errors_dropped_total", "Errors that were counted, but whose record was not sent")
             .counter(totals.dropped),
     ]
@@ -371,7 +366,7 @@ fn jobs(measured: &Measured) -> Vec<Family> {
         queue.counts.iter().map(move |count| {
             let state = job_state(count.state()).to_owned();
             let labels = vec![name(queue), ("service", count.service.clone()), ("state", state)];
-            (labels, Value::Gauge(number(count.jobs)))
+            (labels, Value::Gauge(count.jobs as f64))
         })
     });
     let oldest = queues.iter().filter_map(|queue| {
@@ -399,10 +394,10 @@ fn history(measured: &Measured) -> Vec<Family> {
     vec![
         metric("wardkeep_events_total", "Events ever recorded in the history, also by earlier supervisors")
             .counter(supervisor.last_event_sequence),
-        metric("wardkeep_history_bytes", "Size of the history").gauge(number(history.bytes)),
-        metric("wardkeep_history_max_bytes", "Maximum size of the history").gauge(number(history.max_bytes)),
+        metric("wardkeep_history_bytes", "Size of the history").gauge(history.bytes as f64),
+        metric("wardkeep_history_max_bytes", "Maximum size of the history").gauge(history.max_bytes as f64),
         metric("wardkeep_history_waiting_events", "Events and errors that wait to be written to the history")
-            .gauge(number(measured.waiting as u64)),
+            .gauge(measured.waiting as f64),
         metric(
             "wardkeep_history_failing",
             "Whether the history cannot be written, or its file is gone; the supervisor then works from \
@@ -428,10 +423,10 @@ fn own_process(process: &Process) -> Vec<Family> {
         metric("process_cpu_seconds_total", "User and system CPU time of the supervisor")
             .series([(Vec::new(), cpu)]),
         metric("process_resident_memory_bytes", "Resident memory of the supervisor")
-            .gauge(number(process.resident)),
-        metric("process_open_fds", "Open file descriptors of the supervisor").gauge(number(process.open_fds)),
-        metric("process_max_fds", "Maximum number of open file descriptors").gauge(number(process.max_fds)),
-        metric("process_threads", "Threads of the supervisor").gauge(number(process.threads)),
+            .gauge(process.resident as f64),
+        metric("process_open_fds", "Open file descriptors of the supervisor").gauge(process.open_fds as f64),
+        metric("process_max_fds", "Maximum number of open file descriptors").gauge(process.max_fds as f64),
+        metric("process_threads", "Threads of the supervisor").gauge(process.threads as f64),
         metric("process_start_time_seconds", "When the supervisor started, in seconds since 1970")
             .gauge(process.started_at),
         dropped_log_lines(process.dropped_log_lines),

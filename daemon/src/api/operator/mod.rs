@@ -26,6 +26,7 @@ use wardkeep_proto::{
     timestamp,
     v1::{self, WatchEventsRequest, WatchOutputRequest, operator_server::Operator},
 };
+use wardkeep_report::names::short_name;
 use wardkeep_steward::{Cause, Event, WardId};
 
 use crate::{
@@ -33,7 +34,6 @@ use crate::{
     error::{self, SupervisorError},
     fleet::{
         messages::{FleetMessage, OperatorRequest},
-        node_record::ward_name,
         view,
     },
     history::{
@@ -277,7 +277,7 @@ fn deadline(begun: Instant) -> Instant {
 }
 
 fn find_ward(fleet: &v1::Fleet, node: &str, name: &str) -> Option<v1::Ward> {
-    fleet.wards.iter().find(|ward| ward.node == node && ward_name(ward) == name).cloned()
+    fleet.wards.iter().find(|ward| ward.node == node && short_name(ward) == name).cloned()
 }
 
 /// Whether a ward was started and is quarantined again.
@@ -414,9 +414,9 @@ impl Operator for Api {
         let started = self.wait(format!("start of group {group}"), |fleet| {
             let (mut started, mut settled) = (Vec::new(), true);
             for before in &rests {
-                let Some(now) = find_ward(fleet, &before.node, ward_name(before)) else { continue };
+                let Some(now) = find_ward(fleet, &before.node, short_name(before)) else { continue };
                 if quarantined_again(before, &now) {
-                    let (node, name) = (&now.node, ward_name(&now));
+                    let (node, name) = (&now.node, short_name(&now));
                     return Err(format!("{node}/{name} ended again and is quarantined ({})", now.status));
                 }
                 match now.state() {

@@ -11,9 +11,8 @@ use tokio::{
     time::{MissedTickBehavior, interval},
 };
 use wardkeep_proto::{duration, timestamp, v1};
+use wardkeep_report::names::short_name;
 use wardkeep_server::wire::to_duration;
-
-use crate::fleet::node_record::ward_name;
 
 const POINTS: usize = 60;
 
@@ -74,7 +73,7 @@ impl Trends {
         self.samples += 1;
         let (mut before, mut nodes) = (std::mem::take(&mut self.series), HashMap::<&str, Sample>::new());
         for ward in &fleet.wards {
-            let name = format!("{}/{}", ward.node, ward_name(ward));
+            let name = format!("{}/{}", ward.node, short_name(ward));
             let mut series = before.remove(&name).unwrap_or_default();
             let totals = [ward.restarts, ward.work_done];
             let last = series.totals.replace(totals).unwrap_or(totals);

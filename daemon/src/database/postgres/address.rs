@@ -1,7 +1,9 @@
 //! Where a database is, and how to log in. Files with secrets are read again for each connection, so they can be rotated.
 
 use std::{
-    env, fmt, fs,
+    env,
+    error::Error as _,
+    fmt, fs,
     os::unix::fs::MetadataExt as _,
     path::{Path, PathBuf},
     sync::{Arc, Once},
@@ -16,6 +18,7 @@ use tokio_postgres::{
 };
 use tokio_postgres_rustls::MakeRustlsConnect;
 use wardkeep_config::input;
+use wardkeep_proto::causes::root_cause;
 
 use super::{
     settings::{Host, Settings, password_in},
@@ -162,9 +165,7 @@ impl Parts {
 
 /// What the server has said, or else the innermost cause.
 pub(super) fn line(error: &tokio_postgres::Error) -> String {
-    let causes =
-        std::iter::successors(Some(error as &(dyn std::error::Error + 'static)), |&error| error.source());
-    match (error.as_db_error(), causes.skip(1).last()) {
+    match (error.as_db_error(), error.source().map(root_cause)) {
         (Some(said), _) => said.message().to_owned(),
         // rustls begins the texts of our own verifier like this.
         (None, Some(cause)) => format!("{error}: {cause}").replace("unexpected error: ", ""),

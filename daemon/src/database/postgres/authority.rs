@@ -1,8 +1,7 @@
 //! The row of the certificate authority. It belongs to no leader: commands and all supervisors change it.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
 use rusqlite::params;
+use wardkeep_proto::sync::Mutex;
 use wardkeep_tls::{
     TlsError,
     authority::{Sealed, SharedStore},
@@ -27,10 +26,6 @@ impl PostgresAuthority {
         Ok(Self { database: Mutex::new(Postgres::open(address, User::Anyone)?), name: address.to_string() })
     }
 
-    fn database(&self) -> MutexGuard<'_, Box<dyn Database>> {
-        self.database.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn failed(&self, why: StoreError) -> TlsError {
         TlsError::File { path: self.name.clone().into(), why: why.0 }
     }
@@ -47,14 +42,19 @@ impl SharedStore for PostgresAuthority {
 
     fn read(&self, known: u64) -> Result<Option<Sealed>, TlsError> {
         let sql = "SELECT version, sealed FROM authority WHERE version NOT IN (0, ?1)";
-        Ok(self.database().rows(sql, params![number(known)], sealed).map_err(|why| self.failed(why))?.pop())
+        Ok(self
+            .database
+            .lock()
+            .rows(sql, params![number(known)], sealed)
+            .map_err(|why| self.failed(why))?
+            .pop())
     }
 
     fn change(
         &self,
         change: &mut dyn FnMut(Option<Sealed>) -> Result<Option<Vec<u8>>, TlsError>,
     ) -> Result<(), TlsError> {
-        let changed = self.database().transaction(|database| {
+        let changed = self.database.lock().transaction(|database| {
             let before =
                 database.rows("SELECT version, sealed FROM authority FOR UPDATE", &[], sealed)?.pop();
             match change(before.filter(|it| it.version > 0)) {

@@ -5,10 +5,10 @@ use std::{
     collections::BTreeMap,
     net::IpAddr,
     path::{Path, PathBuf},
-    sync::{Mutex, PoisonError},
 };
 
 use percent_encoding::percent_decode_str;
+use wardkeep_proto::sync::Mutex;
 
 /// The keys that have an effect, each with the variable that stands in for it.
 const KEYS: [(&str, &str); 17] = [
@@ -141,7 +141,7 @@ impl Settings {
         file: &Path,
         read: impl FnOnce(&Path) -> Result<String, String>,
     ) -> Result<String, String> {
-        let mut piped = self.piped.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut piped = self.piped.lock();
         if let Some(text) = piped.get(file) {
             return Ok(text.clone());
         }

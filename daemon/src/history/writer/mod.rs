@@ -9,11 +9,7 @@
 #[cfg(test)]
 mod tests;
 
-use std::{
-    sync::{Arc, Mutex},
-    thread,
-    time::Duration,
-};
+use std::{sync::Arc, thread, time::Duration};
 
 use chrono::Utc;
 use tokio::{
@@ -21,7 +17,7 @@ use tokio::{
     sync::{Notify, Semaphore, oneshot, watch},
     time::{Instant, sleep, timeout},
 };
-use wardkeep_proto::v1;
+use wardkeep_proto::{sync::Mutex, v1};
 
 use crate::{
     error::StoreError,
@@ -134,7 +130,7 @@ impl History {
     /// Queues a write and returns its ticket. The write is durable once [`Progress::written`] has reached the
     /// ticket. Never blocks on the disk.
     pub(crate) fn push(&self, write: Write) -> u64 {
-        let ticket = self.shared.queue().push(write);
+        let ticket = self.shared.queue.lock().push(write);
         self.shared.wake.notify_one();
         ticket
     }
@@ -146,7 +142,7 @@ impl History {
 
     /// Number of events and errors that wait to be written.
     pub(crate) fn waiting(&self) -> usize {
-        self.shared.queue().records
+        self.shared.queue.lock().records
     }
 
     /// Waits until the progress changes. Cancel safe.
@@ -171,7 +167,7 @@ impl History {
     }
 
     fn end_writer(&self) {
-        self.shared.queue().closed = true;
+        self.shared.queue.lock().closed = true;
         self.shared.wake.notify_one();
     }
 }
@@ -200,7 +196,7 @@ impl Reader {
             let after = after.map_or_else(|| store.locate(&filter), Ok)?;
             let mut page = store.page(&filter, after, limit)?;
             let after = page.last().map_or(after, |event| event.sequence);
-            let queue = shared.queue();
+            let queue = shared.queue.lock();
             let waiting = queue.writes.iter().flat_map(|waiting| &waiting.write.events);
             let fitting = waiting.filter(|event| event.sequence > after && filter.matches(event));
             page.extend(fitting.take(limit.saturating_sub(page.len())).map(|event| v1::Event::clone(event)));
@@ -217,7 +213,7 @@ impl Reader {
         let id = id.to_owned();
         let read = move |store: &mut dyn Store, shared: &Shared| {
             let mut found = store.errors(&id, limit)?;
-            let queue = shared.queue();
+            let queue = shared.queue.lock();
             for (_, error) in queue.writes.iter().flat_map(|waiting| &waiting.write.errors) {
                 let is_new = error.id.starts_with(&id) && !found.iter().any(|known| known.id == error.id);
                 if is_new && found.len() < limit {
@@ -246,7 +242,7 @@ impl Reader {
                 drop(turn);
             });
             {
-                let mut queue = self.shared.queue();
+                let mut queue = self.shared.queue.lock();
                 if queue.closed {
                     return Err(ended());
                 }
@@ -284,7 +280,7 @@ impl Writer {
     /// Runs until the history is closed. In simulations, each turn takes as long as `takes` returns.
     async fn run(mut self, takes: Option<fn() -> Duration>) {
         loop {
-            let turn = self.due(&mut self.shared.queue());
+            let turn = self.due(&mut self.shared.queue.lock());
             match turn {
                 Ok(turn) => {
                     if let Some(takes) = takes {
@@ -313,7 +309,7 @@ impl Writer {
             return false;
         }
         let (left, events) = {
-            let queue = self.shared.queue();
+            let queue = self.shared.queue.lock();
             (queue.writes.len(), queue.records)
         };
         // More than one transaction was left. Continue as long as the disk works.
@@ -345,7 +341,7 @@ impl Writer {
         match self.store.commit(&turn.writes) {
             Ok(()) => {
                 let dropped = {
-                    let mut queue = self.shared.queue();
+                    let mut queue = self.shared.queue.lock();
                     queue.written();
                     queue.dropped
                 };
@@ -367,7 +363,7 @@ impl Writer {
     fn failed(&mut self, error: &StoreError) {
         self.retry_at = Some(Instant::now() + RETRY_INTERVAL);
         let dropped = {
-            let mut queue = self.shared.queue();
+            let mut queue = self.shared.queue.lock();
             queue.put_back();
             queue.dropped
         };

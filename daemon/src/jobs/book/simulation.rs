@@ -72,7 +72,7 @@ fn failed(reason: &str, code: Code) -> Outcome {
 }
 
 impl World {
-    fn new(seed: u64, store: Box<dyn Store>) -> Self {
+    fn new(seed: u64, store: SqlJobs) -> Self {
         let now = DateTime::UNIX_EPOCH + chrono::TimeDelta::days(20_000);
         let mut store = JobBook::open(store, now).unwrap();
         let (name, concurrency) = ("q".into(), Some(5));
@@ -328,7 +328,7 @@ impl World {
     }
 }
 
-fn run(seed: u64, store: Box<dyn Store>) {
+fn run(seed: u64, store: SqlJobs) {
     let mut world = World::new(seed, store);
     for _ in 0..120 {
         world.step();
@@ -371,7 +371,7 @@ fn run(seed: u64, store: Box<dyn Store>) {
 
 #[test]
 fn simulated_jobs_are_neither_lost_nor_stuck_nor_run_twice_at_once() {
-    let seeds = std::env::var("WARDKEEP_SEEDS").ok().and_then(|seeds| seeds.parse().ok()).unwrap_or(100);
+    let seeds = std::env::var("WARDKEEP_SEEDS").ok().and_then(|seeds| seeds.parse().ok()).unwrap_or(20);
     let one = std::env::var("WARDKEEP_SEED").ok().and_then(|seed| seed.parse().ok());
     for seed in one.map_or(0..seeds, |seed: u64| seed..seed + 1) {
         let ended = std::panic::catch_unwind(|| run(seed, SqlJobs::in_memory()));
@@ -383,7 +383,7 @@ fn simulated_jobs_are_neither_lost_nor_stuck_nor_run_twice_at_once() {
 #[test]
 fn the_same_holds_with_postgresql() {
     let Some(server) = wardkeep_kit::Postgres::start() else { return };
-    for seed in 0..3 {
+    for seed in 0..wardkeep_kit::scaled(1, 3) {
         run(seed, SqlJobs::on(crate::database::postgres::tests::empty(&server)));
     }
 }

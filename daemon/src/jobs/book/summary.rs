@@ -8,7 +8,10 @@ use wardkeep_proto::v1::{self, JobPriority, JobState};
 
 use crate::{
     error::StoreError,
-    jobs::store::{First, Line, Millis, Number, Store, millis, service_of},
+    jobs::{
+        sql::SqlJobs,
+        store::{First, Line, Millis, Number, millis, service_of},
+    },
 };
 
 /// How many of the highest IDs are kept.
@@ -27,7 +30,7 @@ pub(super) struct Summary {
     pub(super) lines: BTreeMap<Line, Option<Millis>>,
     /// No job is due before this.
     pub(super) next_due: Option<Millis>,
-    /// What [`Store::used_until`] has said about queues.
+    /// What [`SqlJobs::used_until`] has said about queues.
     pub(super) used_until: HashMap<String, f64>,
     /// All IDs from the first one of these on, or all if there are fewer than [`HIGHEST_IDS`]. IDs usually begin with the
     /// time, so this shows that a job is new without a query.
@@ -35,7 +38,7 @@ pub(super) struct Summary {
 }
 
 impl Summary {
-    pub(super) fn of(store: &mut dyn Store) -> Result<Self, StoreError> {
+    pub(super) fn of(store: &mut SqlJobs) -> Result<Self, StoreError> {
         let mut summary = Self { settings: store.queues()?, next_due: store.next_due()?, ..Self::default() };
         summary.highest_ids = store.highest_ids(HIGHEST_IDS)?.into_iter().collect();
         summary.recount(store)?;
@@ -55,7 +58,7 @@ impl Summary {
         Ok(summary)
     }
 
-    pub(super) fn recount(&mut self, store: &mut dyn Store) -> Result<(), StoreError> {
+    pub(super) fn recount(&mut self, store: &mut SqlJobs) -> Result<(), StoreError> {
         let counts = store.counts()?.into_iter();
         self.counts =
             counts.map(|(queue, count)| ((queue, count.service, count.state), count.jobs)).collect();
@@ -63,7 +66,7 @@ impl Summary {
     }
 
     /// Finds out since when the oldest job of each line is ready, and drops the lines that have none.
-    pub(super) fn find_oldest(&mut self, store: &mut dyn Store) -> Result<(), StoreError> {
+    pub(super) fn find_oldest(&mut self, store: &mut SqlJobs) -> Result<(), StoreError> {
         for (line, oldest) in self.lines.iter_mut().filter(|(_, oldest)| oldest.is_none()) {
             *oldest = store.first_ready(line)?;
         }
@@ -142,7 +145,7 @@ impl Summary {
 
     /// Panics unless this says the same as the store.
     #[cfg(test)]
-    pub(super) fn assert_matches(&self, store: &mut dyn Store) {
+    pub(super) fn assert_matches(&self, store: &mut SqlJobs) {
         let real = Self::of(store).unwrap();
         assert_eq!(
             (&self.counts, &self.settings, &self.running),

@@ -51,7 +51,7 @@ fn state(book: &mut JobBook, id: &str) -> JobState {
     book.store.jobs(&[id]).unwrap()[0].state()
 }
 
-fn jobs_run_in_order_when_their_time_has_come_and_there_is_room(store: Box<dyn Store>) {
+fn jobs_run_in_order_when_their_time_has_come_and_there_is_room(store: SqlJobs) {
     let mut book = JobBook::open(store, now()).unwrap();
     for id in ["a", "b", "c", "a"] {
         add(&mut book, new(id, ""));
@@ -72,7 +72,7 @@ fn jobs_run_in_order_when_their_time_has_come_and_there_is_room(store: Box<dyn S
     assert_eq!(ids(&taken(&mut book, later)), ["d"]);
 }
 
-fn after_a_crash_jobs_go_on_where_they_run(store: Box<dyn Store>) {
+fn after_a_crash_jobs_go_on_where_they_run(store: SqlJobs) {
     let mut book = JobBook::open(store, now()).unwrap();
     add(&mut book, new("a", ""));
     add(&mut book, v1::NewJob { repeatable: false, ..new("b", "") });
@@ -106,7 +106,7 @@ fn after_a_crash_jobs_go_on_where_they_run(store: Box<dyn Store>) {
     assert_eq!((record.request, record.reply), (b"request".into(), b"reply".into()));
 }
 
-fn a_job_that_kills_its_nodes_ends_after_three_and_takes_no_other_job_with_it(store: Box<dyn Store>) {
+fn a_job_that_kills_its_nodes_ends_after_three_and_takes_no_other_job_with_it(store: SqlJobs) {
     let mut book = JobBook::open(store, now()).unwrap();
     add(&mut book, new("a", ""));
     add(&mut book, new("innocent", ""));
@@ -124,9 +124,7 @@ fn a_job_that_kills_its_nodes_ends_after_three_and_takes_no_other_job_with_it(st
     assert_eq!(state(&mut book, "a"), JobState::Dead);
 }
 
-fn a_job_stays_with_a_node_that_drains_or_is_busy_but_not_with_a_ward_that_has_stopped(
-    store: Box<dyn Store>,
-) {
+fn a_job_stays_with_a_node_that_drains_or_is_busy_but_not_with_a_ward_that_has_stopped(store: SqlJobs) {
     let mut book = JobBook::open(store, now()).unwrap();
     add(&mut book, new("a", ""));
     let (mut job, mut later) = (taken(&mut book, now()).remove(0), now());
@@ -142,7 +140,7 @@ fn a_job_stays_with_a_node_that_drains_or_is_busy_but_not_with_a_ward_that_has_s
     }
 }
 
-fn a_job_whose_reply_is_lost_is_done_and_says_so(store: Box<dyn Store>) {
+fn a_job_whose_reply_is_lost_is_done_and_says_so(store: SqlJobs) {
     let mut book = JobBook::open(store, now()).unwrap();
     add(&mut book, new("a", ""));
     let job = taken(&mut book, now()).remove(0);
@@ -150,7 +148,7 @@ fn a_job_whose_reply_is_lost_is_done_and_says_so(store: Box<dyn Store>) {
     assert_eq!((done.state(), done.why.as_str()), (JobState::Done, REPLY_LOST));
 }
 
-fn the_latest_job_with_a_key_wins(store: Box<dyn Store>) {
+fn the_latest_job_with_a_key_wins(store: SqlJobs) {
     let mut book = JobBook::open(store, now()).unwrap();
     add(&mut book, new("a", "k"));
     add(&mut book, new("b", "k"));
@@ -163,7 +161,7 @@ fn the_latest_job_with_a_key_wins(store: Box<dyn Store>) {
     assert_eq!([state(&mut book, "b"), state(&mut book, "c")], [JobState::Cancelled, JobState::Waiting]);
 }
 
-fn a_queue_can_be_paused_and_its_rates_hold(store: Box<dyn Store>) {
+fn a_queue_can_be_paused_and_its_rates_hold(store: SqlJobs) {
     let mut book = JobBook::open(store, now()).unwrap();
     for (id, key) in [("a", ""), ("b", ""), ("c", ""), ("d", "k")] {
         add(&mut book, new(id, key));
@@ -192,7 +190,7 @@ fn a_queue_can_be_paused_and_its_rates_hold(store: Box<dyn Store>) {
     assert_eq!(ids(&next(&mut book, 70)), ["e"]);
 }
 
-fn a_new_rate_applies_to_the_jobs_that_wait(store: Box<dyn Store>) {
+fn a_new_rate_applies_to_the_jobs_that_wait(store: SqlJobs) {
     let mut book = JobBook::open(store, now()).unwrap();
     let rate =
         |jobs, seconds| Some(v1::JobRate { jobs, per: Some(prost_types::Duration { seconds, nanos: 0 }) });
@@ -220,7 +218,7 @@ fn a_new_rate_applies_to_the_jobs_that_wait(store: Box<dyn Store>) {
     assert_eq!((ids(&last), last[0].why.as_str()), (vec!["d"], ""));
 }
 
-fn old_jobs_are_removed_and_the_counts_are_right(store: Box<dyn Store>) {
+fn old_jobs_are_removed_and_the_counts_are_right(store: SqlJobs) {
     let mut book = JobBook::open(store, now()).unwrap();
     let (a, b) = (add(&mut book, new("a", "")), add(&mut book, new("b", "")));
     book.cancel(a, now()).unwrap();
@@ -234,7 +232,7 @@ fn old_jobs_are_removed_and_the_counts_are_right(store: Box<dyn Store>) {
     assert_eq!(book.retry(b, now()).unwrap().state(), JobState::Waiting);
 }
 
-fn many_jobs_are_written_together_and_a_part_that_fails_leaves_nothing(store: Box<dyn Store>) {
+fn many_jobs_are_written_together_and_a_part_that_fails_leaves_nothing(store: SqlJobs) {
     let mut book = JobBook::open(store, now()).unwrap();
     let jobs = |ids: &str| ids.chars().map(|id| new(&id.to_string(), "")).collect::<Vec<_>>();
     let fail = || Err::<(), _>(StoreError::of("no"));
@@ -256,7 +254,7 @@ fn many_jobs_are_written_together_and_a_part_that_fails_leaves_nothing(store: Bo
     summary.assert_matches(store);
 }
 
-fn nothing_is_committed_if_the_write_of_an_earlier_part_fails(store: Box<dyn Store>) {
+fn nothing_is_committed_if_the_write_of_an_earlier_part_fails(store: SqlJobs) {
     let mut book = JobBook::open(store, now()).unwrap();
     let known = add(&mut book, new("a", ""));
     book.begin().unwrap();
@@ -268,7 +266,7 @@ fn nothing_is_committed_if_the_write_of_an_earlier_part_fails(store: Box<dyn Sto
     assert_eq!(ids(&taken(&mut book, now())), ["a"]);
 }
 
-fn a_job_is_added_once_however_old_or_odd_its_id_is(store: Box<dyn Store>) {
+fn a_job_is_added_once_however_old_or_odd_its_id_is(store: SqlJobs) {
     let mut book = JobBook::open(store, now()).unwrap();
     let many =
         |from: usize| (from..from + summary::HIGHEST_IDS + 10).map(|n| new(&format!("{n:05}"), "")).collect();
@@ -287,7 +285,7 @@ fn a_job_is_added_once_however_old_or_odd_its_id_is(store: Box<dyn Store>) {
     assert_eq!(counted, summary::HIGHEST_IDS + 10 + 5 + 2);
 }
 
-fn keys_replace_each_other_within_a_batch(store: Box<dyn Store>) {
+fn keys_replace_each_other_within_a_batch(store: SqlJobs) {
     let mut book = JobBook::open(store, now()).unwrap();
     book.add(vec![new("a", "k"), new("b", "l"), new("c", "m")], now()).unwrap();
     book.begin().unwrap();
@@ -296,7 +294,7 @@ fn keys_replace_each_other_within_a_batch(store: Box<dyn Store>) {
     assert_eq!(ids(&taken(&mut book, now())), ["c", "e", "f"]);
 }
 
-fn a_cancelled_job_holds_its_key_and_its_place_until_it_has_stopped(store: Box<dyn Store>) {
+fn a_cancelled_job_holds_its_key_and_its_place_until_it_has_stopped(store: SqlJobs) {
     let mut book = JobBook::open(store, now()).unwrap();
     limit(&mut book, v1::ChangeQueueRequest { concurrency: Some(2), ..Default::default() });
     add(&mut book, new("a", "k"));
@@ -322,7 +320,7 @@ fn seconds(seconds: i64) -> Option<prost_types::Duration> {
     Some(prost_types::Duration { seconds, nanos: 0 })
 }
 
-fn a_job_outlasts_an_outage_of_two_hours_unless_it_or_its_queue_has_fewer_tries(store: Box<dyn Store>) {
+fn a_job_outlasts_an_outage_of_two_hours_unless_it_or_its_queue_has_fewer_tries(store: SqlJobs) {
     let mut book = JobBook::open(store, now()).unwrap();
     add(&mut book, new("default", ""));
     add(&mut book, v1::NewJob { tries: 3, ..new("own", "") });
@@ -338,7 +336,7 @@ fn a_job_outlasts_an_outage_of_two_hours_unless_it_or_its_queue_has_fewer_tries(
     assert_eq!(state(&mut book, "default"), JobState::Dead);
 }
 
-fn timeout_and_keep_are_those_of_the_job_or_else_of_its_queue(store: Box<dyn Store>) {
+fn timeout_and_keep_are_those_of_the_job_or_else_of_its_queue(store: SqlJobs) {
     let mut book = JobBook::open(store, now()).unwrap();
     add(&mut book, new("a", ""));
     add(&mut book, v1::NewJob { timeout: seconds(1), keep: seconds(60), ..new("own", "") });
@@ -362,7 +360,7 @@ fn timeout_and_keep_are_those_of_the_job_or_else_of_its_queue(store: Box<dyn Sto
     }
 }
 
-fn a_queue_has_what_was_set_last_in_the_file_or_by_an_operator(store: Box<dyn Store>) {
+fn a_queue_has_what_was_set_last_in_the_file_or_by_an_operator(store: SqlJobs) {
     let mut book = JobBook::open(store, now()).unwrap();
     let file = |concurrency, tries| {
         [v1::ChangeQueueRequest { name: "thumbs".into(), concurrency, tries, ..Default::default() }]
@@ -382,7 +380,7 @@ fn a_queue_has_what_was_set_last_in_the_file_or_by_an_operator(store: Box<dyn St
     assert_eq!(book.queues().unwrap(), []);
 }
 
-fn a_job_is_not_said_to_run_on_a_node_that_has_a_new_boot_and_only_runs_count(store: Box<dyn Store>) {
+fn a_job_is_not_said_to_run_on_a_node_that_has_a_new_boot_and_only_runs_count(store: SqlJobs) {
     let mut book = JobBook::open(store, now()).unwrap();
     add(&mut book, v1::NewJob { repeatable: false, ..new("a", "") });
     let (mut sent, mut at) = (taken(&mut book, now()).remove(0), now());
@@ -408,7 +406,7 @@ fn a_job_is_not_said_to_run_on_a_node_that_has_a_new_boot_and_only_runs_count(st
     );
 }
 
-fn a_job_goes_to_a_node_that_has_its_method_or_waits_for_one(store: Box<dyn Store>) {
+fn a_job_goes_to_a_node_that_has_its_method_or_waits_for_one(store: SqlJobs) {
     let mut book = JobBook::open(store, now()).unwrap();
     book.add(vec![new("a", ""), new("b", "")], now()).unwrap();
     let place = |node: &str| (node.to_owned(), "boot".to_owned());
@@ -422,7 +420,7 @@ fn a_job_goes_to_a_node_that_has_its_method_or_waits_for_one(store: Box<dyn Stor
     assert_eq!(Vec::from_iter(sent.iter().map(|it| (&*it.job.node, &*it.job.why))), [("new", ""); 2]);
 }
 
-fn a_filter_skips_the_unknown_outcomes_of_every_release(store: Box<dyn Store>) {
+fn a_filter_skips_the_unknown_outcomes_of_every_release(store: SqlJobs) {
     let mut book = JobBook::open(store, now()).unwrap();
     let kept = Some(timestamp(now() + TimeDelta::days(1)));
     let cancelled = [
@@ -454,7 +452,7 @@ fn a_filter_skips_the_unknown_outcomes_of_every_release(store: Box<dyn Store>) {
     }
 }
 
-fn a_filter_changes_every_page_but_skips_unknown_outcomes(store: Box<dyn Store>) {
+fn a_filter_changes_every_page_but_skips_unknown_outcomes(store: SqlJobs) {
     use v1::JobAction::{Cancel, Purge, Retry};
     let mut book = JobBook::open(store, now()).unwrap();
     add(&mut book, v1::NewJob { repeatable: false, ..new("cut short", "") });

@@ -42,8 +42,8 @@ const UPDATE: Bulk = Bulk {
 /// Writes are sent as soon as they have so many bytes, because a statement has a time limit.
 const MAX_WAITING_BYTES: usize = 256 << 10;
 
-/// See the [module](self).
-pub(super) struct Writes {
+/// All methods may block, and all are called from one thread. None may become slower with the number of jobs that wait.
+pub(crate) struct SqlJobs {
     db: Box<dyn Database>,
     transaction: Option<Transaction>,
 }
@@ -72,16 +72,18 @@ enum Part {
     HasSavepoint,
 }
 
-impl Writes {
-    pub(super) fn to(db: Box<dyn Database>) -> Self {
+impl SqlJobs {
+    pub(crate) fn on(db: Box<dyn Database>) -> Self {
         Self { db, transaction: None }
     }
 
-    pub(super) fn begin(&mut self) {
+    /// Begins a transaction.
+    pub(crate) fn begin(&mut self) {
         self.transaction = Some(Transaction::default());
     }
 
-    pub(super) fn commit(&mut self) -> Result<(), StoreError> {
+    /// When this returns `Ok`, the transaction is durable. After an error, all of it is stored or nothing.
+    pub(crate) fn commit(&mut self) -> Result<(), StoreError> {
         let Some(mut transaction) = self.transaction.take() else { return Ok(()) };
         if !transaction.has_begun && transaction.waiting.is_empty() {
             return Ok(());
@@ -90,13 +92,15 @@ impl Writes {
         self.db.commit()
     }
 
-    pub(super) fn savepoint(&mut self) {
+    /// Begins a part of the transaction that can be undone.
+    pub(crate) fn savepoint(&mut self) {
         if let Some(transaction) = &mut self.transaction {
             transaction.part = Some(Part::Buffered(transaction.waiting.len()));
         }
     }
 
-    pub(super) fn release(&mut self, keep: bool) -> Result<(), StoreError> {
+    /// Ends that part, and keeps or undoes it.
+    pub(crate) fn release(&mut self, keep: bool) -> Result<(), StoreError> {
         let Some(transaction) = &mut self.transaction else { return Ok(()) };
         match transaction.part.take() {
             Some(Part::Buffered(from)) if !keep => transaction.waiting.truncate(from),
@@ -131,7 +135,8 @@ impl Writes {
         Ok(&mut *self.db)
     }
 
-    pub(super) fn insert(
+    /// Stores a new job. `ready`: since when it can be sent to a node. In a transaction, a later call may get its error.
+    pub(crate) fn insert(
         &mut self,
         job: &v1::Job,
         ready: Option<Millis>,
@@ -155,7 +160,8 @@ impl Writes {
         self.push(Write::Insert(row), bytes)
     }
 
-    pub(super) fn update(
+    /// Stores a changed job. One that is done keeps its reply, unless there is a new one.
+    pub(crate) fn update(
         &mut self,
         job: &v1::Job,
         ready: Option<Millis>,

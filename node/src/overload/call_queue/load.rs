@@ -1,6 +1,6 @@
 //! How busy a ward is, and what is reported about its calls.
 
-use std::{sync::PoisonError, time::Duration};
+use std::time::Duration;
 
 use chrono::{DateTime, Utc};
 use wardkeep_proto::{duration, timestamp, v1};
@@ -74,7 +74,7 @@ impl CallQueue {
     /// How busy the ward is, in percent: the average share of its places that are taken. If many calls wait, the
     /// load rises at once, before the average can follow. `None` if nothing limits the ward at the moment.
     pub(crate) fn load(&self) -> Option<usize> {
-        let mut admission = self.lock();
+        let mut admission = self.admission.lock();
         let (limit, now) = (admission.limit()?, self.now());
         admission.advance(now);
         let waiting = admission.waiting();
@@ -82,7 +82,7 @@ impl CallQueue {
         let is_full = admission.is_full();
         drop(admission);
         let window = (duration * LOAD_WINDOW_CALLS).clamp(MIN_LOAD_WINDOW, MAX_LOAD_WINDOW);
-        let mut average = self.average.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut average = self.average.lock();
         average.update(now.as_secs_f64(), total, window);
         #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss)]
         let taken = (average.mean * 100.0 / limit as f64).round() as usize;
@@ -93,7 +93,7 @@ impl CallQueue {
     /// Describes the calls since the last report; `None` if there were none, and that has been reported.
     pub(crate) fn report(&self) -> Option<v1::CallLoad> {
         let now = self.now();
-        let mut admission = self.lock();
+        let mut admission = self.admission.lock();
         admission.advance(now);
         let (totals, limit, waiting) = (admission.totals, admission.limit(), admission.waiting());
         admission.totals.longest_wait = 0.0;
@@ -105,7 +105,7 @@ impl CallQueue {
             });
         let tenants = tenants.collect();
         drop(admission);
-        let mut reported = self.reported.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut reported = self.reported.lock();
         let before = std::mem::replace(&mut reported.totals, totals);
         let span = now.saturating_sub(std::mem::replace(&mut reported.at, now)).as_secs_f64();
         let (ended, refused) = (totals.ended - before.ended, totals.refused - before.refused);
@@ -148,8 +148,8 @@ impl CallQueue {
 
     /// The call of a tenant was refused because of this limit.
     pub(crate) fn refused_tenant(&self, tenant: &str, limit: &str) {
-        self.lock().totals.refused += 1;
-        let mut reported = self.reported.lock().unwrap_or_else(PoisonError::into_inner);
+        self.admission.lock().totals.refused += 1;
+        let mut reported = self.reported.lock();
         if reported.why.is_none() {
             reported.why = Some(format!("tenant {tenant} is over {limit}"));
         }

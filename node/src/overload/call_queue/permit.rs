@@ -1,6 +1,8 @@
 //! The right of one call to run.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use wardkeep_proto::sync::Mutex;
 
 use super::CallQueue;
 use crate::overload::admission::{End, Ticket};
@@ -31,16 +33,12 @@ impl CallPermit {
         Self { queue, ticket, has_waited, state: Mutex::new(PermitState::Working) }
     }
 
-    fn state(&self) -> MutexGuard<'_, PermitState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// The call waits for its caller. Under an adaptive limit, others may use its place.
     pub(crate) fn pause(&self) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if *state == PermitState::Working && self.queue.is_adaptive {
             *state = PermitState::Paused;
-            let mut admission = self.queue.lock();
+            let mut admission = self.queue.admission.lock();
             admission.pause(self.queue.now(), &self.ticket);
             self.queue.admit(admission);
         }
@@ -48,16 +46,16 @@ impl CallPermit {
 
     /// The call goes on after [`pause`](Self::pause).
     pub(crate) fn resume(&self) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if *state == PermitState::Paused {
             *state = PermitState::Working;
-            self.queue.lock().resume(self.queue.now(), &self.ticket);
+            self.queue.admission.lock().resume(self.queue.now(), &self.ticket);
         }
     }
 
     /// The handler has answered.
     pub(crate) fn answered(&self) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if *state == PermitState::Working {
             *state = PermitState::Answered;
         }
@@ -72,7 +70,7 @@ impl CallPermit {
     }
 
     fn end(&self) {
-        let state = std::mem::replace(&mut *self.state(), PermitState::Ended);
+        let state = std::mem::replace(&mut *self.state.lock(), PermitState::Ended);
         let end = match state {
             PermitState::Working => End::Abandoned,
             PermitState::Answered => End::Answered,
@@ -80,7 +78,7 @@ impl CallPermit {
             PermitState::Ended => return,
         };
         let now = self.queue.now();
-        let mut admission = self.queue.lock();
+        let mut admission = self.queue.admission.lock();
         if state == PermitState::Paused {
             admission.resume(now, &self.ticket);
         }

@@ -1,7 +1,7 @@
 //! Version skew: a page of one release names an asset that the copies of the other lack.
 
 use std::{
-    sync::{Arc, PoisonError, Weak},
+    sync::{Arc, Weak},
     time::Duration,
 };
 
@@ -44,15 +44,12 @@ impl Copies {
     /// Says which nodes proxies are to ask for a missing asset, and for how long.
     pub(crate) fn set_asset_nodes(&self, nodes: &[String], lasts: Duration) {
         let ids = nodes.iter().map(|name| affinity::id(name)).collect();
-        *self.asset_nodes.lock().unwrap_or_else(PoisonError::into_inner) =
-            (ids, self.now().saturating_add(lasts));
+        *self.asset_nodes.lock() = (ids, self.now().saturating_add(lasts));
     }
 
     /// One copy of each release but that of the copy which has sent this reply.
     fn of_other_releases(&self, reply: &HeaderMap) -> Vec<Arc<Worker>> {
-        let all = Vec::from_iter(
-            self.workers.lock().unwrap_or_else(PoisonError::into_inner).iter().filter_map(Weak::upgrade),
-        );
+        let all = Vec::from_iter(self.workers.lock().iter().filter_map(Weak::upgrade));
         let asked = all.iter().rfind(|it| reply.get(COPY) == Some(&it.id_header()));
         let ready = self.ready.borrow().clone().unwrap_or_default();
         let lending = all.iter().filter(|it| it.state().lends_assets);
@@ -80,7 +77,7 @@ impl Copies {
                 return found;
             }
         }
-        let (nodes, until) = &*self.asset_nodes.lock().unwrap_or_else(PoisonError::into_inner);
+        let (nodes, until) = &*self.asset_nodes.lock();
         if self.now() < *until {
             for id in nodes {
                 missing.headers_mut().append(ASSET_NODE, (*id).into());

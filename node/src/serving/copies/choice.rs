@@ -1,10 +1,6 @@
 //! Which copy gets a call, and whether there is room for a hedge.
 
-use std::{
-    hash::Hasher as _,
-    sync::{Arc, PoisonError},
-    time::Duration,
-};
+use std::{hash::Hasher as _, sync::Arc, time::Duration};
 
 use uuid::Uuid;
 use wardkeep_proto::affinity::{Affinity, MAX_SILENCE, is_crowded};
@@ -157,7 +153,7 @@ impl Copies {
     ) -> Option<Lease> {
         let ready = self.ready.borrow();
         let ready = ready.as_ref()?;
-        let mut turn = self.turn.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut turn = self.turn.lock();
         // Equally good ones take turns.
         let (last, first) = ready.split_at(turn.checked_rem(ready.len())?);
         let untried = first.iter().chain(last).filter(|worker| !tried.contains(&worker.number));

@@ -103,7 +103,7 @@ impl Lease {
             return;
         }
         let now = self.copies.now();
-        let mut siblings = self.copies.siblings();
+        let mut siblings = self.copies.siblings.lock();
         let is_bad = outcome == Outcome::Failed || is_timed && siblings.is_slow(&method, took);
         if is_bad && !self.worker.state().bad_sessions.counts(session) {
             return;

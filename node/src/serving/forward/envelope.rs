@@ -3,14 +3,14 @@
 use std::{
     pin::Pin,
     sync::{Arc, OnceLock, atomic::Ordering::Relaxed},
-    task::{Context, Poll, ready},
+    task::{Poll, ready},
     time::Duration,
 };
 
-use bytes::Bytes;
-use futures_util::future::BoxFuture;
+use futures_util::{future::BoxFuture, stream};
 use http::{Request, Response, StatusCode};
-use http_body::{Body as _, Frame};
+use http_body::Body as _;
+use http_body_util::StreamBody;
 use tonic::{Status, body::Body};
 use wardkeep_proto::{
     affinity::Affinity,
@@ -111,7 +111,7 @@ impl Call {
             return;
         }
         if assets::is_hashed(first.path()) {
-            copies.pages().served_asset(first.path());
+            copies.pages.lock().served_asset(first.path());
             return;
         }
         if self.is_shadowed() {
@@ -121,13 +121,13 @@ impl Call {
         let now = copies.now();
         let is_whole = reply.body().size_hint().exact().is_some();
         if now - begun >= LONG_POLL {
-            copies.pages().has_waited(first.path(), now);
+            copies.pages.lock().has_waited(first.path(), now);
         } else if is_whole
-            && copies.pages().takes_look(now)
+            && copies.pages.lock().takes_look(now)
             && let Some(visit) = Visit::of(first)
         {
             let is_personal = is_personal(&visit, self.affinity, &self.head.headers);
-            copies.pages().succeeded(&visit, is_personal, now);
+            copies.pages.lock().succeeded(&visit, is_personal, now);
         }
     }
 
@@ -164,47 +164,34 @@ impl Call {
         if is_subscription {
             lease.becomes_subscription();
         }
-        Ok(reply.map(|body| Body::new(Streamed { body, lease, is_subscription, call: self.clone() })))
+        Ok(reply.map(|body| streamed(body, lease, is_subscription, self.clone())))
     }
 }
 
 /// The envelope of a reply that its copy is still sending.
-struct Streamed {
-    body: Body,
-    lease: Lease,
-    is_subscription: bool,
-    call: Arc<Call>,
-}
-
-impl http_body::Body for Streamed {
-    type Data = Bytes;
-    type Error = Status;
-
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
-        let Self { body, lease, is_subscription, call } = &mut *self;
-        if *is_subscription {
+fn streamed(mut body: Body, mut lease: Lease, is_subscription: bool, call: Arc<Call>) -> Body {
+    let frames = stream::poll_fn(move |cx| {
+        if is_subscription {
             call.progress.work.pause();
         }
-        let frame = ready!(Pin::new(body).poll_frame(cx));
+        let frame = ready!(Pin::new(&mut body).poll_frame(cx));
         Poll::Ready(match frame {
             Some(Ok(frame)) => {
-                frame.trailers_ref().into_iter().for_each(|trailers| count_end(lease, trailers));
+                frame.trailers_ref().into_iter().for_each(|trailers| count_end(&mut lease, trailers));
                 Some(Ok(frame))
             }
             // Programs often end these by closing their connection. The caller sees that the last part is missing.
-            Some(Err(_)) if *is_subscription => None,
+            Some(Err(_)) if is_subscription => None,
             Some(Err(_)) if call.progress.caller_gone.load(Relaxed) => {
                 Some(Err(Status::cancelled("the request body was cut short")))
             }
             Some(Err(_)) => {
-                call.blame(lease, &Fault::Closed);
+                call.blame(&mut lease, &Fault::Closed);
                 lease.worker.failed(&Fault::Closed, None);
                 Some(Err(call.interrupted(no_answer(lease.worker.number, &Fault::Closed)).into()))
             }
             None => None,
         })
-    }
+    });
+    Body::new(StreamBody::new(frames))
 }

@@ -23,7 +23,7 @@ impl Pool {
     /// For how long a copy of the old release has to outlast a roll. `None` if it need not.
     pub(super) fn time_for_old_assets(&self) -> Option<Duration> {
         let time = self.run.route.record.rules.load().deploy.keep_old_assets;
-        (self.copies.pages().has_served_assets() && !time.is_zero()).then_some(time)
+        (self.copies.pages.lock().has_served_assets() && !time.is_zero()).then_some(time)
     }
 
     pub(super) fn keep_spare(&mut self, member: Member, list: Option<Arc<Copies>>, stays_for: Duration) {

@@ -12,10 +12,10 @@ use prost_reflect::{DynamicMessage, MethodDescriptor};
 use prost_types::method_options::IdempotencyLevel;
 use serde::Deserialize;
 use tokio::{sync::watch, time::sleep};
-use tonic::{Status, client::Grpc};
+use tonic::{Response, Status, client::Grpc};
 use wardkeep_config::{
     input::{self, Requests},
-    protobuf::dynamic::DynamicCodec,
+    protobuf::{codec::RawCodec, dynamic},
 };
 use wardkeep_console::operator::{
     exit::Failure,
@@ -112,7 +112,9 @@ impl Supplied {
                 let call = async {
                     grpc.ready().await.map_err(|error| Status::from_error(error.into()))?;
                     let path = path(&method).parse().map_err(|_| Status::invalid_argument("not a method"))?;
-                    grpc.unary(session.request(message), path, DynamicCodec(method.output())).await
+                    let request = session.request(dynamic::encoded(&message));
+                    let reply = grpc.unary(request, path, RawCodec).await?;
+                    dynamic::reply_of(&method, reply.get_ref()).map(Response::new)
                 };
                 session.answer(uri, call).await
             };

@@ -7,7 +7,7 @@ use tonic::{
 };
 
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct RawCodec;
+pub struct RawCodec;
 
 impl Codec for RawCodec {
     type Encode = Bytes;
