@@ -48,7 +48,7 @@ impl LabelGate {
         }
         let calls = self.caller(&request);
         let Err(refusal) = admit(&self.wards, &self.members.borrow(), &request) else {
-            return router.call_from(request, calls.as_ref());
+            return router.call(request, calls.as_ref());
         };
         if refusal.code() != Code::Unavailable {
             return ready(refusal.into_http()).boxed();
@@ -61,7 +61,7 @@ impl LabelGate {
         Box::pin(async move {
             while let Ok(Ok(())) = timeout_at(deadline, members.changed()).await {
                 if admit(&wards, &members.borrow(), &request).is_ok() {
-                    return router.call_from(request, calls.as_ref()).await;
+                    return router.call(request, calls.as_ref()).await;
                 }
             }
             refusal.into_http()

@@ -62,7 +62,7 @@ impl Port {
         }
         match (&self.router, &self.gate) {
             (Some(router), Some(gate)) => gate.call(router, request),
-            (Some(router), None) => router.call(request),
+            (Some(router), None) => router.call(request, None),
             (None, _) => {
                 ready(Status::unimplemented("this port serves HTTP, and no gRPC").into_http()).boxed()
             }

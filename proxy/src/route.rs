@@ -32,6 +32,8 @@ use super::{
     reflection::PlainServers,
 };
 
+type Reply = BoxFuture<'static, Response<Body>>;
+
 /// The proxy's name in errors.
 pub(super) const NAME: &str = "proxy";
 
@@ -129,35 +131,20 @@ impl Router {
         })
     }
 
-    pub(super) fn call(self: &Arc<Self>, request: Request<Body>) -> BoxFuture<'static, Response<Body>> {
-        self.call_from(request, None)
-    }
-
     /// `calls` are those of the container that calls, if that is a copy of a ward.
-    pub(super) fn call_from(
-        self: &Arc<Self>,
-        request: Request<Body>,
-        calls: Option<&Arc<CopyCalls>>,
-    ) -> BoxFuture<'static, Response<Body>> {
+    pub(super) fn call(self: &Arc<Self>, request: Request<Body>, calls: Option<&Arc<CopyCalls>>) -> Reply {
         let hides_details = self.standalone.is_entrance && entrance::is_stranger(&request);
         let reply = self.route(request, calls.or(self.standalone.calls.as_ref()));
         if hides_details { reply.map(hide_details_of_nodes).boxed() } else { reply }
     }
 
     /// For callers from which somebody else hides the details of errors.
-    pub(super) fn call_with_details(
-        self: &Arc<Self>,
-        request: Request<Body>,
-    ) -> BoxFuture<'static, Response<Body>> {
+    pub(super) fn call_with_details(self: &Arc<Self>, request: Request<Body>) -> Reply {
         self.route(request, self.standalone.calls.as_ref())
     }
 
     /// For a call that has arrived at the way out of a program.
-    pub(super) fn call_for(
-        self: &Arc<Self>,
-        owner: &Owner,
-        mut request: Request<Body>,
-    ) -> BoxFuture<'static, Response<Body>> {
+    pub(super) fn call_for(self: &Arc<Self>, owner: &Owner, mut request: Request<Body>) -> Reply {
         let peer = request.extensions().get().copied();
         if let Err(refusal) = self.admit_owner(owner, peer.as_ref(), request.headers_mut()) {
             return ready(unbegun(refusal.to_untrusted_status(NAME).into_http())).boxed();
@@ -222,11 +209,7 @@ impl Router {
         error
     }
 
-    fn route(
-        self: &Arc<Self>,
-        mut request: Request<Body>,
-        calls: Option<&Arc<CopyCalls>>,
-    ) -> BoxFuture<'static, Response<Body>> {
+    fn route(self: &Arc<Self>, mut request: Request<Body>, calls: Option<&Arc<CopyCalls>>) -> Reply {
         let own = match service_of(&request) {
             HEALTH if request.uri().path().ends_with("/List") => Some(self.health_list.clone()),
             HEALTH => Some(self.health.clone()),
@@ -334,7 +317,7 @@ fn keep_out_of_header_table(headers: &mut HeaderMap) {
 struct Forward(Arc<Router>);
 
 impl Serve for Forward {
-    fn serve(&self, mut request: Request<Body>) -> BoxFuture<'static, Response<Body>> {
+    fn serve(&self, mut request: Request<Body>) -> Reply {
         let router = self.0.clone();
         Box::pin(async move {
             let service = service_of(&request);
