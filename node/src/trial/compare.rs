@@ -51,6 +51,7 @@ pub(super) enum Origin {
 pub(super) struct Sample {
     pub(super) request: Shadowed,
     pub(super) old: Ending,
+    pub(super) begun: Instant,
     /// The name under which it is counted.
     pub(super) method: String,
     /// How many calls each old copy had at that time. The candidate gets no more at once, so that the times compare.
@@ -64,7 +65,8 @@ impl Sample {
     pub(super) fn new(mut request: Shadowed, old: Ending) -> Self {
         request.patience = PATIENCE + 10 * old.took;
         let method = request.head.uri.path().to_owned();
-        Self { request, old, method, at_a_time: 1, origin: Origin::Caller, may_need_its_copy: false }
+        let begun = Instant::now() - old.took;
+        Self { request, old, begun, method, at_a_time: 1, origin: Origin::Caller, may_need_its_copy: false }
     }
 
     /// Says on which route a difference is, if the name of the method does not. Changes of content are on too many for that.
@@ -332,6 +334,12 @@ impl Tap {
         if !open.is_empty() && can_ask_old {
             findings.extend(self.ask_old_about(open, sample, [old, new], first_turn).await?);
         } else if !open.is_empty() {
+            if self.has_writes_since(sample.begun) {
+                // The candidate may have read newer data, and no old process can show that.
+                let is_content =
+                    |name: &mut String| matches!(differences[name], Kind::Text | Kind::Values | Kind::Files);
+                findings.extend(open.extract_if(.., is_content).map(|name| (name, Finding::Noise)));
+            }
             findings.extend(self.ask_candidate_about(open, sample, new).await?);
         }
 
@@ -346,6 +354,11 @@ impl Tap {
                 .map(|(name, finding)| (field(name), *finding))
                 .collect(),
         )
+    }
+
+    fn has_writes_since(&self, time: Instant) -> bool {
+        let state = self.state.lock();
+        state.open_writes > 0 || state.last_write.is_some_and(|at| at >= time)
     }
 
     /// Tells noise from differences by whether the old release keeps to its answer.

@@ -128,6 +128,9 @@ struct State {
     is_rate_limited: bool,
     shadowable_calls: u64,
     other_calls: u64,
+    /// HTTP requests that may change data: how many are in progress, and when the last one has ended.
+    open_writes: usize,
+    last_write: Option<Instant>,
     /// All shadowed calls, with their repeats. No copy counts them.
     sent_to_candidate: u64,
     usage: Option<v1::TrialUsage>,
@@ -200,7 +203,7 @@ impl Tap {
         serve: impl FnOnce(Request<Body>) -> Reply,
         request: Request<Body>,
         (tally, side): (fn(&mut State) -> &mut Tally, Side),
-    ) -> BoxFuture<'static, Response<Body>> {
+    ) -> Reply {
         let (tap, path) = (self.clone(), request.uri().path());
         let (name, is_unary) = (self.name(path).to_owned(), self.is_unary(path));
         tally(&mut self.state.lock()).of(&name).begin(side);
@@ -232,7 +235,7 @@ fn left(request: &Request<Body>) -> Option<Duration> {
 }
 
 impl Intercept for Tap {
-    fn serve(self: Arc<Self>, live: &Live, request: Request<Body>) -> BoxFuture<'static, Response<Body>> {
+    fn serve(self: Arc<Self>, live: &Live, request: Request<Body>) -> Reply {
         let mode =
             if request.extensions().get::<Again>().is_some() { Mode::Pass } else { self.state.lock().mode };
         match mode {

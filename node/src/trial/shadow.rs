@@ -2,10 +2,13 @@
 
 use std::sync::Arc;
 
-use futures_util::{StreamExt as _, future::BoxFuture, stream::FuturesUnordered};
+use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use http::{HeaderValue, Request, Response, request::Parts};
 use http_body_util::BodyExt as _;
-use tokio::sync::mpsc::{self, OwnedPermit};
+use tokio::{
+    sync::mpsc::{self, OwnedPermit},
+    time::Instant,
+};
 use tonic::body::Body;
 use wardkeep_proto::{
     affinity::Affinity,
@@ -18,7 +21,7 @@ use wardkeep_proto::{
 use wardkeep_server::boxed_service::BoxedService;
 
 use super::{
-    Mode, Tap,
+    Mode, Reply, Tap,
     ask::{MAX_BYTES, Shadowed},
     compare::Sample,
     envelopes, left,
@@ -53,15 +56,14 @@ struct Place {
 
 impl Tap {
     /// Serves a call with the old release, and keeps it for the candidate if it may be shadowed.
-    pub(super) fn sample(
-        self: Arc<Self>,
-        live: &Live,
-        request: Request<Body>,
-    ) -> BoxFuture<'static, Response<Body>> {
+    pub(super) fn sample(self: Arc<Self>, live: &Live, request: Request<Body>) -> Reply {
         if !self.is_safe(&request)
             || self.sides.methods.get(request.uri().path()).is_some_and(|it| it.streams())
         {
             self.state.lock().other_calls += 1;
+            if is_http(request.uri().path()) {
+                return self.serve_write(live, request);
+            }
             return live.service.serve(request);
         }
         self.state.lock().shadowable_calls += 1;
@@ -76,6 +78,15 @@ impl Tap {
             }
             Some(place) => sample_grpc(&live.service, request, place),
         }
+    }
+
+    fn serve_write(self: Arc<Self>, live: &Live, request: Request<Body>) -> Reply {
+        self.state.lock().open_writes += 1;
+        observed(None, 0, live.service.serve(request), move |_| {
+            let mut state = self.state.lock();
+            state.open_writes -= 1;
+            state.last_write = Some(Instant::now());
+        })
     }
 
     fn reserve(&self, live: &Live, head: &Parts) -> Option<Place> {
@@ -147,11 +158,7 @@ impl Tap {
     }
 }
 
-fn sample_grpc(
-    old: &BoxedService,
-    request: Request<Body>,
-    place: Place,
-) -> BoxFuture<'static, Response<Body>> {
+fn sample_grpc(old: &BoxedService, request: Request<Body>, place: Place) -> Reply {
     let read = Arc::new(Mutex::new((Vec::new(), Framing::default())));
     let reading = read.clone();
     let request = request.map(|body| {

@@ -128,3 +128,18 @@ async fn a_trial_takes_no_message_and_no_session_from_a_user() {
     })
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_write_between_a_page_and_its_shadow_is_no_change() {
+    with_folder(async |folder| {
+        folder.write(&folder.web_ward("web", ""));
+        let (_up, web) = folder.up_web("", 1).await;
+        web.ok("POST /note?orders").await;
+        let visit = async || {
+            web.ok("GET /notes?orders").await;
+            web.ok("POST /note?orders").await;
+        };
+        with_visitor(visit, folder.deploys("reads late", "--calls 10", 0, &["GET /notes"])).await;
+    })
+    .await;
+}

@@ -127,6 +127,10 @@ class Handler(BaseHTTPRequestHandler):
 
     on_login = on_note
 
+    def on_notes(self, file):
+        time.sleep(0.03 if FLAW == "reads late" else 0)
+        self.reply(pathlib.Path(file).read_text())
+
     def on_die(self, file):
         with open(file, "a") as notes:
             print(os.getpid(), file=notes)
