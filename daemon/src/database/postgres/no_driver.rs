@@ -1,12 +1,12 @@
 //! Stands in for the driver without the feature `postgres`. No address is valid, so nothing else can be called.
 
-use std::{fmt, path::Path, time::Duration};
+use std::{convert::Infallible, fmt, path::Path, time::Duration};
 
 use super::statement::Statement;
 use crate::{database::Row, error::StoreError};
 
 #[derive(Clone, Debug)]
-pub(crate) enum Address {}
+pub struct Address(Infallible);
 
 impl Address {
     pub(crate) fn parse(_: &str, _: Option<&Path>) -> Result<Self, StoreError> {
@@ -16,15 +16,15 @@ impl Address {
 
 impl fmt::Display for Address {
     fn fmt(&self, _: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match *self {}
+        match self.0 {}
     }
 }
 
-pub(crate) struct Connection(Address);
+pub(crate) struct Connection(Infallible);
 
 impl Connection {
     pub(crate) fn new(address: Address) -> Self {
-        Self(address)
+        Self(address.0)
     }
 
     pub(crate) async fn begin(&mut self, _: Vec<Statement>, _: Duration) -> Result<Vec<Row>, StoreError> {
