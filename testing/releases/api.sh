@@ -83,9 +83,9 @@ findings() {
 # cargo-semver-checks does not follow re-exports to other crates. So each module that has items of `wardkeep::supervisor` is
 # compared in its place, and an item is missing only if all of them lack it. The programs of the releases check the re-exports.
 findings_of_facade() {
-  local part parts=(daemon:supervisor config:launch config:file)
+  local part parts=(wardkeep:supervisor wardkeep_daemon:supervisor wardkeep_config:launch wardkeep_config:file)
   for part in "${parts[@]}"; do
-    python3 testing/releases/as_facade.py "$WORK/current/wardkeep_${part%:*}.json" "${part#*:}" >"$WORK/facade.json"
+    python3 testing/releases/as_facade.py "$WORK/current/${part%:*}.json" "${part#*:}" >"$WORK/facade.json"
     findings wardkeep "$WORK/facade.json" | sort -u
   done | sort | uniq -c | awk -v all="${#parts[@]}" '
     $1 == all || $3 !~ /^(struct|enum|trait|function|module|pub_module_level_const)_missing$/ { sub(/^ *[0-9]+ /, ""); print }'
