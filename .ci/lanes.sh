@@ -4,7 +4,8 @@
 # Steps that need the same build are in one lane. Each lane can run alone, also on a machine of its own.
 readonly LANES=(
   "quick: ${QUICK[*]:1} ${BESIDE[*]}"
-  "simulations: long explore"
+  "long: long"
+  "properties: explore"
   "clusters: faults polyglot deploys trees up etcd"
   "sites: http everyday applications"
   "compilers: docs lean oldest bench api"

@@ -29,6 +29,10 @@ async fn kill_one(lab: &Lab, node: &Client) -> (u32, std::ops::Range<Instant>) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_calls_whose_outcome_is_unknown_fail_while_copies_are_killed_and_replaced() {
+    // The long run keeps its rate, so other tests would overload its ward.
+    if long() {
+        wardkeep_kit::alone();
+    }
     let Some(mut lab) = Lab::start().await else { return };
     // A machine that runs other tests, too, may be overloaded. That is not what this one is about.
     let keys = if long() { KEYS } else { "serve = { concurrency = 10000 }\ncopies = 4" };

@@ -125,6 +125,10 @@ async fn exchange(address: &str, request: Request<Body>) -> (Seen, Bytes) {
 
 #[tokio::test]
 async fn random_requests_and_replies_pass_unchanged() {
+    // Beside other tests, the long run does not end in time.
+    if wardkeep_kit::long() {
+        wardkeep_kit::alone();
+    }
     with_folder(async |folder| {
         folder.write(&folder.web_ward("web", ""));
         let (_up, web) = folder.up_web("", 1).await;
