@@ -8,7 +8,7 @@ use tokio::{
     time::{Instant, MissedTickBehavior, interval},
 };
 use wardkeep_client::{Job, Jobs};
-use wardkeep_kit::{long, within_time};
+use wardkeep_kit::{long, scaled, within_time};
 
 use super::*;
 
@@ -29,22 +29,18 @@ async fn kill_one(lab: &Lab, node: &Client) -> (u32, std::ops::Range<Instant>) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_calls_whose_outcome_is_unknown_fail_while_copies_are_killed_and_replaced() {
-    // The long run keeps its rate, so other tests would overload its ward.
+    // The long run keeps its rate, however little of the machine it gets.
     if long() {
         wardkeep_kit::alone();
     }
     let Some(mut lab) = Lab::start().await else { return };
     // A machine that runs other tests, too, may be overloaded. That is not what this one is about.
-    let keys = if long() { KEYS } else { "serve = { concurrency = 10000 }\ncopies = 4" };
+    let keys = scaled("serve = { concurrency = 10000 }\ncopies = 4", KEYS);
     let node = within(lab.node("n", WORKER, keys)).await;
     let (mut calls, mut kills, mut version) = (JoinSet::new(), HashMap::new(), 1);
     let load = async {
         let mut ticks = interval(Duration::from_millis(5));
-        ticks.set_missed_tick_behavior(if long() {
-            MissedTickBehavior::Burst
-        } else {
-            MissedTickBehavior::Skip
-        });
+        ticks.set_missed_tick_behavior(scaled(MissedTickBehavior::Skip, MissedTickBehavior::Burst));
         for (number, method) in ["Do", "Once"].into_iter().cycle().enumerate() {
             ticks.tick().await;
             let (begun, call) =
@@ -53,7 +49,7 @@ async fn only_calls_whose_outcome_is_unknown_fail_while_copies_are_killed_and_re
         }
     };
     let faults = async {
-        let end = Instant::now() + Duration::from_secs(if long() { 300 } else { 1 });
+        let end = Instant::now() + Duration::from_secs(scaled(1, 300));
         while Instant::now() < end {
             for _ in 0..4 {
                 kills.extend([kill_one(&lab, &node).await]);
@@ -101,7 +97,7 @@ async fn only_calls_whose_outcome_is_unknown_fail_while_copies_are_killed_and_re
 async fn all_jobs_are_done_while_copies_are_killed() {
     let Some(mut lab) = Lab::start().await else { return };
     let node = within(lab.node("n", WORKER, KEYS)).await;
-    let (count, mut kills) = (if long() { 10_000 } else { 1_000 }, 0);
+    let (count, mut kills) = (scaled(1_000, 10_000), 0);
     let job = |number| {
         Job::call("test.Work/Do", &format!("note {} {number} 0.2", lab.site.path("done"))).repeatable()
     };
