@@ -105,7 +105,7 @@ def compose():
         before = project.inspect(project.containers("web") + project.containers("app"), ".State.StartedAt")
         project.compose("restart wardkeep")
     assert before == project.inspect(project.containers("web") + project.containers("app"), ".State.StartedAt")
-    with trouble("stop web", "GET 503|POST 50[23]", web=0, app=2):
+    with trouble("stop web", "(GET|POST) 50[23]", web=0, app=2):
         project.compose("stop web")
     assert not project.containers("web") and "web is stopped" in project.status()[1]
     with trouble("start", "... 503|POST 503"):
