@@ -334,6 +334,11 @@ impl NodeRecord {
         self.wards.get(&self.slot(name)?).map(|known| &known.ward)
     }
 
+    /// Whether the node's last word on this ward is that it starts.
+    pub(crate) fn is_starting(&self, name: &str) -> bool {
+        self.slot(name).and_then(|slot| self.wards.get(&slot)).is_some_and(|known| known.progress.1 == 0)
+    }
+
     /// The name of the ward in a slot.
     pub(crate) fn name(&self, slot: u32) -> Option<&Arc<str>> {
         self.wards.get(&slot).map(|known| &known.name)

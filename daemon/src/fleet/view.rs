@@ -17,6 +17,10 @@ pub(crate) fn fleet(supervisor: v1::Supervisor, from: &Fleet, now: Time) -> v1::
     for view in from.steward.wards(now) {
         let Some(record) = from.nodes.get(&view.id.node) else { continue };
         let mut ward = ward(&view, record.ward(&view.id.ward), views.get(&view.id.node));
+        // The start is only ordered so far, and the time is that of the previous incarnation.
+        if view.phase == Phase::Starting && !record.is_starting(&view.id.ward) {
+            ward.started_at = None;
+        }
         ward.stalled_at = from.stalls.latest(view.id);
         let services = ward.spec.as_ref().map(|spec| spec.services.as_slice()).unwrap_or_default();
         ward.blocked_requests = from.fatal_requests.to_services(services);

@@ -50,3 +50,19 @@ async fn a_command_that_was_lost_with_its_session_is_sent_again_until_its_effect
     })
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_start_that_is_on_its_way_does_not_have_the_age_of_the_previous_incarnation() {
+    with(quick(), async |sup| {
+        let mut hello = hello("n", &["w"]);
+        hello.wards[0].started_at = Some(prost_types::Timestamp { seconds: 1_700_000_000, nanos: 0 });
+        let (mut fake, _) = FakeNode::attend(&sup, hello).await.unwrap();
+        let _reporter = fake.keep_reporting();
+
+        fake.ended(0, 1, v1::Exit { kind: v1::ExitKind::Panicked.into(), ..Default::default() }).await;
+        fake.command().await;
+        let ward = sup.ward("n", "w", |ward| ward.state() == v1::WardState::Starting).await;
+        assert_eq!(ward.started_at, None, "`status` would say that it has been starting for years");
+    })
+    .await;
+}
