@@ -8,7 +8,7 @@ readonly LANES=(
   "properties: explore"
   "clusters: faults polyglot deploys trees up etcd"
   "sites: http everyday applications"
-  "compilers: docs lean oldest bench api"
+  "compilers: docs package macos lean oldest bench api"
   "installs: upgrade tutorial deb"
   "profiles: counts builds containers compose"
   "replicas: labels"
