@@ -392,9 +392,8 @@ mod tests {
         }
     }
 
-    #[test]
-    fn members_that_are_not_ready_or_do_not_offer_the_service_are_not_asked() {
-        let offer = |ready| Offer {
+    fn offer(ready: bool) -> Offer {
+        Offer {
             service: "a.B".into(),
             once: Vec::new(),
             hosts: Vec::new(),
@@ -407,7 +406,11 @@ mod tests {
             missing_methods: Vec::new(),
             copies: 0,
             repeatable: Vec::new(),
-        };
+        }
+    }
+
+    #[test]
+    fn members_that_are_not_ready_or_do_not_offer_the_service_are_not_asked() {
         let mut offers = member("offers");
         offers.offers.push(offer(true));
         let mut restarting = member("restarting");
@@ -419,20 +422,6 @@ mod tests {
 
     #[test]
     fn if_no_member_is_ready_all_that_offer_the_service_are_asked() {
-        let offer = |ready| Offer {
-            service: "a.B".into(),
-            once: Vec::new(),
-            hosts: Vec::new(),
-            sticky: false,
-            running: false,
-            ward: "w".into(),
-            incarnation: 1,
-            ready,
-            suspected: false,
-            missing_methods: Vec::new(),
-            copies: 0,
-            repeatable: Vec::new(),
-        };
         let mut unseen = member("unseen").with_ready(false);
         unseen.offers.push(offer(false));
         let mut restarting = member("restarting");
