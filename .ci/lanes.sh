@@ -1,16 +1,20 @@
 # shellcheck shell=bash
 # `.ci/run full`: runs all steps in lanes, goes on after a failure, and resumes. .ci/run reads this file.
 
-# Steps that need the same build are in one lane. Each lane can run alone, also on a machine of its own.
+# Each lane can run alone, also on a machine of its own. Split one that takes more than 45 minutes there, with its builds.
 readonly LANES=(
   "quick: ${QUICK[*]:1} ${BESIDE[*]}"
   "long: long"
+  "long_units: long_units long_pools"
   "properties: explore"
   "clusters: faults polyglot deploys trees up etcd"
-  "sites: http everyday applications"
+  "sites: http applications"
+  "everyday: everyday"
   "compilers: docs package macos lean oldest bench api"
-  "installs: upgrade tutorial deb"
-  "profiles: counts builds containers compose"
+  "upgrade: upgrade"
+  "installs: tutorial deb"
+  "profiles: counts builds"
+  "containers: containers compose"
   "replicas: labels"
   "replicas_v1: labels_v1"
   "one_replica: labels_single"

@@ -308,7 +308,7 @@ fn world(seed: u64, flaw: Option<Flaw>) -> Result<(), String> {
         .block_on(simulate(seed, flaw))
 }
 
-/// `WARDKEEP_SEEDS=10000 cargo test -p wardkeep --lib never_have_authority` runs more.
+/// `WARDKEEP_SEEDS=10000 cargo test --workspace --lib never_have_authority` runs more.
 #[test]
 fn two_supervisors_never_have_authority_at_once() {
     let seeds = std::env::var("WARDKEEP_SEEDS").map_or(0, |seeds| seeds.parse().unwrap());
