@@ -122,15 +122,23 @@ impl WardRecord {
 
 /// The latest incarnation that a node has reported, and the stage it has reached. Never goes back within a
 /// boot.
-type Progress = (u64, u8);
+type Progress = (u64, Stage);
 
-/// Stages are numbered in the order in which an incarnation goes through them.
+/// In the order in which an incarnation goes through them.
+#[derive(Clone, Copy, PartialEq, PartialOrd)]
+enum Stage {
+    Starting,
+    Running,
+    Stopping,
+    Ended,
+}
+
 fn progress(incarnation: u64, state: v1::WardState) -> Progress {
     let stage = match state {
-        v1::WardState::Starting => 0,
-        v1::WardState::Running => 1,
-        v1::WardState::Stopping => 2,
-        _ => 3,
+        v1::WardState::Starting => Stage::Starting,
+        v1::WardState::Running => Stage::Running,
+        v1::WardState::Stopping => Stage::Stopping,
+        _ => Stage::Ended,
     };
     (incarnation, stage)
 }
@@ -336,7 +344,8 @@ impl NodeRecord {
 
     /// Whether the node's last word on this ward is that it starts.
     pub(crate) fn is_starting(&self, name: &str) -> bool {
-        self.slot(name).and_then(|slot| self.wards.get(&slot)).is_some_and(|known| known.progress.1 == 0)
+        let known = self.slot(name).and_then(|slot| self.wards.get(&slot));
+        known.is_some_and(|known| matches!(known.progress, (_, Stage::Starting)))
     }
 
     /// The name of the ward in a slot.
