@@ -456,22 +456,7 @@ mod tests {
     fn a_method_that_only_some_members_have_goes_to_those() {
         let with = |name, ready, missing: &[&str]| {
             let missing_methods = missing.iter().map(|it| (*it).to_owned()).collect();
-            let (service, ward) = ("a.B".into(), "w".into());
-            let offer = Offer {
-                once: Vec::new(),
-                hosts: Vec::new(),
-                sticky: false,
-                running: false,
-                service,
-                ward,
-                incarnation: 1,
-                ready,
-                suspected: false,
-                missing_methods,
-                copies: 0,
-                repeatable: Vec::new(),
-            };
-            Member { offers: vec![offer], ..member(name) }
+            Member { offers: vec![Offer { missing_methods, ..offer(ready) }], ..member(name) }
         };
         for is_ready in [true, false] {
             let all = members([with("old", true, &["C"]), with("new", is_ready, &[])]);
@@ -554,20 +539,7 @@ mod tests {
     fn a_new_incarnation_clears_the_failures_of_a_member() {
         let offering = |incarnation| {
             let mut member = member("a");
-            member.offers.push(Offer {
-                service: "a.B".into(),
-                once: Vec::new(),
-                hosts: Vec::new(),
-                sticky: false,
-                running: false,
-                ward: "w".into(),
-                incarnation,
-                ready: true,
-                suspected: false,
-                missing_methods: Vec::new(),
-                copies: 0,
-                repeatable: Vec::new(),
-            });
+            member.offers.push(Offer { incarnation, ..offer(true) });
             member
         };
         let members = members([offering(1)]);
