@@ -1,9 +1,13 @@
 """What the end-to-end checks share. Each folder that needs this file has a link to it."""
 
 import pathlib
+import signal
 import time
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
+
+# Otherwise a step that runs out of time leaves its containers behind, with the ports of the next step.
+signal.signal(signal.SIGTERM, signal.default_int_handler)
 
 
 def until(find, what, seconds=120, pause=0.2):

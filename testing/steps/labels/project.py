@@ -8,7 +8,6 @@ import os
 import pathlib
 import random
 import shutil
-import signal
 import subprocess
 import tempfile
 import threading
@@ -52,8 +51,6 @@ class Project(contextlib.ExitStack):
 
     def __init__(self, name):
         super().__init__()
-        # Otherwise a step that runs out of time leaves its containers behind, with the ports of the next step.
-        signal.signal(signal.SIGTERM, signal.default_int_handler)
         name += str(SHIFT or "")
         self.name, self.dir = name, pathlib.Path(self.enter_context(tempfile.TemporaryDirectory()), name)
         shutil.copytree(self.SOURCE, self.dir)

@@ -249,8 +249,6 @@ def main() -> int:
     wardkeep: Path | None = parser.parse_args().wardkeep
     if wardkeep and not shutil.which(wardkeep.resolve()):
         parser.error(f"{wardkeep} is not a program")
-    # Leave through the cleanup, which stops the daemons.
-    signal.signal(signal.SIGTERM, lambda number, _: sys.exit(128 + number))
     try:
         follow_page(wardkeep.resolve() if wardkeep else None)
     except (Failure, subprocess.SubprocessError) as failure:
