@@ -5,7 +5,8 @@
 readonly LANES=(
   "quick: ${QUICK[*]:1} ${BESIDE[*]}"
   "long: long"
-  "long_units: long_units long_pools"
+  "long_rest: long_rest"
+  "long_units: long_units"
   "properties: explore"
   "clusters: faults polyglot deploys trees up etcd"
   "sites: http applications"
