@@ -23,7 +23,7 @@ async fn safe_requests_are_hedged_and_repeated_and_others_are_sent_once() {
         let flags = "--protocol http --copies 2 --workers 8 --once /login/* --affinity cookie:session";
         folder.write("[proxy]\ndelay = '200ms'");
         let (_up, web) = folder.up_web(&format!("{flags} -- {} -B web.py", folder.python), 2).await;
-        assert_eq!(web.ok("GET /race?race").await, "won");
+        assert_eq!(web.hedged("GET /race?race").await, "won");
         until(|| folder.site.lines("race") == ["cancelled"]).await;
         web.ok("GET /login/abc?login").await;
         web.ok("POST /note?post").await;

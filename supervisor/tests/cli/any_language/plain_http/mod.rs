@@ -81,6 +81,13 @@ impl Web {
         assert_eq!(reply.status, 200, "{request}: {reply:?}");
         reply.body
     }
+
+    /// Sends a request that waits for its hedge. The first may get none, because the proxy hears of a second copy a
+    /// moment after the test does.
+    async fn hedged(&self, request: &str) -> String {
+        let body = self.ok(request).await;
+        if body == "alone" { self.ok(request).await } else { body }
+    }
 }
 
 impl Folder {

@@ -128,7 +128,7 @@ async fn the_redirect_or_4xx_of_a_hedge_does_not_beat_the_first_attempt() {
         let flags = format!("--protocol http --copies 2 --workers 8 -- {} -B web.py", folder.python);
         let (_up, web) = folder.up_web(&flags, 2).await;
         for status in [302, 400] {
-            assert_eq!(web.ok(&format!("GET /first?{status}")).await, "first");
+            assert_eq!(web.hedged(&format!("GET /first?{status}")).await, "first");
         }
     })
     .await;

@@ -111,12 +111,29 @@ class Handler(BaseHTTPRequestHandler):
 
     def on_race(self, file):
         """The first request waits until it is cancelled."""
+        if self.is_hedge(file):
+            return self.reply("won")
+        if not self.gets_hedge(file):
+            return self.reply("alone")
+        select.select([self.connection], [], [])
+        pathlib.Path(file).write_text("cancelled")
+
+    def is_hedge(self, file):
         try:
             pathlib.Path(file).touch(exist_ok=False)
         except FileExistsError:
-            return self.reply("won")
-        select.select([self.connection], [], [])
-        pathlib.Path(file).write_text("cancelled")
+            pathlib.Path(file).write_text("hedged")
+            return True
+        return False
+
+    def gets_hedge(self, file):
+        """Waits for it. If none comes, the next request is a first one again."""
+        for _ in range(1000):
+            if pathlib.Path(file).read_text():
+                return True
+            time.sleep(0.01)
+        os.remove(file)
+        return False
 
     def on_note(self, file):
         self.read_body()
@@ -189,13 +206,10 @@ class Handler(BaseHTTPRequestHandler):
 
     def on_first(self, query):
         """The first request is served long after a second one has got the status in the query."""
-        try:
-            pathlib.Path(query).touch(exist_ok=False)
-        except FileExistsError:
-            pathlib.Path(query).write_text("hedged")
+        if self.is_hedge(query):
             return self.reply("", int(query))
-        while not pathlib.Path(query).read_text():
-            time.sleep(0.01)
+        if not self.gets_hedge(query):
+            return self.reply("alone")
         time.sleep(1.3)
         return self.reply("first")
 
