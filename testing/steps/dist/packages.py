@@ -18,6 +18,8 @@ import tempfile
 import time
 import zipfile
 
+from helpers import until
+
 DIST = pathlib.Path(sys.argv[1]).resolve()
 CLEAN = "wardkeep-clean-debian"
 UP = "up --protocol http --copies 2 --listen 127.0.0.1:8080 -- python3 -m http.server --bind 127.0.0.1 {port}"
@@ -72,10 +74,11 @@ def container(*options, image=CLEAN):
 
 def serves(inside, wardkeep="wardkeep"):
     run(*inside, "sh", "-c", f"{wardkeep} {UP} >up.log 2>&1 &")
-    end = time.monotonic() + 120
-    while not (succeeds(*inside, "python3", "-c", GET) and succeeds(*inside, "sh", "-c", f"{wardkeep} status")):
-        assert time.monotonic() < end, run(*inside, "cat", "up.log")
-        time.sleep(0.5)
+    until(
+        lambda: succeeds(*inside, "python3", "-c", GET) and succeeds(*inside, "sh", "-c", f"{wardkeep} status"),
+        lambda: run(*inside, "cat", "up.log"),
+        pause=0.5,
+    )
     return run(*inside, "sh", "-c", f"{wardkeep} --version")
 
 
