@@ -19,7 +19,9 @@ readonly LANES=(
   "replicas: labels"
   "replicas_v1: labels_v1"
   "one_replica: labels_single"
-  "packages: dist kubernetes"
+  "packages: dist"
+  "packages_arm64: dist_arm64"
+  "kubernetes: kubernetes"
 )
 # For each step: STEP.log, and STEP with its commit, its result and its seconds.
 readonly RESULTS=$WORK/results
