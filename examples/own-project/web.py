@@ -2,6 +2,7 @@
 
 import json
 import os
+import select
 import signal
 import threading
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -49,3 +50,6 @@ class Server(ThreadingHTTPServer):
 with Server(("", 8000), Pages) as server:
     signal.signal(signal.SIGTERM, lambda *_: threading.Thread(target=server.shutdown).start())
     server.serve_forever()
+    # Closing the port would reset the connections that wait to be accepted.
+    while select.select([server], [], [], 0)[0]:
+        server.handle_request()
