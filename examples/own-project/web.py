@@ -27,7 +27,8 @@ class Pages(BaseHTTPRequestHandler):
 
     def ask(self, method: Any, request: Any) -> None:
         try:
-            note = method(request, timeout=25)
+            # After a lost connection, gRPC pauses before it connects again, and would fail each call meanwhile.
+            note = method(request, timeout=25, wait_for_ready=True)
             self.reply(200, {"id": note.id, "text": note.text})
         except grpc.RpcError as error:
             self.reply(404 if error.code() == grpc.StatusCode.NOT_FOUND else 500, {})
