@@ -5,6 +5,7 @@ import os
 import select
 import signal
 import threading
+import time
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any
 
@@ -52,5 +53,6 @@ with Server(("", 8000), Pages) as server:
     signal.signal(signal.SIGTERM, lambda *_: threading.Thread(target=server.shutdown).start())
     server.serve_forever()
     # Closing the port would reset the connections that wait to be accepted.
-    while select.select([server], [], [], 0)[0]:
+    deadline = time.monotonic() + 5
+    while time.monotonic() < deadline and select.select([server], [], [], 0)[0]:
         server.handle_request()
