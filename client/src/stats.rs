@@ -72,7 +72,7 @@ pub struct StatsSnapshot {
     pub cancelled: u64,
     /// Attempts that were started because the earlier ones were late.
     pub hedges: u64,
-    /// Hedges that were due but not sent, to limit the load on the members.
+    /// Calls for which a hedge was due but not sent, to limit the load on the members.
     pub hedges_refused: u64,
     /// Rounds in which members were asked again after all attempts had failed.
     pub rounds: u64,

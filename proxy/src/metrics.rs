@@ -123,7 +123,7 @@ impl Metrics {
             .series(each(|it| Value::Counter(it.lost))),
             metric(
                 "wardkeep_proxy_hedges_refused_total",
-                "Hedges that were due but not sent, to limit the load",
+                "Calls for which a hedge was due but not sent, to limit the load",
             )
             .series([(Vec::new(), Value::Counter(stats.hedges_refused as f64))]),
             metric(

@@ -188,14 +188,13 @@ impl<'a> Service<'a> {
         let since = self.failing_since()?;
         let since = since.format(if since.date_naive() == now.date_naive() { "%R" } else { "%F %R" });
         let failures = parts().fold(0_u64, |sum, it| sum.saturating_add(it.failures));
-        // Calls that succeeded before the first failure do not count.
-        let since_then = |it: &CallResults| {
-            if u64::from(it.failed_in_a_row) >= it.failures { it.failures } else { it.calls }
-        };
-        let calls = parts().map(since_then).fold(0, u64::saturating_add);
-        let what = match calls {
-            0..10 if failures == calls => format!("has failed its last {}", count(calls as usize, "call")),
-            _ => format!("fails {} % of its calls", percent(failures, calls)),
+        let calls = parts().fold(0_u64, |sum, it| sum.saturating_add(it.calls));
+        let are_in_a_row = parts().all(|it| u64::from(it.failed_in_a_row) >= it.failures);
+        // A share has to be the one in the tables. It says little while most of its calls are from before the trouble.
+        let what = if are_in_a_row && (failures < calls || calls < 10) {
+            format!("has failed its last {}", count(failures, "call"))
+        } else {
+            format!("fails {} % of its calls", percent(failures, calls))
         };
         let mut named: Vec<_> = parts().map(method_name).collect();
         named.sort_unstable();
@@ -330,6 +329,12 @@ mod tests {
             "{spread}"
         );
         assert_eq!(failure(&wards([calls(2, 2, 1), calls(1, 1, 1), calls(1, 0, 1)])), "");
+    }
+
+    #[test]
+    fn a_share_of_failures_is_never_another_than_that_in_the_table() {
+        let just_broken = failure(&wards([CallResults { failed_in_a_row: 25, ..calls(50, 25, 1) }]));
+        assert!(just_broken.starts_with("calc has failed its last 25 calls on"), "{just_broken}");
     }
 
     #[test]

@@ -20,6 +20,8 @@ pub(super) struct Account {
     undecided: Option<Failure>,
     /// When each attempt was started, except for those at the start of the call.
     starts: Vec<(u32, Duration)>,
+    /// It was denied a further attempt. It asks again and again, but counts once.
+    was_refused: bool,
     /// The budget knows how the call has ended.
     is_closed: bool,
 }
@@ -189,7 +191,8 @@ impl<M: Clone + PartialEq> Race<M> {
             (self.may_hedge(now, budget, condition, room), Some(&stats.hedges))
         };
         if !allowed {
-            stats.hedges_refused.fetch_add(1, Relaxed);
+            stats.hedges_refused.fetch_add(u64::from(!self.account.was_refused), Relaxed);
+            self.account.was_refused = true;
         } else if let Some(counter) = counter {
             counter.fetch_add(1, Relaxed);
         }
