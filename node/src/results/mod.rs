@@ -8,7 +8,7 @@ pub(crate) mod baseline;
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 
 use chrono::{DateTime, TimeDelta, Utc};
-use wardkeep_proto::{Error, duration, error::Code, prefix, v1};
+use wardkeep_proto::{Error, duration, error::Code, prefix, protocol::http::routes, v1};
 use wardkeep_server::{
     latency::Latencies,
     peer::Peer,
@@ -366,6 +366,11 @@ impl Results {
 
     #[cold]
     fn place_for(&mut self, method: &Arc<str>) -> usize {
+        // The proxy has found that these are pages of one route.
+        for (_, page) in self.methods.extract_if(.., |(name, _)| routes::covers(method, name)) {
+            self.all.open.merge(&page.open);
+        }
+
         let is_full = self.methods.len() >= MOST_METHODS || method.len() > MAX_NAME;
         let name = if is_full { Arc::from("") } else { method.clone() };
         self.methods.iter().position(|(other, _)| *other == name).unwrap_or_else(|| {

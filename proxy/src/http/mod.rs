@@ -1,7 +1,7 @@
 //! The proxy for HTTP. A [`Front`] puts each request into an envelope, gives that to the replicated channel, and takes the reply
 //! out of its own.
 //!
-//! [`head`] checks a request and rewrites its headers. [`targets`] finds its service and its name. [`problem`] has our own
+//! [`head`] checks a request and rewrites its headers. [`targets`] finds its service and its name, with [`slugs`]. [`problem`] has our own
 //! replies, [`sessions`] keeps users with their copies, [`assets`] finds the release of a page, and [`members`] talks to servers that are no wards.
 
 mod assets;
@@ -9,6 +9,7 @@ mod head;
 pub(super) mod members;
 mod problem;
 mod sessions;
+mod slugs;
 mod targets;
 
 use std::{future::pending, io::Cursor, sync::Arc, time::Duration};
@@ -168,9 +169,7 @@ impl Front {
         if let Some((visit, home)) = visit {
             sessions.end(visit, home, reply.headers_mut());
         }
-        if !reply.status().is_client_error() {
-            self.targets.answered(target);
-        }
+        self.targets.answered(target, reply.status());
         Ok(reply)
     }
 }

@@ -25,7 +25,7 @@ use wardkeep_proto::{
     sync::Mutex,
 };
 
-use super::problem::Refusal;
+use super::{problem::Refusal, slugs::Slugs};
 use crate::route;
 
 /// For so long after a service has lost its last ready member, requests wait for the next one. That covers a start and a restart.
@@ -63,6 +63,7 @@ struct Target {
     hosts: Vec<String>,
     once: Vec<String>,
     routes: Routes,
+    slugs: Slugs,
     is_sticky: bool,
     is_offered: bool,
     /// A member can answer, though it may fail its checks. Its maintenance page is better than a wait.
@@ -163,7 +164,7 @@ impl Targets {
         if !target.is_offered {
             return Step::Done(Err(gone(service)));
         }
-        let (envelope_path, is_named) = target.routes.path(route);
+        let (envelope_path, is_named) = target.routes.path(&target.slugs.fold(route));
         Step::Done(Ok(Found {
             path: envelope_path,
             is_excepted: is_excepted(&target.once, path),
@@ -172,12 +173,20 @@ impl Targets {
         }))
     }
 
-    /// The program has answered a request, and not with 4xx. So its route exists.
-    pub(super) fn answered(&self, found: Found) {
+    /// The program has answered a request. Unless that was with 4xx, its route exists.
+    pub(super) fn answered(&self, found: Found, status: StatusCode) {
         let Some((service, route)) = found.unnamed else { return };
-        if let Some(target) = self.table().targets.get_mut(&service) {
-            target.routes.answered(route, self.created.elapsed());
+        if status.is_client_error() {
+            return;
         }
+        let mut table = self.table();
+        let Some(Target { routes, slugs, .. }) = table.targets.get_mut(&service) else { return };
+
+        // Many sites redirect any path to their login.
+        if !status.is_redirection() && slugs.learn(&slugs.fold(&route)) {
+            routes.retain(|named| slugs.fold(named) == named);
+        }
+        routes.answered(slugs.fold(&route).into_owned(), self.created.elapsed());
     }
 }
 
@@ -220,6 +229,7 @@ impl Table {
                     hosts,
                     once,
                     routes,
+                    slugs: Slugs::default(),
                     is_sticky: false,
                     is_offered: true,
                     is_running: false,

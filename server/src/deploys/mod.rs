@@ -6,7 +6,7 @@ pub mod releases;
 pub mod schema;
 
 use wardkeep_proto::{
-    protocol::http::is_http,
+    protocol::http::{is_http, routes},
     v1::{Deploy, DeployRequest, DeployStage},
 };
 
@@ -73,7 +73,9 @@ pub fn is_expected(expected: &[String], method: &str, field: &str) -> bool {
 
 /// `/SERVICE/*` names all routes of an HTTP service.
 fn names_method(entry: &str, method: &str) -> bool {
-    entry == method
+    // A proxy learns of slugs while it runs, and a deploy's own requests know none.
+    routes::covers(entry, method)
+        || entry == method.replace(routes::SLUG, routes::ID)
         || is_http(entry) && entry.strip_suffix('*').is_some_and(|start| method.starts_with(start))
 }
 

@@ -7,6 +7,12 @@ use std::{collections::HashMap, time::Duration};
 
 use http::{Method, Uri};
 
+/// Stands for a part of a path that looks like an ID.
+pub const ID: &str = "{id}";
+
+/// Stands for any of the many names in a folder.
+pub const SLUG: &str = "{slug}";
+
 /// Most routes with a name. A node counts 32 methods of a ward.
 const MAX_NAMED: usize = 30;
 
@@ -53,13 +59,13 @@ fn fold_segment(segment: &str) -> &str {
         Some(("", name)) if !is_id(name) => segment,
         Some((name, ending)) if PAGE_ENDINGS.contains(&ending) => {
             if is_id(name) {
-                "{id}"
+                ID
             } else {
                 segment
             }
         }
         Some((name, ending)) if !name.contains(['@', '%']) && ending.len() <= 5 && !is_id(ending) => "{file}",
-        _ if is_id(segment) => "{id}",
+        _ if is_id(segment) => ID,
         _ => segment,
     }
 }
@@ -77,6 +83,18 @@ pub fn fold(method: &Method, path: &str) -> String {
         route.push_str(fold_segment(segment));
     }
     route
+}
+
+/// Whether this part of a route becomes [`SLUG`] in a folder that has those.
+pub fn may_be_slug(part: &str) -> bool {
+    !matches!(part, "" | "..." | "{file}" | SLUG)
+}
+
+/// Whether two routes are the same, except that the first may have [`SLUG`] in place of names.
+pub fn covers(general: &str, route: &str) -> bool {
+    let fits = |(general, part)| general == part || general == SLUG && may_be_slug(part);
+    general.split('/').count() == route.split('/').count()
+        && general.split('/').zip(route.split('/')).all(fits)
 }
 
 /// A route as people write it: `GET /users/{id}`.
@@ -125,6 +143,11 @@ impl Routes {
         } else if let Ok(path) = format!("{}{route}", self.other).parse() {
             self.named.insert(route, Named { path, uses: answers });
         }
+    }
+
+    /// Takes their names from all other routes.
+    pub fn retain(&mut self, stays: impl Fn(&str) -> bool) {
+        self.named.retain(|route, _| stays(route));
     }
 
     fn forget(&mut self, now: Duration) {
