@@ -43,7 +43,7 @@ use wardkeep_steward::GroupSpec;
 use crate::{
     attempts::{AttemptRegistry, Replica},
     config::{ConfigFile, NodeConfig},
-    control::{Leadership, RuntimeWatch, Setup, Snapshots, Symbolizer, check_ward, session},
+    control::{Leadership, RuntimeWatch, Setup, Snapshots, Symbolizer, Tracebacks, check_ward, session},
     error::NodeError,
     node::{Node, NodeHandle, OWNER_REQUEST_QUEUE},
     overload::{ConfiguredLimits, Tenants},
@@ -459,6 +459,7 @@ impl NodeBuilder {
             origin: Instant::now(),
             attempts,
             symbolizer: Symbolizer::default(),
+            tracebacks: Tracebacks::default(),
             error_buffer,
             info,
             #[cfg(any(test, feature = "testing"))]

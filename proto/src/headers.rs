@@ -66,6 +66,10 @@ pub const ASSET_NODE: HeaderName = HeaderName::from_static("wardkeep-asset-node"
 #[doc(hidden)]
 pub const HTTP_STATUS: HeaderName = HeaderName::from_static("wardkeep-http-status");
 
+/// The route of an HTTP request that its program has failed. The path of its envelope may not name it yet.
+#[doc(hidden)]
+pub const ROUTE: HeaderName = HeaderName::from_static("wardkeep-route");
+
 /// The attempt's number, from 1.
 pub const ATTEMPT: HeaderName = HeaderName::from_static("wardkeep-attempt");
 

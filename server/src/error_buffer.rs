@@ -9,6 +9,7 @@ use wardkeep_proto::{
     Error,
     context::Recorder,
     error::{Code, unsent::UnsentErrors},
+    protocol::http::is_unnamed,
     sync::Mutex,
     v1,
 };
@@ -20,6 +21,9 @@ const MAX_GROUPS: usize = 256;
 
 /// Maximum number of causes in a day that get a group of their own, for each method of a program and status code.
 const MAX_CAUSES: usize = 16;
+
+/// Maximum number of routes without a name that get a group of their own in a day.
+const MAX_ROUTES: usize = 100;
 
 /// The errors of a process that wait to be sent. Cheap to clone. The size is bounded, and errors that do not
 /// fit are counted.
@@ -33,6 +37,7 @@ struct BufferedErrors {
     denied: [Throttle<16, 10, 60>; 2],
     /// The groups of programs' exceptions, by the group that they would share without their causes.
     causes: HashMap<String, Throttle<MAX_CAUSES, { u32::MAX }, { 24 * 60 * 60 }>>,
+    routes: Throttle<MAX_ROUTES, { u32::MAX }, { 24 * 60 * 60 }>,
 }
 
 /// Where the records go.
@@ -96,6 +101,13 @@ impl ErrorBuffer {
         if let Destination::Queue(unsent) = &mut errors.destination {
             unsent.count(error.as_proto());
         }
+    }
+
+    /// Keeps the failures of HTTP routes apart, also before they have names.
+    pub(crate) fn group_by_route(&self, error: Error, route: &str) -> Error {
+        error.grouped_by_route(route, |path| {
+            is_unnamed(path) && self.0.lock().routes.admits(route, Instant::now())
+        })
     }
 
     /// Gives the exception of a program the group of its cause. If its method has had too many causes, they are

@@ -186,6 +186,9 @@ impl Place {
             return Some(error);
         }
         if of_program && came == Came::Adopted {
+            if let Some(route) = headers.remove(headers::ROUTE) {
+                error = self.error_buffer.group_by_route(error, route.to_str().unwrap_or_default());
+            }
             error = self.error_buffer.group_by_cause(error);
         }
         let ServedBy { node, ward, incarnation, .. } = &*self.served_by;

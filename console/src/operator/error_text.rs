@@ -4,6 +4,7 @@ use wardkeep_proto::{
     date,
     error::symbols::is_in_library,
     prefix,
+    text::clean,
     v1::{Activity, Error, Hop},
 };
 use wardkeep_report::{
@@ -15,12 +16,28 @@ use crate::operator::{out::Out, table::Table};
 
 /// Everything that is known of the error, with its stack.
 pub fn text(error: &Error, out: &Out) -> String {
-    let facts = facts(error).render(out);
+    let facts = facts(error).render(out) + &traceback_text(error, out);
     if !error.activities.is_empty() {
         return format!("{facts}\nWHAT IT WAS DOING\n{}", doing(error, out));
     }
     let functions = error.hops.last().map(|origin| functions(origin, &error.id, out)).unwrap_or_default();
     format!("{facts}\nSTACK, caller first\n{}{functions}", stack(&error.hops).render(out))
+}
+
+/// How a traceback is linked to its error.
+pub(crate) const MATCHED_BY_TIME: &str = "matched by time, so it may be of another request";
+
+/// What the copy that has failed a request has printed at that moment, with its indentation.
+pub(crate) fn traceback(error: &Error) -> Option<String> {
+    let lines = error.output.iter().map(|line| format!("{}\n", clean(line)));
+    (error.copy > 0 && !error.output.is_empty()).then(|| lines.collect())
+}
+
+/// The same, under a heading. Empty if there is none.
+pub fn traceback_text(error: &Error, out: &Out) -> String {
+    let Some(lines) = traceback(error) else { return String::new() };
+    let heading = format!("WHAT COPY {} PRINTED, {MATCHED_BY_TIME}", error.copy);
+    format!("\n{}{lines}", out.paragraph(&heading, 0))
 }
 
 /// What a ward was doing when it stalled.
@@ -82,8 +99,10 @@ pub(crate) fn facts(error: &Error) -> Table {
             ),
         );
     }
-    for (n, line) in error.output.iter().enumerate() {
-        row(if n == 0 { "output" } else { "" }, line);
+    if error.copy == 0 {
+        for (n, line) in error.output.iter().enumerate() {
+            row(if n == 0 { "output" } else { "" }, line);
+        }
     }
     if !error.output.is_empty() {
         row(
@@ -160,6 +179,9 @@ fn place(error: &Error) -> String {
     }
     if !error.ward.is_empty() {
         parts.push(format!("ward {} incarnation {}", error.ward, error.incarnation));
+    }
+    if error.copy > 0 {
+        parts.push(format!("copy {}", error.copy));
     }
     parts.join(", ")
 }

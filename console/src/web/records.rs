@@ -108,6 +108,10 @@ pub(super) async fn error(source: &Source, id: &str) -> Result<Page, Failure> {
         [html! {
             h1 { "Error " (text(&error.kind)) @if !error.ward.is_empty() { " in " a href=(link("show", &ward)) { (text(&ward)) } } }
             (facts(&error_text::facts(&error)))
+            @if let Some(lines) = error_text::traceback(&error) {
+                h2 { "What copy " (error.copy) " printed " small { (error_text::MATCHED_BY_TIME) } }
+                pre.box { (lines) }
+            }
             @if !steps.is_empty() {
                 h2 { "Caused by " small { "next tier first" } }
                 (table(["Where", "What"], steps.iter().enumerate().map(step)))

@@ -27,12 +27,17 @@ const MAX_RECORDS_PER_SENDER: u32 = 80_000;
 /// Nodes and identities that can report errors in a minute. That is far more than a fleet has.
 const MAX_SENDERS: usize = 65_536;
 
+/// Most failed requests that are remembered. Their other attempts are reported within moments.
+const MAX_REQUESTS: usize = 8_192;
+
 #[derive(Default)]
 pub(crate) struct ErrorStore {
     senders: Throttle<MAX_SENDERS, MAX_RECORDS_PER_SENDER, 60>,
     groups: BTreeMap<String, Group>,
     /// The IDs of all groups. Several nodes may report the same error.
     ids: BTreeSet<String>,
+    /// By request ID and group: the attempt that counts. Our IDs begin with their time, so the oldest is first.
+    requests: BTreeMap<(String, String), u32>,
     /// Counts arrivals, to find the group that has been quiet for longest.
     clock: u64,
     totals: Totals,
@@ -132,9 +137,13 @@ impl ErrorStore {
         if !self.groups.contains_key(&record.group_hash) && self.groups.len() == MAX_GROUPS {
             self.evict_quietest_group();
         }
+        let is_repeat = self.is_repeat(record);
         let group = self.groups.entry(record.group_hash.clone()).or_default();
         group.seen = self.clock;
         group.note(record, clock.to_local(record.occurred_at));
+        if !is_repeat || group.summary.count == 0 {
+            group.summary.count = group.summary.count.saturating_add(1);
+        }
         group.ids.push_back(record.id.clone());
         if group.ids.len() > MAX_IDS_PER_GROUP
             && let Some(oldest) = group.ids.pop_front()
@@ -142,6 +151,18 @@ impl ErrorStore {
             self.ids.remove(&oldest);
         }
         true
+    }
+
+    /// Whether another attempt of the same request has failed in the same way.
+    fn is_repeat(&mut self, record: &v1::Error) -> bool {
+        if record.attempt == 0 || record.request_id.is_empty() {
+            return false;
+        }
+        if self.requests.len() >= MAX_REQUESTS {
+            self.requests.pop_first();
+        }
+        let key = (record.request_id.clone(), record.group_hash.clone());
+        *self.requests.entry(key).or_insert(record.attempt) != record.attempt
     }
 
     fn evict_quietest_group(&mut self) {
@@ -177,7 +198,6 @@ impl Group {
             summary.kind.clone_from(&record.kind);
             summary.first_at = at;
         }
-        summary.count = summary.count.saturating_add(1);
         summary.last_at = at;
         summary.last_id.clone_from(&record.id);
         summary.last_what.clone_from(&record.what);

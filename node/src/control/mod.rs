@@ -28,11 +28,12 @@ pub(crate) mod settle;
 pub(crate) mod shutdown;
 pub(crate) mod state;
 pub(crate) mod symbolizer;
+pub(crate) mod tracebacks;
 
 pub use self::state::*;
 pub(crate) use self::{
     active_time::*, leadership::*, maintenance::*, members::*, output::*, runtime::*, session::*,
-    symbolizer::*,
+    symbolizer::*, tracebacks::*,
 };
 
 use std::{collections::VecDeque, sync::atomic::Ordering::Relaxed, time::Duration};
@@ -335,11 +336,11 @@ impl ControlLoop {
             self.publish();
         }
         self.setup.symbolizer.sweep();
-        if self.welcomed
-            && self.link.is_some()
-            && let Some(records) = self.setup.symbolizer.next(&self.setup.error_buffer)
-        {
-            self.send(Up::Errors(records));
+        if self.welcomed && self.link.is_some() {
+            if let Some(records) = self.setup.symbolizer.next(&self.setup.error_buffer) {
+                self.setup.tracebacks.add(records, now);
+            }
+            self.send_errors_due(now);
         }
         if now >= self.next_report {
             self.next_report = now + self.report_interval;

@@ -118,8 +118,16 @@ impl ControlLoop {
         }
     }
 
+    /// Sends the errors that have waited long enough for their tracebacks.
+    pub(crate) fn send_errors_due(&mut self, now: Duration) {
+        while let Some(records) = self.setup.tracebacks.take(&self.setup.host, now) {
+            self.send(Up::Errors(records));
+        }
+    }
+
     /// Sends the remaining errors before the node ends, for example why a ward did not stop cleanly.
     pub(crate) async fn send_last_errors(&mut self) {
+        self.send_errors_due(Duration::MAX);
         while self.link.is_some() {
             match self.setup.symbolizer.next(&self.setup.error_buffer) {
                 Some(records) => self.send(Up::Errors(records)),

@@ -22,7 +22,7 @@ use crate::{
     config::{ConfigFile, NodeConfig},
     control::{
         Leadership, Maintenance, OutputRequests, RuntimeWatch, SessionEvent, SessionLink, Symbolizer,
-        deploy::Deploys, session,
+        Tracebacks, deploy::Deploys, session,
     },
     reexec,
     request::RouteTable,
@@ -133,6 +133,7 @@ pub(crate) struct Setup {
     /// Start of the clock that the steward is given.
     pub(crate) origin: Instant,
     pub(crate) symbolizer: Symbolizer,
+    pub(crate) tracebacks: Tracebacks,
     pub(crate) attempts: Arc<AttemptRegistry>,
     pub(crate) error_buffer: ErrorBuffer,
     #[cfg(any(test, feature = "testing"))]

@@ -30,7 +30,7 @@ pub struct CopyCalls {
     registry: Arc<Registry>,
     slot: u32,
     /// The number of the copy, or of the incarnation.
-    pub(super) number: u64,
+    pub(crate) number: u64,
     /// Set by its first call.
     ward: OnceLock<Arc<OutgoingCalls>>,
     is_shadowed: AtomicBool,

@@ -79,7 +79,7 @@ fn ending<'a>(newest_first: impl Iterator<Item = (&'a str, DateTime<Utc>)>) -> V
     lines
 }
 
-fn names_cause(text: &str) -> bool {
+pub(super) fn names_cause(text: &str) -> bool {
     let text = text.to_lowercase();
     CAUSE_WORDS.iter().any(|word| text.contains(word))
 }

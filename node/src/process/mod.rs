@@ -2,7 +2,7 @@
 //! [`WardContext::run`](crate::WardContext::run) are built on it.
 //!
 //! * [`program`] describes what to run, and [`serve`] how it serves gRPC. [`start_error`] explains why it could not start, and [`last_words`]
-//!   why it failed. [`crash_report`] knows what runtimes print then.
+//!   why it failed. [`crash_report`] knows what runtimes print then. [`traceback`] finds why it has failed a request.
 //! * [`containers`] is what the node needs of an engine, if the copies of a ward are containers.
 //! * [`env_file`] and [`user`] give it its variables and its rights.
 //! * [`guard`] and [`parent_death`] make sure that a program, and everything it has started, ends with its
@@ -37,6 +37,7 @@ pub(crate) mod start_error;
 pub(crate) mod stats;
 pub(crate) mod subprocess;
 pub(crate) mod tail;
+pub(crate) mod traceback;
 pub(crate) mod user;
 
 pub(crate) use self::{

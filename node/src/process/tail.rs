@@ -208,6 +208,12 @@ impl Tail {
         if errors == LastWords::default() { of(v1::OutputStream::Stdout) } else { errors }
     }
 
+    /// The lines that a copy has printed since then.
+    pub(crate) fn printed(&self, copy: u64, since: DateTime<Utc>) -> Vec<v1::OutputLine> {
+        let kept = self.kept.lock();
+        kept.lines.iter().filter(|line| line.copy == copy && date(line.at) >= Some(since)).cloned().collect()
+    }
+
     /// Returns the lines in memory that were asked for.
     ///
     /// `most` limits the number of lines and of bytes. If there are more, the first ones are returned, and

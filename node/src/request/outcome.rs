@@ -73,8 +73,10 @@ impl Call {
         }
     }
 
-    /// Adds to an error the call to a dependency that has led to it, if there is one.
+    /// Adds to an error its attempt and its copy, and the call to a dependency that has led to it.
     pub(crate) fn with_cause(&self, error: Error) -> Error {
+        let copy = self.parts.copy.lock().as_ref().map(|copy| copy.number);
+        let error = error.of_attempt(self.context().attempt, copy);
         if self.timing.began.load(Relaxed) == 0 || error.code() == Code::Cancelled {
             return error;
         }

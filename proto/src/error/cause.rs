@@ -13,6 +13,21 @@ const MAX_BYTES: usize = 1_024;
 const MIN_HEX_LEN: usize = 4;
 
 impl Error {
+    /// For an HTTP request whose route has no name yet: gives the error the group that it would have with the name. `admits` gets
+    /// the path of its call. It has to bound the number of routes, because callers choose them.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn grouped_by_route(mut self, route: &str, admits: impl FnOnce(&str) -> bool) -> Self {
+        let site = self.0.record.hops.last_mut().and_then(|hop| hop.sites.first_mut());
+        if let Some(site) = site
+            && admits(&site.file)
+        {
+            site.file.push_str(route);
+            self.rehash();
+        }
+        self
+    }
+
     /// For a status that a program has sent: makes the words of its message part of the group hash, if neither its
     /// code nor its details say what has happened. `admits` gets the old hash and the new one. It has to bound the
     /// number of groups, because a message may contain names that look like words.

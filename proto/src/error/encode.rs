@@ -161,6 +161,8 @@ fn limit_lists(e: &mut v1::Error) {
     e.output.clear();
     e.activities.clear();
     e.failed_call = None;
+    e.attempt = 0;
+    e.copy = 0;
     let mut cut = vec![
         keep_first(&mut e.causes, MAX_LIST_LEN, "causes"),
         keep_first(&mut e.related_ids, MAX_LIST_LEN, "related_ids"),

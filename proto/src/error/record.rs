@@ -328,6 +328,15 @@ impl Error {
         self
     }
 
+    /// Adds which attempt of its request has failed, and at which copy of a program.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn of_attempt(mut self, attempt: u32, copy: Option<u64>) -> Self {
+        self.0.record.attempt = attempt;
+        self.0.record.copy = copy.unwrap_or_default();
+        self
+    }
+
     /// Adds what a ward was doing when it stalled. The first stack among them becomes the stack of this error.
     #[must_use]
     pub fn doing(mut self, activities: Vec<v1::Activity>) -> Self {

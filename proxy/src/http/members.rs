@@ -60,6 +60,7 @@ async fn call(
     }
     let (head, body) = request.into_parts();
     let mut request = upstream::Request::read(&head.headers, body).await?;
+    request.envelope = Some(head.uri);
     upstream.send(&mut request).await.map_err(error_for_channel)
 }
 

@@ -20,7 +20,7 @@ use wardkeep_proto::{
     headers::{CALLER, SHADOW, find_header},
     protocol::http::{
         envelope::{Content, Part, Reader, malformed, read_fields},
-        is_marked_safe, routes,
+        is_marked_safe, named_route, routes,
     },
 };
 
@@ -37,6 +37,8 @@ pub struct Request {
     pub(super) is_uploaded: Option<Arc<AtomicBool>>,
     /// It may be carried out more than once.
     pub is_safe: bool,
+    /// The path of its envelope, for the name of its route.
+    pub envelope: Option<Uri>,
     pub(super) is_upgrade: bool,
     pub(super) expects_continue: bool,
 }
@@ -63,6 +65,7 @@ impl Request {
             rest: (!first.is_last).then_some(reader),
             is_uploaded: None,
             headers: Some(headers),
+            envelope: None,
             added,
             first,
         })
@@ -90,8 +93,11 @@ impl Request {
 
     /// Its name, without IDs.
     pub(super) fn route(&self) -> String {
+        if let Some(route) = self.envelope.as_ref().and_then(|it| named_route(it.path())) {
+            return route.to_owned();
+        }
         let method = Method::from_bytes(&self.first.method).unwrap_or_default();
-        routes::display(&routes::fold(&method, self.path()))
+        routes::fold(&method, self.path())
     }
 
     /// Moves it out. What stays behind cannot be sent.
@@ -100,6 +106,7 @@ impl Request {
             first: self.first.clone(),
             headers: self.headers.take(),
             added: self.added.clone(),
+            envelope: self.envelope.take(),
             rest: self.rest.take(),
             is_uploaded: None,
             ..*self

@@ -345,6 +345,7 @@ pub(crate) fn error(error: &v1::Error) -> Json {
         "trace_id": error.trace_id,
         "causes": error.causes.iter().map(|cause| cause.what.as_str()).collect::<Json>(),
         "output": error.output,
+        "copy": (error.copy > 0).then_some(error.copy),
         "activities": activities(error),
         "hops": error.hops.iter().map(hop).collect::<Json>(),
         "related_ids": error.related_ids,

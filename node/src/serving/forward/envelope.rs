@@ -55,6 +55,7 @@ impl Forward {
                     return reply;
                 }
             };
+            request.envelope = Some(head.uri.clone());
             // The request path adds both. Without them, it is a shadowed request to a candidate.
             let Some((context, progress)) = parts else {
                 return Box::pin(ask_newest(&copies, &mut request)).await;

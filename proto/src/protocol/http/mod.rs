@@ -18,7 +18,7 @@ use tonic::Status;
 use crate::{
     Error,
     error::{Code, OUTCOME_UNKNOWN},
-    headers::{GRPC_STATUS, HTTP_STATUS, RETRY_PUSHBACK, SAFE, find_header},
+    headers::{GRPC_STATUS, HTTP_STATUS, RETRY_PUSHBACK, ROUTE, SAFE, find_header},
     patterns::{MOST_PATTERNS, fits},
 };
 
@@ -55,10 +55,12 @@ pub(super) fn service_of(path: &str) -> &str {
 }
 
 pub(super) fn route_of(path: &str) -> String {
-    match path.splitn(3, '/').nth(2) {
-        None | Some("") => OTHER_ROUTES.to_owned(),
-        Some(route) => routes::display(route),
-    }
+    named_route(path).map_or_else(|| OTHER_ROUTES.to_owned(), routes::display)
+}
+
+/// The route in the path of an envelope, as [`routes::fold`] writes it.
+pub fn named_route(path: &str) -> Option<&str> {
+    path.splitn(3, '/').nth(2).filter(|route| !route.is_empty())
 }
 
 /// Whether a request may be hedged, repeated and shadowed, unless its path is [excepted](is_excepted).
@@ -121,14 +123,14 @@ pub fn check_paths(patterns: &[String]) -> Result<(), String> {
     }
 }
 
-/// Says in the head of an envelope how a request has ended. `describe` returns the name of the request.
+/// Says in the head of an envelope how a request has ended. `route` returns its route.
 ///
 /// 5xx is the server's failure. 429, and 503 with `Retry-After`, are refusals. All else is an answer.
 pub fn write_ending(
     envelope: &mut HeaderMap,
     status: StatusCode,
     reply: &HeaderMap,
-    describe: impl FnOnce() -> String,
+    route: impl FnOnce() -> String,
 ) {
     envelope.insert(HTTP_STATUS, status.as_u16().into());
     let code = match status.as_u16() {
@@ -145,9 +147,11 @@ pub fn write_ending(
             return;
         }
     };
+    let route = route();
+    envelope.extend(route.parse().ok().map(|route| (ROUTE, route)));
     // The message is percent-encoded, so its header is always valid.
-    let _ =
-        Status::new(code.into(), format!("{} was answered with {status}", describe())).add_header(envelope);
+    let _ = Status::new(code.into(), format!("{} was answered with {status}", routes::display(&route)))
+        .add_header(envelope);
 }
 
 /// The status of the program's reply in an envelope with these headers. `None` if the error is one of ours.
@@ -234,7 +238,7 @@ mod tests {
     fn a_status_is_an_answer_a_refusal_or_a_failure() {
         let code = |status: u16, reply: &[_]| {
             let mut envelope = HeaderMap::new();
-            write_ending(&mut envelope, status.try_into().unwrap(), &map(reply), || "GET /".to_owned());
+            write_ending(&mut envelope, status.try_into().unwrap(), &map(reply), || "GET/".to_owned());
             assert_eq!(status_in(&envelope).unwrap(), status);
             Code::from(Status::from_header_map(&envelope).unwrap().code())
         };

@@ -189,6 +189,8 @@ fn record(u: &mut Unstructured<'_>, code: i32) -> Result<v1::Error> {
         said_by: text(u, "")?,
         activities: Vec::new(),
         failed_call: None,
+        attempt: 0,
+        copy: 0,
     })
 }
 

@@ -5,6 +5,7 @@ mod differential;
 mod healing;
 mod readiness;
 mod reverse_proxy;
+mod routes;
 mod sessions;
 
 use std::fs;

@@ -15,6 +15,7 @@ import select
 import socket
 import socketserver
 import time
+import traceback
 import urllib.parse
 from http.server import BaseHTTPRequestHandler
 
@@ -203,6 +204,14 @@ class Handler(BaseHTTPRequestHandler):
         with open(file, "a") as notes:
             print(os.getpid(), file=notes)
         self.reply("bad record", 500)
+
+    def on_raise(self, _):
+        """Like many frameworks, it prints the traceback after the reply."""
+        try:
+            raise LookupError(f"nothing for {self.path.split('/')[2]}")
+        except LookupError:
+            self.reply("sorry", 500)
+            traceback.print_exc()
 
     def on_first(self, query):
         """The first request is served long after a second one has got the status in the query."""
