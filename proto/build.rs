@@ -16,6 +16,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         "certificates",
         "deploys",
         "releases",
+        "requests",
     ]
     .map(|name| format!("wardkeep/v1/{name}.proto"));
     println!("cargo:rerun-if-changed=proto");

@@ -22,6 +22,8 @@ use crate::{
     connection::{AnyChannel, BoxError, Connect, Dialer, Pool, Tasks, Translate, endpoint::Pings},
     error_reports::ErrorReports,
     policy::{AttemptBudget, HedgingLimits, Methods, ReplicationPolicy, Throttle, service_config},
+    record_queries::answer_queries,
+    records::FindRecords,
     roster::{
         Roster,
         directory::Follower,
@@ -300,6 +302,13 @@ impl ReplicatedBuilder {
         Ok(ReplicatedLayer(self))
     }
 
+    /// For a proxy: lets the supervisor of the directory ask for the records of its requests.
+    #[doc(hidden)]
+    pub fn records(mut self, find: FindRecords) -> Self {
+        self.settings.find_records = Some(find);
+        self
+    }
+
     /// Checks the settings and builds the channel. Connections are opened when calls need them. If you have
     /// set a directory, the channel starts to follow it now.
     ///
@@ -337,6 +346,9 @@ impl ReplicatedBuilder {
         });
         let for_errors = WellFormedLayer::of(&uri).quiet().layer(for_errors);
         tasks.run(reports.clone().send_proxy_reports(for_errors.clone()));
+        if let Some(find) = replicated.shared.settings.find_records.clone() {
+            tasks.run(answer_queries(for_errors.clone(), find, replicated.members()));
+        }
         tasks.run(reports.send(for_errors, uri.clone()));
         let channel = tower::service_fn(move |request| {
             // Each watch has a connection of its own, because another supervisor may be the best by now.

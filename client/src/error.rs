@@ -394,6 +394,7 @@ mod tests {
 
     fn report(number: u32, status: Status) -> Report {
         let attempt = Attempt {
+            found_no_room: false,
             number,
             node: format!("n{number}"),
             started_after: Duration::ZERO,

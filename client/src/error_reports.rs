@@ -27,7 +27,7 @@ const SEND_TIMEOUT: Duration = Duration::from_secs(5);
 /// Pause after the supervisor could not be reached.
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
 /// Pause after the supervisor has refused a message. It is long, because each refusal is an error in its history.
-const REFUSED_PAUSE: Duration = Duration::from_secs(600);
+pub(crate) const REFUSED_PAUSE: Duration = Duration::from_secs(600);
 /// How long a channel that is closed waits for its last errors to be sent.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -120,6 +120,6 @@ impl ErrorReports {
 }
 
 /// Whether the supervisor is of an earlier release, or does not let this caller change anything.
-fn is_refusal(status: &Status) -> bool {
+pub(crate) fn is_refusal(status: &Status) -> bool {
     matches!(status.code(), Code::PermissionDenied | Code::Unauthenticated | Code::Unimplemented)
 }

@@ -77,6 +77,9 @@ mod member;
 mod observer;
 mod policy;
 mod progress;
+mod record_queries;
+#[doc(hidden)]
+pub mod records;
 mod replicated;
 mod response;
 mod roster;

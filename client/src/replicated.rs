@@ -26,6 +26,7 @@ use crate::{
     call::{self, Shared, identify},
     connection::BoxFuture,
     error_reports::ErrorReports,
+    records::RecordCall,
     roster::Roster,
 };
 
@@ -158,7 +159,13 @@ impl Service<Request<Body>> for Replicated {
 impl Replicated {
     /// Like [`call`](Service::call), for a proxy, which observes its calls itself.
     #[doc(hidden)]
-    pub fn send(&self, mut request: Request<Body>) -> Reply {
+    pub fn send(&self, request: Request<Body>) -> Reply {
+        self.send_recorded(request, None)
+    }
+
+    /// Like [`send`](Self::send). `record` is told the attempts.
+    #[doc(hidden)]
+    pub fn send_recorded(&self, mut request: Request<Body>, record: Option<Arc<dyn RecordCall>>) -> Reply {
         let now = Instant::now();
         let shared = self.shared.clone();
         let mut method = shared.method(request.uri().path());
@@ -177,8 +184,7 @@ impl Replicated {
         }
         let id = identify::assign_call_id(&mut request, &context);
         let checks = self.roster.first_checks(&method.path, now, context.remaining(now));
-        let (parts, body) = request.into_parts();
-        let call = Box::pin(call::call(shared, method, parts, body, context.into(), id, now));
+        let call = Box::pin(call::call(shared, method, request, context.into(), id, now, record));
         let Some(checks) = checks else { return call };
         Box::pin(async move {
             checks.await;

@@ -54,6 +54,9 @@ pub struct Attempt {
     pub phase: AttemptPhase,
     /// What became of it.
     pub ending: Ending,
+    /// It is a hedge that its node has not taken.
+    #[doc(hidden)]
+    pub found_no_room: bool,
     /// It may be reported after the call has ended.
     pub(crate) late_cost: Arc<OnceLock<Cost>>,
 }

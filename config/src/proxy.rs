@@ -119,6 +119,12 @@ pub struct ProxyFile {
     pub probe: Option<String>,
     /// For HTTP: the members speak HTTP/2, and not HTTP/1.1.
     pub http2: bool,
+    /// A file that gets a line for each request, or `"-"` for standard output.
+    pub access_log: Option<PathBuf>,
+    /// The format of those lines. Default: `"json"`.
+    pub access_log_format: Option<AccessLogFormat>,
+    /// Keep the queries of requests, in the access log and for `wardkeep requests`. They often have secrets.
+    pub log_queries: bool,
     /// Settings of single methods.
     method: Vec<MethodEntry>,
     /// For `up`: the HTTP wards of its own file that its entrance serves.
@@ -127,6 +133,17 @@ pub struct ProxyFile {
     /// It also listens on the ports of compose services, which may speak HTTP.
     #[serde(skip)]
     pub(crate) has_labelled_ports: bool,
+}
+
+/// Formats of the access log.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, JsonSchema, ValueEnum)]
+#[serde(rename_all = "snake_case")]
+pub enum AccessLogFormat {
+    /// One JSON object per line, with the names of OpenTelemetry.
+    #[default]
+    Json,
+    /// The combined format of Apache and nginx.
+    Combined,
 }
 
 /// A `[[method]]`.
@@ -238,6 +255,11 @@ impl ProxyFile {
                 "health_checks",
                 self.health_checks.is_some() && has_no_members,
                 "it is for members; nodes check their wards",
+            ),
+            (
+                "access_log_format",
+                self.access_log_format.is_some() && self.access_log.is_none(),
+                "it needs `access_log`",
             ),
             ("proto_path", !self.proto_path.is_empty() && self.proto.is_empty(), "it needs `proto`"),
             (

@@ -21,7 +21,7 @@ use wardkeep_proto::{
     v1::{
         self, bulk_jobs_server::BulkJobsServer, deploy_reviews_server::DeployReviewsServer,
         deploys_server::DeploysServer, jobs_server::JobsServer, operator_server::OperatorServer,
-        stewardship_server::StewardshipServer,
+        requests_server::RequestsServer, stewardship_server::StewardshipServer,
     },
 };
 use wardkeep_server::{error_buffer::ErrorBuffer, services::Services};
@@ -164,6 +164,10 @@ impl Term {
             .with(StewardshipServer::new(attend).accept_compressed(Gzip))
             .with(DeployReviewsServer::new(operator.clone()).accept_compressed(Gzip))
             .with(DeploysServer::new(operator.clone()).accept_compressed(Gzip))
+            .with(
+                RequestsServer::new(api::requests::Api::new(operator.clone(), stop.clone()))
+                    .accept_compressed(Gzip),
+            )
             .with(OperatorServer::new(operator).accept_compressed(Gzip))
             .with(BulkJobsServer::new(job_api.clone()).accept_compressed(Gzip))
             .with(JobsServer::new(job_api).accept_compressed(Gzip))

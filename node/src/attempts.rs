@@ -3,10 +3,13 @@
 //!
 //! Only calls that carry a call ID are registered. The registry is bounded. A call that finds it full runs as
 //! usual, but cannot be withdrawn by ID.
+//!
+//! [`records`] tells operators about the attempts that have ended.
+
+mod records;
 
 use std::{
-    collections::{HashMap, VecDeque, hash_map::Entry},
-    ops::Range,
+    collections::{HashMap, hash_map::Entry},
     sync::{
         Arc, MutexGuard, OnceLock,
         atomic::{
@@ -24,12 +27,14 @@ use tonic::{Request, Response, Status};
 use uuid::Uuid;
 use wardkeep_proto::{
     Error, duration,
+    requests::{Kept, Run},
     sync::Mutex,
-    timestamp,
     v1::{self, replica_server},
 };
 use wardkeep_server::wire::to_duration;
 
+pub(crate) use self::records::{Arrival, Origin};
+use self::records::{Ended, Notes};
 use crate::error::NodeError;
 
 const SHARDS: usize = 16;
@@ -40,8 +45,8 @@ const MAX_IN_FLIGHT_PER_SHARD: usize = 4_096;
 /// 4,096 in all shards together.
 const MAX_ENDED_PER_SHARD: usize = 256;
 
-/// Most attempts that [`AttemptRegistry::find`] returns.
-const MAX_FOUND: usize = 32;
+/// 256 in all shards together, of each kind that is kept for longer.
+const MAX_REMARKABLE_PER_SHARD: usize = 16;
 
 /// Of longer paths, no copy is kept after the call.
 const MAX_METHOD_BYTES: usize = 256;
@@ -58,17 +63,8 @@ pub(crate) struct AttemptRegistry {
 #[derive(Debug, Default)]
 struct Shard {
     in_flight: HashMap<AttemptKey, Arc<Attempt>>,
-    /// The attempts that have ended, oldest first. Each call adds one and few look for one, so there is no index.
-    ended: VecDeque<Ended>,
-}
-
-#[derive(Clone, Debug)]
-struct Ended {
-    name: AttemptKey,
-    end: v1::AttemptEnd,
-    method: Arc<str>,
-    during: Range<Instant>,
-    outcome: v1::AttemptOutcome,
+    /// The attempts that have ended. Each call adds one and few look for one, so there is no index.
+    ended: Kept<Ended, MAX_ENDED_PER_SHARD, MAX_REMARKABLE_PER_SHARD>,
 }
 
 impl AttemptRegistry {
@@ -81,7 +77,7 @@ impl AttemptRegistry {
     pub(crate) fn enter(
         self: &Arc<Self>,
         name: AttemptKey,
-        method: &Arc<str>,
+        arrival: Arrival,
         now: Instant,
     ) -> Option<Ticket> {
         let mut shard = self.shard(&name);
@@ -91,7 +87,7 @@ impl AttemptRegistry {
             _ => return None,
         };
         drop(shard);
-        Some(Ticket { calls: self.clone(), name, attempt, method: method.clone(), arrived: now })
+        Some(Ticket { calls: self.clone(), name, attempt, arrival, arrived: now })
     }
 
     /// Cancels an attempt if it is in flight. Returns its fate.
@@ -99,63 +95,45 @@ impl AttemptRegistry {
         let shard = self.shard(&name);
         let Some(attempt) = shard.in_flight.get(&name).cloned() else {
             let unknown = v1::AttemptEnd { fate: v1::Fate::Unknown.into(), ..Default::default() };
-            return shard.ended.iter().rfind(|ended| ended.name == name).map_or(unknown, |ended| ended.end);
+            return shard
+                .ended
+                .recent()
+                .iter()
+                .rfind(|ended| ended.name == name)
+                .map_or(unknown, |ended| ended.end);
         };
         // The call that this cancels may need the lock to unregister itself.
         drop(shard);
         attempt.withdraw()
     }
 
-    /// The latest attempts of these calls that have ended. Without any: of calls that had several.
-    pub(crate) fn find(&self, calls: &[String]) -> Vec<v1::EndedAttempt> {
-        let ids: Vec<_> = calls.iter().filter_map(|id| Uuid::parse_str(id).ok()).collect();
-        let mut found = Vec::new();
-        for shard in &self.shards {
-            let shard = shard.lock();
-            let is_wanted = |ended: &&Ended| {
-                let (id, number) = ended.name;
-                let has_raced = number > 1 || ended.outcome == v1::AttemptOutcome::Cancelled;
-                // Number 0 is the shared run of a job.
-                number > 0 && (ids.contains(&id) || calls.is_empty() && has_raced)
-            };
-            found.extend(shard.ended.iter().rev().filter(is_wanted).take(MAX_FOUND).cloned());
-        }
-        found.sort_by_key(|ended| ended.during.start);
-        let (now, today) = (Instant::now(), chrono::Utc::now());
-        let message = |ended: Ended| v1::EndedAttempt {
-            call_id: ended.name.0.to_string(),
-            attempt: ended.name.1,
-            node: String::new(),
-            method: ended.method.to_string(),
-            arrived_at: Some(timestamp(today - (now - ended.during.start))),
-            took: Some(duration(ended.during.end - ended.during.start)),
-            ran: ended.end.wall,
-            outcome: ended.outcome.into(),
+    fn leave(&self, ticket: &mut Ticket, now: Instant) {
+        let Ticket { name, attempt, arrival, arrived, .. } = ticket;
+        let mut ended = Ended {
+            name: *name,
+            end: attempt.finish(now),
+            outcome: attempt.outcome(),
+            during: *arrived..now,
+            arrival: std::mem::take(arrival),
+            notes: std::mem::take(&mut attempt.notes.lock()),
         };
-        found.into_iter().rev().take(MAX_FOUND).map(message).collect()
-    }
 
-    fn leave(&self, ticket: &Ticket, now: Instant) {
-        let Ticket { name, attempt, method, arrived, .. } = ticket;
-        let (end, outcome) = (attempt.finish(now), attempt.outcome());
         let mut shard = self.shard(name);
         shard.in_flight.remove(name);
-        let method = match shard.ended.back() {
+        let method = &mut ended.arrival.method;
+        if method.len() > MAX_METHOD_BYTES {
+            *method = Arc::default();
+        } else if let Some(last) = shard.ended.recent().back().filter(|last| last.arrival.method == *method) {
             // Thousands of small strings that outlive their calls would slow the allocator down.
-            Some(last) if last.method == *method => last.method.clone(),
-            _ if method.len() > MAX_METHOD_BYTES => Arc::default(),
-            _ => method.clone(),
-        };
-        if shard.ended.len() == MAX_ENDED_PER_SHARD {
-            shard.ended.pop_front();
+            *method = last.arrival.method.clone();
         }
-        shard.ended.push_back(Ended { name: *name, end, method, during: *arrived..now, outcome });
+        shard.ended.add(ended);
     }
 
     #[cfg(test)]
     fn known(&self) -> usize {
         let shards = self.shards.iter().map(|shard| shard.lock());
-        shards.map(|shard| shard.in_flight.len() + shard.ended.len()).sum()
+        shards.map(|shard| shard.in_flight.len() + shard.ended.recent().len()).sum()
     }
 }
 
@@ -186,6 +164,7 @@ pub(crate) struct Attempt {
     busy: AtomicU64,
     /// A [`v1::AttemptOutcome`].
     outcome: AtomicU8,
+    pub(crate) notes: Mutex<Notes>,
 }
 
 impl Attempt {
@@ -208,6 +187,12 @@ impl Attempt {
             return v1::AttemptOutcome::Cancelled;
         }
         i32::from(self.outcome.load(Relaxed)).try_into().unwrap_or_default()
+    }
+
+    /// The value of the header `wardkeep-runs`, for an attempt that has `arrived` then.
+    pub(crate) fn runs_header(&self, arrived: Instant, is_program: bool) -> HeaderValue {
+        let handler_began = self.began.get().map(|began| *began - arrived);
+        Run::write(&self.notes.lock().runs(arrived, is_program, handler_began))
     }
 
     /// Adds to the time that was spent computing for this attempt.
@@ -288,7 +273,7 @@ pub(crate) fn nanos(time: Duration) -> u64 {
 #[derive(Debug)]
 pub(crate) struct Ticket {
     calls: Arc<AttemptRegistry>,
-    method: Arc<str>,
+    arrival: Arrival,
     arrived: Instant,
     name: AttemptKey,
     pub(crate) attempt: Arc<Attempt>,
@@ -296,7 +281,7 @@ pub(crate) struct Ticket {
 
 impl Drop for Ticket {
     fn drop(&mut self) {
-        self.calls.leave(self, Instant::now());
+        self.calls.clone().leave(self, Instant::now());
     }
 }
 
@@ -335,7 +320,7 @@ mod tests {
     use super::*;
 
     fn enter(calls: &Arc<AttemptRegistry>, name: AttemptKey) -> Option<Ticket> {
-        AttemptRegistry::enter(calls, name, &"/a.B/C".into(), Instant::now())
+        AttemptRegistry::enter(calls, name, Arrival::default(), Instant::now())
     }
 
     fn fate(calls: &AttemptRegistry, name: AttemptKey) -> v1::Fate {

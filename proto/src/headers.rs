@@ -70,6 +70,14 @@ pub const HTTP_STATUS: HeaderName = HeaderName::from_static("wardkeep-http-statu
 #[doc(hidden)]
 pub const ROUTE: HeaderName = HeaderName::from_static("wardkeep-route");
 
+/// `1` says that a proxy keeps a record of this request, and asks the node for [`RUNS`].
+#[doc(hidden)]
+pub const RECORDED: HeaderName = HeaderName::from_static("wardkeep-recorded");
+
+/// Which copies have had this attempt, and when: see [`Run`](crate::requests::Run). Sent in the head.
+#[doc(hidden)]
+pub const RUNS: HeaderName = HeaderName::from_static("wardkeep-runs");
+
 /// The attempt's number, from 1.
 pub const ATTEMPT: HeaderName = HeaderName::from_static("wardkeep-attempt");
 

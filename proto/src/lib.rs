@@ -56,6 +56,8 @@ pub mod patterns;
 pub mod protocol;
 pub mod reflection;
 #[doc(hidden)]
+pub mod requests;
+#[doc(hidden)]
 pub mod retry_budget;
 pub mod supervisors;
 #[doc(hidden)]

@@ -3,7 +3,7 @@
 //! [`route`] decides what happens to a call. [`members`] reads the servers that the user names. [`learn`] asks them and the
 //! nodes which methods may be repeated. [`health`] and [`reflection`] answer for all of them.
 //! [`threads`] serve the calls, [`queues`] hold them for declared workers,
-//! [`http`] translates plain HTTP, [`web`] translates for browsers, and [`metrics`] counts. [`way_out`] is the same proxy in a node, and
+//! [`http`] translates plain HTTP, [`web`] translates for browsers, [`requests`] keeps records, and [`metrics`] counts. [`way_out`] is the same proxy in a node, and
 //! [`entrance`] in `wardkeep up`, where compose services have [`labelled`] ports.
 //!
 //! This crate is an internal part of `wardkeep` and changes with it. Do not depend on it directly.
@@ -21,6 +21,7 @@ pub mod metrics;
 mod port;
 mod queues;
 mod reflection;
+mod requests;
 mod route;
 #[cfg(any(test, feature = "testing"))]
 pub mod simulated;
@@ -30,7 +31,6 @@ mod web;
 
 use std::{
     future::{pending, ready},
-    net::SocketAddr,
     sync::Arc,
     time::Duration,
 };
@@ -48,9 +48,7 @@ use wardkeep_config::{
     proxy::{PROXY_ADDRESS, ProxyFile},
 };
 use wardkeep_node::{NodeError, outgoing::CopyCalls};
-use wardkeep_proto::{
-    Error, context::NEVER, identity::Role, machine_name, supervisors::Supervisors, tls::Tls, v1,
-};
+use wardkeep_proto::{Error, context::NEVER, identity::Role, supervisors::Supervisors, tls::Tls, v1};
 use wardkeep_server::{
     boxed_service::BoxedService,
     error::ServerError,
@@ -72,6 +70,7 @@ use self::{
     port::Port,
     queues::Queues,
     reflection::PlainServers,
+    requests::Records,
     route::{Router, Standalone},
 };
 
@@ -102,6 +101,7 @@ pub fn check(file: &ProxyFile, has_certificate: bool) -> Result<Checked, String>
     file.directory.as_deref().map(Supervisors::parse).transpose().map_err(|error| error.to_string())?;
     file.check_protocol()?;
     http::Settings::read(file)?;
+    file.access_log.as_deref().map(requests::check_path).transpose()?;
     if file.is_http() && file.members.is_empty() && file.services.is_empty() && file.own_http_wards.is_empty()
     {
         return Err(
@@ -215,6 +215,9 @@ pub async fn run(
     };
     let bound = listener.local_addr().map_err(cannot_listen)?;
 
+    let settings = http::Settings::read(&file).map_err(NodeError::Misconfigured)?;
+    let records =
+        Records::new(&file, bound, settings.trusted_proxies.clone()).map_err(NodeError::Misconfigured)?;
     let metrics = Metrics::default();
     let only = match &file.services[..] {
         [service] if !file.takes_http() => service,
@@ -226,10 +229,19 @@ pub async fn run(
         channel = channel.check_health();
     }
     if let Some(directory) = directory {
-        channel = channel.directory(directory, only);
+        let records = records.clone();
+        channel = channel
+            .directory(directory, only)
+            .records(Arc::new(move |query, members| records.find(query, members)));
     }
     let (stop, calls) = (CancellationToken::new(), directory.map(|_| Arc::<CopyCalls>::default()));
-    let standalone = Standalone { is_shared, is_entrance, has_tls: guard.is_some(), calls: calls.clone() };
+    let standalone = Standalone {
+        is_shared,
+        is_entrance,
+        has_tls: guard.is_some(),
+        calls: calls.clone(),
+        records: Some(records.clone()),
+    };
     let Parts { router, learner } =
         Parts::new(&file, (channel, given), tls, standalone, own_node, stop.clone())?;
     let channel = learner.channel.clone();
@@ -240,12 +252,14 @@ pub async fn run(
     if let Some(address) = &file.http_listen {
         let (listener, channel) =
             (listen("metrics", address, file.insecure || is_shared).await?, channel.clone());
-        let measure = move || ready(Some(metrics.families(&channel)));
+        let pages = requests::page::service(records.clone(), channel.clone());
+        let records = records.clone();
+        let measure = move || ready(Some(metrics.families(&channel, &records)));
         servers.spawn(wardkeep_server::metrics::http::serve(
             listener,
             "proxy",
             measure,
-            None,
+            Some(pages),
             access(guard.clone()),
             limits,
             stop.clone(),
@@ -258,7 +272,6 @@ pub async fn run(
         );
         servers.spawn(web_port::serve(listener, service, access(None), limits, NEVER, stop.clone()));
     }
-    let settings = http::Settings::read(&file).map_err(NodeError::Misconfigured)?;
     if let Some(compose) = compose {
         let (router, channel, threads, settings) =
             (router.clone(), channel.clone(), threads.clone(), settings.clone());
@@ -280,7 +293,7 @@ pub async fn run(
     tokio::select! {
         () = shutdown => {}
         () = learner.run() => {}
-        () = report(&channel, calls.as_deref(), bound) => {}
+        () = report(&channel, calls.as_deref(), &records) => {}
         () = systemd::report("", || ready(())), if !is_entrance => {}
     }
     tracing::info!(target: "wardkeep::proxy", "finishing the calls in progress");
@@ -288,7 +301,7 @@ pub async fn run(
     stop.cancel();
     learner.health.close();
     while servers.join_next().await.is_some() {}
-    channel.close().await;
+    tokio::join!(channel.close(), records.close());
     Ok(())
 }
 
@@ -301,16 +314,13 @@ fn assignment(file: &ProxyFile, own_node: Option<&Member>) -> Assignment {
 }
 
 /// Tells the supervisor once a second what the callers get, until it is dropped.
-async fn report(channel: &Replicated, calls: Option<&CopyCalls>, address: SocketAddr) {
+async fn report(channel: &Replicated, calls: Option<&CopyCalls>, records: &Records) {
     let Some(calls) = calls else { return pending().await };
     let started = Instant::now();
     loop {
         let dependencies = Some(calls.report(started.elapsed()));
-        channel.report(v1::Proxy {
-            machine: machine_name().to_owned(),
-            address: address.to_string(),
-            dependencies,
-        });
+        let members = channel.members().borrow().clone();
+        channel.report(v1::Proxy { dependencies, ..records.report(&members) });
         sleep(REPORT_INTERVAL).await;
     }
 }

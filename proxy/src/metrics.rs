@@ -6,8 +6,10 @@ use wardkeep_client::{CallObserver, CallSummary, Ending, Member, MemberStats, Re
 use wardkeep_proto::{error::Code, protocol, sync::Mutex};
 use wardkeep_server::{
     log_queue,
-    metrics::{Family, Histogram, Value, dropped_log_lines, metric},
+    metrics::{Family, Histogram, Value, dropped_log_lines, metric, requests},
 };
+
+use crate::requests::Records;
 
 /// Bounds of the histogram, in seconds.
 const BUCKETS: &[f64] = &[0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 10.0, 60.0];
@@ -58,9 +60,9 @@ impl CallObserver for Metrics {
             || methods.len() < MAX_METHODS && call.code != Code::Unimplemented && is_plain();
         let method = methods.entry(if has_room { name } else { "other" }.to_owned()).or_default();
         *method.calls.entry(call.code as i32).or_default() += 1.0;
-        method.attempts += call.attempts.len() as f64;
+        method.attempts += call.attempts.iter().filter(|it| !it.found_no_room).count() as f64;
         method.durations.observe(call.elapsed);
-        for (index, attempt) in call.attempts.iter().enumerate() {
+        for (index, attempt) in call.attempts.iter().enumerate().filter(|(_, it)| !it.found_no_room) {
             if call.attempts[..index].iter().any(|it| it.started_after + it.took > attempt.started_after) {
                 method.hedges += 1.0;
                 method.hedges_won += f64::from(attempt.ending == Ending::Won);
@@ -73,9 +75,11 @@ impl CallObserver for Metrics {
 }
 
 impl Metrics {
-    pub(super) fn families(&self, channel: &Replicated) -> Vec<Family> {
+    pub(super) fn families(&self, channel: &Replicated, records: &Records) -> Vec<Family> {
         let members = channel.members().borrow().clone();
-        self.families_with(&members, &channel.stats())
+        let mut all = self.families_with(&members, &channel.stats());
+        all.extend(requests::families(&[records.report(&members)]));
+        all
     }
 
     fn families_with(&self, members: &[Member], stats: &StatsSnapshot) -> Vec<Family> {

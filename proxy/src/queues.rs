@@ -13,6 +13,8 @@ use wardkeep_proto::{
 };
 use wardkeep_server::well_formed::service_of;
 
+use crate::requests::Recording;
+
 /// By service. That of the members that name no service has the key `None`.
 #[derive(Default)]
 pub(super) struct Queues(BTreeMap<Option<String>, WorkerQueue>);
@@ -35,10 +37,11 @@ impl Queues {
     }
 
     /// Sends a call, after it has waited in the queue of its service if that has one.
-    pub(super) fn send(&self, channel: &Replicated, request: Request<Body>) -> Reply {
-        let Some(queue) = self.find(channel, &request) else { return channel.send(request) };
+    pub(super) fn send(&self, channel: &Replicated, request: Request<Body>, recording: &Recording) -> Reply {
+        let record = recording.for_channel();
+        let Some(queue) = self.find(channel, &request) else { return channel.send_recorded(request, record) };
         let channel = channel.clone();
-        Box::pin(queue.send(request, move |request| channel.send(request)))
+        Box::pin(queue.send(request, move |request| channel.send_recorded(request, record)))
     }
 
     /// Also tells the queue how many members are ready.

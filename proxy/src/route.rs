@@ -30,6 +30,7 @@ use super::{
     learn::{self, Known},
     queues::Queues,
     reflection::PlainServers,
+    requests::{Recording, Records},
 };
 
 type Reply = BoxFuture<'static, Response<Body>>;
@@ -104,6 +105,7 @@ pub(super) struct Standalone {
     pub(super) has_tls: bool,
     /// Counts its calls for the supervisor, if it has one.
     pub(super) calls: Option<Arc<CopyCalls>>,
+    pub(super) records: Option<Arc<Records>>,
 }
 
 impl Router {
@@ -176,17 +178,22 @@ impl Router {
         Ok(())
     }
 
+    pub(super) fn record_http(&self, request: &mut Request<Body>) -> Recording {
+        self.standalone.records.as_ref().map(|it| it.begin_http(request)).unwrap_or_default()
+    }
+
     /// Sends the envelope of an HTTP request. `calls` are those of the program that makes it.
     pub(super) async fn send_envelope(
         &self,
         mut envelope: Request<Body>,
         calls: Option<&Arc<CopyCalls>>,
+        recording: &Recording,
     ) -> Response<Body> {
         if self.standalone.is_entrance {
             entrance::identify(&mut envelope);
         }
         envelope.extensions_mut().clear();
-        let send = |envelope| self.queues.send(&self.channel, envelope);
+        let send = |envelope| self.queues.send(&self.channel, envelope, recording);
         let reply = match calls.or(self.standalone.calls.as_ref()) {
             Some(calls) => calls.clone().observe(envelope, false, &send),
             None => send(envelope),
@@ -215,8 +222,13 @@ impl Router {
             HEALTH => Some(self.health.clone()),
             service => self.known.borrow().reflection.get(service).cloned(),
         };
+        let recording = match (&own, &self.standalone.records) {
+            (None, Some(records)) => records.begin_grpc(&mut request),
+            _ => Recording::default(),
+        };
         if let Err(denied) = self.identify(&mut request, own.is_some()) {
-            return ready(unbegun(denied.status(NAME, &self.place.error_buffer).into_http())).boxed();
+            let reply = unbegun(denied.status(NAME, &self.place.error_buffer).into_http());
+            return ready(recording.grpc_reply(reply)).boxed();
         }
         if own.is_some() && service_of(&request) != HEALTH {
             let backends = self.plain_servers.for_caller(request.headers());
@@ -225,8 +237,12 @@ impl Router {
         if let Some(service) = own {
             return well_formed::serve(self.place.clone(), &*service, request);
         }
-        let forward = |request| well_formed::serve(self.place.clone(), &Forward(self.clone()), request);
-        let Some(calls) = calls else { return forward(request) };
+        let forward = |request| {
+            well_formed::serve(self.place.clone(), &Forward(self.clone(), recording.clone()), request)
+        };
+        let Some(calls) = calls else {
+            return forward(request).map(|reply| recording.grpc_reply(reply)).boxed();
+        };
         let (router, is_stream) = (self.clone(), self.channel.is_stream(request.uri().path()));
         let reply = calls.clone().observe(request, is_stream, &|request| forward(request).map(Ok).boxed());
         // The node has ended the call.
@@ -235,7 +251,7 @@ impl Router {
             router.place.check(reply.headers_mut());
             reply
         };
-        reply.unwrap_or_else(ended).boxed()
+        reply.unwrap_or_else(ended).map(|reply| recording.grpc_reply(reply)).boxed()
     }
 
     /// Checks a caller who needs a certificate, and names it to the nodes.
@@ -314,11 +330,12 @@ fn keep_out_of_header_table(headers: &mut HeaderMap) {
 }
 
 /// Passes a call on to the nodes.
-struct Forward(Arc<Router>);
+struct Forward(Arc<Router>, Recording);
 
 impl Serve for Forward {
     fn serve(&self, mut request: Request<Body>) -> Reply {
         let router = self.0.clone();
+        let recording = self.1.clone();
         Box::pin(async move {
             let service = service_of(&request);
             if let Err(refusal) = router.admit(service).await {
@@ -326,8 +343,11 @@ impl Serve for Forward {
             }
             request.extensions_mut().clear();
             keep_out_of_header_table(request.headers_mut());
-            let mut reply =
-                router.queues.send(&router.channel, request).await.unwrap_or_else(Status::into_http);
+            let mut reply = router
+                .queues
+                .send(&router.channel, request, &recording)
+                .await
+                .unwrap_or_else(Status::into_http);
             let attempts = reply.extensions().get::<Winner>().map(|winner| winner.attempts);
             reply.headers_mut().extend(attempts.map(|attempts| (headers::ATTEMPTS, attempts.into())));
             reply

@@ -8,7 +8,7 @@ use wardkeep_client::{Member, ReplicatedBuilder};
 use wardkeep_config::proxy::ProxyFile;
 use wardkeep_server::{boxed_service::BoxedService, http2::Strangers};
 
-use super::{Front, Parts, Port, Standalone, assignment, check, http::Settings, report};
+use super::{Front, Parts, Port, Records, Standalone, assignment, check, http::Settings, report};
 
 /// Returns the port of a proxy with this file, and what has to run meanwhile. `connect` gives a channel its connector. With
 /// `own_node`, it is the entrance of `wardkeep up`.
@@ -29,8 +29,13 @@ pub fn simulated_proxy(
 
     let assignment = assignment(&file, own_node.as_ref().map(|(node, _)| node));
     let calls = file.directory.as_ref().map(|_| Arc::default());
-    let standalone =
-        Standalone { is_entrance: own_node.is_some(), calls: calls.clone(), ..Standalone::default() };
+    let records = Records::new(&file, ([127, 0, 0, 1], 0).into(), Vec::new())?;
+    let standalone = Standalone {
+        is_entrance: own_node.is_some(),
+        calls: calls.clone(),
+        records: Some(records.clone()),
+        ..Standalone::default()
+    };
     let Parts { router, mut learner } =
         Parts::new(&file, (channel, given), None, standalone, own_node, CancellationToken::new())?;
     learner.connector = connect(learner.connector);
@@ -45,7 +50,7 @@ pub fn simulated_proxy(
     });
     let service = tower::service_fn(move |request| port.call(request).map(Ok::<_, Infallible>));
     let running = async move {
-        tokio::join!(learner.run(), report(&learner.channel, calls.as_deref(), ([127, 0, 0, 1], 0).into()));
+        tokio::join!(learner.run(), report(&learner.channel, calls.as_deref(), &records));
     };
     Ok((Arc::new(service), running.boxed_local()))
 }

@@ -30,7 +30,8 @@ const ALL: Allowed = Allowed::Roles(&Role::ALL);
 const NODES: Allowed = Allowed::Roles(&[Node]);
 const CALL: Allowed = Allowed::Roles(&[Supervisor, Node, Client, Operator]);
 const LOOK: Allowed = Allowed::Roles(&[Supervisor, Operator, Viewer]);
-const CHANGE: Allowed = Allowed::Roles(&[Supervisor, Operator]);
+/// Those who may change things.
+pub const CHANGE: Allowed = Allowed::Roles(&[Supervisor, Operator]);
 
 /// The row for methods of wards that have no rule of their own. Like [`HTTP_PORT`], it has spaces, so no request has it as
 /// its path.
@@ -80,6 +81,8 @@ pub const TABLE: &[(&str, Allowed)] = &[
     ("/wardkeep.v1.Operator/UndrainNode", CHANGE),
     ("/wardkeep.v1.Operator/RecordErrors", Allowed::Roles(&[Supervisor, Node, Client, Operator, Proxy])),
     ("/wardkeep.v1.Replica/Withdraw", Allowed::Roles(&[Supervisor, Node, Client, Operator, Proxy])),
+    ("/wardkeep.v1.Requests/AnswerQueries", Allowed::Roles(&[Supervisor, Node, Client, Operator, Proxy])),
+    ("/wardkeep.v1.Requests/ListRequests", LOOK),
     ("/wardkeep.v1.Stewardship/Attend", NODES),
     ("/wardkeep.v1.Stewardship/ClaimName", NODES),
 ];

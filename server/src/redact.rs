@@ -20,7 +20,7 @@ const ALLOWED: [HeaderName; 4] = [
 ];
 
 /// Removed from every reply to an untrusted caller: they tell how busy the ward is.
-const INTERNAL: [HeaderName; 2] = [headers::LOAD, headers::FATE];
+const INTERNAL: [HeaderName; 3] = [headers::LOAD, headers::FATE, headers::RUNS];
 
 /// Redacts a reply to an untrusted caller.
 pub fn hide_details(response: Response<Body>, node: Arc<str>) -> Response<Body> {

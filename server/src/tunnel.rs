@@ -11,7 +11,6 @@ use bytes::Bytes;
 use http_body::Frame;
 use http_body_util::BodyExt as _;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, ReadBuf};
-use wardkeep_proto::protocol::http::envelope::Content;
 
 /// Most bytes of one read.
 const READ_BYTES: usize = 16 << 10;
@@ -33,7 +32,10 @@ impl<R: AsyncRead + Unpin> http_body::Body for Received<R> {
 }
 
 /// Sends the content of an envelope until it ends or fails, and then closes this direction.
-pub async fn send(mut content: Content, mut connection: impl AsyncWrite + Unpin) {
+pub async fn send(
+    mut content: impl http_body::Body<Data = Bytes, Error = tonic::Status> + Unpin,
+    mut connection: impl AsyncWrite + Unpin,
+) {
     while let Some(Ok(Ok(data))) = content.frame().await.map(|frame| frame.map(Frame::into_data)) {
         if connection.write_all(&data).await.is_err() || connection.flush().await.is_err() {
             return;

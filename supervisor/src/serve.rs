@@ -374,6 +374,7 @@ pub fn proxy(
             .map_err(ServeError::Usage)?
             .unwrap_or_default();
         let either = |flags: Vec<String>, keys| if flags.is_empty() { keys } else { flags };
+        args.access_log.add_to(&mut file);
         file.listen = args.listen.or(file.listen);
         file.http_listen = args.http_listen.or(file.http_listen);
         file.web_listen = args.web_listen.or(file.web_listen);

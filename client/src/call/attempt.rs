@@ -15,7 +15,7 @@ use wardkeep_proto::{
     Error, call_span,
     causes::find,
     context::{self, RequestContext},
-    headers::{AFFINITY, GRPC_ACCEPT_ENCODING, HEDGE, RETRY, SERVED_BY, TIED, find_header},
+    headers::{AFFINITY, GRPC_ACCEPT_ENCODING, HEDGE, RECORDED, RETRY, SERVED_BY, TIED, find_header},
     load::Departure,
     trace,
 };
@@ -150,6 +150,7 @@ impl RunningAttempt {
             took,
             phase: self.progress.phase(),
             ending,
+            found_no_room: false,
             late_cost: self.progress.cost.clone(),
         }
     }
@@ -209,6 +210,9 @@ impl RunningAttempt {
                 && let Some(key) = headers.get(name).cloned()
             {
                 headers.entry(AFFINITY).or_insert(key);
+            }
+            if call.is_recorded && link.is_node() {
+                headers.insert(RECORDED, HeaderValue::from_static("1"));
             }
             if call.rules.tied.is_some() {
                 headers.insert(TIED, HeaderValue::from_static("1"));

@@ -1,5 +1,7 @@
 //! Runs the attempts of one call. It carries out what the race decides, and tells the race what happens.
 
+mod record;
+
 use std::{
     future::poll_fn,
     sync::{Arc, atomic::Ordering::Relaxed},
@@ -12,7 +14,7 @@ use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use http::Response;
 use tokio::time::{Instant, sleep_until};
 use tonic::body::Body;
-use wardkeep_proto::{Error, error::Code, protocol::http::status_in};
+use wardkeep_proto::{Error, error::Code, protocol::http::status_in, requests, v1::AttemptReason};
 
 use crate::{
     Attempt, AttemptList, AttemptPhase, Ending, Report, Winner,
@@ -21,6 +23,7 @@ use crate::{
     connection::BoxFuture,
     is_deliberate,
     policy::rules,
+    records::RecordCall,
     specificity,
 };
 
@@ -34,6 +37,8 @@ struct Started {
     /// `None` once it has ended, or was cancelled.
     running: Option<BoxFuture<AttemptOutcome>>,
     end: Option<End>,
+    /// It is a hedge that its node has not taken.
+    found_no_room: bool,
 }
 
 /// The end of an attempt, as far as its call is concerned.
@@ -55,7 +60,11 @@ impl Started {
 
     fn summary(&self) -> Attempt {
         match &self.end {
-            Some(end) => Attempt { phase: end.phase, ..self.attempt.describe(end.ending, end.took) },
+            Some(end) => Attempt {
+                phase: end.phase,
+                found_no_room: self.found_no_room,
+                ..self.attempt.describe(end.ending, end.took)
+            },
             None => self.attempt.describe(Ending::Cancelled, self.attempt.started.elapsed()),
         }
     }
@@ -91,10 +100,13 @@ pub(crate) struct RunningAttempts {
     pub(crate) delivered: Code,
     /// What cancelled attempts are compared with.
     pub(crate) verdict: Verdict,
+    /// Set in a proxy. `noted` then has an entry for each of `begun`.
+    record: Option<Arc<dyn RecordCall>>,
+    noted: Vec<requests::Attempt>,
 }
 
 impl RunningAttempts {
-    pub(crate) fn new(call: Call, targets: CallTargets) -> Self {
+    pub(crate) fn new(call: Call, targets: CallTargets, record: Option<Arc<dyn RecordCall>>) -> Self {
         Self {
             race: Race::new(call.rules, targets.links, targets.equals),
             call: Arc::new(call),
@@ -103,6 +115,8 @@ impl RunningAttempts {
             declined: None,
             delivered: Code::Ok,
             verdict: Verdict::default(),
+            noted: Vec::with_capacity(record.is_some().into()),
+            record,
         }
     }
 
@@ -110,13 +124,14 @@ impl RunningAttempts {
     pub(crate) async fn run(&mut self) -> Option<Response<Body>> {
         let mut suspicions = self.call.rules.delay.map(|_| self.call.shared.members.suspicions());
         let mut decision = self.race.begin();
+        let mut is_after_failure = false;
         loop {
             let stats = &self.call.shared.stats;
             match decision {
-                Decision::Start(n) => (0..n).for_each(|_| self.start()),
+                Decision::Start(n) => (0..n).for_each(|_| self.start(is_after_failure)),
                 Decision::Again(_) => {
                     stats.transparent.fetch_add(1, Relaxed);
-                    self.start();
+                    self.start(true);
                 }
                 Decision::Withdraw(attempts) => attempts.into_iter().for_each(|n| self.withdraw(n)),
                 Decision::Wait => {}
@@ -159,6 +174,7 @@ impl RunningAttempts {
             let shared = &self.call.shared;
             let condition = |link: &Arc<Subchannel>| link.condition(now);
             let room = |link: &Arc<Subchannel>| link.room(now);
+            is_after_failure = matches!(event, Some(Event::Ended(..)));
             decision = match event {
                 Some(event) => {
                     self.race.step(passed, event, &mut shared.budget.lock(), &shared.stats, condition, room)
@@ -182,7 +198,7 @@ impl RunningAttempts {
     }
 
     /// Starts the next attempt, at the member that the race has chosen.
-    fn start(&mut self) {
+    fn start(&mut self, is_after_failure: bool) {
         self.call.shared.stats.attempts.fetch_add(1, Relaxed);
         let number = self.begun.len() as u32 + 1;
         let is_alone = self.begun.iter().all(|begun| begun.running.is_none());
@@ -190,7 +206,20 @@ impl RunningAttempts {
         let attempt =
             RunningAttempt::new(self.call.clone(), link, number, is_alone, self.race.room_needed(number));
         let running: BoxFuture<_> = Box::pin(attempt.clone().run());
-        self.begun.push(Started { attempt, running: Some(running), end: None });
+        self.begun.push(Started { attempt, running: Some(running), end: None, found_no_room: false });
+
+        if self.record.is_some() {
+            let reason = if number == 1 {
+                AttemptReason::First
+            } else if is_alone || is_after_failure {
+                AttemptReason::Retry
+            } else if self.call.rules.delay.is_some() {
+                AttemptReason::Hedge
+            } else {
+                AttemptReason::Parallel
+            };
+            self.noted.push(requests::Attempt { number, reason, ..Default::default() });
+        }
     }
 
     fn withdraw(&mut self, number: u32) {
@@ -207,15 +236,19 @@ impl RunningAttempts {
     }
 
     /// Notes how an attempt has ended.
-    fn ended(&mut self, number: u32, outcome: AttemptOutcome) -> Event {
+    fn ended(&mut self, number: u32, mut outcome: AttemptOutcome) -> Event {
         let begun = &mut self.begun[number as usize - 1];
         let now = Instant::now();
         if begun.attempt.has_found_no_room(&outcome) {
             self.call.shared.stats.withdrawn.fetch_add(1, Relaxed);
             begun.end(now, Ending::Withdrawn, None, 0);
+            begun.found_no_room = true;
             return Event::NoRoom(number);
         }
         begun.attempt.record_end(&outcome, now);
+        if let Some(noted) = self.noted.get_mut(number as usize - 1) {
+            record::note_end(noted, &mut outcome, begun.attempt.link.is_node());
+        }
         let (ending, answer) = match &outcome {
             AttemptOutcome::Good(_, bytes) if self.call.rules.equal > 1 => {
                 let known = self.answers.iter().position(|known| self.call.is_same_answer(known, bytes));
@@ -291,7 +324,10 @@ impl RunningAttempts {
             elapsed: call.started.elapsed(),
             sent_once: rules::sent_once(&call.method.plan, &call.rules).filter(|_| attempts == 1),
         });
-        reply.extensions_mut().insert(AttemptList(self.summaries()));
+        match self.noted.get_mut(number as usize - 1) {
+            Some(noted) => noted.is_delivered = true,
+            None => _ = reply.extensions_mut().insert(AttemptList(self.summaries())),
+        }
         Some(reply)
     }
 
@@ -373,6 +409,9 @@ async fn at(time: Option<Instant>) -> Option<()> {
 impl Drop for RunningAttempts {
     /// Tells the budget if the call has had no result, and cancels the attempts that still run.
     fn drop(&mut self) {
+        if let Some(record) = self.record.take() {
+            record.sent(self.take_record());
+        }
         if self.race.has_open_account() {
             self.race.close_account(self.call.started.elapsed(), None, &mut self.call.shared.budget.lock());
         }

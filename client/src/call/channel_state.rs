@@ -19,6 +19,7 @@ use crate::{
     call::{Timings, Window},
     connection::{Tasks, endpoint::CONNECT_TIMEOUT},
     policy::{AttemptBudget, HedgingLimits, Methods, Plan},
+    records::FindRecords,
 };
 
 /// Default limit for a request that is buffered to be replicated, and for the part of a reply that is
@@ -30,6 +31,7 @@ const MAX_BYTES: usize = 16 << 20;
 #[derive(Clone)]
 pub(crate) struct Settings {
     pub(crate) fatal: Codes,
+    pub(crate) find_records: Option<FindRecords>,
     pub(crate) default_deadline: Option<Duration>,
     /// This is also how long a call waits for the first view of the directory.
     pub(crate) connect_timeout: Duration,
@@ -54,6 +56,7 @@ impl Default for Settings {
             affinity: None,
             hedging_limits: HedgingLimits::default(),
             observer: None,
+            find_records: None,
             keeps_statuses: false,
         }
     }

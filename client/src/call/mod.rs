@@ -26,7 +26,7 @@ use std::{
     sync::{Arc, atomic::Ordering::Relaxed},
 };
 
-use http::{Response, request::Parts};
+use http::{Request, Response};
 use tokio::{sync::Notify, time::Instant};
 use tonic::{Status, body::Body};
 use uuid::Uuid;
@@ -40,19 +40,22 @@ use crate::{
     CallError, CallSummary, Ending, Report,
     call::identify::TIMER_SKEW,
     policy::{CallInfo, Plan, ReplicationPolicy, Rules, rules},
+    records::RecordCall,
 };
 
 /// Carries out a call.
-#[expect(clippy::manual_async_fn, reason = "the future of an `async fn` has space for each argument twice")]
+//
+// Not an `async fn`: its future would have space for each argument twice.
 pub(crate) fn call(
     shared: Arc<Shared>,
     mut method: Arc<Method>,
-    parts: Parts,
-    body: Body,
+    request: Request<Body>,
     context: Arc<RequestContext>,
     id: Option<Uuid>,
     started: Instant,
+    record: Option<Arc<dyn RecordCall>>,
 ) -> impl Future<Output = Result<Response<Body>, Status>> + Send {
+    let (parts, body) = request.into_parts();
     async move {
         shared.stats.calls.fetch_add(1, Relaxed);
         let deadline = context.limit(started).map(|_| context.deadline);
@@ -123,8 +126,9 @@ pub(crate) fn call(
             started,
             allowed,
             began: Notify::new(),
+            is_recorded: record.is_some(),
         };
-        race(&mut Box::new(RunningAttempts::new(call, targets))).await.map_err(fail)
+        race(&mut Box::new(RunningAttempts::new(call, targets, record))).await.map_err(fail)
     }
 }
 

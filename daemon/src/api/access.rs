@@ -8,12 +8,12 @@
 use std::{convert::Infallible, sync::Arc};
 
 use futures_util::future::{BoxFuture, FutureExt as _, TryFutureExt as _, ready};
-use http::{Request, Response};
+use http::{HeaderValue, Request, Response};
 use tonic::{Status, body::Body};
 use tower::{Service, service_fn, util::ServiceFn};
 use wardkeep_proto::{Error, FILE_DESCRIPTOR_SET, descriptors::Methods, identity::Identity, tls::Caller};
 use wardkeep_server::{
-    access::Allowed,
+    access::{Allowed, CHANGE},
     error::ServerError,
     error_buffer::ErrorBuffer,
     peer::{Peer, own_users, user_name, users_are_known},
@@ -46,6 +46,9 @@ pub(crate) fn open_to(address: std::net::SocketAddr, insecure: bool) -> Option<&
     }
 }
 
+/// A header of the calls of those who may only look. Unlike an extension, it also reaches the leader from a standby.
+pub(crate) const VIEWER: &str = "wardkeep-viewer";
+
 /// The future of an answer: that of the service, or a refusal.
 type Answer = BoxFuture<'static, Result<Response<Body>, Infallible>>;
 
@@ -64,6 +67,9 @@ where
     let methods = Arc::new(Methods::read([FILE_DESCRIPTOR_SET]).map_err(ServerError::from)?);
     Ok(service_fn(move |mut request: Request<Body>| {
         accept_forwarded(&mut request, is_open);
+        if !may_change(&request, is_open) {
+            request.headers_mut().insert(VIEWER, HeaderValue::from_static("1"));
+        }
         let caller = request.extensions().get::<Caller>();
         let refusal = match caller {
             Some(caller) => {
@@ -84,6 +90,13 @@ where
             None => inner.call(request).boxed(),
         }
     }))
+}
+
+fn may_change(request: &Request<Body>, is_open: bool) -> bool {
+    match request.extensions().get::<Caller>() {
+        Some(caller) => CHANGE.includes(caller.identity().map(|it| it.role())),
+        None => is_open || request.extensions().get::<Peer>().is_some_and(|peer| peer.is_own()),
+    }
 }
 
 /// The error for a request that is not allowed. `methods` tells which methods change something.

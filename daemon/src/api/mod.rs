@@ -8,6 +8,7 @@ pub(crate) mod jobs;
 pub(crate) mod metrics;
 pub(crate) mod operator;
 pub(crate) mod relay;
+pub(crate) mod requests;
 pub(crate) mod truncate;
 
 /// The answer to a call.

@@ -2,7 +2,10 @@
 //! no reason to lose the node that sent it.
 
 use prost::Message as _;
-use wardkeep_proto::v1;
+use wardkeep_proto::{
+    requests::{query, totals},
+    v1,
+};
 use wardkeep_server::deploys::{
     differences::{CHANGES as KINDS_OF_CHANGES, MAX_EXAMPLE_BYTES},
     releases::{MAX_NODES, MAX_RELEASES},
@@ -28,7 +31,7 @@ const ERROR: usize = 8 * 1024;
 const ACTIVITIES: usize = 48 * 1024;
 
 /// Maximum number of attempts in a message.
-const ATTEMPTS: usize = 32;
+const ATTEMPTS: usize = query::MAX_RECORDS * query::ATTEMPTS_PER_RECORD;
 
 /// Maximum number of errors in a message.
 const ERRORS: usize = 256;
@@ -130,6 +133,8 @@ pub(crate) fn errors(received: &mut v1::ErrorRecords) {
     received.records.iter_mut().for_each(error);
     if let Some(proxy) = &mut received.proxy {
         [&mut proxy.machine, &mut proxy.address].into_iter().for_each(id);
+        proxy.totals.truncate(totals::MAX_WARDS);
+        proxy.totals.iter_mut().for_each(|totals| id(&mut totals.ward));
         proxy.dependencies.iter_mut().for_each(dependencies);
     }
     received.tallies.truncate(ERRORS);

@@ -83,8 +83,8 @@ pub(crate) enum FleetMessage {
     Errors(v1::ErrorRecords),
     /// Get a page of a ward's output.
     ReadOutput { wanted: OutputRequest, answer: oneshot::Sender<OutputAnswer> },
-    /// Ask all nodes for the attempts of these calls. `answers` is dropped when all have answered.
-    FindAttempts { call_ids: Vec<String>, answers: mpsc::Sender<Vec<v1::EndedAttempt>> },
+    /// Ask all nodes for attempts. `answers` is dropped when all have answered.
+    FindAttempts { asked: v1::FindAttempts, answers: mpsc::Sender<Vec<v1::EndedAttempt>> },
     /// Add an event to the history. Without a node, it is about the supervisor alone.
     Record { kind: v1::EventKind, node: Option<String>, text: String, actor: String },
     /// Write what is left, and end.

@@ -331,9 +331,9 @@ impl Fleet {
             FleetMessage::ReadOutput { wanted, answer } => {
                 self.read_output(&wanted, answer);
             }
-            FleetMessage::FindAttempts { call_ids, answers } => {
+            FleetMessage::FindAttempts { asked, answers } => {
                 for session in self.nodes.values_mut().filter_map(|record| record.session.as_mut()) {
-                    session.find_attempts(&call_ids, &answers);
+                    session.find_attempts(&asked, &answers);
                 }
             }
             FleetMessage::Record { kind, node, text, actor } => {

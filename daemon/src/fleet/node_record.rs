@@ -175,10 +175,10 @@ impl Session {
         }
     }
 
-    /// Asks the node for attempts of these calls, unless it has yet to answer a few such questions. They must not fill its queue.
+    /// Asks the node for attempts, unless it has yet to answer a few such questions. They must not fill its queue.
     pub(crate) fn find_attempts(
         &mut self,
-        call_ids: &[String],
+        asked: &v1::FindAttempts,
         answers: &mpsc::Sender<Vec<v1::EndedAttempt>>,
     ) {
         self.searches.retain(|_, answers| !answers.is_closed());
@@ -186,10 +186,7 @@ impl Session {
             return;
         }
         let id = self.next_request();
-        let kind = Some(v1::steward_message::Kind::FindAttempts(v1::FindAttempts {
-            id,
-            call_ids: call_ids.to_vec(),
-        }));
+        let kind = Some(v1::steward_message::Kind::FindAttempts(v1::FindAttempts { id, ..asked.clone() }));
         if self.down.try_send(Ok(v1::StewardMessage { kind })).is_ok() {
             self.searches.insert(id, answers.clone());
         }

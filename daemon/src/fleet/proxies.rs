@@ -9,7 +9,7 @@ use wardkeep_proto::v1;
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(5);
 
 /// Further ones are not shown.
-const MAX_PROXIES: usize = 1_024;
+pub(crate) const MAX_PROXIES: usize = 1_024;
 
 /// By machine and address, with the time of the last report.
 #[derive(Default)]

@@ -236,10 +236,10 @@ impl ControlLoop {
                 Some(Down::Welcome(welcome)) => self.welcome(&welcome),
                 Some(Down::Command(command)) => self.handle_command(command),
                 Some(Down::ReadOutput(asked)) => self.output_requests.add(asked, self.now()),
-                Some(Down::FindAttempts(v1::FindAttempts { id, call_ids })) => {
+                Some(Down::FindAttempts(asked)) => {
                     self.send(Up::Attempts(v1::FoundAttempts {
-                        id,
-                        attempts: self.setup.attempts.find(&call_ids),
+                        id: asked.id,
+                        attempts: self.setup.attempts.find(&asked),
                     }));
                 }
                 Some(Down::Legacy(legacy)) => self.inherit(&legacy),

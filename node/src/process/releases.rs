@@ -91,6 +91,11 @@ impl Standings {
         release
     }
 
+    /// The number of the release that a copy runs, or 0.
+    pub(crate) fn number_of(&self, started: &Started) -> u32 {
+        self.judged(self.of_copy(started)).number
+    }
+
     /// Whether this copy gets calls only if no other can serve.
     pub(crate) fn withholds(&self, started: &Started) -> bool {
         self.service.is_some() && is_withheld(&self.judged(self.of_copy(started)))

@@ -8,6 +8,7 @@ use tonic::{Status, body::Body};
 use tracing::Instrument as _;
 use wardkeep_proto::{
     Error, context,
+    error::Code,
     headers::{HEDGE, REQUEST_ID, find_header},
     load::hash,
 };
@@ -123,6 +124,9 @@ impl Call {
             }
         };
         // The reply may have been made for another call.
+        if let Some(attempt) = self.attempt() {
+            attempt.notes.lock().reply.code = Some(Code::ResourceExhausted);
+        }
         self.add_fate_and_load(response.headers_mut());
         response
     }

@@ -46,6 +46,8 @@ pub(crate) struct Call {
     pub(crate) span: tracing::Span,
     /// Whether the response headers are sent as soon as the work begins.
     pub(crate) is_tied: bool,
+    /// A proxy keeps a record of it, and wants to know which copies have had it.
+    pub(crate) is_recorded: bool,
     pub(crate) priority: Priority,
     /// Set if the node distinguishes tenants.
     pub(crate) tenant: OnceLock<Arc<TenantCall>>,
@@ -102,7 +104,7 @@ impl Call {
         let (live, span, answered) = (first.live.clone(), first.span.clone(), AtomicBool::new(false));
         let (priority, tenant) = (first.priority, first.tenant.clone());
         let timing = Timing::new(Instant::now(), first.timing.caller);
-        Self { live, parts, span, is_tied: false, priority, tenant, answered, timing }
+        Self { live, parts, span, is_tied: false, is_recorded: false, priority, tenant, answered, timing }
     }
 
     pub(crate) fn context(&self) -> &Arc<RequestContext> {

@@ -36,7 +36,7 @@ use wardkeep_proto::{Error, headers};
 use wardkeep_server::well_formed::{refuse, unbegun};
 
 use crate::{
-    attempts::{AttemptRegistry, Ticket},
+    attempts::{Arrival, AttemptRegistry, Ticket},
     error::NodeError,
     request::{Call, Registration, early_headers},
     ward::{CachedReply, Found, Key, ReplyCache, SharedRun, Stage},
@@ -136,8 +136,8 @@ async fn find(
     let request = Request::from_parts(parts, Body::new(Full::new(body)));
     let incarnation = call.incarnation();
     // With this, the run can be withdrawn as a whole.
-    let ticket = detached
-        .and_then(|(_, calls)| calls.enter((id, 0), &call.context().method, tokio::time::Instant::now()));
+    let ticket =
+        detached.and_then(|(_, calls)| calls.enter((id, 0), Arrival::default(), tokio::time::Instant::now()));
     let abort = incarnation.abort_token();
     let run = Arc::new(SharedRun {
         stage: watch::Sender::new(Stage::Queued),

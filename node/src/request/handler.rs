@@ -114,6 +114,7 @@ impl Call {
                     }
                 }
                 incarnation.sign(&mut head.headers);
+                self.note_reply(&mut head.headers);
                 let body = CallBody::new(body, guard, self.clone());
                 let body = if self.is_tied || self.live.isolated {
                     isolated::relay(body.prefetch(), self.clone())
@@ -123,6 +124,10 @@ impl Call {
                 Response::from_parts(head, body)
             }
             Err(error) => {
+                // Its record is closed with the guard.
+                if let Some(attempt) = self.attempt() {
+                    attempt.notes.lock().reply.set_error(&error);
+                }
                 drop(guard);
                 self.fail(error)
             }

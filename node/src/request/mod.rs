@@ -57,7 +57,7 @@ use wardkeep_server::{
 };
 
 use crate::{
-    attempts::AttemptRegistry,
+    attempts::{Arrival, AttemptRegistry, Origin},
     error::NodeError,
     overload::{ConfiguredLimits, Entry, Priority, TenantTable},
     request::{admission::Rejection, dedupe::Detached, shadowed::Shadowed},
@@ -312,7 +312,19 @@ fn register(
         request = %context.request_id, attempt = context.attempt);
     trace::follow(&span, headers);
 
-    let ticket = id.and_then(|id| calls.enter((id, context.attempt), &context.method, now));
+    let mut is_recorded = false;
+    let ticket = id.and_then(|id| {
+        let arrival = Arrival {
+            origin: Origin::of(headers),
+            method: context.method.clone(),
+            ward: incarnation.ward.clone(),
+            is_program: live.forwards(),
+            request_id: context.request_id,
+            trace_id: context.trace_id().map(Box::from),
+        };
+        is_recorded = arrival.origin == Origin::Proxy;
+        calls.enter((id, context.attempt), arrival, now)
+    });
     let attempt = ticket.as_ref().map(|ticket| ticket.attempt.clone());
     let registration = Registration { _token: incarnation.work().token(), _ticket: ticket };
     let caller = if is_http(&context.method) {
@@ -325,7 +337,7 @@ fn register(
     let timing = outcome::Timing::new(now, caller);
     let parts = CallParts::new(Arc::new(context), access::identity(request).cloned(), None, attempt);
     let (tenant, answered) = Default::default();
-    let call = Arc::new(Call { live, parts, span, is_tied, priority, tenant, answered, timing });
+    let call = Arc::new(Call { live, parts, span, is_tied, is_recorded, priority, tenant, answered, timing });
     (call, registration, id)
 }
 

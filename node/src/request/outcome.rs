@@ -7,7 +7,7 @@ use std::{
 
 use http::HeaderMap;
 use tokio::time::Instant;
-use wardkeep_proto::{Error, error::Code};
+use wardkeep_proto::{Error, error::Code, headers::RUNS, protocol::http::status_in};
 
 use crate::{
     outgoing::CopyCalls,
@@ -92,7 +92,22 @@ impl Call {
         self.parts.copy.lock().as_deref().map(look)
     }
 
+    /// Notes that the reply begins with this head. A proxy is told what has happened here.
+    pub(crate) fn note_reply(&self, head: &mut HeaderMap) {
+        let Some(attempt) = self.attempt() else { return };
+        if self.is_recorded {
+            head.insert(RUNS, attempt.runs_header(self.timing.arrived, self.live.forwards()));
+        }
+        let mut notes = attempt.notes.lock();
+        notes.took = Some(Duration::from_nanos(self.timing.answered.load(Relaxed)));
+        notes.reply.http = status_in(head).map(u16::from);
+        notes.reply.code.get_or_insert(Code::Ok);
+    }
+
     pub(crate) fn count_error(&self, error: &Error) {
+        if let Some(attempt) = self.attempt() {
+            attempt.notes.lock().reply.set_error(error);
+        }
         self.count(Outcome::of(error.code(), error.what(), self.timing.worked()), Some(error));
     }
 

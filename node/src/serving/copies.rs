@@ -9,7 +9,10 @@ mod lease;
 use std::{
     collections::{BTreeMap, HashMap, VecDeque},
     fmt,
-    sync::{Arc, MutexGuard, OnceLock, Weak, atomic::AtomicBool},
+    sync::{
+        Arc, MutexGuard, OnceLock, Weak,
+        atomic::{AtomicBool, AtomicU32, Ordering::Relaxed},
+    },
     time::Duration,
 };
 
@@ -73,6 +76,8 @@ pub(super) struct Worker {
     pub(super) place: Place,
     pub(super) upstream: Upstream,
     pub(super) started: Started,
+    /// The number of its release. 0 until its service has had a deploy.
+    pub(super) release: AtomicU32,
     /// The calls that it makes itself.
     pub(super) outgoing: Arc<CopyCalls>,
     /// Notified again and again while a signal has stopped it, or it is given up.
@@ -166,6 +171,7 @@ impl Worker {
             upstream,
             started,
             outgoing,
+            release: 0.into(),
             stopped: Notify::new(),
             id_header: OnceLock::new(),
             state: Mutex::default(),
@@ -327,6 +333,9 @@ impl Copies {
         for worker in self.ready.borrow().iter().flatten() {
             worker.state().is_withheld = standings.withholds(&worker.started);
         }
+        for worker in self.workers.lock().iter().filter_map(Weak::upgrade) {
+            worker.release.store(standings.number_of(&worker.started), Relaxed);
+        }
         *self.standings.lock() = standings;
     }
 
@@ -391,6 +400,7 @@ impl Copies {
 
     /// Notes a process that has been started.
     pub(super) fn add(&self, worker: &Arc<Worker>) {
+        worker.release.store(self.standings.lock().number_of(&worker.started), Relaxed);
         let mut workers = self.workers.lock();
         workers.retain(|worker| worker.strong_count() > 0);
         workers.push(Arc::downgrade(worker));

@@ -31,6 +31,7 @@ use wardkeep_proto::{
     framing::Framing,
     headers::{self, GRPC_STATUS, find_header},
     protocol::http::is_http,
+    v1::AttemptEnding,
 };
 use wardkeep_server::{
     boxed_service::Serve,
@@ -230,6 +231,10 @@ impl Call {
             };
             let worker = lease.worker.clone();
             self.context.set_copy(worker.outgoing.clone());
+            let attempt = self.context.attempt();
+            if let Some(attempt) = &attempt {
+                attempt.notes.lock().sent_to(worker.number, worker.release.load(Relaxed));
+            }
             let is_session = affinity.and_then(Affinity::session).is_some();
             let can_move = self.may_repeat && !is_session && !matches!(payload, Payload::Stream(_));
             let answer = tokio::select! {
@@ -249,6 +254,14 @@ impl Call {
                 return status.into_http();
             }
             let has_begun = fault == Fault::Closed || fault.code().is_some();
+            if let Some(attempt) = &attempt {
+                let has_got_it = has_begun || fault == Fault::Silent;
+                attempt.notes.lock().fault(if has_got_it {
+                    AttemptEnding::Lost
+                } else {
+                    AttemptEnding::NotBegun
+                });
+            }
             if fault == Fault::Refused && refusals < MAX_REFUSALS {
                 refusals += 1;
             } else {

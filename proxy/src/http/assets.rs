@@ -12,7 +12,7 @@ use wardkeep_proto::{
     protocol::http::status_in,
 };
 
-use crate::route::Router;
+use crate::{requests::Recording, route::Router};
 
 /// A node names the first and the last of its deploy.
 const MAX_NODES: usize = 2;
@@ -22,6 +22,7 @@ pub(super) async fn send(
     router: &Router,
     envelope: Request<Body>,
     calls: Option<&Arc<CopyCalls>>,
+    recording: &Recording,
 ) -> Response<Body> {
     let (head, body) = envelope.into_parts();
     let body = match body.collect().await {
@@ -29,7 +30,7 @@ pub(super) async fn send(
         Err(status) => return status.into_http(),
     };
     let envelope = || Request::from_parts(head.clone(), Body::new(Full::new(body.clone())));
-    let reply = router.send_envelope(envelope(), calls).await;
+    let reply = router.send_envelope(envelope(), calls, recording).await;
 
     let named = reply.headers().get_all(ASSET_NODE).iter().filter_map(|id| id.to_str().ok()?.parse().ok());
     for member in Vec::from_iter(named.take(MAX_NODES)) {
@@ -40,7 +41,7 @@ pub(super) async fn send(
             HeaderValue::from_static("asset"),
             Some(Home { member, copy: 0 }),
         );
-        let other = router.send_envelope(again, calls).await;
+        let other = router.send_envelope(again, calls, recording).await;
         if status_in(other.headers()).is_some_and(|it| it.is_success() || it == StatusCode::NOT_MODIFIED) {
             return other;
         }

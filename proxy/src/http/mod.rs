@@ -48,7 +48,7 @@ use self::{
     sessions::{Sessions, home_of},
     targets::Targets,
 };
-use super::route::Router;
+use super::{requests::Recording, route::Router};
 
 /// A body of up to this size travels with its head, if it arrives within this time. Such a request can move on to another copy
 /// until a byte of it has been sent.
@@ -61,7 +61,7 @@ const HALF_CLOSED_FOR: Duration = Duration::from_secs(30);
 #[derive(Clone, Default)]
 pub(super) struct Settings {
     once: Vec<String>,
-    trusted_proxies: Vec<IpNet>,
+    pub(super) trusted_proxies: Vec<IpNet>,
     sessions: Sessions,
 }
 
@@ -105,15 +105,21 @@ impl Front {
     /// `owner` is set at the way out of a program. `calls` are those of the caller, if that is a copy of a ward.
     pub(super) fn call(
         self: &Arc<Self>,
-        request: Request<Body>,
+        mut request: Request<Body>,
         owner: Option<Owner>,
         calls: Option<Arc<CopyCalls>>,
     ) -> BoxFuture<'static, Response<Body>> {
         let front = self.clone();
         let format = Format::of(&request);
+        let recording = self.router.record_http(&mut request);
         Box::pin(async move {
-            let exchanged = front.exchange(request, owner.as_ref(), calls.as_ref()).await;
-            exchanged.unwrap_or_else(|refusal| refusal.reply(format))
+            let exchanged = front.exchange(request, owner.as_ref(), calls.as_ref(), &recording).await;
+            match &exchanged {
+                Err(Refusal::Error(error)) => recording.failed(error),
+                Err(Refusal::Request(_, why)) => recording.rejected(why),
+                _ => {}
+            }
+            recording.http_reply(exchanged.unwrap_or_else(|refusal| refusal.reply(format)))
         })
     }
 
@@ -122,6 +128,7 @@ impl Front {
         request: Request<Body>,
         owner: Option<&Owner>,
         calls: Option<&Arc<CopyCalls>>,
+        recording: &Recording,
     ) -> Result<Response<Body>, Refusal> {
         let (mut head, body) = request.into_parts();
         let mut envelope = Request::new(Body::empty());
@@ -135,7 +142,7 @@ impl Front {
         let is_trusted =
             |peer| owner.is_some() || self.settings.trusted_proxies.iter().any(|it| it.contains(&peer));
         let checked = head::check(&mut head, has_body, is_trusted)?;
-        let target = match self.targets.find(&checked.host, &head.method, head.uri.path()).await {
+        let target = match self.targets.find(&checked.host, &head.method, head.uri.path(), recording).await {
             Err(Refusal::Error(error)) => return Err(self.router.record(error).into()),
             found => found?,
         };
@@ -156,20 +163,23 @@ impl Front {
         let reply = if is_asset {
             // Another release may answer, and that must not move a session.
             visit = None;
-            Box::pin(assets::send(&self.router, envelope, calls)).await
+            Box::pin(assets::send(&self.router, envelope, calls, recording)).await
         } else {
-            self.router.send_envelope(envelope, calls).await
+            self.router.send_envelope(envelope, calls, recording).await
         };
         if status_in(reply.headers()).is_none() {
             return Err(self.router.error_of(reply).into());
         }
         let visit = visit.and_then(|visit| Some((visit, home_of(&reply)?)));
-        let mut reply =
-            unwrap(reply, withheld).await.map_err(|status| self.router.error_of(status.into_http()))?;
+        let mut reply = unwrap(reply, withheld, recording)
+            .await
+            .map_err(|status| self.router.error_of(status.into_http()))?;
         if let Some((visit, home)) = visit {
             sessions.end(visit, home, reply.headers_mut());
         }
-        self.targets.answered(target, reply.status());
+        if let Some(path) = self.targets.answered(target, reply.status()) {
+            recording.routed(&path);
+        }
         Ok(reply)
     }
 }
@@ -229,7 +239,11 @@ async fn wrap(head: Parts, mut body: Body, checked: &Checked) -> Result<(Body, O
 }
 
 /// Takes a reply out of its envelope.
-async fn unwrap(envelope: Response<Body>, mut withheld: Option<Withheld>) -> Result<Response<Body>, Status> {
+async fn unwrap(
+    envelope: Response<Body>,
+    mut withheld: Option<Withheld>,
+    recording: &Recording,
+) -> Result<Response<Body>, Status> {
     let (mut outer, body) = envelope.into_parts();
     let mut reader = Reader::new(body);
     let mut first = reader.next().await?;
@@ -251,9 +265,10 @@ async fn unwrap(envelope: Response<Body>, mut withheld: Option<Withheld>) -> Res
     let content = Content::new(&first, Some(reader));
     match withheld {
         Some(Withheld { release, .. }) if reply.status() == StatusCode::SWITCHING_PROTOCOLS => {
+            let recording = recording.clone();
             reply
                 .extensions_mut()
-                .insert(Upgrade::new(|io, read| connect(io, read, release, content).boxed()));
+                .insert(Upgrade::new(|io, read| connect(io, read, release, content, recording).boxed()));
         }
         _ => *reply.body_mut() = Body::new(content),
     }
@@ -261,16 +276,23 @@ async fn unwrap(envelope: Response<Body>, mut withheld: Option<Withheld>) -> Res
 }
 
 /// Connects a caller to the program after an upgrade. `read` is what the caller has sent already.
-async fn connect(io: Box<dyn Io>, read: Bytes, release: oneshot::Sender<Body>, content: Content) {
+async fn connect(
+    io: Box<dyn Io>,
+    read: Bytes,
+    release: oneshot::Sender<Body>,
+    content: Content,
+    recording: Recording,
+) {
     let (reading, writing) = tokio::io::split(io);
     let (is_open, closed) = oneshot::channel::<()>();
     let received = Received(Cursor::new(read).chain(reading)).map_frame(move |frame| {
         let _until_the_end = &is_open;
         frame
     });
-    _ = release.send(Body::new(received.map_err(|error| Status::cancelled(error.to_string()))));
+    let received = Body::new(received.map_err(|error| Status::cancelled(error.to_string())));
+    _ = release.send(recording.request_body(received));
     tokio::select! {
-        () = tunnel::send(content, writing) => {}
+        () = tunnel::send(recording.reply_body(Body::new(content)), writing) => {}
         () = closed.then(|_| sleep(HALF_CLOSED_FOR)) => {}
     }
 }

@@ -26,7 +26,7 @@ use wardkeep_proto::{
 };
 
 use super::{problem::Refusal, slugs::Slugs};
-use crate::route;
+use crate::{requests::Recording, route};
 
 /// For so long after a service has lost its last ready member, requests wait for the next one. That covers a start and a restart.
 /// In a longer outage they fail at once.
@@ -126,12 +126,18 @@ impl Targets {
     }
 
     /// Finds the service for a host, and waits a moment if that is not ready.
-    pub(super) async fn find(&self, host: &str, method: &Method, path: &str) -> Result<Found, Refusal> {
+    pub(super) async fn find(
+        &self,
+        host: &str,
+        method: &Method,
+        path: &str,
+        recording: &Recording,
+    ) -> Result<Found, Refusal> {
         let route = routes::fold(method, path);
         loop {
             let (until, mut members) = {
                 let mut table = self.table();
-                match self.step(&mut table, host, &route, path) {
+                match self.step(&mut table, host, &route, path, recording) {
                     Step::Done(found) => return found,
                     Step::WaitUntil(until) => (until, table.members.clone()),
                 }
@@ -142,7 +148,7 @@ impl Targets {
         }
     }
 
-    fn step(&self, table: &mut Table, host: &str, route: &str, path: &str) -> Step {
+    fn step(&self, table: &mut Table, host: &str, route: &str, path: &str, recording: &Recording) -> Step {
         let waits = |since: Instant| Some(since + WAIT_FOR_READY).filter(|until| Instant::now() < *until);
         let (is_complete, has_own_node) = (table.is_complete(&self.assignment), table.has_own_node);
         let Some((service, target)) = table.choose(&self.assignment, host, is_complete) else {
@@ -156,6 +162,8 @@ impl Targets {
                 }
             };
         };
+        let (envelope_path, is_named) = target.routes.path(&target.slugs.fold(route));
+        recording.routed(&envelope_path);
         if !target.is_running
             && let Some(until) = target.unready_since.and_then(waits)
         {
@@ -164,7 +172,6 @@ impl Targets {
         if !target.is_offered {
             return Step::Done(Err(gone(service)));
         }
-        let (envelope_path, is_named) = target.routes.path(&target.slugs.fold(route));
         Step::Done(Ok(Found {
             path: envelope_path,
             is_excepted: is_excepted(&target.once, path),
@@ -173,20 +180,23 @@ impl Targets {
         }))
     }
 
-    /// The program has answered a request. Unless that was with 4xx, its route exists.
-    pub(super) fn answered(&self, found: Found, status: StatusCode) {
-        let Some((service, route)) = found.unnamed else { return };
+    /// The program has answered a request. Unless that was with 4xx, its route exists. If that had no name, returns the
+    /// path that it has now.
+    pub(super) fn answered(&self, found: Found, status: StatusCode) -> Option<Uri> {
+        let (service, route) = found.unnamed?;
         if status.is_client_error() {
-            return;
+            return None;
         }
         let mut table = self.table();
-        let Some(Target { routes, slugs, .. }) = table.targets.get_mut(&service) else { return };
+        let Target { routes, slugs, .. } = table.targets.get_mut(&service)?;
 
         // Many sites redirect any path to their login.
         if !status.is_redirection() && slugs.learn(&slugs.fold(&route)) {
             routes.retain(|named| slugs.fold(named) == named);
         }
-        routes.answered(slugs.fold(&route).into_owned(), self.created.elapsed());
+        let route = slugs.fold(&route);
+        routes.answered(route.to_string(), self.created.elapsed());
+        Some(routes.path(&route).0)
     }
 }
 
@@ -317,7 +327,7 @@ mod tests {
 
     /// The path of the envelope, or the status of the refusal.
     async fn found(targets: &Targets, host: &str) -> String {
-        match targets.find(host, &Method::GET, "/").await {
+        match targets.find(host, &Method::GET, "/", &Recording::default()).await {
             Ok(found) => found.path.to_string(),
             Err(Refusal::Request(status, _)) => status.as_str().to_owned(),
             Err(_) => "503".to_owned(),

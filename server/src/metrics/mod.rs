@@ -3,6 +3,7 @@
 mod family;
 mod histogram;
 pub mod http;
+pub mod requests;
 pub mod text;
 
 pub use self::{

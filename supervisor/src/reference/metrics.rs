@@ -21,7 +21,7 @@ This page lists every metric of the supervisor and the proxy. [Metrics, logs and
 const OF_PROXY: &str = "
 ## The proxy
 
-[`wardkeep proxy`](../guides/proxy.md) serves these at its own `--http-listen` address.
+[`wardkeep proxy`](../guides/proxy.md) serves these at its own `--http-listen` address, with those of its own [requests](#requests).
 ";
 
 /// deploy/obs/collector.yaml defines these.
@@ -39,11 +39,12 @@ Their labels are `service_name`, `span_name` (the method), `span_kind`, `status_
 
 /// Headings, and how the names of their metrics go on after `wardkeep_`. A metric is under the last heading
 /// that matches, or else under the first.
-const TOPICS: [(&str, &[&str]); 9] = [
+const TOPICS: [(&str, &[&str]); 10] = [
     ("The supervisor", &[]),
     ("Nodes", &["node"]),
     ("Wards and groups", &["ward", "group"]),
     ("Calls", &["ward_call", "ward_failing", "ward_longest_wait", "ward_tenant"]),
+    ("Requests", &["request", "access_log"]),
     ("Dependencies", &["dependency", "service"]),
     (
         "What the steward decides",

@@ -2,7 +2,7 @@
 
 use std::{sync::atomic::Ordering::Relaxed, time::Duration};
 
-use wardkeep_proto::{error::Code, retry_budget::Repeat};
+use wardkeep_proto::{error::Code, retry_budget::Repeat, v1::NotHedged};
 
 use super::{Decision, Outcome, Pushback, Race};
 use crate::{
@@ -182,13 +182,15 @@ impl<M: Clone + PartialEq> Race<M> {
         let (allowed, counter) = if self.rules.retry.is_some() {
             (true, Some(&stats.rounds))
         } else if budget.is_throttled() || is_over_budget {
+            self.hedges.withheld = Some(NotHedged::Budget);
             (false, None)
         } else if self.rounds.is_pausing {
             (budget.hedges.take(false), Some(&stats.rounds))
         } else if self.is_replacement() {
             (true, None)
         } else {
-            (self.may_hedge(now, budget, condition, room), Some(&stats.hedges))
+            self.hedges.withheld = self.take_hedge(now, budget, condition, room).err();
+            (self.hedges.withheld.is_none(), Some(&stats.hedges))
         };
         if !allowed {
             stats.hedges_refused.fetch_add(u64::from(!self.account.was_refused), Relaxed);

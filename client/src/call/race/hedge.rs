@@ -5,6 +5,8 @@
 
 use std::time::Duration;
 
+use wardkeep_proto::v1::NotHedged;
+
 use super::{Decision, Race};
 use crate::{
     balance::{Condition, Room},
@@ -26,6 +28,8 @@ pub(super) struct Hedges {
     payer: Option<CallInfo>,
     /// The budget allows none before this time.
     not_before: Duration,
+    /// Why the last one that was due has not been sent.
+    pub(super) withheld: Option<NotHedged>,
 }
 
 impl<M: Clone + PartialEq> Race<M> {
@@ -34,14 +38,29 @@ impl<M: Clone + PartialEq> Race<M> {
         self.hedges.timed.iter().find(|(hedge, _)| *hedge == attempt).map(|(_, workers)| *workers)
     }
 
-    /// Whether the hedge that is due may be sent. If so, it is paid for.
-    pub(super) fn may_hedge(
+    /// For a call that has got no hedge.
+    pub(crate) fn why_not_hedged(&self) -> NotHedged {
+        if !self.rules.repeatable {
+            NotHedged::NotSafe
+        } else if self.rules.session.is_some() {
+            NotHedged::Session
+        } else if self.rules.delay.is_none() || self.log.counted() >= self.rules.most {
+            NotHedged::Policy
+        } else if self.equals < 2 {
+            NotHedged::NoOtherCopy
+        } else {
+            self.hedges.withheld.unwrap_or(NotHedged::NotLate)
+        }
+    }
+
+    /// Pays for the hedge that is due, or says why it may not be sent.
+    pub(super) fn take_hedge(
         &mut self,
         now: Duration,
         budget: &mut AttemptBudget,
         condition: impl Fn(&M) -> Condition,
         room: impl Fn(&M) -> Room,
-    ) -> bool {
+    ) -> Result<(), NotHedged> {
         let has_healthy = self.prefer_healthy(&condition);
         let Some(best) = self.log.running.iter().map(|attempt| condition(self.member(*attempt))).min() else {
             // The call only moves on from a member that was too busy, so there is no second copy.
@@ -49,14 +68,14 @@ impl<M: Clone + PartialEq> Race<M> {
         };
         let is_rescue = has_healthy && best >= Condition::OnProbation;
         if self.rules.saturated && !is_rescue {
-            return false;
+            return Err(NotHedged::Busy);
         }
         if !self.rules.is_adaptive || !budget.adapts() {
-            return is_rescue || self.count_hedge(budget);
+            return if is_rescue { Ok(()) } else { self.count_hedge(budget) };
         }
         // A probation may come from an outage that all members share. The directory knows better.
         if is_rescue && best == Condition::Unhealthy {
-            return true;
+            return Ok(());
         }
 
         let call = self.rules.call;
@@ -66,20 +85,22 @@ impl<M: Clone + PartialEq> Race<M> {
         let delay = self.adaptive_delay(budget);
         // A hedge that only jumps a queue leaves its work in it.
         if best != Condition::Suspected && budget.has_queue(call) {
-            return false;
+            return Err(NotHedged::Busy);
         }
         let hedges = budget.hedges_of(self.hedges.payer);
         self.hedges.not_before = hedges.wait(delay);
-        let is_early = best == Condition::Healthy && now < self.hedges.not_before;
+        if best == Condition::Healthy && now < self.hedges.not_before {
+            return Err(if now < delay { NotHedged::NotLate } else { NotHedged::NotHelping });
+        }
         // If its member is in trouble, the wait says nothing about what the request costs.
         let waited = if best == Condition::Healthy { now } else { Duration::ZERO };
-        if is_early || !hedges.allows(call.began_at + now, delay, waited) {
-            return false;
+        if !hedges.allows(call.began_at + now, delay, waited) {
+            return Err(NotHedged::Budget);
         }
-        let Some(needed) = self.choose_member_with_room(condition, room) else { return false };
+        let needed = self.choose_member_with_room(condition, room).ok_or(NotHedged::NoRoom)?;
         hedges.hedge_sent(call.began_at + now, now);
         self.hedges.timed.push((self.log.started + 1, needed));
-        true
+        Ok(())
     }
 
     fn adaptive_delay(&self, budget: &mut AttemptBudget) -> Duration {
@@ -117,6 +138,7 @@ impl<M: Clone + PartialEq> Race<M> {
         self.log.running.retain(|other| *other != attempt);
         self.hedges.timed.retain(|(hedge, _)| *hedge != attempt);
         self.release(&[attempt]);
+        self.hedges.withheld = Some(NotHedged::NoRoom);
         let hedges = budget.hedges_of(self.hedges.payer);
         hedges.hedge_ended(self.rules.call.began_at + now);
         hedges.earn(now);
@@ -169,11 +191,11 @@ impl<M: Clone + PartialEq> Race<M> {
         }
     }
 
-    fn count_hedge(&mut self, budget: &mut AttemptBudget) -> bool {
+    fn count_hedge(&mut self, budget: &mut AttemptBudget) -> Result<(), NotHedged> {
         let is_allowed = budget.hedges.take(self.hedges.refused);
         self.hedges.counted += usize::from(is_allowed);
         self.hedges.refused |= !is_allowed;
-        is_allowed
+        if is_allowed { Ok(()) } else { Err(NotHedged::Budget) }
     }
 
     /// The work of these copies never began, so they have added no load.

@@ -13,7 +13,7 @@ use wardkeep_report::{
     services::services,
     words::{job_state, word},
 };
-use wardkeep_server::metrics::{Family, Labels, Value, dropped_log_lines, metric};
+use wardkeep_server::metrics::{Family, Labels, Value, dropped_log_lines, metric, requests};
 
 use crate::{
     api::metrics::{MAX_WARD_SERIES, process::Process},
@@ -42,6 +42,7 @@ pub(crate) fn families(measured: &Measured, process: Option<&Process>) -> Vec<Fa
     all.extend(wards(&measured.fleet));
     all.extend(results(&measured.fleet));
     all.extend(super::graph::families(&measured.fleet));
+    all.extend(requests::families(&measured.fleet.proxies));
     all.extend(groups(&measured.fleet));
     all.extend(errors(measured));
     all.extend(history(measured));

@@ -118,11 +118,16 @@ impl Api {
         fleet
     }
 
-    /// The attempts of these calls, from the nodes that answer in time.
-    async fn attempts(&self, call_ids: Vec<String>) -> Result<v1::AttemptList, Error> {
+    /// The attempts of these calls or of this query, from the nodes that answer in time.
+    pub(super) async fn attempts(
+        &self,
+        call_ids: Vec<String>,
+        query: Option<v1::RequestQuery>,
+    ) -> Result<v1::AttemptList, Error> {
         let nodes = self.snapshot.borrow().nodes.iter().filter(|node| !node.left).count();
         let (answers, mut answered) = mpsc::channel(nodes + 1);
-        let question = FleetMessage::FindAttempts { call_ids, answers };
+        let question =
+            FleetMessage::FindAttempts { asked: v1::FindAttempts { id: 0, call_ids, query }, answers };
         self.fleet.send(question).await.map_err(|_| SupervisorError::ShuttingDown)?;
         let (mut all, deadline) = (Vec::new(), Instant::now() + ATTEMPTS_TIMEOUT);
         while let Ok(Some(found)) = timeout_at(deadline, answered.recv()).await {
@@ -353,7 +358,7 @@ impl Operator for Api {
         let mut calls = vec![id];
         if calls[0].is_empty() {
             calls = self
-                .attempts(Vec::new())
+                .attempts(Vec::new(), None)
                 .await?
                 .attempts
                 .into_iter()
@@ -364,7 +369,7 @@ impl Operator for Api {
             calls.dedup();
             calls.truncate(LATEST_CALLS);
         }
-        Ok(Response::new(self.attempts(calls).await?))
+        Ok(Response::new(self.attempts(calls, None).await?))
     }
 
     async fn start_ward(&self, request: Request<v1::WardRequest>) -> Answer<v1::WardOutcome> {

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueEnum};
-use wardkeep_config::proxy::{PolicyArg, Protocol};
+use wardkeep_config::proxy::{AccessLogFormat, PolicyArg, Protocol, ProxyFile};
 use wardkeep_daemon::join_secrets::JoinSecret;
 
 use crate::cli::args::store::StoreArgs;
@@ -148,7 +148,7 @@ pub struct ProxyArgs {
     /// File with a gRPC service config (JSON, gRFC A6)
     #[arg(long, value_name = "FILE")]
     pub service_config: Option<PathBuf>,
-    /// Address for metrics over HTTP [default: none]
+    /// Address for metrics over HTTP, and for `wardkeep requests --proxy` [default: none]
     #[arg(long, value_name = "ADDR")]
     pub http_listen: Option<String>,
     /// Address for browsers, which speak gRPC-Web [default: none]
@@ -175,6 +175,37 @@ pub struct ProxyArgs {
     /// The settings of HTTP.
     #[command(flatten)]
     pub http: Box<HttpArgs>,
+    /// The access log.
+    #[command(flatten)]
+    pub access_log: Box<AccessLogArgs>,
+}
+
+/// The flags of `up` and `proxy` for the access log.
+#[derive(Args, Clone, Debug, Default)]
+pub struct AccessLogArgs {
+    /// Write a line for each request to this file, or with - to standard output
+    #[arg(long, value_name = "FILE", help_heading = "Access log")]
+    pub access_log: Option<PathBuf>,
+    /// Format of those lines [default: json]
+    #[arg(
+        long,
+        value_enum,
+        hide_possible_values = true,
+        value_name = "json|combined",
+        help_heading = "Access log"
+    )]
+    pub access_log_format: Option<AccessLogFormat>,
+    /// Keep the queries of requests, also for `wardkeep requests`. They often have secrets
+    #[arg(long, help_heading = "Access log")]
+    pub log_queries: bool,
+}
+
+impl AccessLogArgs {
+    pub(crate) fn add_to(&self, file: &mut ProxyFile) {
+        file.access_log = self.access_log.clone().or(file.access_log.take());
+        file.access_log_format = self.access_log_format.or(file.access_log_format);
+        file.log_queries |= self.log_queries;
+    }
 }
 
 /// The flags of `up` and `proxy` for HTTP.
@@ -269,6 +300,9 @@ pub struct UpArgs {
     /// The settings of HTTP.
     #[command(flatten)]
     pub http: Box<HttpArgs>,
+    /// The access log.
+    #[command(flatten)]
+    pub access_log: Box<AccessLogArgs>,
     /// A server that listens where {port}, PORT or WARDKEEP_ADDRESS says [default: the wards of the file]
     #[arg(trailing_var_arg = true)]
     pub command: Vec<String>,

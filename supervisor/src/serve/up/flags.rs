@@ -75,6 +75,7 @@ pub(super) fn source(args: &UpArgs) -> Result<Source, String> {
 pub(super) fn add_to_proxy(args: &UpArgs, file: &mut ProxyFile) {
     file.trusted_proxies.extend(args.http.trusted_proxies.iter().cloned());
     file.affinity = args.affinity.clone().or(file.affinity.take());
+    args.access_log.add_to(file);
     file.sticky |= args.http.sticky;
     file.loose_affinity |= args.http.loose_affinity;
 }

@@ -1,0 +1,74 @@
+//! Describes the attempts of a call for the record of a proxy.
+
+use std::time::Duration;
+
+use wardkeep_proto::{
+    error::Code,
+    headers::{CALL_ID, RUNS, find_header},
+    protocol::http::status_in,
+    requests::{Attempt, Run},
+    v1::{AttemptEnding, AttemptReason, NotHedged},
+};
+
+use super::{RunningAttempts, Started};
+use crate::{AttemptPhase, call::AttemptOutcome, originated_here, records::SentCall};
+
+/// Notes how an attempt has ended, and takes out of its reply what the node has added for that.
+pub(super) fn note_end(noted: &mut Attempt, outcome: &mut AttemptOutcome, is_node: bool) {
+    noted.reply.code = Some(Code::Ok);
+    if let Some(error) = outcome.error() {
+        noted.reply.set_error(error);
+    }
+    noted.ending = match outcome {
+        AttemptOutcome::Good(reply, _)
+        | AttemptOutcome::Declined(_, reply)
+        | AttemptOutcome::Refused(_, reply, _) => {
+            noted.reply.http = status_in(reply.headers()).map(u16::from);
+            if is_node {
+                noted.runs = reply.headers_mut().remove(RUNS).as_ref().and_then(Run::read);
+            }
+            if noted.reply.is_failure() { AttemptEnding::Failed } else { AttemptEnding::Answered }
+        }
+        AttemptOutcome::Failed(..) => AttemptEnding::Lost,
+    };
+    if outcome.for_race(0).is_unbegun() {
+        noted.ending = AttemptEnding::NotBegun;
+    }
+}
+
+impl Started {
+    fn took(&self) -> Duration {
+        self.end.as_ref().map_or_else(|| self.attempt.started.elapsed(), |end| end.took)
+    }
+}
+
+impl RunningAttempts {
+    /// Call it once, when the call is over.
+    pub(super) fn take_record(&mut self) -> SentCall {
+        let call = &self.call;
+        let mut attempts = std::mem::take(&mut self.noted);
+        for (noted, begun) in attempts.iter_mut().zip(&self.begun) {
+            noted.member.clone_from(&begun.attempt.link.peer.name);
+            noted.started_after = begun.attempt.started - call.started;
+            noted.took = begun.took();
+            // An error of the channel is stored only if the caller gets it, so nobody could look up this ID.
+            let undelivered = begun.end.as_ref().and_then(|end| end.outcome.as_ref()?.error());
+            if let Some(error) = undelivered.filter(|error| originated_here(error)) {
+                noted.reply.explain("", error.what());
+            }
+            if noted.ending == AttemptEnding::Unspecified {
+                let is_sent = begun.attempt.progress.phase() > AttemptPhase::Connect;
+                noted.ending = if is_sent { AttemptEnding::Cancelled } else { AttemptEnding::NotBegun };
+            }
+        }
+        attempts.retain(|noted| !self.begun[noted.number as usize - 1].found_no_room);
+
+        let is_hedged =
+            attempts.iter().any(|it| matches!(it.reason, AttemptReason::Hedge | AttemptReason::Parallel));
+        let not_hedged = if is_hedged { NotHedged::Unspecified } else { self.race.why_not_hedged() };
+        let request_id = call.context.request_id;
+        let of_caller = || find_header(&call.template.parts.headers, &CALL_ID)?.to_str().ok()?.parse().ok();
+        let id = call.id.or_else(of_caller).unwrap_or(request_id);
+        SentCall { id, request_id, started: call.started, attempts, not_hedged }
+    }
+}

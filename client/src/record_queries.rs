@@ -1,0 +1,48 @@
+//! Brings the supervisor's queries to the records of a proxy.
+
+use std::{sync::Arc, time::Duration};
+
+use futures_util::stream;
+use http::{Request, Response};
+use tokio::{
+    sync::{mpsc, watch},
+    time::sleep,
+};
+use tonic::{Status, body::Body};
+use tower::Service;
+use wardkeep_proto::v1::requests_client::RequestsClient;
+
+use crate::{
+    Member, WellFormedChannel,
+    connection::BoxError,
+    error_reports::{REFUSED_PAUSE, is_refusal},
+    records::FindRecords,
+};
+
+/// Pause after the supervisor could not be reached. A proxy reports as often.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+
+/// Answers the queries of whichever supervisor leads.
+pub(crate) async fn answer_queries<S>(
+    channel: WellFormedChannel<S>,
+    find: FindRecords,
+    members: watch::Receiver<Arc<[Member]>>,
+) where
+    S: Service<Request<Body>, Response = Response<Body>, Error: Into<BoxError>, Future: Send + 'static>,
+{
+    let mut supervisor = RequestsClient::new(channel);
+    loop {
+        let answering = async {
+            let (answers, mut unsent) = mpsc::channel(1);
+            let lists = stream::poll_fn(move |cx| unsent.poll_recv(cx));
+            let mut queries = supervisor.answer_queries(lists).await?.into_inner();
+            while let Some(query) = queries.message().await? {
+                let members = members.borrow().clone();
+                _ = answers.send(find(&query, &members)).await;
+            }
+            Ok::<_, Status>(())
+        };
+        let is_refused = answering.await.is_err_and(|status| is_refusal(&status));
+        sleep(if is_refused { REFUSED_PAUSE } else { RETRY_PAUSE }).await;
+    }
+}

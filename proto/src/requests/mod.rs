@@ -1,0 +1,54 @@
+//! The records of requests, as proxies, nodes and the supervisor share them (decision 21). Pure.
+//!
+//! [`Attempt`] is what is noted while a request runs. [`Kept`] decides for how long. A record becomes a message only when
+//! somebody asks, and [`query`] selects and joins those. [`totals`] counts what they were good for.
+
+mod attempt;
+mod kept;
+pub mod query;
+pub mod totals;
+
+use std::time::Duration;
+
+pub use self::{
+    attempt::{Attempt, Reply, Run},
+    kept::{Keep, Kept, Shelf},
+};
+use crate::v1::{AttemptEnding, RequestAttempt};
+
+/// Views call a request slow from this time on. People begin to notice it.
+pub const SLOW: Duration = Duration::from_millis(100);
+
+/// A time in a record. One that is absent or absurd is zero, so that times can be added.
+pub fn time(given: Option<prost_types::Duration>) -> Duration {
+    let valid = given.filter(|it| it.seconds < i32::MAX.into()).and_then(|it| it.try_into().ok());
+    valid.unwrap_or_default()
+}
+
+/// For how long a server has had an attempt.
+pub fn worked(attempt: &RequestAttempt) -> Duration {
+    if attempt.ending() == AttemptEnding::NotBegun {
+        return Duration::ZERO;
+    }
+    time(attempt.took).saturating_sub(time(attempt.queued))
+}
+
+/// When an attempt has ended, from the start of its request.
+pub fn ended_after(attempt: &RequestAttempt) -> Duration {
+    time(attempt.started_after) + time(attempt.took)
+}
+
+/// The part of a request's time in which no server had any of its attempts.
+pub fn queued(took: Duration, attempts: &[RequestAttempt]) -> Duration {
+    let mut spans = Vec::from_iter(attempts.iter().map(|it| (ended_after(it) - worked(it), ended_after(it))));
+    spans.sort_unstable();
+
+    let mut left = took;
+    let mut covered_until = Duration::ZERO;
+    for (begin, end) in spans {
+        // A node hears only later that its attempt has lost.
+        left = left.saturating_sub(end.min(took).saturating_sub(begin.max(covered_until)));
+        covered_until = covered_until.max(end);
+    }
+    left
+}

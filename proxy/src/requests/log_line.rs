@@ -1,0 +1,272 @@
+//! A record as a line of the access log. docs/reference/requests.md describes both formats.
+
+use std::{io::Write as _, net::IpAddr, time::Duration};
+
+use chrono::SecondsFormat;
+use http::{HeaderValue, Method, Request, Uri, Version, header};
+use serde::Serialize;
+use tonic::body::Body;
+use uuid::Uuid;
+use wardkeep_config::proxy::AccessLogFormat;
+use wardkeep_proto::{
+    protocol::{
+        self,
+        http::{hosts, items, named_route, ward_of},
+    },
+    requests::{self, SLOW, time},
+    v1::{NotHedged, RequestAttempt},
+};
+
+use super::record::{Record, Target};
+
+/// nginx logs this status if the caller has left, and readers of logs know it.
+const CALLER_HAS_LEFT: u16 = 499;
+
+/// What the log needs of the head of a request.
+pub(super) struct Head {
+    client: Option<IpAddr>,
+    method: Method,
+    uri: Uri,
+    version: Version,
+    host: Option<HeaderValue>,
+    referer: Option<HeaderValue>,
+    user_agent: Option<HeaderValue>,
+    keeps_queries: bool,
+}
+
+impl Head {
+    pub(super) fn of(
+        request: &Request<Body>,
+        peer: Option<IpAddr>,
+        is_trusted: impl Fn(IpAddr) -> bool,
+        keeps_queries: bool,
+    ) -> Self {
+        let headers = request.headers();
+        // Each trusted proxy has added the address of its own caller. Anyone can have written those before.
+        let mut client = peer;
+        if peer.is_some_and(&is_trusted) {
+            let mut earlier =
+                Vec::from_iter(items(headers, &header::HeaderName::from_static("x-forwarded-for")));
+            while client.is_some_and(&is_trusted)
+                && let Some(address) = earlier.pop().and_then(|it| str::from_utf8(it).ok()?.parse().ok())
+            {
+                client = Some(address);
+            }
+        }
+        Self {
+            client,
+            method: request.method().clone(),
+            uri: request.uri().clone(),
+            version: request.version(),
+            host: headers.get(header::HOST).cloned(),
+            referer: headers.get(header::REFERER).cloned(),
+            user_agent: headers.get(header::USER_AGENT).cloned(),
+            keeps_queries,
+        }
+    }
+
+    fn query(&self) -> Option<&str> {
+        if self.keeps_queries { self.uri.query() } else { None }
+    }
+
+    /// It has the query of the page before.
+    fn referer(&self) -> Option<&[u8]> {
+        self.referer.as_ref()?.as_bytes().split(|byte| *byte == b'?' && !self.keeps_queries).next()
+    }
+}
+
+pub(super) fn line(format: AccessLogFormat, record: &Record, head: &Head) -> Vec<u8> {
+    let mut line = Vec::with_capacity(1_024);
+    match format {
+        AccessLogFormat::Json => json(&mut Object::new(&mut line), record, head),
+        AccessLogFormat::Combined => combined(&mut line, record, head),
+    }
+    line.push(b'\n');
+    line
+}
+
+fn combined(line: &mut Vec<u8>, record: &Record, head: &Head) {
+    match head.client {
+        Some(client) => _ = write!(line, "{client}"),
+        None => line.push(b'-'),
+    }
+    _ = write!(line, " - - [{} +0000] \"{} ", record.started_at().format("%d/%b/%Y:%T"), head.method);
+    escaped(line, head.uri.path().as_bytes());
+    if let Some(query) = head.query() {
+        line.push(b'?');
+        escaped(line, query.as_bytes());
+    }
+
+    let status = if record.took.is_some() { record.reply.http.unwrap_or(200) } else { CALLER_HAS_LEFT };
+    _ = write!(line, " {:?}\" {status} {}", head.version, record.reply_bytes);
+    for text in [head.referer(), head.user_agent.as_ref().map(HeaderValue::as_bytes)] {
+        line.extend_from_slice(b" \"");
+        escaped(line, text.unwrap_or(b"-"));
+        line.push(b'"');
+    }
+}
+
+/// As nginx escapes them.
+fn escaped(line: &mut Vec<u8>, text: &[u8]) {
+    for byte in text {
+        match byte {
+            b'"' | b'\\' | ..b' ' | 0x7f.. => _ = write!(line, "\\x{byte:02X}"),
+            _ => line.push(*byte),
+        }
+    }
+}
+
+fn json(line: &mut Object<'_>, record: &Record, head: &Head) {
+    line.add("timestamp", record.started_at().to_rfc3339_opts(SecondsFormat::Millis, true));
+    line.add_some("client.address", head.client);
+    line.add_some(
+        "user_agent.original",
+        head.user_agent.as_ref().map(|it| String::from_utf8_lossy(it.as_bytes())),
+    );
+    match &record.target {
+        Target::Http { .. } => of_http(line, record, head),
+        Target::Grpc(path) => {
+            line.add("rpc.system", "grpc");
+            line.add("rpc.service", record.service());
+            line.add("rpc.method", protocol::short_name(path));
+            line.add_some("rpc.grpc.status_code", record.reply.code.map(|code| code as i32));
+        }
+    }
+    line.add("http.request.body.size", record.request_bytes);
+    line.add("http.response.body.size", record.reply_bytes);
+    line.add("http.server.request.duration", seconds(record.lasted));
+    line.add_some("http.request.header.x-request-id", some(&record.forwarded_id).map(|id| [id]));
+    line.add_some("trace_id", some(&record.trace_id));
+
+    let attempts = record.attempt_messages();
+    line.add("wardkeep.id", record.id.hyphenated().encode_lower(&mut Uuid::encode_buffer()));
+    line.add_word("wardkeep.outcome", "REQUEST_OUTCOME_", record.outcome().as_str_name());
+    line.add_some("wardkeep.error_id", record.reply.error.as_ref().and_then(|error| some(&error.0)));
+    line.add("wardkeep.queued", seconds(requests::queued(record.took(), &attempts)));
+    if record.took() >= SLOW && record.not_hedged != NotHedged::Unspecified {
+        line.add_word("wardkeep.not_hedged", "NOT_HEDGED_", record.not_hedged.as_str_name());
+    }
+    line.key("wardkeep.attempts");
+    line.text.push(b'[');
+    for (index, attempt) in attempts.iter().enumerate() {
+        line.text.extend((index > 0).then_some(b','));
+        of_attempt(&mut Object::new(line.text), attempt);
+    }
+    line.text.push(b']');
+}
+
+fn of_http(line: &mut Object<'_>, record: &Record, head: &Head) {
+    let version = match head.version {
+        Version::HTTP_10 => "1.0",
+        Version::HTTP_2 => "2",
+        _ => "1.1",
+    };
+    let host = head.uri.host().or_else(|| head.host.as_ref()?.to_str().ok().map(hosts::name_in));
+    let route = record.call_path().and_then(named_route).and_then(|route| route.get(route.find('/')?..));
+
+    line.add("network.protocol.version", version);
+    line.add_some("server.address", host);
+    line.add("http.request.method", head.method.as_str());
+    line.add("url.path", head.uri.path());
+    line.add_some("url.query", head.query());
+    line.add_some("http.route", route);
+    line.add_some("http.request.header.referer", head.referer().map(|it| [String::from_utf8_lossy(it)]));
+    line.add("http.response.status_code", record.reply.http.unwrap_or(CALLER_HAS_LEFT));
+    line.add_some("wardkeep.ward", ward_of(record.service()));
+}
+
+fn of_attempt(object: &mut Object<'_>, attempt: &RequestAttempt) {
+    object.add_word("reason", "ATTEMPT_REASON_", attempt.reason().as_str_name());
+    object.add("member", &attempt.member);
+    object.add_some("copy", (attempt.copy > 0).then_some(attempt.copy));
+    object.add_some("release", (attempt.release > 0).then_some(attempt.release));
+    object.add("duration", seconds(time(attempt.took)));
+    object.add_word("ending", "ATTEMPT_ENDING_", attempt.ending().as_str_name());
+}
+
+fn some(text: &str) -> Option<&str> {
+    (!text.is_empty()).then_some(text)
+}
+
+fn seconds(time: Duration) -> f64 {
+    time.as_micros() as u64 as f64 / 1e6
+}
+
+/// A JSON object, which is closed when this is dropped. Its keys are most of a line, and need no escaping.
+struct Object<'a> {
+    text: &'a mut Vec<u8>,
+    separator: u8,
+}
+
+impl<'a> Object<'a> {
+    fn new(text: &'a mut Vec<u8>) -> Self {
+        Self { text, separator: b'{' }
+    }
+
+    fn key(&mut self, key: &str) {
+        self.text.extend_from_slice(&[self.separator, b'"']);
+        self.text.extend_from_slice(key.as_bytes());
+        self.text.extend_from_slice(b"\":");
+        self.separator = b',';
+    }
+
+    fn add(&mut self, key: &str, value: impl Serialize) {
+        self.key(key);
+        // Memory takes everything.
+        _ = serde_json::to_writer(&mut *self.text, &value);
+    }
+
+    fn add_some(&mut self, key: &str, value: Option<impl Serialize>) {
+        if let Some(value) = value {
+            self.add(key, value);
+        }
+    }
+
+    /// Adds the value of a protobuf enum.
+    fn add_word(&mut self, key: &str, prefix: &str, name: &str) {
+        self.add(key, name.strip_prefix(prefix).unwrap_or(name).to_ascii_lowercase());
+    }
+}
+
+impl Drop for Object<'_> {
+    fn drop(&mut self) {
+        self.text.push(b'}');
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn logged(format: AccessLogFormat, peer: &str, keeps_queries: bool) -> String {
+        let request = Request::get("/a\"b?token=secret")
+            .header("x-forwarded-for", "192.0.2.66, 192.0.2.1, 127.0.0.2")
+            .header("referer", "http://shop.test/?key=secret")
+            .header("cookie", "sid=hidden")
+            .header("user-agent", &b"x\" 200 \\ \t\xff"[..]);
+        let request = request.body(Body::empty()).unwrap();
+        let head = Head::of(&request, peer.parse().ok(), |it| it.is_loopback(), keeps_queries);
+        let record = Record::new(Target::Http { path: String::new(), envelope: None });
+        String::from_utf8(line(format, &record, &head)).unwrap()
+    }
+
+    #[test]
+    fn what_a_caller_sends_stays_in_its_field() {
+        let combined = logged(AccessLogFormat::Combined, "127.0.0.1", false);
+        let end = r#"+0000] "GET /a\x22b HTTP/1.1" 499 0 "http://shop.test/" "x\x22 200 \x5C \x09\xFF""#;
+        assert!(combined.starts_with("192.0.2.1 - - [") && combined.trim_end().ends_with(end), "{combined}");
+
+        let json: serde_json::Value = logged(AccessLogFormat::Json, "192.0.2.9", false).parse().unwrap();
+        assert_eq!(json["client.address"], "192.0.2.9");
+        assert_eq!(json["user_agent.original"], "x\" 200 \\ \t\u{fffd}");
+    }
+
+    #[test]
+    fn queries_are_logged_only_if_that_is_set_and_cookies_never() {
+        for format in [AccessLogFormat::Json, AccessLogFormat::Combined] {
+            assert!(!logged(format, "", false).contains("secret"));
+            let with_queries = logged(format, "", true);
+            assert!(with_queries.matches("secret").count() == 2 && !with_queries.contains("hidden"));
+        }
+    }
+}

@@ -1,0 +1,141 @@
+//! What a proxy keeps of one request. requests.proto describes the fields.
+
+use std::{borrow::Cow, time::Duration};
+
+use chrono::{DateTime, Utc};
+use http::uri::PathAndQuery;
+use tokio::time::Instant;
+use uuid::Uuid;
+use wardkeep_proto::{
+    duration,
+    error::Code,
+    protocol::{self, http::OTHER_ROUTES},
+    requests::{self, Attempt, Keep, Reply, Shelf},
+    timestamp,
+    v1::{self, AttemptEnding, NotHedged, RequestOutcome},
+};
+
+pub(super) enum Target {
+    /// The path of the call.
+    Grpc(String),
+    Http {
+        /// `GET /users/17`.
+        path: String,
+        /// `None` if no ward was found for it.
+        envelope: Option<PathAndQuery>,
+    },
+}
+
+pub(super) struct Record {
+    pub(super) id: Uuid,
+    pub(super) request_id: Uuid,
+    pub(super) trace_id: String,
+    pub(super) forwarded_id: String,
+    pub(super) target: Target,
+    pub(super) arrived: Instant,
+    /// `None` until its reply begins.
+    pub(super) took: Option<Duration>,
+    pub(super) lasted: Duration,
+    pub(super) reply: Reply,
+    pub(super) request_bytes: u64,
+    pub(super) reply_bytes: u64,
+    pub(super) attempts: Vec<Attempt>,
+    pub(super) not_hedged: NotHedged,
+}
+
+impl Keep for Record {
+    fn shelf(&self) -> Option<Shelf> {
+        Shelf::of(self.outcome(), self.places() > 1, self.took())
+    }
+
+    fn places(&self) -> usize {
+        self.attempts.iter().map(Attempt::parts).sum::<usize>().max(1)
+    }
+}
+
+impl Record {
+    pub(super) fn new(target: Target) -> Self {
+        Self {
+            id: Uuid::nil(),
+            request_id: Uuid::nil(),
+            trace_id: String::new(),
+            forwarded_id: String::new(),
+            target,
+            arrived: Instant::now(),
+            took: None,
+            lasted: Duration::ZERO,
+            reply: Reply::default(),
+            request_bytes: 0,
+            reply_bytes: 0,
+            attempts: Vec::new(),
+            not_hedged: NotHedged::Unspecified,
+        }
+    }
+
+    pub(super) fn call_path(&self) -> Option<&str> {
+        match &self.target {
+            Target::Grpc(path) => Some(path),
+            Target::Http { envelope, .. } => envelope.as_ref().map(PathAndQuery::as_str),
+        }
+    }
+
+    pub(super) fn service(&self) -> &str {
+        self.call_path().map_or("", protocol::service_of)
+    }
+
+    pub(super) fn took(&self) -> Duration {
+        self.took.unwrap_or(self.lasted)
+    }
+
+    pub(super) fn started_at(&self) -> DateTime<Utc> {
+        Utc::now() - self.arrived.elapsed()
+    }
+
+    pub(super) fn ended(&self) -> Instant {
+        self.arrived + self.lasted
+    }
+
+    pub(super) fn outcome(&self) -> RequestOutcome {
+        let has_begun = || self.attempts.iter().any(|it| it.ending != AttemptEnding::NotBegun);
+        if self.took.is_none() {
+            RequestOutcome::Cancelled
+        } else if self.reply.code == Some(Code::ResourceExhausted) && !has_begun() {
+            RequestOutcome::Refused
+        } else if self.reply.is_failure() {
+            RequestOutcome::Failed
+        } else {
+            RequestOutcome::Answered
+        }
+    }
+
+    pub(super) fn attempt_messages(&self) -> Vec<v1::RequestAttempt> {
+        self.attempts.iter().flat_map(Attempt::messages).collect()
+    }
+
+    /// Without its proxy and its ward.
+    pub(super) fn message(&self, with_path: bool) -> v1::RequestRecord {
+        let attempts = self.attempt_messages();
+        v1::RequestRecord {
+            id: self.id.to_string(),
+            request_id: self.request_id.to_string(),
+            trace_id: self.trace_id.clone(),
+            forwarded_id: self.forwarded_id.clone(),
+            route: self.call_path().map_or(Cow::Borrowed(OTHER_ROUTES), protocol::name).into_owned(),
+            path: match &self.target {
+                Target::Http { path, .. } if with_path => path.clone(),
+                _ => String::new(),
+            },
+            started_at: Some(timestamp(self.started_at())),
+            took: Some(duration(self.took())),
+            lasted: Some(duration(self.lasted)),
+            queued: Some(duration(requests::queued(self.took(), &attempts))),
+            outcome: self.outcome().into(),
+            status: Some(self.reply.message()),
+            request_bytes: self.request_bytes,
+            reply_bytes: self.reply_bytes,
+            attempts,
+            not_hedged: self.not_hedged.into(),
+            ..Default::default()
+        }
+    }
+}

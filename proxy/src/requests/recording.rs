@@ -1,0 +1,261 @@
+//! Follows one request to its end, however that comes.
+
+use std::{
+    pin::Pin,
+    sync::{Arc, Weak},
+    task::{Context, Poll, ready},
+};
+
+use bytes::Bytes;
+use http::{HeaderMap, HeaderName, Request, Response, Uri};
+use http_body::{Body as HttpBody, Frame, SizeHint};
+use tonic::{Status, body::Body, transport::server::TcpConnectInfo};
+use wardkeep_client::records::{RecordCall, SentCall};
+use wardkeep_proto::{
+    Error,
+    error::{Code, ERROR_ID_KEY, read_headers},
+    headers::{GRPC_STATUS, TRACEPARENT, find_header},
+    new_id, prefix,
+    requests::Attempt,
+    sync::Mutex,
+    v1::AttemptReason,
+};
+
+use super::{
+    Records,
+    log_line::Head,
+    record::{Record, Target},
+};
+
+const REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
+
+/// What is longer is cut. The access log has the whole path.
+const MAX_PATH_BYTES: usize = 256;
+const MAX_ID_BYTES: usize = 128;
+
+/// The request has ended when the last clone is dropped. The default records nothing.
+#[derive(Clone, Default)]
+pub(crate) struct Recording(Option<Arc<Open>>);
+
+struct Open {
+    records: Arc<Records>,
+    /// Taken when this is dropped.
+    record: Mutex<Option<Record>>,
+    /// Set if there is an access log.
+    head: Option<Box<Head>>,
+}
+
+impl Records {
+    pub(crate) fn begin_http(self: &Arc<Self>, request: &mut Request<Body>) -> Recording {
+        let shown = match request.uri().path_and_query() {
+            Some(both) if self.keeps_queries => both.as_str(),
+            _ => request.uri().path(),
+        };
+        let path = [prefix(request.method().as_str(), 16), " ", prefix(shown, MAX_PATH_BYTES)].concat();
+        self.begin(Target::Http { path, envelope: None }, request)
+    }
+
+    pub(crate) fn begin_grpc(self: &Arc<Self>, request: &mut Request<Body>) -> Recording {
+        self.begin(Target::Grpc(prefix(request.uri().path(), MAX_PATH_BYTES).to_owned()), request)
+    }
+
+    fn begin(self: &Arc<Self>, target: Target, request: &mut Request<Body>) -> Recording {
+        let peer =
+            || Some(request.extensions().get().and_then(TcpConnectInfo::remote_addr)?.ip().to_canonical());
+        let is_trusted = |peer| self.trusted_proxies.iter().any(|it| it.contains(&peer));
+        let text = |name| find_header(request.headers(), &name)?.to_str().ok();
+
+        let mut record = Record::new(target);
+        if let Some(id) = text(TRACEPARENT).and_then(|text| text.get(3..35)) {
+            id.clone_into(&mut record.trace_id);
+        }
+        if !self.trusted_proxies.is_empty() && peer().is_some_and(is_trusted) {
+            prefix(text(REQUEST_ID).unwrap_or_default(), MAX_ID_BYTES).clone_into(&mut record.forwarded_id);
+        }
+        let head =
+            self.log.is_some().then(|| Box::new(Head::of(request, peer(), is_trusted, self.keeps_queries)));
+
+        let open = Open { records: self.clone(), record: Mutex::new(Some(record)), head };
+        let recording = Recording(Some(Arc::new(open)));
+        if !request.body().is_end_stream() {
+            *request.body_mut() = recording.request_body(std::mem::take(request.body_mut()));
+        }
+        recording
+    }
+}
+
+impl Recording {
+    fn note(&self, change: impl FnOnce(&mut Record)) {
+        if let Some(open) = &self.0 {
+            open.note(change);
+        }
+    }
+
+    /// Who is told the attempts.
+    pub(crate) fn for_channel(&self) -> Option<Arc<dyn RecordCall>> {
+        Some(self.0.clone()?)
+    }
+
+    /// An HTTP request has the ward and the route of an envelope with this path.
+    pub(crate) fn routed(&self, path: &Uri) {
+        self.note(|record| {
+            if let Target::Http { envelope, .. } = &mut record.target {
+                *envelope = path.path_and_query().cloned();
+            }
+        });
+    }
+
+    /// The proxy answers an HTTP request itself, with this error.
+    pub(crate) fn failed(&self, error: &Error) {
+        self.note(|record| record.reply.set_error(error));
+    }
+
+    /// The same for a mistake of the caller.
+    pub(crate) fn rejected(&self, why: &str) {
+        self.note(|record| record.reply.explain("", why));
+    }
+
+    pub(crate) fn http_reply(self, reply: Response<Body>) -> Response<Body> {
+        let in_memory = reply.body().size_hint().exact();
+        self.note(|record| {
+            record.took = Some(record.arrived.elapsed());
+            record.reply.http = Some(reply.status().as_u16());
+            record.reply_bytes = in_memory.unwrap_or_default();
+            if record.reply.error.is_none()
+                && let Some(delivered) = record.attempts.iter().find(|it| it.is_delivered)
+            {
+                record.reply.error.clone_from(&delivered.reply.error);
+            }
+        });
+        if in_memory.is_some() { reply } else { reply.map(|body| self.reply_body(body)) }
+    }
+
+    pub(crate) fn grpc_reply(self, reply: Response<Body>) -> Response<Body> {
+        self.note(|record| {
+            record.took = Some(record.arrived.elapsed());
+            read_grpc_status(record, reply.headers());
+        });
+        if reply.body().is_end_stream() { reply } else { reply.map(|body| self.reply_body(body)) }
+    }
+
+    /// Counts what the caller sends.
+    pub(crate) fn request_body(&self, body: Body) -> Body {
+        let Some(open) = &self.0 else { return body };
+        Body::new(Counted { body, side: Side::Request(Arc::downgrade(open)) })
+    }
+
+    /// Counts what the caller gets. The request lasts as long as this body.
+    pub(crate) fn reply_body(self, body: Body) -> Body {
+        let Some(open) = self.0 else { return body };
+        Body::new(Counted { body, side: Side::Reply(open) })
+    }
+}
+
+fn read_grpc_status(record: &mut Record, end: &HeaderMap) {
+    let (Target::Grpc(_), Some(status)) = (&record.target, find_header(end, &GRPC_STATUS)) else { return };
+    if status == "0" {
+        record.reply.code = Some(Code::Ok);
+    } else if let Some((error, _)) = read_headers(&mut end.clone()) {
+        // The status of a plain server has our ID only beside it.
+        let id = end.get(ERROR_ID_KEY).and_then(|id| id.to_str().ok());
+        record.reply.code = Some(error.code());
+        record.reply.explain(id.unwrap_or_default(), error.what());
+    }
+}
+
+impl Open {
+    fn note(&self, change: impl FnOnce(&mut Record)) {
+        if let Some(record) = &mut *self.record.lock() {
+            change(record);
+        }
+    }
+}
+
+impl RecordCall for Open {
+    fn sent(&self, mut call: SentCall) {
+        self.note(|record| {
+            call.attempts.iter_mut().for_each(|it| it.started_after += call.started - record.arrived);
+            if record.id.is_nil() {
+                record.id = call.id;
+                record.request_id = call.request_id;
+                record.not_hedged = call.not_hedged;
+                record.attempts = call.attempts;
+                return;
+            }
+            // Another node was asked for an asset. Its reply is used only if it has that.
+            for attempt in call.attempts {
+                let is_delivered = attempt.reply.http.is_some_and(|status| status < 400);
+                record.attempts.iter_mut().for_each(|earlier| earlier.is_delivered &= !is_delivered);
+                record.attempts.push(Attempt {
+                    number: 0,
+                    reason: AttemptReason::Retry,
+                    is_delivered,
+                    ..attempt
+                });
+            }
+        });
+    }
+}
+
+impl Drop for Open {
+    fn drop(&mut self) {
+        let Some(mut record) = self.record.lock().take() else { return };
+        record.lasted = record.arrived.elapsed();
+        record.attempts.shrink_to_fit();
+        if record.id.is_nil() {
+            record.id = new_id();
+            record.request_id = record.id;
+        }
+        self.records.add(record, self.head.as_deref());
+    }
+}
+
+enum Side {
+    /// A body that nobody reads any more does not make the request last.
+    Request(Weak<Open>),
+    Reply(Arc<Open>),
+}
+
+struct Counted {
+    body: Body,
+    side: Side,
+}
+
+impl HttpBody for Counted {
+    type Data = Bytes;
+    type Error = Status;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+        let polled = ready!(Pin::new(&mut self.body).poll_frame(cx));
+        let bytes = |frame: &Frame<Bytes>| frame.data_ref().map_or(0, |data| data.len() as u64);
+        match (&self.side, &polled) {
+            (Side::Request(open), Some(Ok(frame))) => {
+                Recording(open.upgrade()).note(|record| record.request_bytes += bytes(frame));
+            }
+            (Side::Reply(open), Some(Ok(frame))) => open.note(|record| match frame.trailers_ref() {
+                Some(trailers) => read_grpc_status(record, trailers),
+                None => record.reply_bytes += bytes(frame),
+            }),
+            (Side::Reply(open), Some(Err(status))) => open.note(|record| {
+                // After an upgrade, either side may just close the connection.
+                if record.reply.http != Some(101) {
+                    record.reply.code = Some(status.code().into());
+                    record.reply.explain("", "the reply was cut short");
+                }
+            }),
+            (_, None) | (Side::Request(_), Some(Err(_))) => {}
+        }
+        Poll::Ready(polled)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}
