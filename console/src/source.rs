@@ -2,10 +2,13 @@
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
-use futures_util::{FutureExt as _, TryStreamExt as _, future::BoxFuture};
+use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _, future::BoxFuture};
+use prost_types::Timestamp;
 use tonic::{Response, Status, body::Body};
 use tower::{service_fn, util::BoxCloneSyncService};
-use wardkeep_proto::v1::{self, jobs_client::JobsClient, operator_client::OperatorClient};
+use wardkeep_proto::v1::{
+    self, jobs_client::JobsClient, operator_client::OperatorClient, requests_client::RequestsClient,
+};
 use wardkeep_report::names::{self, sort};
 use wardkeep_server::boxed_service::BoxedService;
 
@@ -23,6 +26,9 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Most events of a story, lines of output, and jobs.
 pub(super) const MOST: u32 = 100;
+
+/// Most pages of output that are read for one request. Each has up to 500 lines.
+const MAX_PAGES: usize = 8;
 
 /// A connection to a supervisor, or its services within this process.
 type Link = BoxCloneSyncService<http::Request<Body>, http::Response<Body>, Infallible>;
@@ -53,6 +59,7 @@ struct Known {
     errors: Memo<(), v1::ErrorList, 2_000>,
     error: Memo<String, v1::Error, 60_000>,
     jobs: Memo<v1::JobState, v1::JobList, 1_000>,
+    requests: Memo<String, v1::RequestList, 1_000>,
     attempts: Memo<String, v1::AttemptList, 1_000>,
 }
 
@@ -124,6 +131,33 @@ impl Source {
 
     /// The latest lines of a program.
     pub async fn output(&self, fleet: &v1::Fleet, ward: &v1::Ward) -> Shared<Vec<v1::OutputLine>> {
+        let newest = v1::WatchOutputRequest { newest: MOST, ..Default::default() };
+        self.known.output.get(names::path(ward), self.read_output(fleet, ward, newest, usize::MAX)).await
+    }
+
+    /// The first lines of a program from this time on.
+    pub(super) async fn output_since(
+        &self,
+        fleet: &v1::Fleet,
+        ward: &v1::Ward,
+        since: Timestamp,
+    ) -> Result<Vec<v1::OutputLine>, Failure> {
+        self.read_output(
+            fleet,
+            ward,
+            v1::WatchOutputRequest { since: Some(since), ..Default::default() },
+            MAX_PAGES,
+        )
+        .await
+    }
+
+    async fn read_output(
+        &self,
+        fleet: &v1::Fleet,
+        ward: &v1::Ward,
+        lines: v1::WatchOutputRequest,
+        pages: usize,
+    ) -> Result<Vec<v1::OutputLine>, Failure> {
         // The supervisor would record an error each time that it is asked in vain.
         if ward.spec.as_ref().is_none_or(|spec| spec.kind() != v1::WardKind::Process) {
             return Err(Failure::usage("Only programs have output of their own. See the log of the node."));
@@ -136,16 +170,20 @@ impl Source {
             ));
         }
         let (node, name) = (ward.node.clone(), names::short_name(ward).to_owned());
-        let request = v1::WatchOutputRequest { node, ward: name, newest: MOST, ..Default::default() };
-        let read = async {
-            let mut operator = self.operator().await?;
-            let pages = async {
-                operator.watch_output(request).await?.into_inner().try_collect().await.map(Response::new)
-            };
-            let pages: Vec<v1::WardOutput> = ask(pages).await?;
-            Ok(pages.into_iter().flat_map(|page| page.lines).collect())
+        let request = v1::WatchOutputRequest { node, ward: name, ..lines };
+        let mut operator = self.operator().await?;
+        let pages = async {
+            operator
+                .watch_output(request)
+                .await?
+                .into_inner()
+                .take(pages)
+                .try_collect()
+                .await
+                .map(Response::new)
         };
-        self.known.output.get(names::path(ward), read).await
+        let pages: Vec<v1::WardOutput> = ask(pages).await?;
+        Ok(pages.into_iter().flat_map(|page| page.lines).collect())
     }
 
     pub async fn errors(&self) -> Shared<v1::ErrorList> {
@@ -168,6 +206,14 @@ impl Source {
         self.known
             .jobs
             .get(state, async { ask(JobsClient::new(self.link().await?).list_jobs(request)).await })
+            .await
+    }
+
+    /// `key` stands for the query, whose times change from one moment to the next.
+    pub(super) async fn requests(&self, key: String, query: v1::RequestQuery) -> Shared<v1::RequestList> {
+        self.known
+            .requests
+            .get(key, async { ask(RequestsClient::new(self.link().await?).list_requests(query)).await })
             .await
     }
 

@@ -22,6 +22,7 @@ pub mod problems;
 pub mod proof;
 pub mod releases;
 pub mod repeats;
+pub mod requests;
 pub mod schedules;
 pub mod services;
 pub mod tree;

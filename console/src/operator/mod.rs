@@ -11,6 +11,7 @@ pub mod node_table;
 pub mod options;
 pub mod out;
 pub mod output_text;
+pub mod request_text;
 pub mod resolve;
 pub mod result_tables;
 pub mod session;

@@ -58,6 +58,7 @@ pub struct Table {
     optional: &'static [&'static str],
     wide_only: &'static [&'static str],
     min_widths: Vec<usize>,
+    is_continued: bool,
 }
 
 /// The columns to show, and their widths.
@@ -108,11 +109,16 @@ impl Table {
         self.min_widths = widths.to_vec();
     }
 
+    /// Leaves out the heading and the note, which an earlier table has had.
+    pub fn continues(&mut self) {
+        self.is_continued = true;
+    }
+
     /// Formats the table for the width and colours of `out`. Each line ends with a newline.
     pub fn render(&self, out: &Out) -> String {
         let layout = self.layout(out.width.map(usize::from), out.format == Format::Wide);
         let mut text = String::new();
-        if !self.heading.is_empty() {
+        if !self.heading.is_empty() && !self.is_continued {
             write(&mut text, &self.heading, &layout.columns, false);
         }
         for row in &self.rows {
@@ -125,7 +131,7 @@ impl Table {
                 }
             }
         }
-        if !layout.left_out.is_empty() {
+        if !layout.left_out.is_empty() && !self.is_continued {
             let names = layout.left_out.join(", ");
             text.push_str(&out.paragraph(&format!("(left out: {names}; -o wide shows all)"), 0));
         }

@@ -136,6 +136,12 @@ pub fn details(ward: &Ward, now: DateTime<Utc>) -> Table {
     if let Some(copies) = &ward.copies {
         let problem = some(&copies.problem).map(|problem| format!("; {problem}")).unwrap_or_default();
         table.fact("copies", format!("{} of {} ready{problem}", copies.ready, copies.wanted));
+        for (index, process) in copies.processes.iter().enumerate() {
+            table.fact(
+                if index == 0 { "PIDs" } else { "" },
+                format!("{}: copy {}", process.pid, process.name),
+            );
+        }
         if let Some(containers) = &copies.containers {
             table.fact(
                 "containers",

@@ -18,9 +18,9 @@ use super::page::{link, state, time};
 use crate::summary::{FIGURES, Summary, shape};
 
 /// Values in a chart. The last one is at its right edge.
-const POINTS: usize = 60;
+pub(super) const POINTS: usize = 60;
 
-fn highest(values: &[f32]) -> f32 {
+pub(super) fn highest(values: &[f32]) -> f32 {
     values.iter().copied().fold(0.0, f32::max)
 }
 
@@ -45,6 +45,37 @@ pub(super) fn period(trends: &v1::Trends) -> String {
     short_duration(millis(trends.step).map(|step| step * POINTS as u64 + 30_000))
 }
 
+/// The time that charts cover.
+pub(super) struct Axis {
+    today: DateTime<Utc>,
+    step: TimeDelta,
+    end: DateTime<Utc>,
+}
+
+impl Axis {
+    pub(super) fn of(summary: &Summary) -> Self {
+        let today = now(&summary.fleet);
+        let step = TimeDelta::milliseconds(fraction_ms(summary.trends.step) as i64);
+        Self { today, step, end: date(summary.trends.last_at).unwrap_or(today) + step }
+    }
+
+    /// When a value begins.
+    pub(super) fn time(&self, point: usize) -> DateTime<Utc> {
+        self.end - self.step * (POINTS - point) as i32
+    }
+
+    pub(super) fn mark(&self, at: Option<Timestamp>, tone: Tone, text: &str) -> Markup {
+        let long = (self.end - self.time(0)).as_seconds_f64();
+        let x = date(at).map_or(-1.0, |at| 100.0 - 100.0 * (self.end - at).as_seconds_f64().max(0.0) / long);
+        html! { @if x >= 0.0 { text class=(word(tone)) x=(format!("{x:.1}%")) y="75%" { title { (time(at, self.today)) " " (one_line(text)) } (shape(tone)) } } }
+    }
+
+    /// The last row of a chart.
+    pub(super) fn labels(&self) -> Markup {
+        html! { span {} div.axis { @for point in [0, POINTS / 2, POINTS] { small { (self.time(point).format("%T")) } } } }
+    }
+}
+
 /// The figures of a node or ward and its events, on one axis of time.
 pub(super) fn timeline(
     summary: &Summary,
@@ -52,15 +83,8 @@ pub(super) fn timeline(
     events: &[v1::Event],
     errors: &[&v1::ErrorGroup],
 ) -> Markup {
-    let (today, step) =
-        (now(&summary.fleet), TimeDelta::milliseconds(fraction_ms(summary.trends.step) as i64));
-    let (end, long) = (date(summary.trends.last_at).unwrap_or(today) + step, step * POINTS as i32);
-    let mark = |at: Option<Timestamp>, tone: Tone, text: &str| {
-        let x = date(at)
-            .map_or(-1.0, |at| 100.0 - 100.0 * (end - at).as_seconds_f64().max(0.0) / long.as_seconds_f64());
-        html! { @if x >= 0.0 { text class=(word(tone)) x=(format!("{x:.1}%")) y="75%" { title { (time(at, today)) " " (one_line(text)) } (shape(tone)) } } }
-    };
-    let marks = |tone, is: fn(&v1::Event) -> bool| html! { @for it in events.iter().filter(|it| is(it)) { (mark(it.at, tone, &it.text)) } };
+    let axis = Axis::of(summary);
+    let marks = |tone, is: fn(&v1::Event) -> bool| html! { @for it in events.iter().filter(|it| is(it)) { (axis.mark(it.at, tone, &it.text)) } };
     let lanes = [
         (
             "Deploys, operators",
@@ -71,7 +95,7 @@ pub(super) fn timeline(
         (
             "Errors, failures",
             html! {
-                @for group in errors { @for at in [group.first_at, group.last_at] { (mark(at, Tone::Bad, &group.last_what)) } }
+                @for group in errors { @for at in [group.first_at, group.last_at] { (axis.mark(at, Tone::Bad, &group.last_what)) } }
                 (marks(Tone::Bad, |it| !matches!(it.verdict(), Verdict::Healthy | Verdict::Unspecified)))
             },
         ),
@@ -84,8 +108,7 @@ pub(super) fn timeline(
                 @if !values.is_empty() { span { (title) @if *title == "Memory" && !name.contains('/') { " without programs" } " " small { "up to " (write(highest(values).into())) } } (line(values)) }
             }
             @for (title, marks) in lanes { span { (title) } svg.marks role="img" aria-label="The story below lists these." { (marks) } }
-            span {}
-            div.axis { @for before in [long, long / 2, TimeDelta::zero()] { small { ((end - before).format("%T")) } } }
+            (axis.labels())
         }
     }
 }

@@ -6,10 +6,12 @@
 mod chart;
 mod deploys;
 mod graph;
+mod latency;
 mod login;
 mod overview;
 mod page;
 mod records;
+mod requests;
 mod service;
 mod site;
 mod subject;

@@ -86,10 +86,10 @@ impl Page {
                 body data-live[self.is_live] {
                     a.skip href="#main" { "Skip to the content" }
                     header {
-                        nav { b { "wardkeep" } a href="./" { "Fleet" } a href="graph" { "Graph" } a href="errors" { "Errors" } a href="calls" { "Calls" } a href="jobs" { "Jobs" } }
+                        nav { b { "wardkeep" } a href="./" { "Fleet" } a href="requests" { "Requests" } a href="graph" { "Graph" } a href="errors" { "Errors" } a href="calls" { "Calls" } a href="jobs" { "Jobs" } }
                         span #at { "As of " (self.at) }
                         form role="search" action="find" {
-                            input #search type="search" name="name" aria-label="Search" placeholder="Error ID, call ID or name" required;
+                            input #search type="search" name="name" aria-label="Search" placeholder="Error ID, request ID or name" required;
                         }
                     }
                     p #lost role="alert" {}
@@ -132,8 +132,8 @@ pub(super) fn facts(table: &Table) -> Markup {
                     @if !name.text.is_empty() { dt { (name.text) } }
                     dd {
                         @match name.text.as_str() {
-                            "last error" | "related" => @for id in value.text.split(' ') { a href=(link("error", id)) { (id) } " " },
-                            "request" => a href=(link("calls", &value.text)) { (value.text) },
+                            "last error" | "error ID" | "related" => @for id in value.text.split(' ') { a href=(link("error", id)) { (id) } " " },
+                            "request" => a href=(link("request", &value.text)) { (value.text) },
                             "output" | "" => samp { (value.text) },
                             _ => (value.text),
                         }

@@ -14,6 +14,7 @@ use wardkeep_report::{
 use super::{
     chart,
     page::{Page, button, facts, link, state, table, text, time},
+    requests,
 };
 use crate::{
     action::Action,
@@ -33,13 +34,18 @@ pub(super) async fn find(source: &Source, wanted: &str) -> Option<String> {
     if let Some(name) = names.iter().find(|name| names.len() == 1 || *name == wanted) {
         return Some(link("show", name));
     }
-    if !names.is_empty() || wanted.len() < 8 || !wanted.chars().all(|c| c.is_ascii_hexdigit() || c == '-') {
+    if !names.is_empty() {
         return None;
     }
     // That page also says if several errors match, or if the history cannot be read.
-    if !source.error(wanted).await.is_err_and(|why| why.exit == Exit::NotFound) {
+    let is_uuid = wanted.len() >= 8 && wanted.chars().all(|c| c.is_ascii_hexdigit() || c == '-');
+    if is_uuid && !source.error(wanted).await.is_err_and(|why| why.exit == Exit::NotFound) {
         return Some(link("error", wanted));
     }
+    if requests::with_id(source, wanted).await.is_ok_and(|found| !found.requests.is_empty()) {
+        return Some(link("request", wanted));
+    }
+    // Nodes of earlier releases have only attempts.
     uuid::Uuid::parse_str(wanted).ok()?;
     source.attempts(wanted).await.ok()?.attempts.first().map(|_| link("calls", wanted))
 }
@@ -55,7 +61,7 @@ pub(super) async fn matches(source: &Source, wanted: &str) -> Result<Page, Failu
         "Search",
         [html! {
             h1 { (count(names.len(), "result")) " for “" (wanted) "”" }
-            @if names.is_empty() { p { "No node or ward has this in its name, and it identifies no error or recent call." } }
+            @if names.is_empty() { p { "No node or ward has this in its name, and it identifies no error or recent request." } }
             ul { @for name in names { li { a href=(link("show", &name)) { (name) } } } }
         }],
     ))

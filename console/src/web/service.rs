@@ -4,7 +4,7 @@ use maud::html;
 use wardkeep_report::{names::path, services::services};
 
 use super::{
-    overview,
+    latency, overview,
     page::{Page, link, listed, state},
 };
 use crate::{
@@ -20,6 +20,7 @@ pub(super) async fn page(source: &Source, name: &str) -> Result<Page, Failure> {
     let blocks = [
         html! { h1 { "Service " (name) " " span aria-live="polite" { (state(summary.service_state(&service))) } } },
         overview::findings(&summary),
+        latency::section(source, &summary, &service.wards).await,
         html! { h2 { "Latest calls" } @for it in result_tables::of_service(&service) { (listed(&it)) } },
         html! { h2 { "Wards" } p.buttons { @for ward in &service.wards { a href=(link("show", &path(ward))) { (path(ward)) } } } },
     ];

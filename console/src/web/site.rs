@@ -21,7 +21,7 @@ use super::{
     login::{is_same, redirect, secret},
     overview,
     page::{Page, event, link},
-    records, subject,
+    records, requests, subject,
 };
 use crate::{
     action::Action,
@@ -81,7 +81,13 @@ impl Site {
     pub(super) async fn answer(self: Arc<Self>, path: String, request: Request<Body>) -> Response<Body> {
         let fields: Fields =
             serde_urlencoded::from_str(request.uri().query().unwrap_or_default()).unwrap_or_default();
-        let name = fields.name.trim().trim_end_matches('…');
+        // That page has several fields of its own.
+        let name = if path == "requests" {
+            request.uri().query().unwrap_or_default().to_owned()
+        } else {
+            fields.name
+        };
+        let name = name.trim().trim_end_matches('…');
         let wants_events = request.headers().get(header::ACCEPT).is_some_and(|it| it == "text/event-stream");
         let headers = request.headers();
         let says = |name, value| headers.get(name).is_some_and(|it| it == value);
@@ -133,6 +139,8 @@ impl Site {
                 "errors" => records::errors(source).await,
                 "error" => records::error(source, name).await,
                 "jobs" => records::jobs(source).await,
+                "requests" => requests::list(source, name).await,
+                "request" => requests::one(source, name).await,
                 "calls" => records::calls(source, name).await,
                 "find" => records::matches(source, name).await,
                 _ => Err(Failure::new(Exit::NotFound, "There is no such page.")),

@@ -14,7 +14,7 @@ use wardkeep_report::{
 };
 
 use super::{
-    chart, overview,
+    chart, latency, overview,
     page::{Page, button, facts, link, listed, state, time},
     records,
 };
@@ -63,6 +63,7 @@ pub(super) async fn page(source: &Source, name: &str) -> Result<Page, Failure> {
             p.buttons { @for action in actions(node, ward) { (button(*action, name)) } }
         },
         overview::findings(&summary),
+        latency::section(source, &summary, ward.as_slice()).await,
         html! { @if !calls.is_empty() { h2 { "Latest calls" } @for it in &calls { (listed(it)) } } },
         chart::timeline(&summary, name, &events, &own_errors),
         html! { @if let Some(error) = stall { (records::doing(&error)) } },

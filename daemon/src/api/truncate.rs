@@ -157,6 +157,8 @@ pub(crate) fn output(received: &mut v1::Output) {
 fn copies(copies: &mut v1::Copies) {
     sentence(&mut copies.problem);
     sentence(&mut copies.notice);
+    copies.processes.truncate(COPIES);
+    copies.processes.iter_mut().for_each(|process| id(&mut process.name));
     copies.containers.iter_mut().for_each(|containers| sentence(&mut containers.tag));
     if let Some(release) = &mut copies.release {
         id(&mut release.deploy);

@@ -204,6 +204,15 @@ impl Worker {
         }
     }
 
+    /// Its first process. For a container, that is an ID on the engine's machine.
+    fn pid(&self) -> Option<i32> {
+        self.group().or_else(|| Some(self.container()?.pid))
+    }
+
+    pub(super) fn process(&self) -> v1::CopyProcess {
+        v1::CopyProcess { name: self.name(), pid: self.pid().unwrap_or_default().unsigned_abs() }
+    }
+
     fn usage(&self, stats: &ProcessStats) -> Usage {
         self.group().map_or_else(|| self.state().usage, |group| stats.usage(group))
     }
@@ -435,10 +444,9 @@ impl Copies {
         self.ready.borrow().iter().flatten().map(of).collect()
     }
 
-    /// The first process of the oldest copy. For a container, that is an ID on the engine's machine.
+    /// The first process of the oldest copy.
     pub(crate) fn first_pid(&self) -> Option<i32> {
-        let first = self.ready.borrow().as_ref()?.first()?.clone();
-        first.group().or_else(|| Some(first.container()?.pid))
+        self.ready.borrow().as_ref()?.first()?.pid()
     }
 
     /// The process group of each copy.

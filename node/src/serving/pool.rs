@@ -607,6 +607,8 @@ impl Pool {
             releases: None,
             keep_failing: self.copies_keep_failing(),
             containers: self.outlook.report.clone(),
+            processes: facts.ready.iter().map(|worker| worker.process()).collect(),
+            replaced: self.reported.replaced + u64::from(exit.is_some()),
         };
         if self.is_up() {
             self.run.incarnation.set_status(status);

@@ -159,6 +159,8 @@ fn copies(ward: &v1::Ward) -> Option<Json> {
         "ready": copies.ready,
         "problem": some(&copies.problem),
         "notice": some(&copies.notice),
+        "processes": copies.processes.iter().map(|it| json!({ "copy": it.name, "pid": it.pid })).collect::<Json>(),
+        "replaced": copies.replaced,
         "containers": copies.containers.as_ref().map(|it| json!({ "tag": it.tag, "stopped": it.stopped })),
         "releases": releases::running(ward).map(release).collect::<Json>(),
     }))

@@ -1,7 +1,7 @@
 //! The operator's command line.
 //!
 //! Results go to stdout, and nothing else does. An error is one line on stderr and an [`Exit`] code. Every
-//! wait ends when the effect is seen, after `--timeout`, or at Ctrl-C. Only `events -f` and `ward logs -f`
+//! wait ends when the effect is seen, after `--timeout`, or at Ctrl-C. Only `events -f`, `requests -f` and `ward logs -f`
 //! have no timeout.
 //!
 //! This folder has the arguments, and one file for each command. What the page and `top` need as well is in `operator`
@@ -30,6 +30,7 @@ pub(crate) mod named;
 pub(crate) mod node;
 pub(crate) mod overview;
 pub(crate) mod protobuf;
+mod requests;
 mod rolling;
 pub(crate) mod select;
 pub(crate) mod state_dir;
@@ -131,6 +132,7 @@ async fn dispatch(cli: Cli) -> Result<Exit, Failure> {
         Command::Config(command) => config::run(&session, command).await,
         Command::Deploy(args) => Box::pin(deploy::run(&session, args)).await,
         Command::Error(command) => error::run(&session, command).await,
+        Command::Requests(args) => requests::run(&session, args).await,
         Command::Explain(args) => explain::run(&session, args).await,
         Command::Events(args) => events::run(&session, args).await,
         Command::Call(args) => call::run(&session, args).await,

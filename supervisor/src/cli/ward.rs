@@ -2,15 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use chrono::{DateTime, Utc};
 use serde_json::json;
 use wardkeep_console::operator::{
     exit::{Exit, Failure},
-    resolve, result_tables,
+    request_text, resolve, result_tables,
     session::{Session, actor},
     ward_table::{cells, details, table},
 };
-use wardkeep_proto::v1::{Ward, WardOutcome, WardRequest, WardState};
+use wardkeep_proto::v1::{Fleet, Ward, WardOutcome, WardRequest, WardState};
 use wardkeep_report::{
     format::{count, list, now, one_line, quoted, some},
     names, releases,
@@ -22,7 +21,7 @@ use wardkeep_report::{
 use crate::cli::{
     args::{WardCommand, WardRestart, WardTarget, list::ListArgs},
     change::{self, Made, Operation, confirm},
-    documents, logs,
+    documents, logs, requests,
 };
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -87,22 +86,29 @@ async fn show(session: &Session, wanted: &str) -> Result<Exit, Failure> {
     let (_, fleet) = session.fleet().await?;
     let namesakes: Vec<_> = fleet.wards.iter().filter(|ward| names::short_name(ward) == wanted).collect();
     if namesakes.len() > 1 {
-        return show_service(session, &Service { name: wanted, wards: namesakes }, now(&fleet));
+        return show_service(session, &Service { name: wanted, wards: namesakes }, &fleet);
     }
     let ward = resolve::ward(&fleet, wanted)?;
-    let document = json!({ "schema": "wardkeep.ward/v1", "ward": documents::ward(ward) });
+    let name = names::short_name(ward);
+    let document = json!({
+        "schema": "wardkeep.ward/v1",
+        "ward": documents::ward(ward),
+        "totals": requests::document::totals(&fleet, name),
+    });
     let out = &session.out;
-    let text =
-        details(ward, now(&fleet)).render(out) + &result_tables::render(&result_tables::of_ward(ward), out);
+    let text = details(ward, now(&fleet)).render(out)
+        + &request_text::totals_text(&fleet, name, out)
+        + &result_tables::render(&result_tables::of_ward(ward), out);
     out.result(&document, [names::path(ward)], &text)
 }
 
 /// Shows the wards of one name on all their nodes.
-fn show_service(session: &Session, service: &Service<'_>, now: DateTime<Utc>) -> Result<Exit, Failure> {
+fn show_service(session: &Session, service: &Service<'_>, fleet: &Fleet) -> Result<Exit, Failure> {
     let out = &session.out;
     let document = json!({
         "schema": "wardkeep.service/v1",
         "name": service.name,
+        "totals": requests::document::totals(fleet, service.name),
         "results": documents::call_results(&service.results()),
         "methods": service.methods().iter().map(documents::call_results).collect::<Vec<_>>(),
         "wards": service.wards.iter().map(|ward| documents::ward(ward)).collect::<Vec<_>>(),
@@ -126,9 +132,10 @@ fn show_service(session: &Session, service: &Service<'_>, now: DateTime<Utc>) ->
         .into_iter()
         .chain(running)
         .chain(sent_once)
-        .chain(service.failure(now))
+        .chain(service.failure(now(fleet)))
         .chain(service.slowness());
     let text = lines.map(|line| out.paragraph(&one_line(&line), 0)).collect::<String>()
+        + &request_text::totals_text(fleet, name, out)
         + &result_tables::render(&result_tables::of_service(service), out);
     out.result(&document, service.wards.iter().map(|ward| names::path(ward)), &text)
 }

@@ -202,6 +202,13 @@ def a_call_shows_its_race(page):
     choose(page, "Calls")
     shows(page, "/test.Work/Do", "eu-1 ●won", "eu-2 ▲stopped", "ms after the winner")
     look(page, "calls")
+    choose(page, "Requests")
+    choose(page, "Hedged or retried")
+    shows(page, "ran twice")
+    look(page, "requests")
+    choose(page, "test.Work/Do")
+    shows(page, "1. first to eu-", "won OK", "matched by time")
+    look(page, "request")
 
 
 def others_can_change_nothing(page, link, root):

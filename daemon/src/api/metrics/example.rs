@@ -119,6 +119,7 @@ pub fn example() -> Vec<Family> {
     let mut measured = measured();
     let fleet = Arc::make_mut(&mut measured.fleet);
     fleet.wards.push(service("web", Calls::Well, &[("db", Calls::Well)]));
+    fleet.wards[0].copies.get_or_insert_default();
     fleet.proxies.push(v1::Proxy { totals: vec![Default::default()], ..Default::default() });
     fleet.nodes[0].info.get_or_insert_default().started_at = Some(Default::default());
     let states = (1..).map_while(|number| v1::JobState::try_from(number).ok());

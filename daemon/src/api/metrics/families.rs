@@ -221,6 +221,11 @@ fn wards(fleet: &v1::Fleet) -> Vec<Family> {
             .series(of(&|ward| gauge(ward.incarnation as f64))),
         metric("wardkeep_ward_restarts_total", "Restarts of the ward by a steward, not by operators")
             .series(of(&|ward| count(ward.restarts))),
+        metric(
+            "wardkeep_ward_copies_replaced_total",
+            "Copies that have failed, were outliers or were recycled",
+        )
+        .series(of(&|ward| count(ward.copies.as_ref()?.replaced))),
         metric("wardkeep_ward_work_in_progress", "Units of work in progress")
             .series(of(&|ward| gauge(ward.work_in_progress as f64))),
         metric(

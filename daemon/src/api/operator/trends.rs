@@ -1,4 +1,4 @@
-//! The figures of each node and ward over the last hour, in about 1 KiB for each.
+//! The figures of each node and ward over the last hour, in less than 2 KiB for each.
 //!
 //! Each figure has at most [`POINTS`] values. At first a value covers a few seconds. Whenever there is no room for more,
 //! pairs of values are merged, until each covers a minute. From then on, the oldest is dropped.
@@ -11,7 +11,7 @@ use tokio::{
     time::{MissedTickBehavior, interval},
 };
 use wardkeep_proto::{duration, timestamp, v1};
-use wardkeep_report::names::short_name;
+use wardkeep_report::{format::fraction_ms, names::short_name, services};
 use wardkeep_server::wire::to_duration;
 
 const POINTS: usize = 60;
@@ -40,15 +40,26 @@ struct Series {
     totals: Option<[u64; 2]>,
 }
 
-/// Restarts, calls a second, oldest work, memory.
-type Sample = [f32; 4];
+/// Restarts, calls a second, oldest work, memory, p50, p99.
+type Sample = [f32; 6];
 
 /// For each figure: the value for `a` and `b` together, if `b` covers this share of their time.
-const COMBINE: [fn(f32, f32, f32) -> f32; 4] =
-    [|a, b, _| a + b, |a, b, share| a + (b - a) * share, |a, b, _| a.max(b), |a, b, _| a.max(b)];
+const COMBINE: [fn(f32, f32, f32) -> f32; 6] =
+    [|a, b, _| a + b, |a, b, share| a + (b - a) * share, highest, highest, highest, highest];
 
-fn figures(trend: &mut v1::Trend) -> [&mut Vec<f32>; 4] {
-    [&mut trend.restarts, &mut trend.calls_per_second, &mut trend.oldest_work_ms, &mut trend.memory_bytes]
+fn highest(a: f32, b: f32, _share: f32) -> f32 {
+    a.max(b)
+}
+
+fn figures(trend: &mut v1::Trend) -> [&mut Vec<f32>; 6] {
+    [
+        &mut trend.restarts,
+        &mut trend.calls_per_second,
+        &mut trend.oldest_work_ms,
+        &mut trend.memory_bytes,
+        &mut trend.p50_ms,
+        &mut trend.p99_ms,
+    ]
 }
 
 /// Samples the snapshots that the fleet publishes.
@@ -82,12 +93,15 @@ impl Trends {
                 [0, 1].map(|i| totals[i].checked_sub(last[i]).unwrap_or(totals[i]) as f32);
             let oldest = to_duration(ward.oldest_work).unwrap_or_default().as_millis() as f32;
             let memory = ward.usage.map_or(0.0, |usage| usage.resident_bytes as f32);
-            let mut sample = [restarts, calls / INTERVAL.as_secs_f32(), oldest, memory];
+            let results = services::results(ward).filter(|it| it.per_second > 0.0);
+            let [p50, p99] =
+                results.map_or([0.0; 2], |it| [it.p50, it.p99].map(|time| fraction_ms(time) as f32));
+            let mut sample = [restarts, calls / INTERVAL.as_secs_f32(), oldest, memory, p50, p99];
             if ward.state() == v1::WardState::Unknown {
                 (sample, series.totals) = Default::default();
             }
             let node = nodes.entry(&ward.node).or_default();
-            *node = [node[0] + sample[0], node[1] + sample[1], node[2].max(sample[2]), 0.0];
+            *node = [node[0] + sample[0], node[1] + sample[1], node[2].max(sample[2]), 0.0, 0.0, 0.0];
             self.put(name, series, sample);
         }
         for (node, info) in fleet.nodes.iter().filter_map(|node| Some((node, node.info.as_ref()?))) {

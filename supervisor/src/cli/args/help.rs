@@ -4,7 +4,7 @@ use clap::Command;
 
 const GROUPS: [(&str, &[&str]); 6] = [
     ("Run services", &["up", "init", "proxy", "serve"]),
-    ("See what happens", &["status", "top", "web", "graph", "explain", "events", "error"]),
+    ("See what happens", &["status", "top", "web", "requests", "graph", "explain", "events", "error"]),
     ("Operate", &["deploy", "ward", "node", "group", "config"]),
     ("Make calls", &["call", "job", "health"]),
     ("Secure and back up", &["tls", "join", "store"]),

@@ -12,6 +12,7 @@ pub(super) mod help;
 mod job;
 pub(crate) mod list;
 mod node;
+mod requests;
 pub(crate) mod serve;
 pub(crate) mod store;
 pub(crate) mod tls;
@@ -36,7 +37,11 @@ pub use crate::cli::args::{
     },
     list::{ErrorListArgs, ErrorSort, GroupListArgs, GroupSort, ListArgs, OfNodes, Sort},
     node::{DrainLimit, NodeCommand},
-    serve::{HttpArgs, LogArgs, LogFormat, MethodArgs, ProxyArgs, Serve, ServeNode, ServeSupervisor, UpArgs},
+    requests::RequestsArgs,
+    serve::{
+        AccessLogArgs, HttpArgs, LogArgs, LogFormat, MethodArgs, ProxyArgs, Serve, ServeNode,
+        ServeSupervisor, UpArgs,
+    },
     store::{StoreArgs, StoreCommand, TransferArgs},
     tls::{JoinArgs, TlsCommand, TokenArgs},
     ward::{LogsArgs, WardCommand, WardRestart, WardTarget},
@@ -156,6 +161,14 @@ pub enum Command {
         wardkeep deploy thumbs --release v1.4 --watch 10m\n  wardkeep deploy thumbs --undo\n  wardkeep deploy --node shop-4"
     )]
     Deploy(DeployArgs),
+    /// List recent, slow and failed requests, and show the attempts of one
+    #[command(
+        after_help = "TOOK is the time until the reply began. QUEUED is the part of it that the request waited in \
+        wardkeep, and not for your program.\n\n\
+        Examples:\n  wardkeep requests --failed --since 5m\n  wardkeep requests shop --slow\n  \
+        wardkeep requests -f --route /checkout\n  wardkeep requests 5e0c91d7"
+    )]
+    Requests(RequestsArgs),
     /// List errors, and look one up by its ID
     #[command(subcommand)]
     Error(ErrorCommand),

@@ -27,7 +27,7 @@ const VERBS: [(&str, &str); 12] = [
 ];
 
 /// Verbs that need no noun, and names that other tools use for our commands.
-const SHORT: [(&str, &[&str]); 14] = [
+const SHORT: [(&str, &[&str]); 16] = [
     ("logs", &["ward", "logs"]),
     ("log", &["ward", "logs"]),
     ("tail", &["ward", "logs"]),
@@ -39,6 +39,9 @@ const SHORT: [(&str, &[&str]); 14] = [
     // So does `graph`.
     ("g", &["group"]),
     ("gr", &["group"]),
+    // And `requests`.
+    ("r", &["restart"]),
+    ("re", &["restart"]),
     ("drain", &["node", "drain"]),
     ("undrain", &["node", "undrain"]),
     ("forget", &["node", "forget"]),

@@ -79,7 +79,7 @@ async fn ls(session: &Session, args: &ErrorListArgs) -> Result<Exit, Failure> {
     )
 }
 
-async fn find(session: &Session, id: &str) -> Result<Error, Failure> {
+pub(super) async fn find(session: &Session, id: &str) -> Result<Error, Failure> {
     // Lists add an ellipsis to a short ID. It may be pasted.
     let request = session.request(GetErrorRequest { id: id.trim_end_matches('…').to_owned() });
     session.answer(&session.supervisor, session.operator().await?.get_error(request)).await

@@ -60,6 +60,20 @@ impl Folder {
         text
     }
 
+    /// Waits until `wardkeep requests` lists so many.
+    pub(super) async fn requests(&self, flags: &str, count: usize) -> Vec<serde_json::Value> {
+        let begun = tokio::time::Instant::now();
+        loop {
+            let (_, text) = self.run(format!("requests -o jsonl -n 1000 {flags}").trim()).await;
+            let records = text.lines().filter(|line| line.contains("wardkeep.request/v1"));
+            if records.clone().count() == count {
+                return records.map(|line| line.parse().unwrap()).collect();
+            }
+            assert!(begun.elapsed() < wardkeep_kit::PATIENCE, "not {count} with {flags}:\n{text}");
+            sleep(Duration::from_millis(100)).await;
+        }
+    }
+
     /// Starts `up`, and waits until a call is answered.
     async fn up(&self, args: &str) -> (Process, Client) {
         let mut command = self.command(format!("up --listen 127.0.0.1:0 {args}").trim());
@@ -119,6 +133,13 @@ async fn a_server_without_reflection_is_hedged_and_healed_by_one_command_and_con
             (missing.message(), missing.metadata().get("x-shelf").unwrap().as_bytes()),
             ("no such photo", &b"7"[..])
         );
+        let id = missing.metadata().get("wardkeep-error-id").unwrap().to_str().unwrap();
+        let record = folder.requests(id, 1).await.remove(0);
+        assert_eq!(
+            [&record["ward"], &record["outcome"], &record["status"]["grpc"]],
+            ["app", "answered", "NOT_FOUND"]
+        );
+        assert!(record["request_bytes"] == 14 && record["attempts"][0]["copy"].is_u64(), "{record}");
         let invalid = client.call("Do", "invalid").await.unwrap_err();
         assert!(String::from_utf8_lossy(invalid.details()).contains("too wide"), "{invalid:?}");
 

@@ -4,6 +4,7 @@ mod deploys;
 mod differential;
 mod healing;
 mod readiness;
+mod requests;
 mod reverse_proxy;
 mod routes;
 mod sessions;

@@ -206,12 +206,26 @@ class Handler(BaseHTTPRequestHandler):
         self.reply("bad record", 500)
 
     def on_raise(self, _):
-        """Like many frameworks, it prints the traceback after the reply."""
         try:
             raise LookupError(f"nothing for {self.path.split('/')[2]}")
         except LookupError:
-            self.reply("sorry", 500)
             traceback.print_exc()
+            self.reply("sorry", 500)
+
+    def on_fault(self, query):
+        """The query is NAME-FAULT, and only the first run of each meets its fault. Each run is noted."""
+        with open("runs", "a") as notes:
+            print(query, file=notes)
+        fault = query.split("-")[1]
+        if fault == "always":
+            return self.reply("sorry", 500)
+        if self.is_hedge(query):
+            return self.reply("second")
+        if fault == "dies":
+            os._exit(1)
+        if fault == "hangs":
+            select.select([self.connection], [], [], 5)
+        return self.reply("first", 500 if fault == "fails" else 200)
 
     def on_first(self, query):
         """The first request is served long after a second one has got the status in the query."""
