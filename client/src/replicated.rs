@@ -163,7 +163,7 @@ impl Replicated {
         self.send_recorded(request, None)
     }
 
-    /// Like [`send`](Self::send). `record` is told the attempts.
+    /// Like [`send`](Self::send). Passes the attempts to `record`.
     #[doc(hidden)]
     pub fn send_recorded(&self, mut request: Request<Body>, record: Option<Arc<dyn RecordCall>>) -> Reply {
         let now = Instant::now();

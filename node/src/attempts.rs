@@ -107,8 +107,8 @@ impl AttemptRegistry {
         attempt.withdraw()
     }
 
-    fn leave(&self, ticket: &mut Ticket, now: Instant) {
-        let Ticket { name, attempt, arrival, arrived, .. } = ticket;
+    fn leave(ticket: &mut Ticket, now: Instant) {
+        let Ticket { calls, name, attempt, arrival, arrived } = ticket;
         let mut ended = Ended {
             name: *name,
             end: attempt.finish(now),
@@ -118,7 +118,7 @@ impl AttemptRegistry {
             notes: std::mem::take(&mut attempt.notes.lock()),
         };
 
-        let mut shard = self.shard(name);
+        let mut shard = calls.shard(name);
         shard.in_flight.remove(name);
         let method = &mut ended.arrival.method;
         if method.len() > MAX_METHOD_BYTES {
@@ -134,6 +134,11 @@ impl AttemptRegistry {
     fn known(&self) -> usize {
         let shards = self.shards.iter().map(|shard| shard.lock());
         shards.map(|shard| shard.in_flight.len() + shard.ended.recent().len()).sum()
+    }
+
+    #[cfg(test)]
+    fn kept(&self) -> usize {
+        self.shards.iter().map(|shard| shard.lock().ended.all().count()).sum()
     }
 }
 
@@ -281,7 +286,7 @@ pub(crate) struct Ticket {
 
 impl Drop for Ticket {
     fn drop(&mut self) {
-        self.calls.clone().leave(self, Instant::now());
+        AttemptRegistry::leave(self, Instant::now());
     }
 }
 
@@ -398,11 +403,15 @@ mod tests {
         let held: Vec<_> = (0..5_000).filter_map(|attempt| enter(&calls, (id, attempt))).collect();
         assert_eq!(held.len(), MAX_IN_FLIGHT_PER_SHARD);
         drop(held);
+        // They have all ended without a reply, so the older ones are of one kind.
+        let kept = MAX_ENDED_PER_SHARD + MAX_REMARKABLE_PER_SHARD;
+        assert_eq!(calls.kept(), kept);
         assert_eq!(calls.known(), MAX_ENDED_PER_SHARD);
         for _ in 0..50_000 {
             drop(enter(&calls, (Uuid::now_v7(), 1)));
         }
         assert!(calls.known() <= SHARDS * MAX_ENDED_PER_SHARD);
+        assert!(calls.kept() <= SHARDS * kept);
         assert!(enter(&calls, (id, 1)).is_some());
     }
 }

@@ -17,6 +17,14 @@ pub fn duration(d: Duration) -> prost_types::Duration {
     prost_types::Duration { seconds: d.as_secs().cast_signed(), nanos: d.subsec_nanos().cast_signed() }
 }
 
+/// Converts a protobuf duration. `None` if it is absent, negative or invalid.
+pub fn to_duration(d: Option<prost_types::Duration>) -> Option<Duration> {
+    // prost's own conversion is not used: it normalizes first, which overflows on the most negative values.
+    let d = d?;
+    let nanos = u32::try_from(d.nanos).ok().filter(|nanos| *nanos < 1_000_000_000)?;
+    Some(Duration::new(u64::try_from(d.seconds).ok()?, nanos))
+}
+
 /// Converts to a protobuf timestamp.
 pub fn timestamp(at: DateTime<Utc>) -> prost_types::Timestamp {
     prost_types::Timestamp { seconds: at.timestamp(), nanos: at.timestamp_subsec_nanos().cast_signed() }

@@ -67,7 +67,7 @@ pub mod tls;
 pub mod trace;
 
 pub use crate::{
-    convert::{cut, date, duration, machine_name, new_id, prefix, timestamp},
+    convert::{cut, date, duration, machine_name, new_id, prefix, timestamp, to_duration},
     error::{Error, Kind, ResultExt},
 };
 

@@ -123,10 +123,10 @@ impl Call {
                 })
             }
         };
-        // The reply may have been made for another call.
         if let Some(attempt) = self.attempt() {
             attempt.notes.lock().reply.code = Some(Code::ResourceExhausted);
         }
+        // The reply may have been made for another call.
         self.add_fate_and_load(response.headers_mut());
         response
     }

@@ -125,9 +125,7 @@ impl Call {
             }
             Err(error) => {
                 // Its record is closed with the guard.
-                if let Some(attempt) = self.attempt() {
-                    attempt.notes.lock().reply.set_error(&error);
-                }
+                self.note_error(&error);
                 drop(guard);
                 self.fail(error)
             }

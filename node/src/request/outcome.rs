@@ -92,7 +92,7 @@ impl Call {
         self.parts.copy.lock().as_deref().map(look)
     }
 
-    /// Notes that the reply begins with this head. A proxy is told what has happened here.
+    /// Notes that the reply begins with this head. For a proxy, adds the header `wardkeep-runs`.
     pub(crate) fn note_reply(&self, head: &mut HeaderMap) {
         let Some(attempt) = self.attempt() else { return };
         if self.is_recorded {
@@ -104,10 +104,15 @@ impl Call {
         notes.reply.code.get_or_insert(Code::Ok);
     }
 
-    pub(crate) fn count_error(&self, error: &Error) {
+    /// Adds the error to the record of the attempt.
+    pub(super) fn note_error(&self, error: &Error) {
         if let Some(attempt) = self.attempt() {
             attempt.notes.lock().reply.set_error(error);
         }
+    }
+
+    pub(crate) fn count_error(&self, error: &Error) {
+        self.note_error(error);
         self.count(Outcome::of(error.code(), error.what(), self.timing.worked()), Some(error));
     }
 

@@ -21,8 +21,7 @@ pub const SLOW: Duration = Duration::from_millis(100);
 
 /// A time in a record. One that is absent or absurd is zero, so that times can be added.
 pub fn time(given: Option<prost_types::Duration>) -> Duration {
-    let valid = given.filter(|it| it.seconds < i32::MAX.into()).and_then(|it| it.try_into().ok());
-    valid.unwrap_or_default()
+    crate::to_duration(given.filter(|it| it.seconds < i32::MAX.into())).unwrap_or_default()
 }
 
 /// For how long a server has had an attempt.
@@ -51,4 +50,17 @@ pub fn queued(took: Duration, attempts: &[RequestAttempt]) -> Duration {
         covered_until = covered_until.max(end);
     }
     left
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::v1::RequestQuery;
+
+    #[test]
+    fn the_most_negative_time_counts_as_zero() {
+        let absurd = Some(prost_types::Duration { seconds: i64::MIN, nanos: i32::MIN });
+        assert_eq!(time(absurd), Duration::ZERO);
+        assert!(query::wants_age(&RequestQuery { min_age: absurd, ..Default::default() }, Duration::ZERO));
+    }
 }

@@ -29,7 +29,7 @@ pub fn limit(query: &RequestQuery) -> usize {
 
 /// Whether a query wants a request that has ended so long ago.
 pub fn wants_age(query: &RequestQuery, age: Duration) -> bool {
-    let as_old = |limit: prost_types::Duration| Duration::try_from(limit).unwrap_or_default();
+    let as_old = |limit: prost_types::Duration| crate::to_duration(Some(limit)).unwrap_or_default();
     query.max_age.is_none_or(|most| age <= as_old(most))
         && query.min_age.is_none_or(|least| age >= as_old(least))
 }

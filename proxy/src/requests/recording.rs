@@ -91,7 +91,7 @@ impl Recording {
         }
     }
 
-    /// Who is told the attempts.
+    /// Receives the attempts of the request.
     pub(crate) fn for_channel(&self) -> Option<Arc<dyn RecordCall>> {
         Some(self.0.clone()?)
     }

@@ -7,6 +7,7 @@ mod packing;
 use std::time::Duration;
 
 use chrono::{DateTime, Utc};
+pub use wardkeep_proto::to_duration;
 use wardkeep_proto::{date, duration, timestamp, v1};
 use wardkeep_steward as steward;
 
@@ -30,14 +31,6 @@ macro_rules! convert {
             $($($a::$A::$other)|+ => $b::$B::$as,)?
         }
     };
-}
-
-/// Converts a protobuf duration. `None` if it is absent, negative or invalid.
-pub fn to_duration(d: Option<prost_types::Duration>) -> Option<Duration> {
-    // prost's own conversion is not used: it normalizes first, which overflows on the most negative values.
-    let d = d?;
-    let nanos = u32::try_from(d.nanos).ok().filter(|nanos| *nanos < 1_000_000_000)?;
-    Some(Duration::new(u64::try_from(d.seconds).ok()?, nanos))
 }
 
 /// Converts a ward's spec for the steward.
