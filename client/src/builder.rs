@@ -99,6 +99,13 @@ impl ReplicatedBuilder {
         self
     }
 
+    /// Whether each call runs only once, and its record says what would have been sent. A quorum cannot work then.
+    #[doc(hidden)]
+    pub fn only_observe(mut self, observes: bool) -> Self {
+        self.settings.observes = observes;
+        self
+    }
+
     /// The [members](Self::members) do not speak gRPC. `translate` makes a channel to each, from a function that connects to
     /// it. The channel also has to answer health checks.
     #[doc(hidden)]

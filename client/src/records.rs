@@ -6,7 +6,7 @@ use tokio::time::Instant;
 use uuid::Uuid;
 use wardkeep_proto::{
     requests::Attempt,
-    v1::{NotHedged, RequestList, RequestQuery},
+    v1::{NotHedged, RequestList, RequestQuery, WouldHave},
 };
 
 use crate::Member;
@@ -23,6 +23,8 @@ pub struct SentCall {
     pub attempts: Vec<Attempt>,
     /// Why it has got no hedge.
     pub not_hedged: NotHedged,
+    /// What the channel has left out.
+    pub would_have: WouldHave,
 }
 
 /// Keeps the record of one request.

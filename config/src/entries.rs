@@ -30,7 +30,7 @@ use crate::{
 /// What a change to a key does: the part of a file, the effect, and the keys that have it.
 pub const ON_CHANGE: [(&str, ConfigEffect, &[&str]); 27] = [
     ("node", Refused, &["name", "listen", "supervisor", "advertise", "insecure"]),
-    ("node", Refused, &["machine", "zone", "labels", "output_dir", "ephemeral"]),
+    ("node", Refused, &["machine", "zone", "labels", "output_dir", "ephemeral", "observe"]),
     (
         "supervisor",
         Refused,

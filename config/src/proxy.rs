@@ -125,6 +125,8 @@ pub struct ProxyFile {
     pub access_log_format: Option<AccessLogFormat>,
     /// Keep the queries of requests, in the access log and for `wardkeep requests`. They often have secrets.
     pub log_queries: bool,
+    /// Repeat and refuse nothing by wardkeep's own judgement, and record what it would have done.
+    pub observe: bool,
     /// Settings of single methods.
     method: Vec<MethodEntry>,
     /// For `up`: the HTTP wards of its own file that its entrance serves.
@@ -194,6 +196,15 @@ impl ProxyFile {
                     channel.policy_for(&method.path(), own.map_err(|why| format!("method {name}: {why}"))?);
             }
         }
+        let has_quorum =
+            default == PolicyArg::Quorum || self.method.iter().any(|it| it.policy == Some(PolicyArg::Quorum));
+        if self.observe && has_quorum {
+            return Err(
+                "with observe each call runs once, but a quorum needs several replies; remove one of them"
+                    .to_owned(),
+            );
+        }
+        channel = channel.only_observe(self.observe);
         patterns::check(&self.safe).map_err(|why| format!("safe: {why}"))?;
         patterns::check(&self.idempotent).map_err(|why| format!("idempotent: {why}"))?;
         channel = channel.idempotent_patterns(self.patterns());

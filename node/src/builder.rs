@@ -158,6 +158,13 @@ impl NodeBuilder {
         self
     }
 
+    /// Lets the node repeat, refuse and replace nothing by its own judgement, and record what it would have done. It still
+    /// restarts wards that have ended, and keeps the limits and timeouts that you have set. Clients have their own policies.
+    pub fn observe(mut self) -> Self {
+        self.info.observes = true;
+        self
+    }
+
     /// Adds a ward. Wards start in the order in which you add them, and stop in reverse order. A ward waits for an
     /// earlier one to be ready only in a `rest_for_one` group, or with [`after`](crate::TaskWard::after).
     pub fn ward(mut self, ward: impl Into<Ward>) -> Self {
@@ -431,8 +438,14 @@ impl NodeBuilder {
         let (owner_requests, inbox) = mpsc::channel(OWNER_REQUEST_QUEUE);
         let (snapshots, snapshot) = Snapshots::new();
         let handle = NodeHandle { owner_requests, snapshot, address };
-        let mut host =
-            WardTable::new(name.clone(), Handle::current(), wards, error_buffer.clone(), call_limits);
+        let mut host = WardTable::new(
+            name.clone(),
+            Handle::current(),
+            wards,
+            error_buffer.clone(),
+            call_limits,
+            self.info.observes,
+        );
         host.state = state;
         if let Some(dir) = self.output_dir.map(|dir| dir.join(&*name)) {
             output_files::check(&dir).map_err(NodeError::Misconfigured)?;

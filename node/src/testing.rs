@@ -78,7 +78,7 @@ impl TestContext {
     pub fn new(ward: &str) -> Self {
         let error_buffer = ErrorBuffer::new();
         let runtime = tokio::runtime::Handle::current();
-        let (home, _) = Home::new("test".into(), runtime, error_buffer.clone(), Arc::default());
+        let (home, _) = Home::new("test".into(), runtime, error_buffer.clone(), Arc::default(), false);
         let incarnation = Incarnation::new(home, ward.into(), 0, 1, None, false);
         Self { context: WardContext::of_ward(incarnation.clone()), incarnation, error_buffer }
     }

@@ -78,6 +78,10 @@ pub const RECORDED: HeaderName = HeaderName::from_static("wardkeep-recorded");
 #[doc(hidden)]
 pub const RUNS: HeaderName = HeaderName::from_static("wardkeep-runs");
 
+/// `1` says that the node would have queued or refused this attempt without `--observe`. Sent with [`RUNS`].
+#[doc(hidden)]
+pub const WOULD_LIMIT: HeaderName = HeaderName::from_static("wardkeep-would-limit");
+
 /// The attempt's number, from 1.
 pub const ATTEMPT: HeaderName = HeaderName::from_static("wardkeep-attempt");
 

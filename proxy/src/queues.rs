@@ -29,7 +29,7 @@ impl Queues {
         let mut by_members = BTreeMap::new();
         let with_queue = |service: Option<String>| {
             let names = members.iter().filter(|it| serves(it, service.as_deref())).map(|it| &it.name);
-            let new = || WorkerQueue::new(workers, file.max_wait, file.default_deadline);
+            let new = || WorkerQueue::new(workers, file.max_wait, file.default_deadline, file.observe);
             let queue = by_members.entry(Vec::from_iter(names)).or_insert_with(new).clone();
             (service, queue)
         };
@@ -41,7 +41,13 @@ impl Queues {
         let record = recording.for_channel();
         let Some(queue) = self.find(channel, &request) else { return channel.send_recorded(request, record) };
         let channel = channel.clone();
-        Box::pin(queue.send(request, move |request| channel.send_recorded(request, record)))
+        let recording = recording.clone();
+        Box::pin(queue.send(request, move |request, would_be_limited| {
+            if would_be_limited {
+                recording.would_be_limited();
+            }
+            channel.send_recorded(request, record)
+        }))
     }
 
     /// Also tells the queue how many members are ready.

@@ -32,6 +32,7 @@ pub struct WayOut {
     own: Member,
     directory: Option<String>,
     tls: Option<Credentials>,
+    observes: bool,
     started: OnceCell<Started>,
 }
 
@@ -50,16 +51,18 @@ impl WayOut {
         address: SocketAddr,
         directory: Option<String>,
         tls: Option<Credentials>,
+        observes: bool,
     ) -> Arc<Self> {
         let address = reachable(address);
         // Without TLS, the call would have the rights of the node's user, and not those of its certificate.
         let uri = format!("{}://{address}", if tls.is_some() { "https" } else { "http" });
         let own = v1::NodeInfo { name, uri, ..Default::default() }.into();
-        Arc::new(Self { own, directory, tls, started: OnceCell::new() })
+        Arc::new(Self { own, directory, tls, observes, started: OnceCell::new() })
     }
 
     fn start(&self) -> Result<Started, BoxError> {
-        let file = ProxyFile::default();
+        let mut file = ProxyFile::default();
+        file.observe = self.observes;
         let (mut channel, mut given) = super::check(&file, self.tls.is_some())?;
         match &self.directory {
             Some(directory) => channel = channel.directory(directory, ""),

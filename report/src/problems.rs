@@ -352,6 +352,12 @@ impl Findings {
             self.notices
                 .push(it.is("clock", format!("the clock of node {name} is {far} {way} the supervisor's")));
         }
+        if node.attending && node.info.as_ref().is_some_and(|info| info.observes) {
+            let text = format!(
+                "node {name} only observes: it repeats, refuses and replaces nothing by its own judgement"
+            );
+            self.notices.push(it.is("observes", text));
+        }
         if let Some(growth) = node.memory_growth.as_ref().filter(|_| node.attending) {
             self.notices.push(it.is("memory", grows(&format!("node {name}"), growth)));
         }

@@ -3,14 +3,16 @@
 use std::time::Duration;
 
 use wardkeep_proto::{
-    requests::{SLOW, query::SHORT_ID, time},
+    requests::{SLOW, query::SHORT_ID, time, totals, would_have_words},
     v1::{
-        AttemptEnding, AttemptReason, NotHedged, ReplyStatus, RequestAttempt, RequestOutcome, RequestRecord,
+        AttemptEnding, AttemptReason, Fleet, NotHedged, ReplyStatus, RequestAttempt, RequestOutcome,
+        RequestRecord,
     },
 };
 
 use crate::{
     format::{short_duration, some},
+    names::short_name,
     words::{Tone, code_name, word},
 };
 
@@ -72,6 +74,42 @@ pub fn explain(reason: NotHedged) -> &'static str {
     }
 }
 
+/// `hedged and retried`.
+pub fn would_have(record: &RequestRecord) -> Option<String> {
+    some(&would_have_words(record.would_have).join(" and ")).map(str::to_owned)
+}
+
+/// What would have been done to the requests and the copies of a ward without `--observe`.
+pub struct Observed {
+    pub hedged: u64,
+    pub retried: u64,
+    pub limited: u64,
+    pub replaced: u64,
+}
+
+impl Observed {
+    /// For the wards of this name. `None` if none of their proxies and nodes observes.
+    pub fn of(fleet: &Fleet, name: &str) -> Option<Self> {
+        let wards = || fleet.wards.iter().filter(|it| short_name(it) == name);
+        let mut nodes = fleet.nodes.iter().flat_map(|node| &node.info);
+        let is_observed = nodes.any(|node| node.observes && wards().any(|it| it.node == node.name))
+            || fleet
+                .proxies
+                .iter()
+                .any(|proxy| proxy.observes && proxy.totals.iter().any(|it| it.ward == name));
+
+        let of_proxies = totals::of_ward(&fleet.proxies, name).unwrap_or_default();
+        let limited = wards().flat_map(|it| &it.results).map(|it| it.would_have_limited);
+        let replaced = wards().flat_map(|it| &it.copies).map(|it| it.would_have_replaced);
+        is_observed.then(|| Self {
+            hedged: of_proxies.would_have_hedged,
+            retried: of_proxies.would_have_retried,
+            limited: limited.fold(of_proxies.would_have_limited, u64::saturating_add),
+            replaced: replaced.fold(0, u64::saturating_add),
+        })
+    }
+}
+
 /// What is remarkable about a request, for a list. Empty for most.
 pub fn note(record: &RequestRecord) -> String {
     let has = |reason| record.attempts.iter().any(|it| it.reason() == reason);
@@ -92,6 +130,7 @@ pub fn note(record: &RequestRecord) -> String {
         2 => parts.push("ran twice".to_owned()),
         runs => parts.push(format!("ran {runs} times")),
     }
+    parts.extend(would_have(record).map(|words| format!("would have {words}")));
     parts.extend(not_hedged(record).map(|reason| format!("no hedge: {}", word(reason))));
 
     // The error of a program's own page says no more than its status.

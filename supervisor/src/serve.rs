@@ -283,11 +283,13 @@ pub fn node(args: ServeNode, log_args: &LogArgs) -> LocalBoxFuture<'_, Result<()
             ("listen", args.listen.is_some()),
             ("supervisor", args.supervisor.is_some()),
             ("insecure", args.insecure),
+            ("observe", args.observe),
         ]);
-        let (file, configuration) = match &args.config {
+        let (mut file, configuration) = match &args.config {
             Some(path) => config::node(path, &given).map_err(ServeError::Usage)?,
             None => Default::default(),
         };
+        file.observe |= args.observe;
         let telemetry = log("wardkeep-node", log_args)?;
         let shutdown = shutdown_signal();
         let name = args.name.or(file.name.clone()).map(|name| name.replace("{hostname}", machine_name()));
@@ -327,7 +329,7 @@ pub fn node(args: ServeNode, log_args: &LogArgs) -> LocalBoxFuture<'_, Result<()
             return Ok(builder.check(&listen).await?);
         }
         let node = builder.bind(&listen).await?;
-        node.give_way_out(proxy::WayOut::new(name, node.local_addr(), supervisors, tls));
+        node.give_way_out(proxy::WayOut::new(name, node.local_addr(), supervisors, tls, file.observe));
         let handle = node.handle();
         let result = run_with_reload(node.run_until(shutdown), async || handle.reload().await).await;
         drop(telemetry);
@@ -349,6 +351,9 @@ fn node_builder(
     builder = with(builder, file.machine.clone(), NodeBuilder::machine);
     builder = with(builder, file.zone.clone(), NodeBuilder::zone);
     builder = with(builder, file.output_dir.clone(), NodeBuilder::output_dir);
+    if file.observe {
+        builder = builder.observe();
+    }
     if file.ephemeral {
         builder = builder.ephemeral();
     }
@@ -408,6 +413,7 @@ pub fn proxy(
             args.directory.or(global.supervisor).or(file.directory).map(|text| addresses(&text, joins));
         file.directory = directory.transpose().map_err(|wrong| ServeError::Usage(wrong.message))?;
         file.insecure |= args.insecure;
+        file.observe |= args.observe;
         file.allow_credentials |= args.allow_credentials;
         // Otherwise the warnings come when the channel is built.
         let _warnings = args.check.then(|| log("wardkeep-proxy", log_args)).transpose()?;

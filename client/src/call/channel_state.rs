@@ -42,6 +42,7 @@ pub(crate) struct Settings {
     pub(crate) hedging_limits: HedgingLimits,
     pub(crate) observer: Option<Arc<dyn CallObserver>>,
     pub(crate) keeps_statuses: bool,
+    pub(crate) observes: bool,
 }
 
 impl Default for Settings {
@@ -58,6 +59,7 @@ impl Default for Settings {
             observer: None,
             find_records: None,
             keeps_statuses: false,
+            observes: false,
         }
     }
 }

@@ -114,6 +114,7 @@ pub(crate) fn call(
             until: allowed,
             call: info,
             session,
+            observes: settings.observes,
             ..rules::of(plan, level, settings.fatal, |percent| latencies().percentile(started, percent))
         };
         let call = Call {

@@ -167,6 +167,8 @@ pub(crate) struct Rules {
     pub(crate) call: CallInfo,
     /// The key of its session, if it has one. Another member then gets it only if the first is gone or leaving.
     pub(crate) session: Option<u64>,
+    /// Hedges and retries are only noted.
+    pub(crate) observes: bool,
 }
 
 impl Rules {

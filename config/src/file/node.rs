@@ -42,6 +42,8 @@ pub struct NodeFile {
     /// Something else replaces this node under a new name, as Kubernetes does with pods. Once it is gone, the supervisor
     /// forgets it, unless no other node hosts one of its wards.
     pub ephemeral: bool,
+    /// Repeat, refuse and replace nothing by wardkeep's own judgement, and record what it would have done.
+    pub observe: bool,
     /// The folder for the output of programs. Without it, their output is only in memory.
     pub output_dir: Option<PathBuf>,
     /// `${NAME}` in the texts of this file is replaced by the node's variable.

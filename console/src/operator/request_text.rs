@@ -11,7 +11,7 @@ use wardkeep_proto::{
 use wardkeep_report::{
     format::{bytes, count, one_line, rfc3339, some},
     names::short_name,
-    requests::{self, span},
+    requests::{self, Observed, span},
     words::word,
 };
 
@@ -107,6 +107,9 @@ pub(crate) fn facts(record: &RequestRecord) -> Table {
         table.fact("streamed", format!("for another {}", span(lasted - took)));
     }
     table.fact("ran", count(requests::runs(record), "time"));
+    if let Some(words) = requests::would_have(record) {
+        table.fact("would have", format!("{words} it, without --observe"));
+    }
     if let Some(reason) = requests::not_hedged(record) {
         table.fact("no hedge", format!("{}: {}", word(reason), requests::explain(reason)));
     }
@@ -198,8 +201,15 @@ pub(crate) fn totals(fleet: &Fleet, ward: &str) -> Option<Table> {
     if let Some(replaced) = copies.map(|it| it.replaced).reduce(u64::saturating_add)
         && (replaced > 0 || !table.rows.is_empty())
     {
-        table
-            .fact("replaced", if replaced == 1 { "1 copy".to_owned() } else { format!("{replaced} copies") });
+        table.fact("replaced", count_copies(replaced));
+    }
+    if let Some(Observed { hedged, retried, limited, replaced }) = Observed::of(fleet, ward) {
+        let limited = count(limited, "request");
+        let replaced = count_copies(replaced);
+        table.fact(
+            "would have",
+            format!("hedged up to {hedged}, retried {retried} and limited {limited}; replaced {replaced}"),
+        );
     }
     (!table.rows.is_empty()).then_some(table)
 }
@@ -208,4 +218,8 @@ pub(crate) fn totals(fleet: &Fleet, ward: &str) -> Option<Table> {
 pub fn totals_text(fleet: &Fleet, ward: &str, out: &Out) -> String {
     let heading = out.paragraph(&format!("WHAT WARDKEEP DID, {TOTALS_SINCE}"), 0);
     totals(fleet, ward).map(|table| format!("\n{heading}{}", table.render(out))).unwrap_or_default()
+}
+
+fn count_copies(copies: u64) -> String {
+    if copies == 1 { "1 copy".to_owned() } else { format!("{copies} copies") }
 }

@@ -114,6 +114,12 @@ impl Fleet {
     pub(crate) fn replace_failing_wards(&mut self) {
         let now = self.now();
         for (ward, cause) in self.namesakes.convicted(now, &self.nodes, &self.steward) {
+            if self.nodes.get(&ward.node).is_some_and(|node| node.info.observes) {
+                self.namesakes.left_running(&ward);
+                let text = format!("without --observe, it would have been restarted: {}", cause.reason);
+                self.add_event(new_event(v1::EventKind::Steward, &ward.node, &ward.ward, text));
+                continue;
+            }
             let actions = self.steward.replace(now, &ward, cause.clone());
             let stopped = actions.iter().find_map(|action| match action {
                 Action::Stop { ward: stopped, incarnation, .. } if *stopped == ward => Some(*incarnation),

@@ -19,7 +19,7 @@ use std::{
 use chrono::{DateTime, Utc};
 use tokio::sync::watch;
 use uuid::Uuid;
-use wardkeep_proto::{date, prefix, timestamp, v1};
+use wardkeep_proto::{date, patterns::ANY_SERVICE, prefix, timestamp, v1};
 
 use self::evidence::{Cleared, Evidence, MEMORY, Running, Scene, Verdict, service_of};
 use crate::fleet::{
@@ -260,6 +260,16 @@ pub(crate) fn ward_with<'a>(node: &'a NodeRecord, service: &str) -> Option<(u32,
         known.ward.spec.as_ref().is_some_and(|spec| spec.services.iter().any(|offered| offered == service))
     };
     node.wards.iter().find(offers).map(|(slot, known)| (*slot, &known.ward))
+}
+
+/// Whether the nodes that would have to refuse a request all run with `--observe`.
+pub(crate) fn is_only_observed(nodes: &Nodes, request: &v1::RequestId) -> bool {
+    let has_service = |node: &&NodeRecord| {
+        !node.left
+            && [service_of(&request.method), ANY_SERVICE].iter().any(|it| ward_with(node, it).is_some())
+    };
+    let mut serving = nodes.values().filter(has_service).peekable();
+    serving.peek().is_some() && serving.all(|node| node.info.observes)
 }
 
 /// The release of a service on a node, where it has died at this time.

@@ -27,6 +27,8 @@ struct Service {
     siblings: Siblings<Arc<str>>,
     /// The node whose ward is being restarted.
     replacing: Option<Arc<str>>,
+    /// The nodes that only observe, and whose wards would have been restarted.
+    observed: Vec<Arc<str>>,
 }
 
 impl Namesakes {
@@ -63,7 +65,7 @@ impl Namesakes {
         }
         self.next_judgement = now + INTERVAL;
         let mut convicted = Vec::new();
-        self.services.retain(|name, Service { siblings, replacing }| {
+        self.services.retain(|name, Service { siblings, replacing, observed }| {
             let id = |node: &Arc<str>| WardId::new(node.clone(), name.clone());
             let phase = |node: &Arc<str>| steward.ward(&id(node)).map(|view| view.phase);
             replacing.take_if(|node| {
@@ -71,7 +73,11 @@ impl Namesakes {
             });
             let is_left = siblings.retain(|node| phase(node) == Some(Phase::Running));
             siblings.judge(now);
+            observed.retain(|node| matches!(siblings.standing(node), Standing::Convicted(_)));
             let convict = |node: &Arc<str>| {
+                if observed.contains(node) {
+                    return None;
+                }
                 let Standing::Convicted(evidence) = siblings.standing(node) else { return None };
                 let ward = nodes.get(node)?.ward(name).filter(|ward| !is_kept(ward))?;
                 let failure = ward.results.as_ref().and_then(|it| it.all.as_ref()?.failure.as_ref());
@@ -92,9 +98,20 @@ impl Namesakes {
         }
     }
 
+    /// Notes that a convicted ward is left running because of `--observe`.
+    pub(crate) fn left_running(&mut self, id: &WardId) {
+        if let Some(service) = self.services.get_mut(&id.ward) {
+            service.observed.push(id.node.clone());
+        }
+    }
+
     /// Why a convicted ward is not restarted, for operators.
     pub(crate) fn why_kept(&self, id: &WardId, ward: &v1::Ward) -> Option<String> {
-        match self.services.get(&id.ward)?.siblings.standing(&id.node) {
+        let service = self.services.get(&id.ward)?;
+        match service.siblings.standing(&id.node) {
+            Standing::Convicted(evidence) if service.observed.contains(&id.node) => {
+                Some(format!("it {evidence}; it is not restarted, because of --observe"))
+            }
             Standing::Hopeless(evidence) => {
                 Some(format!("it {evidence}, also after a restart; it is left running"))
             }

@@ -394,6 +394,21 @@ impl Fleet {
         let at = Some(timestamp(now));
         for request in &verdicts.to_block {
             let why = self.fatal_requests.why(request);
+            if fatal_requests::is_only_observed(&self.nodes, request) {
+                let requests = std::slice::from_ref(request);
+                self.fatal_requests.pardon(requests);
+                let text = format!(
+                    "without --observe, a request to {} would have been blocked: {why}",
+                    methods(requests)
+                );
+                self.add_event(v1::Event {
+                    at,
+                    kind: v1::EventKind::Steward.into(),
+                    text,
+                    ..Default::default()
+                });
+                continue;
+            }
             let error = SupervisorError::FatalRequest { method: request.method.clone(), why };
             let error = self.report(error.into());
             self.fatal_requests.block(now, request, error.id());

@@ -68,6 +68,7 @@ pub(crate) struct Notes {
     /// The time from its arrival until its reply began.
     pub(crate) took: Option<Duration>,
     pub(crate) reply: Reply,
+    pub(crate) would_have: v1::WouldHave,
 }
 
 #[derive(Clone, Debug)]
@@ -186,6 +187,7 @@ impl Ended {
             outcome: self.request_outcome().into(),
             status: Some(self.notes.reply.message()),
             attempts: self.attempt().messages(),
+            would_have: requests::would_have(Some(self.notes.would_have), None),
             ..Default::default()
         }
     }

@@ -59,9 +59,15 @@ pub(crate) struct Ticket {
     is_limited: bool,
     /// The places of that limit that were taken when it was admitted, with its own.
     places: usize,
+    /// See [`Admission::observes`].
+    pub(super) would_be_limited: bool,
 }
 
 impl Ticket {
+    pub(super) fn waited(&self) -> Duration {
+        self.admitted - self.arrived
+    }
+
     fn place(&self) -> Place {
         (self.admitted, self.number)
     }
@@ -125,6 +131,8 @@ pub(crate) struct Admission<T> {
     limit: Limit,
     /// The declared workers of all ready copies. They take the place of the adaptive limit.
     pub(crate) workers: Option<usize>,
+    /// An overload makes no call wait or fail. Those that it would are marked.
+    pub(crate) observes: bool,
     /// Number of admitted calls that have not ended.
     inside: usize,
     waiting: WaitingCalls<(T, Ticket)>,
@@ -144,6 +152,7 @@ impl<T> Admission<T> {
         Self {
             limit,
             workers,
+            observes: false,
             inside: 0,
             waiting: WaitingCalls::new(),
             routes: Routes::default(),
@@ -183,6 +192,9 @@ impl<T> Admission<T> {
 
     /// Most calls that are worked on at a time; `None` if there is no limit.
     pub(crate) fn limit(&self) -> Option<usize> {
+        if self.observes {
+            return self.configured_limit();
+        }
         self.configured_limit().or_else(|| Some(self.overload.as_ref()?.limit.get()))
     }
 
@@ -241,7 +253,7 @@ impl<T> Admission<T> {
         call.route = self.routes.key(call.route);
         let route = self.routes.get(call.route);
         let is_overloaded = route.is_overloaded;
-        let ticket = Ticket {
+        let mut ticket = Ticket {
             call,
             number: self.arrivals,
             arrived: self.now,
@@ -250,10 +262,19 @@ impl<T> Admission<T> {
             answers: self.totals.ended,
             is_limited: is_overloaded && self.workers.is_none(),
             places: 0,
+            would_be_limited: false,
         };
         route.calls += 1;
         if !is_overloaded && self.configured_limit().is_none() || self.has_room() {
             return Arrival::Admitted(self.admit(ticket));
+        }
+
+        if self.observes && self.configured_limit().is_none() {
+            return Arrival::Admitted(self.admit(Ticket {
+                is_limited: false,
+                would_be_limited: true,
+                ..ticket
+            }));
         }
 
         let under_way =
@@ -264,7 +285,9 @@ impl<T> Admission<T> {
             && under_way.is_none()
             && Some(self.waiting.len()) >= self.limit()
             && call.timeout.is_some_and(|timeout| self.is_too_late(self.expected_wait(), timeout));
-        if self.waiting.is_last(position) && (is_hopeless || self.waiting.len() >= self.longest_queue()) {
+        let is_last = self.waiting.is_last(position);
+        ticket.would_be_limited = is_last && is_hopeless;
+        if is_last && (is_hopeless && !self.observes || self.waiting.len() >= self.longest_queue()) {
             self.refuse(&ticket);
             return Arrival::Refused;
         }
@@ -306,11 +329,14 @@ impl<T> Admission<T> {
         if self.waiting.is_empty() || !self.has_place() {
             return None;
         }
-        self.set_aside_stale_calls();
-        let (_, (waiter, ticket)) = self.waiting.next()?;
-        if !self.waiting.is_empty()
-            && ticket.call.timeout.is_some_and(|timeout| self.is_stale(&ticket, timeout))
-        {
+        if !self.observes {
+            self.set_aside_stale_calls();
+        }
+        let (_, (waiter, mut ticket)) = self.waiting.next()?;
+        let is_stale = !self.waiting.is_empty()
+            && ticket.call.timeout.is_some_and(|timeout| self.is_stale(&ticket, timeout));
+        ticket.would_be_limited |= is_stale;
+        if is_stale && !self.observes {
             self.refuse(&ticket);
             return Some(Decision::Refuse(waiter));
         }

@@ -45,12 +45,19 @@ pub(crate) struct QueueSettings {
     /// How many calls each copy handles at once.
     pub(crate) workers: Option<usize>,
     pub(crate) max_wait: Option<Duration>,
+    /// Only the settings above make calls wait or fail. Other rules just mark them.
+    pub(crate) observes: bool,
 }
 
 impl QueueSettings {
     /// Whether calls wait for declared workers, and the user has set no limit for the whole ward.
     pub(crate) fn is_only_for_workers(&self) -> bool {
         self.workers.is_some() && self.limit == Limit::Adaptive
+    }
+
+    /// After this time, a waiting call is refused.
+    fn enforced_max_wait(&self) -> Duration {
+        if self.observes { self.max_wait.unwrap_or(Duration::MAX) } else { self.max_wait() }
     }
 
     /// A queue whose length the user has set needs no other bound.
@@ -129,7 +136,7 @@ pub(crate) struct WaitingCall {
 impl WaitingCall {
     async fn admitted(mut self) -> Result<CallPermit, QueueFull> {
         let queue = &self.queue;
-        let left = || queue.settings.max_wait().saturating_sub(self.arrived.elapsed());
+        let left = || queue.settings.enforced_max_wait().saturating_sub(self.arrived.elapsed());
         loop {
             if let Ok(answer) = timeout(left().min(LOOK_INTERVAL), &mut self.answer).await {
                 // The queue answers all calls.
@@ -156,11 +163,13 @@ impl Drop for WaitingCall {
 
 impl CallQueue {
     pub(crate) fn new(settings: QueueSettings) -> Arc<Self> {
+        let mut admission = Admission::new(settings.limit, settings.workers);
+        admission.observes = settings.observes;
         Arc::new(Self {
             created: Instant::now(),
             settings,
             is_adaptive: settings.limit == Limit::Adaptive && settings.workers.is_none(),
-            admission: Mutex::new(Admission::new(settings.limit, settings.workers)),
+            admission: Mutex::new(admission),
             average: Mutex::default(),
             reported: Mutex::default(),
         })
@@ -246,7 +255,7 @@ mod tests {
     use crate::Priority;
 
     fn with_limit(limit: Limit) -> Arc<CallQueue> {
-        CallQueue::new(QueueSettings { limit, workers: None, max_wait: None })
+        CallQueue::new(QueueSettings { limit, workers: None, max_wait: None, observes: false })
     }
 
     /// How many calls are in progress, and how many wait.
@@ -371,8 +380,12 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_burst_waits_for_declared_workers_for_up_to_30_seconds() {
-        let queue =
-            CallQueue::new(QueueSettings { limit: Limit::Adaptive, workers: Some(2), max_wait: None });
+        let queue = CallQueue::new(QueueSettings {
+            limit: Limit::Adaptive,
+            workers: Some(2),
+            max_wait: None,
+            observes: false,
+        });
         queue.set_copies(3);
         let started = Instant::now();
         let answers = join_all((0..100).map(|_| work(&queue, Duration::from_secs(4)))).await;
@@ -385,7 +398,7 @@ mod tests {
     async fn a_limit_of_the_user_takes_as_many_calls_with_workers_as_without_and_has_no_time_limit() {
         for workers in [None, Some(1)] {
             let limit = Limit::Fixed { calls: 3, queue: 2 };
-            let queue = CallQueue::new(QueueSettings { limit, workers, max_wait: None });
+            let queue = CallQueue::new(QueueSettings { limit, workers, max_wait: None, observes: false });
             let answers = join_all((0..9).map(|_| work(&queue, MAX_WAIT * 2))).await;
             assert_eq!(answers.iter().filter(|answer| answer.is_ok()).count(), 5);
         }

@@ -26,9 +26,14 @@ pub struct WorkerQueue {
 
 impl WorkerQueue {
     /// Each server has so many `workers`.
-    pub fn new(workers: NonZeroU16, max_wait: Option<Duration>, default_deadline: Option<Duration>) -> Self {
+    pub fn new(
+        workers: NonZeroU16,
+        max_wait: Option<Duration>,
+        default_deadline: Option<Duration>,
+        observes: bool,
+    ) -> Self {
         let settings =
-            QueueSettings { limit: Limit::Adaptive, workers: Some(workers.get().into()), max_wait };
+            QueueSettings { limit: Limit::Adaptive, workers: Some(workers.get().into()), max_wait, observes };
         Self { queue: CallQueue::new(settings), default_deadline }
     }
 
@@ -37,14 +42,15 @@ impl WorkerQueue {
         self.queue.set_copies(servers);
     }
 
-    /// Sends a call when a worker is free. The worker is taken until the reply is dropped.
+    /// Sends a call when a worker is free. The worker is taken until the reply is dropped. `send` is also told whether the
+    /// call would have been refused without `--observe`.
     ///
     /// # Errors
     /// Fails if `send` does.
     pub async fn send(
         self,
         mut request: Request<Body>,
-        send: impl FnOnce(Request<Body>) -> Reply,
+        send: impl FnOnce(Request<Body>, bool) -> Reply,
     ) -> Result<Response<Body>, Status> {
         let arrived = Instant::now();
         let context = RequestContext::from_headers(request.uri().path(), request.headers(), arrived);
@@ -75,7 +81,7 @@ impl WorkerQueue {
                 .headers_mut()
                 .insert(GRPC_TIMEOUT, format_timeout(timeout.saturating_sub(arrived.elapsed())));
         }
-        let reply = send(request).await?;
+        let reply = send(request, permit.would_be_limited()).await?;
         permit.answered();
         Ok(reply.map(|body| {
             Body::new(body.map_frame(move |frame| {

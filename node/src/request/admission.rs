@@ -80,6 +80,12 @@ impl Call {
             Some(Entry::Admitted(permit)) => permit,
             Some(entry) => Box::pin(self.wait_for_permit(entry)).await.inspect(|_| now = Instant::now())?,
         };
+        if permit.would_be_limited() {
+            self.live.record.results.lock().would_have_limited += 1;
+            if let Some(attempt) = self.attempt() {
+                attempt.notes.lock().would_have.limited = true;
+            }
+        }
         if permit.has_waited {
             // While there is always something to run, tokio looks at its sockets only after 61 polls. If handlers
             // compute for long, calls would wait there, unseen. It also looks after a yield.

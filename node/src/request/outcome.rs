@@ -7,7 +7,12 @@ use std::{
 
 use http::HeaderMap;
 use tokio::time::Instant;
-use wardkeep_proto::{Error, error::Code, headers::RUNS, protocol::http::status_in};
+use wardkeep_proto::{
+    Error,
+    error::Code,
+    headers::{RUNS, WOULD_LIMIT},
+    protocol::http::status_in,
+};
 
 use crate::{
     outgoing::CopyCalls,
@@ -99,6 +104,9 @@ impl Call {
             head.insert(RUNS, attempt.runs_header(self.timing.arrived, self.live.forwards()));
         }
         let mut notes = attempt.notes.lock();
+        if self.is_recorded && notes.would_have.limited {
+            head.insert(WOULD_LIMIT, 1.into());
+        }
         notes.took = Some(Duration::from_nanos(self.timing.answered.load(Relaxed)));
         notes.reply.http = status_in(head).map(u16::from);
         notes.reply.code.get_or_insert(Code::Ok);

@@ -212,11 +212,7 @@ impl Window {
             self.usual = wire::to_duration(latencies.p99);
         }
         let recent = self.sum(now, RECENT);
-        // A ward whose first calls are seconds old has not had them for the whole time.
-        let span = match self.closed.front().filter(|_| self.totals[0] == all.calls) {
-            Some((first, _)) => RECENT.min(now.saturating_sub(*first) + Results::INTERVAL),
-            None => RECENT,
-        };
+        let span = self.span(now);
         v1::CallResults {
             calls: all.calls,
             failures: all.failures,
@@ -236,6 +232,30 @@ impl Window {
             is_burst: self.baseline.is_burst(),
             ..latencies
         }
+    }
+
+    /// The time that its rates are of. A ward whose first calls are seconds old has not had them for all of [`RECENT`].
+    fn span(&self, now: Duration) -> Duration {
+        let has_all_calls = self.closed.iter().map(|(_, slice)| slice.calls).sum::<u64>() == self.totals[0];
+        match self.closed.front() {
+            Some((first, _)) if has_all_calls => RECENT.min(now.saturating_sub(*first) + Results::INTERVAL),
+            _ => RECENT,
+        }
+    }
+
+    /// Like [`close`](Self::close), for a method or a copy. Its rates are of its ward's `span`, so that they add up.
+    pub(crate) fn close_part(
+        &mut self,
+        now: Duration,
+        today: DateTime<Utc>,
+        max_rate: f64,
+        span: Duration,
+    ) -> v1::CallResults {
+        let mut results = self.close(now, today, max_rate);
+        let share = self.span(now).div_duration_f64(span);
+        results.per_second *= share;
+        results.cancelled_per_second *= share;
+        results
     }
 
     /// Drops the slices that are not recent, as far as there are `enough` calls without them or they are too old.
@@ -323,6 +343,7 @@ pub(crate) struct Results {
     /// The last may have an empty name, and stands for all others.
     methods: Vec<(Arc<str>, Window)>,
     failed: Callers,
+    pub(crate) would_have_limited: u64,
 }
 
 impl Results {
@@ -364,6 +385,11 @@ impl Results {
         }
     }
 
+    /// The time that its rates are of.
+    pub(crate) fn span(&self, now: Duration) -> Duration {
+        self.all.span(now)
+    }
+
     #[cold]
     fn place_for(&mut self, method: &Arc<str>) -> usize {
         // The proxy has found that these are pages of one route.
@@ -394,16 +420,26 @@ impl Results {
         if self.methods.len() >= MOST_METHODS {
             self.methods.retain(|(_, window)| window.is_active());
         }
-        let close = |(name, window): &mut (Arc<str>, Window)| named(name, window.close(now, today, max_rate));
+        let all = self.all.close(now, today, max_rate);
+        let span = self.span(now);
+        let close = |(name, window): &mut (Arc<str>, Window)| {
+            named(name, window.close_part(now, today, max_rate, span))
+        };
         let mut methods: Vec<_> = self.methods.iter_mut().map(close).collect();
         methods.sort_by(|a, b| a.name.cmp(&b.name));
-        let all = self.all.close(now, today, max_rate);
+
         let recent = self.all.sum(now, RECENT);
         if all.failures == 0 {
             self.failed = Callers::Nobody;
         }
         let one_caller_fails = matches!(self.failed, Callers::One(_)) && recent.calls > recent.failures;
-        Some(v1::Results { all: Some(all), methods, copies: Vec::new(), one_caller_fails })
+        Some(v1::Results {
+            all: Some(all),
+            methods,
+            copies: Vec::new(),
+            one_caller_fails,
+            would_have_limited: self.would_have_limited,
+        })
     }
 }
 
@@ -512,5 +548,20 @@ mod tests {
         it.fails_after(1);
         assert_eq!(it.last.methods.len(), MOST_METHODS + 1);
         assert_eq!(it.last.methods.iter().map(|method| method.calls).sum::<u64>(), 1_000);
+    }
+
+    #[test]
+    fn the_rates_of_old_and_new_methods_add_up_to_that_of_the_ward() {
+        let mut results = Results::default();
+        let mut call = |method: &str, second| {
+            results.add(&method.into(), (Outcome::Answered, Duration::ZERO), None, None);
+            results.close(Duration::from_secs(second), Utc::now(), 0.1).unwrap()
+        };
+        call("/a.B/Old", 1);
+        let v1::Results { all, methods, .. } = call("/a.B/New", 4);
+        assert_eq!(
+            [methods[0].per_second, methods[1].per_second, all.unwrap().per_second],
+            [0.25, 0.25, 0.5]
+        );
     }
 }

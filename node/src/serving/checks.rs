@@ -64,17 +64,22 @@ impl Checks {
         let (step, mut lasted) = (CHECK_INTERVAL / 10, Duration::ZERO);
         loop {
             sleep(step).await;
-            let state = self.worker.state();
-            let Some((fault, since)) = &state.unhealthy else { continue };
+            let mut state = self.worker.state();
+            let Some((fault, since)) = state.unhealthy.clone() else { continue };
             lasted = since.elapsed().min(lasted + step);
-            let limit = match fault {
-                _ if state.offer.is_none() => self.run.spec.start_timeout,
-                Fault::NotListening(_) | Fault::NotHttp2 | Fault::ClosesConnections
-                    if state.calls.is_empty() =>
-                {
-                    Some(UNREACHABLE_FOR)
-                }
-                _ => self.run.spec.pulse_timeout,
+            let is_unreachable = state.offer.is_some()
+                && state.calls.is_empty()
+                && matches!(fault, Fault::NotListening(_) | Fault::NotHttp2 | Fault::ClosesConnections);
+            if is_unreachable && self.run.observes() && lasted >= UNREACHABLE_FOR {
+                state.would_be_replaced.get_or_insert_with(|| fault.to_string());
+            }
+
+            let limit = if state.offer.is_none() {
+                self.run.spec.start_timeout
+            } else if is_unreachable && !self.run.observes() {
+                Some(UNREACHABLE_FOR)
+            } else {
+                self.run.spec.pulse_timeout
             };
             // A check needs a free handler, and a program may say that it is not serving while a dependency is away.
             let may_wait = state.offer.is_some() && matches!(fault, Fault::Silent | Fault::NotReady(_));
@@ -91,7 +96,14 @@ impl Checks {
 
     /// Returns when it is to be replaced because it is frozen.
     pub(super) async fn is_frozen(&self) -> String {
-        let is_wanted = || self.run.route.record.rules.load().replace_frozen;
+        let is_wanted = || {
+            let is_allowed = self.run.route.record.rules.load().replace_frozen;
+            if is_allowed && self.run.observes() {
+                self.worker.note_replacement("neither answers nor uses the processor".to_owned());
+                return false;
+            }
+            is_allowed
+        };
         let lasted = frozen::watch(&self.worker, self.run.time_for_last_calls(), is_wanted).await;
         if self.worker.group().is_some() {
             // Even SIGKILL may not reach it.

@@ -122,6 +122,8 @@ pub(super) struct State {
     pub(super) takes_no_calls: bool,
     /// Why its checks call for a restart of its container.
     pub(super) broken: Option<String>,
+    /// The first reason for which it would have been replaced without `--observe`. The text follows its name.
+    pub(super) would_be_replaced: Option<String>,
     /// Its release is rejected, or on trial.
     is_withheld: bool,
     /// It is not among the ready copies, but may be asked for the assets of its release.
@@ -219,6 +221,11 @@ impl Worker {
 
     pub(super) fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock()
+    }
+
+    /// See [`State::would_be_replaced`].
+    pub(super) fn note_replacement(&self, why: String) {
+        self.state().would_be_replaced.get_or_insert(why);
     }
 
     /// Records a fault in a call, and the request if it may have killed the process.
@@ -416,11 +423,17 @@ impl Copies {
     }
 
     /// Describes the latest calls of each copy, if there are several.
-    pub(crate) fn results(&self, now: Duration, today: DateTime<Utc>, max_rate: f64) -> Vec<v1::CallResults> {
+    pub(crate) fn results(
+        &self,
+        now: Duration,
+        today: DateTime<Utc>,
+        max_rate: f64,
+        span: Duration,
+    ) -> Vec<v1::CallResults> {
         let describe = |worker: &Arc<Worker>| {
             let mut state = worker.state();
             let (name, avoided) = (worker.name(), state.avoidance.is_some());
-            v1::CallResults { name, avoided, ..state.results.close(now, today, max_rate) }
+            v1::CallResults { name, avoided, ..state.results.close_part(now, today, max_rate, span) }
         };
         self.ready.borrow().iter().filter(|ready| ready.len() > 1).flatten().map(describe).collect()
     }

@@ -77,8 +77,8 @@ pub(super) struct Forward {
 }
 
 impl Forward {
-    pub(super) fn new(copies: Arc<Copies>, record: Arc<ServiceRecord>) -> Self {
-        Self { copies, record, retries: Arc::default() }
+    pub(super) fn new(copies: Arc<Copies>, record: Arc<ServiceRecord>, observes: bool) -> Self {
+        Self { copies, record, retries: Arc::new(Retries::new(observes)) }
     }
 }
 
@@ -236,7 +236,10 @@ impl Call {
                 attempt.notes.lock().sent_to(worker.number, worker.release.load(Relaxed));
             }
             let is_session = affinity.and_then(Affinity::session).is_some();
-            let can_move = self.may_repeat && !is_session && !matches!(payload, Payload::Stream(_));
+            let can_move = self.may_repeat
+                && !retries.are_only_noted
+                && !is_session
+                && !matches!(payload, Payload::Stream(_));
             let answer = tokio::select! {
                 biased;
                 answer = self.attempt(lease, &mut payload) => answer,
@@ -289,6 +292,12 @@ impl Call {
             }
             repeat = retries.lost(copies.now(), path, worker.number);
             if repeat.is_none() {
+                break;
+            }
+            if retries.are_only_noted {
+                if let Some(attempt) = &attempt {
+                    attempt.notes.lock().would_have.retried = true;
+                }
                 break;
             }
         }

@@ -3,6 +3,7 @@
 mod backoff;
 mod containers;
 mod kind;
+mod observed;
 mod problems;
 mod processes;
 mod spares;
@@ -159,6 +160,8 @@ struct Member {
     worn_out: Option<String>,
     /// It is replaced because of its results.
     is_convicted: bool,
+    /// Operators have been told that it would have been replaced.
+    is_reported_as_kept: bool,
     orders: watch::Sender<Option<Leave>>,
 }
 
@@ -307,7 +310,7 @@ impl Pool {
     /// Leads the ward's calls to the latest incarnation.
     fn open(&mut self) {
         let Run { serve, route, incarnation, program, .. } = &*self.run;
-        let service = Arc::new(Forward::new(self.copies.clone(), route.record.clone()));
+        let service = Arc::new(Forward::new(self.copies.clone(), route.record.clone(), self.run.observes()));
         let description = Arc::new(ServiceDescription {
             workers: program.workers,
             max_wait: program.max_wait,
@@ -379,6 +382,7 @@ impl Pool {
         self.look_at_trial();
         self.look_at_spares();
         self.report(None);
+        self.report_kept_copies();
         if self.phase == Phase::Starting && self.outlook.has_started {
             self.phase = Phase::Running;
             incarnation.report_ready();
@@ -432,7 +436,7 @@ impl Pool {
                 .all(|it| it.stage == Stage::Leaving || it.stage == Stage::Ready && !it.is_convicted);
         let (ready, rules) =
             (Vec::from_iter(self.ready().map(|it| &*it.worker)), self.run.route.record.rules.load());
-        let verdict = results::judge(&self.copies, &ready, &rules);
+        let verdict = results::judge(&self.copies, &ready, &rules, self.run.observes());
         let (asked, allowed) = (self.to_replace.take(), self.allowed.take());
         self.worse = verdict.problem;
         let Some((copy, evidence)) = verdict.convict.filter(|_| is_calm) else { return };
@@ -480,6 +484,7 @@ impl Pool {
             ready: None,
             worn_out: None,
             is_convicted: false,
+            is_reported_as_kept: false,
             orders,
         })
     }
@@ -609,6 +614,7 @@ impl Pool {
             containers: self.outlook.report.clone(),
             processes: facts.ready.iter().map(|worker| worker.process()).collect(),
             replaced: self.reported.replaced + u64::from(exit.is_some()),
+            would_have_replaced: self.reported.would_have_replaced,
         };
         if self.is_up() {
             self.run.incarnation.set_status(status);

@@ -20,7 +20,7 @@ pub(super) struct Verdict {
 }
 
 /// Judges the copies.
-pub(super) fn judge(copies: &Copies, ready: &[&Worker], rules: &Rules) -> Verdict {
+pub(super) fn judge(copies: &Copies, ready: &[&Worker], rules: &Rules, observes: bool) -> Verdict {
     let (now, mut verdict) = (copies.now(), Verdict::default());
     let siblings: &mut Siblings<u64> = &mut copies.siblings.lock();
     siblings.tolerate(rules.max_failure_rate);
@@ -32,6 +32,10 @@ pub(super) fn judge(copies: &Copies, ready: &[&Worker], rules: &Rules) -> Verdic
         let (evidence, then) = match standing {
             Standing::Convicted(evidence) if !rules.replace_failing => {
                 (evidence, "it is avoided, and not replaced because replace_failing is off")
+            }
+            Standing::Convicted(evidence) if observes => {
+                worker.note_replacement(evidence.to_string());
+                (evidence, "it is avoided, and not replaced because of --observe")
             }
             Standing::Convicted(evidence) => {
                 verdict.convict.get_or_insert_with(|| (number, format!("{worker} {evidence}")));

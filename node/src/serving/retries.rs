@@ -21,14 +21,22 @@ struct Method {
     last_loss: Option<(u64, Duration)>,
 }
 
-/// By path. It has only methods that may be repeated, and only once they have lost a call.
 #[derive(Default)]
-pub(super) struct Retries(Mutex<BTreeMap<String, Method>>);
+pub(super) struct Retries {
+    /// By path. It has only methods that may be repeated, and only once they have lost a call.
+    methods: Mutex<BTreeMap<String, Method>>,
+    /// The node observes, and sends none.
+    pub(super) are_only_noted: bool,
+}
 
 impl Retries {
+    pub(super) fn new(are_only_noted: bool) -> Self {
+        Self { are_only_noted, ..Self::default() }
+    }
+
     /// A copy has begun a call, and has lost it. Returns the repeat that the call may have.
     pub(super) fn lost(&self, now: Duration, path: &str, copy: u64) -> Option<Repeat> {
-        let mut methods = self.0.lock();
+        let mut methods = self.methods.lock();
         if methods.len() >= MAX_METHODS {
             methods.clear();
         }
@@ -40,13 +48,15 @@ impl Retries {
             method.budget.call_failed(now);
             return None;
         }
-        method.budget.take(repeat);
+        if !self.are_only_noted {
+            method.budget.take(repeat);
+        }
         Some(repeat)
     }
 
     /// A copy has answered a call. `repeat` is what [`Self::lost`] has returned for it.
     pub(super) fn answered(&self, now: Duration, path: &str, repeat: Option<Repeat>) {
-        if let Some(method) = self.0.lock().get_mut(path) {
+        if let Some(method) = self.methods.lock().get_mut(path) {
             if repeat.is_some() {
                 method.budget.repeat_succeeded();
             }
@@ -56,7 +66,7 @@ impl Retries {
 
     /// Another copy has lost the repeat, too.
     pub(super) fn lost_again(&self, now: Duration, path: &str, repeat: Repeat) {
-        if let Some(method) = self.0.lock().get_mut(path) {
+        if let Some(method) = self.methods.lock().get_mut(path) {
             method.budget.repeat_failed(now, repeat);
         }
     }

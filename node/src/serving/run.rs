@@ -79,6 +79,11 @@ impl Run {
         LAST_CALLS.max(self.spec.grace).max(self.spec.stall_timeout.unwrap_or_default())
     }
 
+    /// See [`NodeBuilder::observe`](crate::NodeBuilder::observe).
+    pub(super) fn observes(&self) -> bool {
+        self.incarnation.home.observes
+    }
+
     /// Whether two copies cannot run at the same time.
     pub(super) fn is_exclusive(&self) -> bool {
         self.program.stop_first || matches!(self.serve.listen, Listen::Fixed(_))
@@ -98,7 +103,14 @@ impl Run {
             return Upstream::new(address);
         }
         let probe = self.program.probe.as_ref().and_then(Probe::http_target).cloned();
-        Upstream::of_http(address, HttpSettings { is_http2: self.program.protocol == Protocol::Http2, probe })
+        Upstream::of_http(
+            address,
+            HttpSettings {
+                is_http2: self.program.protocol == Protocol::Http2,
+                probe,
+                never_resends: self.observes(),
+            },
+        )
     }
 
     /// Starts a copy. It notifies `changed` when it is ready or has other services.

@@ -79,6 +79,8 @@ pub(crate) struct Home {
     pub(crate) limits: Arc<ConfiguredLimits>,
     /// A supervisor is in charge that has to agree before a copy is replaced because of its results.
     pub(crate) asks_to_replace: AtomicBool,
+    /// See [`NodeBuilder::observe`](crate::NodeBuilder::observe).
+    pub(crate) observes: bool,
     pub(crate) outgoing: Arc<Registry>,
     /// Set if the program that runs the node has provided a proxy.
     pub(crate) way_out: OnceLock<WayOut>,
@@ -90,6 +92,7 @@ impl Home {
         runtime: Handle,
         error_buffer: ErrorBuffer,
         limits: Arc<ConfiguredLimits>,
+        observes: bool,
     ) -> (Arc<Self>, UnboundedReceiver<WardEvent>) {
         let (events, reported) = mpsc::unbounded_channel();
         let turns = Turns::new(runtime.metrics().num_workers());
@@ -105,6 +108,7 @@ impl Home {
             fatal_requests: Arc::default(),
             limits,
             asks_to_replace: AtomicBool::new(false),
+            observes,
             outgoing: Arc::default(),
             way_out: OnceLock::new(),
         };
@@ -114,6 +118,9 @@ impl Home {
     /// Takes over what the supervisor says about requests.
     pub(crate) fn obey(&self, mut rules: v1::RequestRules) {
         self.limits.obey(rules.limits.take().unwrap_or_default());
+        if self.observes {
+            rules.blocked.clear();
+        }
         self.fatal_requests.obey(rules);
     }
 }

@@ -78,8 +78,10 @@ impl WardTable {
             let Some(route) = &more.route else { continue };
             let rate = hosted.ward.rules.max_failure_rate;
             let results = route.record.results.lock().close(now, today, rate);
-            let copies =
-                || more.pool.as_ref().map(|pool| pool.copies.results(now, today, rate)).unwrap_or_default();
+            let span = route.record.results.lock().span(now);
+            let copies = || {
+                more.pool.as_ref().map(|pool| pool.copies.results(now, today, rate, span)).unwrap_or_default()
+            };
             let results = results.map(|results| v1::Results { copies: copies(), ..results });
             let is_new = results.is_some() && results != more.results;
             more.results = results.or(more.results.take());

@@ -100,7 +100,11 @@ impl ServiceDescription {
     }
 
     /// How many calls the ward works on at a time; `None` if any number. `configured` takes precedence.
-    fn queue_settings(&self, configured: Option<&v1::ServiceLimits>) -> Option<QueueSettings> {
+    fn queue_settings(
+        &self,
+        configured: Option<&v1::ServiceLimits>,
+        observes: bool,
+    ) -> Option<QueueSettings> {
         let (concurrency, queue) = match configured.filter(|it| it.adaptive || it.concurrency.is_some()) {
             None => (self.concurrency, self.queue),
             Some(limits) => {
@@ -117,7 +121,7 @@ impl ServiceDescription {
             Concurrency::Unlimited if self.workers.is_none() => return None,
             Concurrency::Adaptive | Concurrency::Unlimited => Limit::Adaptive,
         };
-        Some(QueueSettings { limit, workers: self.workers, max_wait: self.max_wait })
+        Some(QueueSettings { limit, workers: self.workers, max_wait: self.max_wait, observes })
     }
 }
 
@@ -419,9 +423,11 @@ pub(crate) fn open_route(
             incarnation: incarnation.clone(),
             service: service.clone(),
             on_panic: description.on_panic,
-            call_queue: description.queue_settings(limits).map(|settings| match &copies {
-                Some(copies) if settings.workers.is_some() => copies.queue(settings),
-                _ => CallQueue::new(settings),
+            call_queue: description.queue_settings(limits, incarnation.home.observes).map(|settings| {
+                match &copies {
+                    Some(copies) if settings.workers.is_some() => copies.queue(settings),
+                    _ => CallQueue::new(settings),
+                }
             }),
             priorities: description.priorities(limits),
             refusal: Refusal::default(),

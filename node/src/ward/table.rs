@@ -61,6 +61,7 @@ impl WardTable {
         wards: Vec<(Ward, Option<Arc<Route>>)>,
         error_buffer: ErrorBuffer,
         limits: Arc<ConfiguredLimits>,
+        observes: bool,
     ) -> Self {
         let mut specs = HashMap::new();
         let hosted = |(slot, (mut ward, route)): (u32, (Ward, Option<Arc<Route>>))| {
@@ -71,7 +72,7 @@ impl WardTable {
         let next_slot = u32::try_from(wards.len()).unwrap_or(u32::MAX);
         let mut by_name: Vec<_> = (0..next_slot).collect();
         by_name.sort_unstable_by_key(|slot: &u32| &wards[*slot as usize].ward.name);
-        let (home, events) = Home::new(node, runtime, error_buffer, limits);
+        let (home, events) = Home::new(node, runtime, error_buffer, limits, observes);
         Self {
             home,
             state: StateDir::default(),

@@ -114,6 +114,8 @@ pub struct Attempt {
     pub took: Duration,
     pub ending: AttemptEnding,
     pub is_delivered: bool,
+    /// By its node.
+    pub would_be_limited: bool,
     pub reply: Reply,
     /// `None` unless a node has said them.
     pub runs: Option<Vec<Run>>,

@@ -14,10 +14,28 @@ pub use self::{
     attempt::{Attempt, Reply, Run},
     kept::{Keep, Kept, Shelf},
 };
-use crate::v1::{AttemptEnding, RequestAttempt};
+use crate::v1::{AttemptEnding, RequestAttempt, WouldHave};
 
 /// Views call a request slow from this time on. People begin to notice it.
 pub const SLOW: Duration = Duration::from_millis(100);
+
+/// What one of two parts would have done to a request. `None` if neither would have done anything.
+pub fn would_have(one: Option<WouldHave>, other: Option<WouldHave>) -> Option<WouldHave> {
+    let [one, other] = [one, other].map(Option::unwrap_or_default);
+    let either = WouldHave {
+        hedged: one.hedged || other.hedged,
+        retried: one.retried || other.retried,
+        limited: one.limited || other.limited,
+    };
+    (either != WouldHave::default()).then_some(either)
+}
+
+/// The names of its fields that are set.
+pub fn would_have_words(would_have: Option<WouldHave>) -> Vec<&'static str> {
+    let WouldHave { hedged, retried, limited } = would_have.unwrap_or_default();
+    let all = [(hedged, "hedged"), (retried, "retried"), (limited, "limited")];
+    all.into_iter().filter(|(is_set, _)| *is_set).map(|(_, word)| word).collect()
+}
 
 /// A time in a record. One that is absent or absurd is zero, so that times can be added.
 pub fn time(given: Option<prost_types::Duration>) -> Duration {

@@ -40,6 +40,7 @@ pub fn matches(query: &RequestQuery, record: &RequestRecord) -> bool {
         && (query.id.is_empty() || has_id(record, &query.id))
         && (!query.failed || record.outcome() != RequestOutcome::Answered)
         && (!query.repeated || record.attempts.iter().any(|it| it.reason() != AttemptReason::First))
+        && (!query.would_have || record.would_have.is_some())
         && time(record.took) >= time(query.slower_than)
         && (record.route.contains(&query.route) || record.path.contains(&query.route))
 }
@@ -64,6 +65,7 @@ pub fn keep_latest(records: &mut Vec<RequestRecord>, most: usize) {
 
 /// Adds what a node knows of an attempt to the record of a proxy, if that has got no reply to it.
 pub fn complete(record: &mut RequestRecord, of_node: &RequestRecord) {
+    record.would_have = super::would_have(record.would_have, of_node.would_have);
     let mut parts = of_node.attempts.clone();
     let Some(first) = parts.first_mut() else { return };
     let lacking = record.attempts.iter().position(|it| it.number == first.number && it.queued.is_none());
@@ -104,6 +106,7 @@ pub fn join(mut of_nodes: Vec<RequestRecord>) -> Option<RequestRecord> {
     if let Some(last) = whole.attempts.last_mut() {
         last.delivered = answered.is_some();
     }
+    whole.would_have = of_nodes.iter().map(|it| it.would_have).fold(whole.would_have, super::would_have);
     whole.attempts.extend(of_nodes.into_iter().flat_map(|it| it.attempts));
     whole.attempts.sort_by_key(|it| it.number);
     whole.started_at = Some(crate::timestamp(first));

@@ -1,7 +1,9 @@
 //! Counts what hedges and retries have achieved, and what they have cost.
 
 use super::worked;
-use crate::v1::{AttemptEnding, AttemptReason, Proxy, RequestAttempt, RequestOutcome, RequestTotals};
+use crate::v1::{
+    AttemptEnding, AttemptReason, Proxy, RequestAttempt, RequestOutcome, RequestTotals, WouldHave,
+};
 
 /// Most wards that one proxy counts.
 pub const MAX_WARDS: usize = 256;
@@ -34,6 +36,13 @@ pub fn count(totals: &mut RequestTotals, outcome: RequestOutcome, attempts: &[Re
     }
 }
 
+/// Counts what a proxy itself would have done to a request.
+pub fn count_observed(totals: &mut RequestTotals, would_have: WouldHave) {
+    totals.would_have_hedged += u64::from(would_have.hedged);
+    totals.would_have_retried += u64::from(would_have.retried);
+    totals.would_have_limited += u64::from(would_have.limited);
+}
+
 /// Adds the counts of two proxies, or of two services of a ward.
 pub fn sum(one: RequestTotals, other: RequestTotals) -> RequestTotals {
     RequestTotals {
@@ -46,6 +55,9 @@ pub fn sum(one: RequestTotals, other: RequestTotals) -> RequestTotals {
         hedges: one.hedges.saturating_add(other.hedges),
         hedges_won: one.hedges_won.saturating_add(other.hedges_won),
         extra_work_seconds: one.extra_work_seconds + other.extra_work_seconds,
+        would_have_hedged: one.would_have_hedged.saturating_add(other.would_have_hedged),
+        would_have_retried: one.would_have_retried.saturating_add(other.would_have_retried),
+        would_have_limited: one.would_have_limited.saturating_add(other.would_have_limited),
     }
 }
 

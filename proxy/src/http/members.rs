@@ -35,7 +35,11 @@ pub(crate) fn speak_http(channel: ReplicatedBuilder, file: &ProxyFile) -> Result
     let path = |text: &String| {
         parse_probe(text).ok_or_else(|| format!("the probe {text:?} is not a path such as /healthz"))
     };
-    let settings = Settings { is_http2: file.http2, probe: file.probe.as_ref().map(path).transpose()? };
+    let settings = Settings {
+        is_http2: file.http2,
+        probe: file.probe.as_ref().map(path).transpose()?,
+        never_resends: file.observe,
+    };
     Ok(channel.translate_for_members(move |member: &Member, connect: Connect| {
         let (upstream, host) = (Upstream::new(connect, settings.clone()), Arc::<str>::from(host_of(member)));
         BoxCloneSyncService::new(service_fn(move |request| call(upstream.clone(), host.clone(), request)))

@@ -146,6 +146,9 @@ fn json(line: &mut Object<'_>, record: &Record, head: &Head) {
     if record.took() >= SLOW && record.not_hedged != NotHedged::Unspecified {
         line.add_word("wardkeep.not_hedged", "NOT_HEDGED_", record.not_hedged.as_str_name());
     }
+    if let would_have @ Some(_) = record.would_have_with_nodes() {
+        line.add("wardkeep.would_have", requests::would_have_words(would_have));
+    }
     line.key("wardkeep.attempts");
     line.text.push(b'[');
     for (index, attempt) in attempts.iter().enumerate() {

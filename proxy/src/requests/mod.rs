@@ -37,6 +37,7 @@ pub(super) struct Records {
     address: SocketAddr,
     trusted_proxies: Vec<IpNet>,
     keeps_queries: bool,
+    observes: bool,
     log: Option<(LogFile, AccessLogFormat)>,
     state: Mutex<State>,
 }
@@ -60,6 +61,7 @@ impl Records {
             address,
             trusted_proxies,
             keeps_queries: file.log_queries,
+            observes: file.observe,
             log: log.map(|log| (log, file.access_log_format.unwrap_or_default())),
             state: Mutex::default(),
         }))
@@ -77,14 +79,14 @@ impl Records {
         // Callers can make up the names of gRPC services.
         let may_be_new =
             state.totals.len() < totals::MAX_WARDS && record.reply.code != Some(Code::Unimplemented);
+        let count = |counts: &mut v1::RequestTotals| {
+            totals::count(counts, record.outcome(), &attempts);
+            totals::count_observed(counts, record.would_have);
+        };
         match state.totals.get_mut(service) {
-            Some(known) => totals::count(known, record.outcome(), &attempts),
+            Some(known) => count(known),
             None if may_be_new && (ward_of(service).is_some() || !record.attempts.is_empty()) => {
-                totals::count(
-                    state.totals.entry(service.to_owned()).or_default(),
-                    record.outcome(),
-                    &attempts,
-                );
+                count(state.totals.entry(service.to_owned()).or_default());
             }
             None => {}
         }
@@ -123,6 +125,7 @@ impl Records {
             machine: machine_name().to_owned(),
             address: self.address.to_string(),
             dependencies: None,
+            observes: self.observes,
             totals: by_ward.into_values().collect(),
             access_log_dropped: self.log.as_ref().map_or(0, |(log, _)| log.dropped()),
         }

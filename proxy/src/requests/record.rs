@@ -41,11 +41,13 @@ pub(super) struct Record {
     pub(super) reply_bytes: u64,
     pub(super) attempts: Vec<Attempt>,
     pub(super) not_hedged: NotHedged,
+    /// By the proxy itself.
+    pub(super) would_have: v1::WouldHave,
 }
 
 impl Keep for Record {
     fn shelf(&self) -> Option<Shelf> {
-        Shelf::of(self.outcome(), self.places() > 1, self.took())
+        Shelf::of(self.outcome(), self.places() > 1 || self.would_have.hedged, self.took())
     }
 
     fn places(&self) -> usize {
@@ -69,6 +71,7 @@ impl Record {
             reply_bytes: 0,
             attempts: Vec::new(),
             not_hedged: NotHedged::Unspecified,
+            would_have: v1::WouldHave::default(),
         }
     }
 
@@ -108,6 +111,11 @@ impl Record {
         }
     }
 
+    pub(super) fn would_have_with_nodes(&self) -> Option<v1::WouldHave> {
+        let limited = self.attempts.iter().any(|it| it.would_be_limited);
+        requests::would_have(Some(self.would_have), Some(v1::WouldHave { limited, ..Default::default() }))
+    }
+
     pub(super) fn attempt_messages(&self) -> Vec<v1::RequestAttempt> {
         self.attempts.iter().flat_map(Attempt::messages).collect()
     }
@@ -135,6 +143,7 @@ impl Record {
             reply_bytes: self.reply_bytes,
             attempts,
             not_hedged: self.not_hedged.into(),
+            would_have: self.would_have_with_nodes(),
             ..Default::default()
         }
     }

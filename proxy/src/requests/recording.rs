@@ -115,6 +115,11 @@ impl Recording {
         self.note(|record| record.reply.explain("", why));
     }
 
+    /// Our own queue would have refused it without `--observe`.
+    pub(crate) fn would_be_limited(&self) {
+        self.note(|record| record.would_have.limited = true);
+    }
+
     pub(crate) fn http_reply(self, reply: Response<Body>) -> Response<Body> {
         let in_memory = reply.body().size_hint().exact();
         self.note(|record| {
@@ -179,6 +184,8 @@ impl RecordCall for Open {
                 record.id = call.id;
                 record.request_id = call.request_id;
                 record.not_hedged = call.not_hedged;
+                record.would_have.hedged = call.would_have.hedged;
+                record.would_have.retried = call.would_have.retried;
                 record.attempts = call.attempts;
                 return;
             }

@@ -33,6 +33,21 @@ pub fn families(proxies: &[Proxy]) -> Vec<Family> {
             "Time of the attempts beyond one for each request, until they ended or were cancelled",
         )
         .series(each(|it| it.extra_work_seconds)),
+        metric(
+            "wardkeep_requests_would_have_hedged_total",
+            "With --observe: requests for which a hedge was due",
+        )
+        .series(each(|it| it.would_have_hedged as f64)),
+        metric(
+            "wardkeep_requests_would_have_retried_total",
+            "With --observe: requests that would have been retried",
+        )
+        .series(each(|it| it.would_have_retried as f64)),
+        metric(
+            "wardkeep_requests_would_have_limited_total",
+            "With --observe: requests that the queue of the proxy would have refused",
+        )
+        .series(each(|it| it.would_have_limited as f64)),
         metric("wardkeep_access_log_lines_dropped_total", "Lines that the access log did not take")
             .series(proxies.iter().map(|it| (vec![name(it)], Value::Counter(it.access_log_dropped as f64)))),
     ]

@@ -42,6 +42,8 @@ pub struct Settings {
     pub is_http2: bool,
     /// It is ready when a `GET` of this succeeds: see [`parse_probe`]. `None`: when it has answered a request.
     pub probe: Option<Uri>,
+    /// Not even a safe request is sent again if its connection closes.
+    pub never_resends: bool,
 }
 
 /// Why a server has given no reply.
@@ -105,12 +107,16 @@ impl Upstream {
     /// # Errors
     /// Fails if there is no reply. [`Request::can_be_sent`] says whether another server can get the request.
     pub async fn send(self: &Arc<Self>, request: &mut Request) -> Result<Response<Body>, Failure> {
-        let reuse = if request.is_safe { Reuse::Idle } else { Reuse::JustUsed };
+        let reuse = if self.may_resend(request) { Reuse::Idle } else { Reuse::JustUsed };
         let connection = self.connection(request.is_upgrade, reuse).await?;
         if request.expects_continue {
             return Box::pin(self.clone().send_after_continue(connection, request.take())).await;
         }
         self.exchange(connection, request, None).await
+    }
+
+    fn may_resend(&self, request: &Request) -> bool {
+        request.is_safe && !self.settings.never_resends
     }
 
     async fn connection(&self, is_upgrade: bool, reuse: Reuse) -> Result<Connection, Failure> {
@@ -168,7 +174,7 @@ impl Upstream {
             let goes_on = connection.is_reused && !error.is_parse();
             message = match unsent {
                 Some(message) if goes_on => message,
-                None if goes_on && request.is_safe => {
+                None if goes_on && self.may_resend(request) => {
                     request.message(connection.is_http2()).map_err(Failure::BadRequest)?
                 }
                 _ if is_lost => return Err(error.into()),

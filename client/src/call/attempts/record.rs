@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use wardkeep_proto::{
     error::Code,
-    headers::{CALL_ID, RUNS, find_header},
+    headers::{CALL_ID, RUNS, WOULD_LIMIT, find_header},
     protocol::http::status_in,
     requests::{Attempt, Run},
     v1::{AttemptEnding, AttemptReason, NotHedged},
@@ -26,6 +26,7 @@ pub(super) fn note_end(noted: &mut Attempt, outcome: &mut AttemptOutcome, is_nod
             noted.reply.http = status_in(reply.headers()).map(u16::from);
             if is_node {
                 noted.runs = reply.headers_mut().remove(RUNS).as_ref().and_then(Run::read);
+                noted.would_be_limited = find_header(reply.headers(), &WOULD_LIMIT).is_some();
             }
             if noted.reply.is_failure() { AttemptEnding::Failed } else { AttemptEnding::Answered }
         }
@@ -69,6 +70,13 @@ impl RunningAttempts {
         let request_id = call.context.request_id;
         let of_caller = || find_header(&call.template.parts.headers, &CALL_ID)?.to_str().ok()?.parse().ok();
         let id = call.id.or_else(of_caller).unwrap_or(request_id);
-        SentCall { id, request_id, started: call.started, attempts, not_hedged }
+        SentCall {
+            id,
+            request_id,
+            started: call.started,
+            attempts,
+            not_hedged,
+            would_have: self.race.would_have,
+        }
     }
 }

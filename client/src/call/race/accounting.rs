@@ -192,6 +192,9 @@ impl<M: Clone + PartialEq> Race<M> {
             self.hedges.withheld = self.take_hedge(now, budget, condition, room).err();
             (self.hedges.withheld.is_none(), Some(&stats.hedges))
         };
+        if allowed && self.omits_hedge() {
+            return false;
+        }
         if !allowed {
             stats.hedges_refused.fetch_add(u64::from(!self.account.was_refused), Relaxed);
             self.account.was_refused = true;

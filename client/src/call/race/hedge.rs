@@ -40,7 +40,9 @@ impl<M: Clone + PartialEq> Race<M> {
 
     /// For a call that has got no hedge.
     pub(crate) fn why_not_hedged(&self) -> NotHedged {
-        if !self.rules.repeatable {
+        if self.would_have.hedged {
+            NotHedged::Unspecified
+        } else if !self.rules.repeatable {
             NotHedged::NotSafe
         } else if self.rules.session.is_some() {
             NotHedged::Session
@@ -98,8 +100,11 @@ impl<M: Clone + PartialEq> Race<M> {
             return Err(NotHedged::Budget);
         }
         let needed = self.choose_member_with_room(condition, room).ok_or(NotHedged::NoRoom)?;
-        hedges.hedge_sent(call.began_at + now, now);
-        self.hedges.timed.push((self.log.started + 1, needed));
+        // A hedge that is not sent can neither cost nor earn anything.
+        if !self.rules.observes {
+            hedges.hedge_sent(call.began_at + now, now);
+            self.hedges.timed.push((self.log.started + 1, needed));
+        }
         Ok(())
     }
 

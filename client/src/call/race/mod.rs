@@ -6,11 +6,13 @@
 //!
 //! This file starts attempts when their time has come. [`failure`] says what follows one that has ended, [`verdict`] when the
 //! race is over, [`hedge`] whether a late call gets another attempt, and [`accounting`] what the channel's budget is asked and told.
+//! [`observe`] leaves out hedges and retries.
 
 mod accounting;
 mod failure;
 mod hedge;
 mod log;
+mod observe;
 pub(crate) mod outcome;
 mod retry;
 #[cfg(test)]
@@ -20,6 +22,8 @@ mod verdict;
 pub(crate) use self::outcome::*;
 
 use std::time::Duration;
+
+use wardkeep_proto::v1::WouldHave;
 
 use self::{
     accounting::Account,
@@ -92,6 +96,7 @@ pub(crate) struct Race<M> {
     rounds: Rounds,
     hedges: Hedges,
     account: Account,
+    pub(crate) would_have: WouldHave,
 }
 
 /// When all attempts have failed, their members may be asked again after a pause.
@@ -120,19 +125,26 @@ impl<M: Clone + PartialEq> Race<M> {
             rounds: Rounds::default(),
             hedges: Hedges::default(),
             account: Account::default(),
+            would_have: WouldHave::default(),
         }
     }
 
     /// Returns the first decision.
     pub(crate) fn begin(&mut self) -> Decision {
         let width = self.rules.first.min(self.rules.most).min(self.equals);
-        match self.start(if self.rules.repeatable { width } else { 1 }) {
+        self.would_have.hedged = self.rules.observes && self.rules.repeatable && width > 1;
+        match self.start(self.at_once(width)) {
             0 => Decision::GiveUp,
             n => {
                 self.next = self.rules.delay;
                 Decision::Start(n)
             }
         }
+    }
+
+    /// How many attempts start together, if the policy wants so many.
+    fn at_once(&self, wanted: usize) -> usize {
+        if self.rules.repeatable && !self.rules.observes { wanted } else { 1 }
     }
 
     /// Notes that the request cannot be sent from its beginning again.
@@ -185,10 +197,11 @@ impl<M: Clone + PartialEq> Race<M> {
         let decision = match event {
             Event::Ended(attempt, outcome) => {
                 self.account_for_end(now, attempt, outcome, budget, condition);
-                match self.rules.retry {
+                let decision = match self.rules.retry {
                     Some(retry) => self.retry(now, attempt, outcome, retry, budget.is_throttled()),
                     None => self.ended(now, attempt, outcome, budget.is_throttled()),
-                }
+                };
+                self.omit_retry(outcome, decision)
             }
             Event::Due if self.copies_end().is_some_and(|at| at <= now) => self.keep_one(condition),
             Event::Due => {
@@ -262,7 +275,7 @@ impl<M: Clone + PartialEq> Race<M> {
         self.rounds.count += u32::from(self.rules.retry.is_none());
         self.equals = self.equals.saturating_add(failures.len());
         self.release(&failures);
-        Decision::Start(self.start(if self.rules.repeatable { self.rules.first } else { 1 }))
+        Decision::Start(self.start(self.at_once(self.rules.first)))
     }
 
     /// A member has begun the work. For tied requests, copies that are still queued elsewhere are withdrawn.

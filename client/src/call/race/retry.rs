@@ -57,7 +57,7 @@ impl<M: Clone + PartialEq> Race<M> {
     }
 
     /// Ends the race like its last attempt that may have begun. A later refusal would tell the caller that none has.
-    fn last_word(&self) -> Decision {
+    pub(super) fn last_word(&self) -> Decision {
         match self.log.ended.iter().rfind(|(_, outcome)| !outcome.is_unbegun()).or(self.log.ended.last()) {
             Some((attempt, Outcome::Refused { .. })) => Decision::Deliver(*attempt),
             _ => Decision::GiveUp,

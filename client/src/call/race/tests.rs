@@ -92,6 +92,45 @@ fn a_stream_that_stays_quiet_keeps_one_copy_at_a_healthy_member() {
     assert_eq!((ended(&mut race, 2, LOST), members(&race, [3])), (Start(1), [0]));
 }
 
+fn observing(rules: Rules) -> Race<usize> {
+    let mut race = race(Rules { observes: true, ..rules }, 3);
+    assert_eq!(race.begin(), Start(1));
+    race
+}
+
+fn step_when_all_are_well(race: &mut Race<usize>, event: Event) -> Decision {
+    race.step(STEP, event, &mut hedges(10), &Stats::default(), |_| Condition::Healthy, |_| Default::default())
+}
+
+#[test]
+fn an_observing_race_only_notes_its_hedge() {
+    assert!(observing(all(3)).would_have.hedged);
+    for rules in [hedged(3), tied(3)] {
+        let mut race = observing(rules);
+        assert!(!race.would_have.hedged);
+        assert_eq!((step_when_all_are_well(&mut race, Event::Due), race.wake_at()), (Wait, None));
+        assert_eq!(step_when_all_are_well(&mut race, Event::Ended(1, GOOD)), Deliver(1));
+        assert!(race.would_have.hedged && !race.would_have.retried);
+    }
+}
+
+#[test]
+fn an_observing_race_moves_on_only_from_a_member_that_has_not_begun() {
+    for (outcome, decision, would_retry) in [
+        (UNSENT, Start(1), false),
+        (LOST, GiveUp, true),
+        (CUT, GiveUp, true),
+        (BROKEN, GiveUp, true),
+        (refused(Code::Internal), Deliver(1), true),
+        (pushed(Pushback::After(STEP)), Deliver(1), true),
+        (refused(Code::NotFound), Deliver(1), false),
+    ] {
+        let mut race = observing(hedged(3));
+        assert_eq!(step_when_all_are_well(&mut race, Event::Ended(1, outcome)), decision, "{outcome:?}");
+        assert_eq!(race.would_have.retried, would_retry, "{outcome:?}");
+    }
+}
+
 #[test]
 fn a_fast_error_waits_for_a_slow_success() {
     let mut race = race(all(2), 2);

@@ -226,6 +226,16 @@ fn wards(fleet: &v1::Fleet) -> Vec<Family> {
             "Copies that have failed, were outliers or were recycled",
         )
         .series(of(&|ward| count(ward.copies.as_ref()?.replaced))),
+        metric(
+            "wardkeep_ward_would_have_replaced_total",
+            "With --observe: copies that would have been replaced",
+        )
+        .series(of(&|ward| count(ward.copies.as_ref()?.would_have_replaced))),
+        metric(
+            "wardkeep_ward_would_have_limited_total",
+            "With --observe: calls that the node would have queued or refused",
+        )
+        .series(of(&|ward| count(ward.results.as_ref()?.would_have_limited))),
         metric("wardkeep_ward_work_in_progress", "Units of work in progress")
             .series(of(&|ward| gauge(ward.work_in_progress as f64))),
         metric(

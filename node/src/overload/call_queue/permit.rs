@@ -33,6 +33,12 @@ impl CallPermit {
         Self { queue, ticket, has_waited, state: Mutex::new(PermitState::Working) }
     }
 
+    /// Whether the call would have been queued or refused without `--observe`.
+    pub(crate) fn would_be_limited(&self) -> bool {
+        let settings = &self.queue.settings;
+        settings.observes && (self.ticket.would_be_limited || self.ticket.waited() > settings.max_wait())
+    }
+
     /// The call waits for its caller. Under an adaptive limit, others may use its place.
     pub(crate) fn pause(&self) {
         let mut state = self.state.lock();

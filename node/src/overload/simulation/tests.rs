@@ -228,6 +228,44 @@ fn admitted_after(admission: &mut Admission<u128>, at: f64, ended: &[Ticket]) ->
 }
 
 #[test]
+fn while_observing_an_overload_only_marks_the_calls_of_its_route() {
+    let (mut admission, _) = overloaded();
+    admission.observes = true;
+    let marks = [0, 1].map(|route| {
+        match admission.arrive(seconds(2.0), CallInfo { route, ..CallInfo::default() }, None, || 0) {
+            Arrival::Admitted(ticket) => ticket.would_be_limited,
+            other => panic!("{other:?}"),
+        }
+    });
+    assert_eq!((marks, admission.limit()), ([true, false], None));
+}
+
+#[test]
+fn while_observing_only_a_limit_of_the_user_refuses_calls() {
+    let (_, service) = &services()[3];
+    for (limit, workers) in
+        [(Limit::Adaptive, None), (Limit::Adaptive, Some(1)), (Limit::Fixed { calls: 1, queue: 5 }, None)]
+    {
+        for observes in [false, true] {
+            let mut simulation = Simulation {
+                has_deadlines: true,
+                patience: Some(Fixed(1.0)),
+                ..Simulation::new(service.clone(), limit, 1)
+            };
+            simulation.admission.workers = workers;
+            simulation.admission.observes = observes;
+            simulation.run(1.0, service.capacity() * 0.5);
+            simulation.run(8.0, service.capacity() * 3.0);
+            assert_eq!(
+                simulation.refused.is_empty(),
+                observes && limit == Limit::Adaptive,
+                "{limit:?} {workers:?}"
+            );
+        }
+    }
+}
+
+#[test]
 fn an_overloaded_route_does_not_hold_up_another() {
     let (mut admission, _) = overloaded();
     let arrivals = [0, 1]

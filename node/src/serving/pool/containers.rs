@@ -399,8 +399,14 @@ impl Pool {
         {
             record.excused_at = Some(Instant::now());
         }
-        let Diagnosis { what, restart } =
-            diagnose(container, copy, record, service, &self.run.route.record.rules.load());
+        let Diagnosis { what, restart } = diagnose(
+            container,
+            copy,
+            record,
+            service,
+            &self.run.route.record.rules.load(),
+            self.run.observes(),
+        );
         record.trouble = what;
         // The copy of a run that has crashed is about to say why.
         let is_ending = copy.is_some() && !container.state.is_alive();

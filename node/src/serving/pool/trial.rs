@@ -252,7 +252,7 @@ impl Pool {
                 }
                 let open = |member: &Member, copies: &Arc<Copies>| -> BoxedService {
                     copies.set(Some(vec![member.worker.clone()]));
-                    Arc::new(Forward::new(copies.clone(), run.route.record.clone()))
+                    Arc::new(Forward::new(copies.clone(), run.route.record.clone(), self.run.observes()))
                 };
                 let control = ready_control.map(|(member, copies)| Control {
                     service: open(member, copies),

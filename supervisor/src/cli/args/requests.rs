@@ -28,6 +28,9 @@ pub struct RequestsArgs {
     /// Only those that were sent more than once: hedged or retried
     #[arg(long)]
     pub hedged: bool,
+    /// Only those that would have been hedged, retried or limited without --observe
+    #[arg(long)]
+    pub would_have: bool,
     /// Only those with this text in their route, path or gRPC method
     #[arg(long, value_name = "TEXT")]
     pub route: Option<String>,

@@ -88,6 +88,9 @@ pub struct ServeNode {
     /// Name of the node [default: the name in its certificate, or that of the machine]
     #[arg(long, value_name = "NAME", env = "WARDKEEP_NAME", hide_env_values = true)]
     pub name: Option<String>,
+    /// Repeat, refuse and replace nothing by wardkeep's own judgement, and record what it would have done
+    #[arg(long)]
+    pub observe: bool,
     /// Allow an address that other machines can reach. Nothing is encrypted
     #[arg(long)]
     pub insecure: bool,
@@ -145,6 +148,9 @@ pub struct ProxyArgs {
     /// Most attempts of one call [default: 2; for hedged 4 while many are slow; for quorum 3]
     #[arg(short = 'n', long, value_name = "N")]
     pub attempts: Option<u32>,
+    /// Repeat and refuse nothing by wardkeep's own judgement, and record what it would have done
+    #[arg(long)]
+    pub observe: bool,
     /// File with a gRPC service config (JSON, gRFC A6)
     #[arg(long, value_name = "FILE")]
     pub service_config: Option<PathBuf>,
@@ -279,6 +285,9 @@ pub struct UpArgs {
     /// At a restart, stop the command before starting it again. Calls wait meanwhile
     #[arg(long, requires = "command")]
     pub stop_first: bool,
+    /// Repeat, refuse and replace nothing by wardkeep's own judgement, and record what it would have done
+    #[arg(long)]
+    pub observe: bool,
     /// Name of the command's ward [default: app]
     #[arg(long, value_name = "NAME", requires = "command")]
     pub name: Option<String>,

@@ -1,9 +1,13 @@
 //! Requests in `-o json`, by the rules of [`documents`](crate::cli::documents).
 
 use serde_json::{Value as Json, json};
-use wardkeep_proto::{requests::totals::of_ward, v1};
+use wardkeep_proto::{
+    requests::{totals::of_ward, would_have_words},
+    v1,
+};
 use wardkeep_report::{
     format::{fraction_ms, rfc3339, some},
+    requests::Observed,
     words::{code_name, word},
 };
 
@@ -28,6 +32,7 @@ pub(super) fn request(record: &v1::RequestRecord) -> Json {
         "request_bytes": has_sizes.then_some(record.request_bytes),
         "reply_bytes": has_sizes.then_some(record.reply_bytes),
         "not_hedged": (record.not_hedged() != v1::NotHedged::Unspecified).then(|| word(record.not_hedged())),
+        "would_have": would_have_words(record.would_have),
         "attempts": record.attempts.iter().map(attempt).collect::<Json>(),
     })
 }
@@ -68,5 +73,11 @@ pub(in crate::cli) fn totals(fleet: &v1::Fleet, ward: &str) -> Option<Json> {
         "hedges": totals.hedges,
         "hedges_won": totals.hedges_won,
         "extra_work_ms": totals.extra_work_seconds * 1e3,
+        "would_have": Observed::of(fleet, ward).map(|it| json!({
+            "hedged": it.hedged,
+            "retried": it.retried,
+            "limited": it.limited,
+            "replaced": it.replaced,
+        })),
     }))
 }

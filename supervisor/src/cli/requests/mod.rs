@@ -85,6 +85,7 @@ fn query(args: &RequestsArgs) -> RequestQuery {
     RequestQuery {
         failed: args.failed,
         repeated: args.hedged,
+        would_have: args.would_have,
         slower_than: args.slower_than.or(args.slow.then_some(SLOW)).map(duration),
         route: args.route.clone().unwrap_or_default(),
         max_age: args.since.map(age).map(duration),

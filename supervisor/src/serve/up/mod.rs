@@ -62,6 +62,8 @@ pub fn up(args: UpArgs, global: Global, log_args: &LogArgs) -> LocalBoxFuture<'_
         source.services = compose.as_ref().map(docker::services);
         let mut settings = source.read().map_err(ServeError::Usage)?;
         flags::add_to_proxy(&args, &mut settings.proxy);
+        settings.proxy.observe |= args.observe || settings.node.0.observe;
+        settings.node.0.observe = settings.proxy.observe;
 
         let tls_dir = global.tls_dir.clone().unwrap_or_default();
         let has_tls = !settings.supervisor.0.insecure && AuthorityFile::of(&tls_dir).exists();
@@ -142,6 +144,9 @@ impl Up {
         let session = self.announce(&address)?;
         let shown = self.shown_addresses(&listener, &settings.proxy, &supervisor);
 
+        if settings.proxy.observe {
+            print::say("only observing; `wardkeep ward show` says what wardkeep would have done");
+        }
         let stop = &self.stop_entrance;
         let stop_supervisor = CancellationToken::new();
         let reload = supervisor.reload();
@@ -295,7 +300,13 @@ impl Up {
         };
         let bound = builder.bind(file.listen.as_deref().unwrap_or(&default)).await;
         let node = bound.map_err(|error| with_remedy(error.into(), "`listen` at the top"))?;
-        node.give_way_out(WayOut::new(name, node.local_addr(), Some(supervisor.to_owned()), tls));
+        node.give_way_out(WayOut::new(
+            name,
+            node.local_addr(),
+            Some(supervisor.to_owned()),
+            tls,
+            file.observe,
+        ));
         Ok(node)
     }
 }

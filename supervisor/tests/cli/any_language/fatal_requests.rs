@@ -120,3 +120,20 @@ async fn a_block_outlasts_a_restart_and_ends_with_a_new_release() {
     })
     .await;
 }
+
+#[tokio::test]
+async fn a_node_that_only_observes_takes_a_request_that_would_be_blocked() {
+    with_lab(async |lab| {
+        lab.node_keys = "observe = true";
+        let node = lab.fragile().await;
+        lab.site.write("rare", "");
+        for word in ["rare", "rare"] {
+            lab.dies_of(&node, word).await;
+        }
+        lab.shows("events", "would have been blocked").await;
+        lab.blocks(0).await;
+        lab.remove("rare");
+        is_answered(&node, "rare").await;
+    })
+    .await;
+}

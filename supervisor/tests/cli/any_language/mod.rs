@@ -44,6 +44,8 @@ struct Lab {
     python: String,
     /// Where the programs are.
     dir: &'static str,
+    /// For the top of the files of nodes.
+    node_keys: &'static str,
     processes: Vec<Process>,
 }
 
@@ -83,15 +85,15 @@ impl Lab {
         );
         let supervisor = daemon(&["supervisor", "--config", &site.path("supervisor.toml")]);
         within(site.view()).await;
-        Some(Self { processes: vec![supervisor], site, python, dir: SCRIPTS })
+        Some(Self { processes: vec![supervisor], site, python, dir: SCRIPTS, node_keys: "" })
     }
 
     /// Writes the file of a node with the ward `work`.
     fn describe(&self, node: &str, args: &str, keys: &str) {
         let command: Vec<_> = [&self.python, "-B"].into_iter().chain(args.split(' ')).collect();
         let text = format!(
-            "name = {node:?}\n[[ward]]\nname = 'work'\ndir = {:?}\ncommand = {command:?}\n{keys}",
-            self.dir
+            "name = {node:?}\n{}\n[[ward]]\nname = 'work'\ndir = {:?}\ncommand = {command:?}\n{keys}",
+            self.node_keys, self.dir
         );
         self.site.write(node, &text);
     }

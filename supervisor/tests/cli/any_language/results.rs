@@ -71,6 +71,19 @@ async fn a_ward_that_fails_where_its_namesakes_succeed_is_restarted() {
 }
 
 #[tokio::test]
+async fn on_a_node_that_only_observes_such_a_ward_is_reported_once_and_kept() {
+    with_lab(async |lab| {
+        lab.node_keys = "observe = true";
+        let nodes = nodes(lab, "").await;
+        let broken = nodes[1].ask("break").await.pid;
+        under_load(&nodes, lab.shows("status", "not restarted, because of --observe")).await;
+        let (_, events) = lab.shows("events", "would have been restarted").await;
+        assert!(lives(broken) && events.matches("would have been").count() == 1, "{events}");
+    })
+    .await;
+}
+
+#[tokio::test]
 async fn jobs_count_like_calls_and_mistakes_of_callers_do_not() {
     with_lab(async |lab| {
         let node = lab.node("n", WORKER, "serve = true").await;

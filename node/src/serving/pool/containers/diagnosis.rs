@@ -33,6 +33,7 @@ pub(super) fn diagnose(
     record: &Record,
     service: &Service,
     rules: &Rules,
+    observes: bool,
 ) -> Diagnosis {
     let (broken, is_frozen, activity) = copy.map_or((None, false, Activity::Idle), |copy| {
         let state = copy.worker.state();
@@ -49,6 +50,18 @@ pub(super) fn diagnose(
         || follows_neighbour
         || copy.is_some_and(|it| it.is_convicted || it.worn_out.is_some());
     let otherwise = is_worn.then_some(Urgency::InTurn);
+    // While the node observes, only a timeout of the user makes a copy `broken`.
+    let is_kept = observes && !is_worn && broken.is_none();
+    let restart_for = |what: String, urgency| {
+        if !is_kept {
+            return Diagnosis { what: Some(what), restart: Some(urgency) };
+        }
+        if let Some(copy) = copy {
+            copy.worker.note_replacement(what.clone());
+        }
+        Diagnosis { what: Some(format!("{what}; it is not restarted, because of --observe")), restart: None }
+    };
+
     let what = match (container.state, &container.health, broken) {
         (State::Ended, ..) => {
             let what = "has ended by itself; start or remove it with compose, or give it a restart policy";
@@ -64,9 +77,11 @@ pub(super) fn diagnose(
         }
         (State::Paused, ..) => {
             let is_frozen = record.paused_for >= PAUSED_FOR && rules.replace_frozen && !is_still_starting;
-            return Diagnosis {
-                what: Some("is paused".to_owned()),
-                restart: is_frozen.then_some(Urgency::Now).or(otherwise),
+            let what = "is paused".to_owned();
+            return if is_frozen {
+                restart_for(what, Urgency::Now)
+            } else {
+                Diagnosis { what: Some(what), restart: otherwise }
             };
         }
         (State::Running, _, Some(what)) if is_frozen && !is_still_starting => {
@@ -98,9 +113,9 @@ pub(super) fn diagnose(
                 "{what}; {} restarts have not helped, so it is restarted less often",
                 record.backoff.failures
             );
-            return Diagnosis { what: Some(what), restart: Some(Urgency::InTurn) };
+            return restart_for(what, Urgency::InTurn);
         }
-        None => return Diagnosis { what: Some(what), restart: Some(Urgency::InTurn) },
+        None => return restart_for(what, Urgency::InTurn),
     };
     Diagnosis { what: Some(format!("{what}; it is not restarted, because {excuse}")), restart: None }
 }

@@ -3,6 +3,7 @@
 mod deploys;
 mod differential;
 mod healing;
+mod observe;
 mod readiness;
 mod requests;
 mod reverse_proxy;

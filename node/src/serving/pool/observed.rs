@@ -1,0 +1,30 @@
+//! With `--observe`: tells operators which copies would have been replaced.
+
+use wardkeep_proto::{text::clean, v1};
+
+use super::Pool;
+use crate::ward::WardEvent;
+
+impl Pool {
+    /// Makes one event for each such copy.
+    pub(super) fn report_kept_copies(&mut self) {
+        let mut news = Vec::new();
+        for member in self.members.iter_mut().filter(|it| !it.is_reported_as_kept) {
+            let Some(why) = member.worker.state().would_be_replaced.clone() else { continue };
+            member.is_reported_as_kept = true;
+            let text = format!("without --observe, {} would have been replaced: it {why}", member.worker);
+            news.push(v1::CopyExit { copy: member.worker.number, text, ..Default::default() });
+        }
+
+        for event in news {
+            tracing::warn!(ward = %self.run.incarnation.ward, "{}", clean(&event.text));
+            self.reported.would_have_replaced += 1;
+            let copies = self.reported.clone();
+            self.tell(WardEvent::Copies {
+                slot: self.run.incarnation.slot,
+                copies,
+                exit: Some(event.into()),
+            });
+        }
+    }
+}
