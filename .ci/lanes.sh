@@ -9,7 +9,7 @@ readonly LANES=(
   "long_units: long_units"
   "properties: explore"
   "clusters: faults polyglot deploys trees up etcd"
-  "sites: http applications"
+  "sites: http requests applications"
   "everyday: everyday"
   "compilers: docs package macos lean oldest bench api"
   "upgrade: upgrade"

@@ -19,7 +19,9 @@ use crate::{
     CallObserver, Codes, ConfigError, Member, Replicated, Stats, WellFormedLayer,
     balance::{Diversity, Members, Wiring},
     call::{KnownMethods, Settings, Shared, body},
-    connection::{AnyChannel, BoxError, Connect, Dialer, Pool, Tasks, Translate, endpoint::Pings},
+    connection::{
+        AnyChannel, BoxError, Connect, Dialer, Pool, Tasks, Translate, Translator, endpoint::Pings,
+    },
     error_reports::ErrorReports,
     policy::{AttemptBudget, HedgingLimits, Methods, ReplicationPolicy, Throttle, service_config},
     record_queries::answer_queries,
@@ -106,12 +108,11 @@ impl ReplicatedBuilder {
         self
     }
 
-    /// The [members](Self::members) do not speak gRPC. `translate` makes a channel to each, from a function that connects to
-    /// it. The channel also has to answer health checks.
+    /// The [members](Self::members) do not speak gRPC. `translate` gets each of them, and a function that connects to it.
     #[doc(hidden)]
     pub fn translate_for_members(
         mut self,
-        translate: impl Fn(&Member, Connect) -> AnyChannel + Send + Sync + 'static,
+        translate: impl Fn(&Member, Connect) -> Arc<dyn Translator> + Send + Sync + 'static,
     ) -> Self {
         self.translate = Some(Arc::new(translate));
         self

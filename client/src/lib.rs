@@ -92,6 +92,8 @@ mod well_formed;
 pub use wardkeep_proto::endpoint::{endpoint, node_endpoint};
 
 #[doc(hidden)]
+pub use crate::connection::translator::Translator;
+#[doc(hidden)]
 pub use crate::deprecated::*;
 pub use crate::{
     balance::pick::Diversity,

@@ -10,6 +10,7 @@
 #![forbid(unsafe_code)]
 #![allow(missing_docs, rustdoc::private_intra_doc_links, reason = "it is public only for our own crates")]
 
+mod digits;
 mod entrance;
 mod health;
 mod http;

@@ -42,23 +42,28 @@ impl Default for OfMethod {
     }
 }
 
-/// Clones share their counts.
+/// By the path of the call. Clones share their counts.
 #[derive(Clone, Default)]
 pub(super) struct Metrics(Arc<Mutex<BTreeMap<String, OfMethod>>>);
 
 impl CallObserver for Metrics {
     fn called(&self, call: &CallSummary<'_>) {
         let mut methods = self.0.lock();
-        let name = protocol::full_name(call.method);
-        let name = name.trim_start_matches('/');
+        let path = call.method;
         // The names of HTTP requests are our own.
         let is_plain = || {
             protocol::http::is_http(call.method)
-                || name.len() < 256 && name.chars().all(|c| c.is_ascii_alphanumeric() || "._/".contains(c))
+                || path.len() <= 256
+                    && !path.starts_with("//")
+                    && path.chars().all(|c| c.is_ascii_alphanumeric() || "._/".contains(c))
         };
-        let has_room = methods.contains_key(name)
-            || methods.len() < MAX_METHODS && call.code != Code::Unimplemented && is_plain();
-        let method = methods.entry(if has_room { name } else { "other" }.to_owned()).or_default();
+        let has_room = methods.len() < MAX_METHODS && call.code != Code::Unimplemented;
+        let method = match methods.get_mut(path) {
+            Some(known) => known,
+            None => {
+                methods.entry(if has_room && is_plain() { path } else { "/other" }.to_owned()).or_default()
+            }
+        };
         *method.calls.entry(call.code as i32).or_default() += 1.0;
         method.attempts += call.attempts.iter().filter(|it| !it.found_no_room).count() as f64;
         method.durations.observe(call.elapsed);
@@ -83,7 +88,9 @@ impl Metrics {
     }
 
     fn families_with(&self, members: &[Member], stats: &StatsSnapshot) -> Vec<Family> {
-        let methods = self.0.lock();
+        let by_path = self.0.lock();
+        let name = |path| protocol::full_name(path).trim_start_matches('/').to_owned();
+        let methods = BTreeMap::from_iter(by_path.iter().map(|(path, it)| (name(path), it)));
         let each = |value: fn(&OfMethod) -> Value| {
             methods.iter().map(move |(name, it)| (vec![("method", name.clone())], value(it)))
         };

@@ -257,7 +257,10 @@ where
         next = acceptor.next(&mut listener) => next,
         never = trimming.as_mut() => match never {},
     } {
-        let (service, goaway, end) = (service.clone(), ending.goaway().shared(), end.clone());
+        let service = service.clone();
+        let goaway = ending.goaway().shared();
+        // Each poll locks the token, so threads must not share one.
+        let end = end.child_token();
         let handshakes = handshakes.clone();
         let serving = async move {
             let here = place.connection();

@@ -131,9 +131,7 @@ impl Members {
     /// The subchannels of our own to the members that are not from the directory.
     pub(crate) fn unlisted(&self) -> Vec<Arc<Subchannel>> {
         let view = self.view.load();
-        let unlisted = view
-            .iter()
-            .filter(|peer| !peer.member.is_listed && (peer.link.custom.is_none() || peer.link.is_translated));
+        let unlisted = view.iter().filter(|peer| !peer.member.is_listed && peer.link.custom.is_none());
         unlisted.map(|peer| peer.link.clone()).collect()
     }
 

@@ -23,7 +23,7 @@ use crate::{
     Cost, Member, Stats,
     balance::{Condition, MemberHealth, Room, Sample},
     connection::{
-        AnyChannel, BoxFuture, ConnectError, Dialer, Peer, Pool, Stream, Tasks, Withdrawals,
+        AnyChannel, BoxFuture, ConnectError, Dialer, Peer, Pool, Stream, Tasks, Translator, Withdrawals,
         endpoint::{Pings, address},
     },
     policy::HedgingLimits,
@@ -51,12 +51,14 @@ impl Wiring {
 /// The subchannel to one member. It lives while the member stays at its address, or while a call uses it.
 pub(crate) struct Subchannel {
     pub(crate) peer: Arc<Peer>,
+    /// That of `peer`, for the records of requests.
+    pub(crate) name: Arc<str>,
     /// Its address, if it is one of those that a name stands for.
     pub(crate) record: Option<SocketAddr>,
     /// The user's channel to the member. Without one, connections of our own are used.
     pub(crate) custom: Option<AnyChannel>,
-    /// The member does not speak gRPC. `custom` translates, also its health checks.
-    pub(crate) is_translated: bool,
+    /// Set if the member does not speak gRPC.
+    pub(crate) translator: Option<Arc<dyn Translator>>,
     /// If the member's address is invalid, this is the reason.
     pool: Result<Arc<Pool>, Arc<str>>,
     wiring: Wiring,
@@ -83,7 +85,7 @@ impl Subchannel {
         // gRPC's own clients send this authority over a Unix socket.
         let uri = if member.socket().is_some() { "http://localhost" } else { &member.uri };
         let uri = address(uri).map_err(|e| chain(&e).into());
-        let translated = match (&wiring.dialer.translate, &uri) {
+        let translator = match (&wiring.dialer.translate, &uri) {
             (Some(translate), Ok(uri)) if custom.is_none() && !member.is_listed && !member.is_node => {
                 Some(translate(member, wiring.dialer.for_member(member, uri).into_connect(uri.clone())))
             }
@@ -96,8 +98,9 @@ impl Subchannel {
                 trusted: member.trusted,
             }),
             record: member.address,
-            is_translated: translated.is_some(),
-            custom: custom.or(translated),
+            name: member.name.as_str().into(),
+            translator,
+            custom,
             pool: uri.map(|uri| Arc::new(Pool::new(uri.clone(), wiring.dialer.for_member(member, &uri)))),
             wiring: wiring.clone(),
             replies_begun: AtomicU64::new(0),
@@ -124,15 +127,17 @@ impl Subchannel {
     /// Whether the member answers the handshake of a new connection.
     pub(crate) async fn is_alive(&self) -> bool {
         let Ok(pool) = &self.pool else { return false };
-        self.is_translated || pool.is_alive().await
+        self.translator.is_some() || pool.is_alive().await
     }
 
     /// A channel for calls of our own. Each uses the connection that other calls use at that time.
     pub(crate) fn channel(self: &Arc<Self>) -> AnyChannel {
-        if self.is_translated
-            && let Some(channel) = &self.custom
-        {
-            return channel.clone();
+        if let Some(translator) = self.translator.clone() {
+            return AnyChannel::new(tower::service_fn(move |request: http::Request<_>| {
+                let translator = translator.clone();
+                let (head, body) = request.into_parts();
+                async move { translator.send(&head, body, &|| ()).await }
+            }));
         }
         let link = Arc::downgrade(self);
         AnyChannel::new(tower::service_fn(move |request| {

@@ -249,9 +249,14 @@ impl RunningAttempt {
         request: impl FnOnce() -> http::Request<Body>,
     ) -> Result<Response<Body>, AttemptOutcome> {
         let link = &self.link;
-        let sent = match &link.custom {
-            Some(channel) => Box::pin(self.send_over(channel.clone(), request)).await?,
-            None => {
+        let sent = match (&link.translator, &link.custom) {
+            (Some(translator), _) => {
+                let template = &self.call.template;
+                let on_resend = || _ = self.progress.resent_at.set(Instant::now());
+                translator.send(&template.parts, template.body(self.progress.clone()), &on_resend).await
+            }
+            (None, Some(channel)) => Box::pin(self.send_over(channel.clone(), request)).await?,
+            (None, None) => {
                 let stream = link.stream().await.map_err(|error| lost(&link.peer, &error))?;
                 _ = self.progress.sent.set(stream.count());
                 match stream.send(request()) {

@@ -32,7 +32,7 @@ impl RunningAttempt {
     ) -> Result<AttemptOutcome, AttemptOutcome> {
         let (mut head, mut body) = reply.into_parts();
         let peer = &self.link.peer;
-        if self.link.custom.is_none() {
+        if self.link.custom.is_none() && self.link.translator.is_none() {
             body = with_first_part(peer, body).await?;
         }
         self.read_node_trailers(&head.headers);

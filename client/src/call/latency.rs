@@ -13,6 +13,9 @@ const WINDOW_LENGTH: Duration = Duration::from_secs(10);
 const MIN_SAMPLES: u64 = 50;
 /// A percentile is cached, and computed again after this many new samples.
 const RECOMPUTE_AFTER: u64 = 64;
+
+/// In a large window, it waits until one sample in this many is new. Fewer hardly move it.
+const NEW_SHARE: u64 = 256;
 /// The longest latency that is recorded. Longer ones count as this.
 const MAX_RECORDED: Duration = Duration::from_secs(120);
 
@@ -49,11 +52,14 @@ impl Window {
     /// The time within which `percent` of the attempts were answered. `None` if there are too few samples.
     pub(crate) fn percentile(&mut self, now: Instant, percent: f64) -> Option<Duration> {
         self.rotate(now);
-        if self.current.len() + self.previous.len() < MIN_SAMPLES {
+        let samples = self.current.len() + self.previous.len();
+        if samples < MIN_SAMPLES {
             return None;
         }
         let count = self.count;
-        let fresh = |(p, at, _): &&(f64, u64, Duration)| *p == percent && count - at < RECOMPUTE_AFTER;
+        let fresh = |(p, at, _): &&(f64, u64, Duration)| {
+            *p == percent && count - at < RECOMPUTE_AFTER.max(samples / NEW_SHARE)
+        };
         if let Some((_, _, value)) = self.cached.iter().find(fresh) {
             return Some(*value);
         }

@@ -147,13 +147,16 @@ pub(crate) struct Template {
 }
 
 impl Template {
+    /// Makes the body for one attempt.
+    pub(crate) fn body(&self, progress: Arc<Progress>) -> Body {
+        Body::new(Sending { payload: Some(self.payload.clone()), turn: 0, sent: 0, progress })
+    }
+
     /// Makes the request for one attempt, which records its progress. It has no extensions, because
     /// only a channel of the user can read them.
     pub(crate) fn request(&self, progress: Arc<Progress>) -> http::Request<Body> {
-        let payload = Some(self.payload.clone());
-        let body = Sending { payload, turn: 0, sent: 0, progress };
         let Parts { method, uri, version, headers, .. } = &self.parts;
-        let mut request = http::Request::new(Body::new(body));
+        let mut request = http::Request::new(self.body(progress));
         (*request.method_mut(), *request.uri_mut(), *request.version_mut()) =
             (method.clone(), uri.clone(), *version);
         // A clone would have no room for the added headers.

@@ -24,7 +24,7 @@ use wardkeep_proto::{
 use crate::{
     Member, Stats,
     connection::{
-        AnyChannel, BoxError, BoxFuture, CancelLimits, ConnectError, Connection, Driver, Io,
+        BoxError, BoxFuture, CancelLimits, ConnectError, Connection, Driver, Io, Translator,
         endpoint::tcp_connector, first_to_answer, interleaved,
     },
 };
@@ -34,8 +34,8 @@ const NO_ADDRESS: &str = "the host name has no address";
 /// Opens a connection to one member, with TLS if it has that, and speaks nothing on it.
 pub(crate) type Connect = Arc<dyn Fn() -> BoxFuture<Result<Box<dyn Io>, BoxError>> + Send + Sync>;
 
-/// Makes the channel to a member that does not speak gRPC.
-pub(crate) type Translate = Arc<dyn Fn(&Member, Connect) -> AnyChannel + Send + Sync>;
+/// Makes the translator for a member that does not speak gRPC.
+pub(crate) type Translate = Arc<dyn Fn(&Member, Connect) -> Arc<dyn Translator> + Send + Sync>;
 
 /// Connects to a Unix socket, whatever the address is.
 #[cfg(unix)]

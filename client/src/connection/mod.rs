@@ -13,10 +13,12 @@ pub(crate) mod pool;
 pub(crate) mod reset_budget;
 pub(crate) mod settings;
 pub(crate) mod tasks;
+pub(crate) mod translator;
 pub(crate) mod withdrawal;
 
 pub(crate) use self::{
-    dial::*, happy_eyeballs::*, http2::*, peer::*, pool::*, reset_budget::*, tasks::*, withdrawal::*,
+    dial::*, happy_eyeballs::*, http2::*, peer::*, pool::*, reset_budget::*, tasks::*, translator::*,
+    withdrawal::*,
 };
 
 use std::{future::Future, pin::Pin, sync::Arc};

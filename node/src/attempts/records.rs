@@ -93,6 +93,14 @@ impl Notes {
         }
     }
 
+    /// The last copy has closed its connection, and gets the attempt again.
+    pub(crate) fn resent(&mut self) {
+        self.fault(AttemptEnding::Lost);
+        if let Some(&AtCopy { copy, release, .. }) = self.copies.last() {
+            self.sent_to(copy, release);
+        }
+    }
+
     /// The handler of a program only looks for a copy, so its beginning is no run.
     pub(super) fn runs(
         &self,

@@ -1,7 +1,7 @@
 //! What is noted about an attempt and its reply.
 #![allow(missing_docs, reason = "requests.proto describes the fields")]
 
-use std::{fmt::Write as _, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use http::HeaderValue;
 
@@ -78,16 +78,21 @@ impl Run {
     pub const MOST: usize = 8;
 
     pub fn write(runs: &[Self]) -> HeaderValue {
-        let mut text = String::with_capacity(16);
+        let mut text = Vec::with_capacity(16);
         for run in runs {
-            _ = write!(text, "{} {} {}", run.copy, run.release, run.began.as_micros() as u64);
-            if let Some((ended, ending)) = run.fault {
-                _ = write!(text, " {} {}", ended.as_micros(), ending as i32);
+            let fault = run.fault.map(|(ended, ending)| [ended.as_micros() as u64, ending as u64]);
+            for number in [run.copy, run.release.into(), run.began.as_micros() as u64]
+                .iter()
+                .chain(fault.iter().flatten())
+            {
+                text.extend_from_slice(itoa::Buffer::new().format(*number).as_bytes());
+                text.push(b' ');
             }
-            text.push(',');
+            text.pop();
+            text.push(b',');
         }
         text.pop();
-        text.try_into().unwrap_or(HeaderValue::from_static(""))
+        HeaderValue::from_bytes(&text).unwrap_or(HeaderValue::from_static(""))
     }
 
     pub fn read(header: &HeaderValue) -> Option<Vec<Self>> {
@@ -100,7 +105,11 @@ impl Run {
             let ending = numbers.next().and_then(|number| i32::try_from(number).ok()?.try_into().ok());
             Some(Self { copy, release, began, fault: ended.zip(ending) })
         };
-        header.to_str().ok()?.split_terminator(',').take(Self::MOST).map(read).collect()
+        let mut runs = Vec::with_capacity(1);
+        for text in header.to_str().ok()?.split_terminator(',').take(Self::MOST) {
+            runs.push(read(text)?);
+        }
+        Some(runs)
     }
 }
 
@@ -109,7 +118,7 @@ impl Run {
 pub struct Attempt {
     pub number: u32,
     pub reason: AttemptReason,
-    pub member: String,
+    pub member: Option<Arc<str>>,
     pub started_after: Duration,
     pub took: Duration,
     pub ending: AttemptEnding,
@@ -117,7 +126,7 @@ pub struct Attempt {
     /// By its node.
     pub would_be_limited: bool,
     pub reply: Reply,
-    /// `None` unless a node has said them.
+    /// `None` unless a node has said them, or a plain server has got it twice.
     pub runs: Option<Vec<Run>>,
 }
 
@@ -132,7 +141,7 @@ impl Attempt {
         let mut rest = v1::RequestAttempt {
             number: self.number,
             reason: self.reason.into(),
-            member: self.member.clone(),
+            member: self.member.as_deref().unwrap_or_default().to_owned(),
             started_after: Some(duration(self.started_after)),
             took: Some(duration(self.took)),
             ending: self.ending.into(),

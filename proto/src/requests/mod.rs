@@ -57,6 +57,11 @@ pub fn ended_after(attempt: &RequestAttempt) -> Duration {
 
 /// The part of a request's time in which no server had any of its attempts.
 pub fn queued(took: Duration, attempts: &[RequestAttempt]) -> Duration {
+    if let [only] = attempts
+        && ended_after(only) <= took
+    {
+        return took - worked(only);
+    }
     let mut spans = Vec::from_iter(attempts.iter().map(|it| (ended_after(it) - worked(it), ended_after(it))));
     spans.sort_unstable();
 

@@ -6,13 +6,12 @@ use http::{
     HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Version, header, request::Parts, uri::Authority,
 };
 use tonic::transport::server::TcpConnectInfo;
-use wardkeep_proto::protocol::http::{has_item, hosts, items, remove_hop_by_hop};
+use wardkeep_proto::protocol::http::{
+    FORWARDED_FOR, FORWARDED_HOST, FORWARDED_PROTO, has_item, hosts, items, remove_hop_by_hop,
+};
 
 use super::problem::Refusal;
-
-const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
-const FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
-pub(super) const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
+use crate::digits::write_address;
 
 /// What a request has turned out to be.
 pub(super) struct Checked {
@@ -138,18 +137,24 @@ fn remove_unbelieved(headers: &mut HeaderMap, is_trusted: bool) {
 }
 
 fn add_forwarded(headers: &mut HeaderMap, peer: Option<IpAddr>, host: &HeaderValue) {
-    join(headers, FORWARDED_FOR, ", ", peer.map(|peer| peer.to_string()));
+    join(headers, FORWARDED_FOR, ", ", peer);
     headers.entry(FORWARDED_HOST).or_insert_with(|| host.clone());
     headers.entry(FORWARDED_PROTO).or_insert(HeaderValue::from_static("http"));
 }
 
 /// Makes one value of those that a header has, and of `last`.
-fn join(headers: &mut HeaderMap, name: HeaderName, separator: &str, last: Option<String>) {
-    let values = headers.get_all(&name).iter().map(HeaderValue::as_bytes);
-    let values = Vec::from_iter(values.chain(last.as_ref().map(String::as_bytes)));
-    if !values.is_empty()
-        && let Ok(joined) = HeaderValue::try_from(values.join(separator.as_bytes()))
-    {
+fn join(headers: &mut HeaderMap, name: HeaderName, separator: &str, last: Option<IpAddr>) {
+    let mut joined = Vec::with_capacity("255.255.255.255".len());
+    for value in headers.get_all(&name) {
+        joined.extend_from_slice(value.as_bytes());
+        joined.extend_from_slice(separator.as_bytes());
+    }
+    match last {
+        Some(address) => write_address(&mut joined, address),
+        None if joined.is_empty() => return,
+        None => joined.truncate(joined.len() - separator.len()),
+    }
+    if let Ok(joined) = HeaderValue::from_bytes(&joined) {
         headers.insert(name, joined);
     }
 }

@@ -1,11 +1,12 @@
-//! HTTP servers as members of a channel. Each gets a channel that opens envelopes, and that answers its health checks.
+//! HTTP servers as members of a channel. Each gets a translator that opens envelopes, and that answers its health checks.
 
 use std::sync::Arc;
 
-use http::{Request, Response};
+use futures_util::future::BoxFuture;
+use http::{Response, request::Parts};
 use tonic::{Status, body::Body};
-use tower::{BoxError, service_fn, util::BoxCloneSyncService};
-use wardkeep_client::{Member, ReplicatedBuilder};
+use tower::BoxError;
+use wardkeep_client::{Member, ReplicatedBuilder, Translator};
 use wardkeep_config::proxy::ProxyFile;
 use wardkeep_proto::protocol::http::{hosts, is_http, service, ward_of};
 use wardkeep_server::upstream::{
@@ -41,8 +42,10 @@ pub(crate) fn speak_http(channel: ReplicatedBuilder, file: &ProxyFile) -> Result
         never_resends: file.observe,
     };
     Ok(channel.translate_for_members(move |member: &Member, connect: Connect| {
-        let (upstream, host) = (Upstream::new(connect, settings.clone()), Arc::<str>::from(host_of(member)));
-        BoxCloneSyncService::new(service_fn(move |request| call(upstream.clone(), host.clone(), request)))
+        Arc::new(HttpMember {
+            upstream: Upstream::new(connect, settings.clone()),
+            host: host_of(member).to_owned(),
+        })
     }))
 }
 
@@ -54,18 +57,27 @@ fn host_of(member: &Member) -> &str {
     named.next().or(of_address.map(|(_, authority)| authority)).unwrap_or("localhost")
 }
 
-async fn call(
+struct HttpMember {
     upstream: Arc<Upstream>,
-    host: Arc<str>,
-    request: Request<Body>,
-) -> Result<Response<Body>, BoxError> {
-    if !is_http(request.uri().path()) {
-        return Box::pin(check(&upstream, &host)).await;
+    host: String,
+}
+
+impl Translator for HttpMember {
+    fn send<'a>(
+        &'a self,
+        head: &'a Parts,
+        body: Body,
+        on_resend: &'a (dyn Fn() + Sync),
+    ) -> BoxFuture<'a, Result<Response<Body>, BoxError>> {
+        if !is_http(head.uri.path()) {
+            return Box::pin(check(&self.upstream, &self.host));
+        }
+        Box::pin(async move {
+            let mut request = upstream::Request::read(&head.headers, body).await?;
+            request.envelope = Some(head.uri.clone());
+            self.upstream.send(&mut request, on_resend).await.map_err(error_for_channel)
+        })
     }
-    let (head, body) = request.into_parts();
-    let mut request = upstream::Request::read(&head.headers, body).await?;
-    request.envelope = Some(head.uri);
-    upstream.send(&mut request).await.map_err(error_for_channel)
 }
 
 /// Answers `grpc.health.v1`. A server that is well answers like one that has no such service.

@@ -13,10 +13,9 @@ use wardkeep_proto::{
     affinity::{self, Affinity, COOKIE_PREFIX, Home},
     headers::{AFFINITY, COPY, find_header},
     load::hash,
+    protocol::http::FORWARDED_PROTO,
     sync::Mutex,
 };
-
-use super::head::FORWARDED_PROTO;
 
 /// Only the beginning of a longer value counts for affinity.
 const MAX_KEY_BYTES: usize = 512;

@@ -2,7 +2,7 @@
 
 use std::{io::Write as _, net::IpAddr, time::Duration};
 
-use chrono::SecondsFormat;
+use chrono::{Datelike as _, NaiveDateTime, SecondsFormat, Timelike as _};
 use http::{HeaderValue, Method, Request, Uri, Version, header};
 use serde::Serialize;
 use tonic::body::Body;
@@ -18,6 +18,7 @@ use wardkeep_proto::{
 };
 
 use super::record::{Record, Target};
+use crate::digits::{write_address, write_number, write_padded};
 
 /// nginx logs this status if the caller has left, and readers of logs know it.
 const CALLER_HAS_LEFT: u16 = 499;
@@ -87,10 +88,14 @@ pub(super) fn line(format: AccessLogFormat, record: &Record, head: &Head) -> Vec
 
 fn combined(line: &mut Vec<u8>, record: &Record, head: &Head) {
     match head.client {
-        Some(client) => _ = write!(line, "{client}"),
+        Some(client) => write_address(line, client),
         None => line.push(b'-'),
     }
-    _ = write!(line, " - - [{} +0000] \"{} ", record.started_at().format("%d/%b/%Y:%T"), head.method);
+    line.extend_from_slice(b" - - [");
+    write_time(line, record.started_at().naive_utc());
+    line.extend_from_slice(b" +0000] \"");
+    line.extend_from_slice(head.method.as_str().as_bytes());
+    line.push(b' ');
     escaped(line, head.uri.path().as_bytes());
     if let Some(query) = head.query() {
         line.push(b'?');
@@ -106,6 +111,21 @@ fn combined(line: &mut Vec<u8>, record: &Record, head: &Head) {
     }
 }
 
+/// `31/Jan/2026:12:00:00`. A format string would be read again for each line.
+fn write_time(line: &mut Vec<u8>, at: NaiveDateTime) {
+    const MONTHS: [&str; 12] =
+        ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
+    write_padded::<2>(line, at.day());
+    line.push(b'/');
+    line.extend_from_slice(MONTHS[at.month0() as usize].as_bytes());
+    line.push(b'/');
+    write_number(line, at.year());
+    for part in [at.hour(), at.minute(), at.second()] {
+        line.push(b':');
+        write_padded::<2>(line, part);
+    }
+}
+
 /// As nginx escapes them.
 fn escaped(line: &mut Vec<u8>, text: &[u8]) {
     for byte in text {
@@ -117,7 +137,7 @@ fn escaped(line: &mut Vec<u8>, text: &[u8]) {
 }
 
 fn json(line: &mut Object<'_>, record: &Record, head: &Head) {
-    line.add("timestamp", record.started_at().to_rfc3339_opts(SecondsFormat::Millis, true));
+    line.add_plain("timestamp", &record.started_at().to_rfc3339_opts(SecondsFormat::Millis, true));
     line.add_some("client.address", head.client);
     line.add_some(
         "user_agent.original",
@@ -134,15 +154,15 @@ fn json(line: &mut Object<'_>, record: &Record, head: &Head) {
     }
     line.add("http.request.body.size", record.request_bytes);
     line.add("http.response.body.size", record.reply_bytes);
-    line.add("http.server.request.duration", seconds(record.lasted));
+    line.add_seconds("http.server.request.duration", record.lasted);
     line.add_some("http.request.header.x-request-id", some(&record.forwarded_id).map(|id| [id]));
     line.add_some("trace_id", some(&record.trace_id));
 
     let attempts = record.attempt_messages();
-    line.add("wardkeep.id", record.id.hyphenated().encode_lower(&mut Uuid::encode_buffer()));
+    line.add_plain("wardkeep.id", record.id.hyphenated().encode_lower(&mut Uuid::encode_buffer()));
     line.add_word("wardkeep.outcome", "REQUEST_OUTCOME_", record.outcome().as_str_name());
     line.add_some("wardkeep.error_id", record.reply.error.as_ref().and_then(|error| some(&error.0)));
-    line.add("wardkeep.queued", seconds(requests::queued(record.took(), &attempts)));
+    line.add_seconds("wardkeep.queued", requests::queued(record.took(), &attempts));
     if record.took() >= SLOW && record.not_hedged != NotHedged::Unspecified {
         line.add_word("wardkeep.not_hedged", "NOT_HEDGED_", record.not_hedged.as_str_name());
     }
@@ -167,7 +187,7 @@ fn of_http(line: &mut Object<'_>, record: &Record, head: &Head) {
     let host = head.uri.host().or_else(|| head.host.as_ref()?.to_str().ok().map(hosts::name_in));
     let route = record.call_path().and_then(named_route).and_then(|route| route.get(route.find('/')?..));
 
-    line.add("network.protocol.version", version);
+    line.add_plain("network.protocol.version", version);
     line.add_some("server.address", host);
     line.add("http.request.method", head.method.as_str());
     line.add("url.path", head.uri.path());
@@ -183,16 +203,12 @@ fn of_attempt(object: &mut Object<'_>, attempt: &RequestAttempt) {
     object.add("member", &attempt.member);
     object.add_some("copy", (attempt.copy > 0).then_some(attempt.copy));
     object.add_some("release", (attempt.release > 0).then_some(attempt.release));
-    object.add("duration", seconds(time(attempt.took)));
+    object.add_seconds("duration", time(attempt.took));
     object.add_word("ending", "ATTEMPT_ENDING_", attempt.ending().as_str_name());
 }
 
 fn some(text: &str) -> Option<&str> {
     (!text.is_empty()).then_some(text)
-}
-
-fn seconds(time: Duration) -> f64 {
-    time.as_micros() as u64 as f64 / 1e6
 }
 
 /// A JSON object, which is closed when this is dropped. Its keys are most of a line, and need no escaping.
@@ -206,6 +222,7 @@ impl<'a> Object<'a> {
         Self { text, separator: b'{' }
     }
 
+    #[inline(always)]
     fn key(&mut self, key: &str) {
         self.text.extend_from_slice(&[self.separator, b'"']);
         self.text.extend_from_slice(key.as_bytes());
@@ -213,6 +230,24 @@ impl<'a> Object<'a> {
         self.separator = b',';
     }
 
+    /// Adds a text of our own, which needs no escaping.
+    #[inline]
+    fn add_plain(&mut self, key: &str, text: &str) {
+        self.key(key);
+        self.text.push(b'"');
+        self.text.extend_from_slice(text.as_bytes());
+        self.text.push(b'"');
+    }
+
+    #[inline]
+    fn add_seconds(&mut self, key: &str, time: Duration) {
+        self.key(key);
+        write_number(self.text, time.as_secs());
+        self.text.push(b'.');
+        write_padded::<6>(self.text, time.subsec_micros());
+    }
+
+    #[inline]
     fn add(&mut self, key: &str, value: impl Serialize) {
         self.key(key);
         // Memory takes everything.
@@ -227,7 +262,10 @@ impl<'a> Object<'a> {
 
     /// Adds the value of a protobuf enum.
     fn add_word(&mut self, key: &str, prefix: &str, name: &str) {
-        self.add(key, name.strip_prefix(prefix).unwrap_or(name).to_ascii_lowercase());
+        let word = name.strip_prefix(prefix).unwrap_or(name);
+        self.add_plain(key, word);
+        let end = self.text.len() - 1;
+        self.text[end - word.len()..end].make_ascii_lowercase();
     }
 }
 

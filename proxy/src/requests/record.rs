@@ -117,7 +117,10 @@ impl Record {
     }
 
     pub(super) fn attempt_messages(&self) -> Vec<v1::RequestAttempt> {
-        self.attempts.iter().flat_map(Attempt::messages).collect()
+        match &self.attempts[..] {
+            [only] => only.messages(),
+            all => all.iter().flat_map(Attempt::messages).collect(),
+        }
     }
 
     /// Without its proxy and its ward.

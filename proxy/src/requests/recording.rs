@@ -250,7 +250,8 @@ impl HttpBody for Counted {
                 // After an upgrade, either side may just close the connection.
                 if record.reply.http != Some(101) {
                     record.reply.code = Some(status.code().into());
-                    record.reply.explain("", "the reply was cut short");
+                    let id = status.metadata().get(ERROR_ID_KEY).and_then(|id| id.to_str().ok());
+                    record.reply.explain(id.unwrap_or_default(), "the reply was cut short");
                 }
             }),
             (_, None) | (Side::Request(_), Some(Err(_))) => {}

@@ -102,17 +102,22 @@ impl Upstream {
         self.pool.close();
     }
 
-    /// Sends a request, and returns the envelope of the reply. Dropping either cancels the request.
+    /// Sends a request, and returns the envelope of the reply. Dropping either cancels the request. `on_resend` is called if a safe
+    /// request is lost with a connection that had been idle, and is sent again.
     ///
     /// # Errors
     /// Fails if there is no reply. [`Request::can_be_sent`] says whether another server can get the request.
-    pub async fn send(self: &Arc<Self>, request: &mut Request) -> Result<Response<Body>, Failure> {
+    pub async fn send(
+        self: &Arc<Self>,
+        request: &mut Request,
+        on_resend: &(dyn Fn() + Sync),
+    ) -> Result<Response<Body>, Failure> {
         let reuse = if self.may_resend(request) { Reuse::Idle } else { Reuse::JustUsed };
         let connection = self.connection(request.is_upgrade, reuse).await?;
         if request.expects_continue {
             return Box::pin(self.clone().send_after_continue(connection, request.take())).await;
         }
-        self.exchange(connection, request, None).await
+        self.exchange(connection, request, None, on_resend).await
     }
 
     fn may_resend(&self, request: &Request) -> bool {
@@ -136,7 +141,7 @@ impl Upstream {
         let wants_body = Arc::new(Notify::new());
         let notified = wants_body.clone();
         let mut reply =
-            Box::pin(async move { self.exchange(connection, &mut request, Some(notified)).await });
+            Box::pin(async move { self.exchange(connection, &mut request, Some(notified), &|| ()).await });
         tokio::select! {
             biased;
             reply = &mut reply => reply,
@@ -150,6 +155,7 @@ impl Upstream {
         mut connection: Connection,
         request: &mut Request,
         wants_body: Option<Arc<Notify>>,
+        on_resend: &(dyn Fn() + Sync),
     ) -> Result<Response<Body>, Failure> {
         let mut message = request.message(connection.is_http2()).map_err(Failure::BadRequest)?;
         if let Some(wants_body) = wants_body {
@@ -186,6 +192,9 @@ impl Upstream {
                 Err(_) if is_lost => return Err(error.into()),
                 Err(unsent) => return Err(unsent),
             };
+            if is_lost {
+                on_resend();
+            }
         };
         self.health.answered();
         reply::envelope(reply, connection, request).await

@@ -102,8 +102,8 @@ impl Pool {
     }
 
     fn drive(&self, connection: impl Future + Send + 'static) -> Driver {
-        // Its errors are those of its requests.
-        let running = self.closed.clone().run_until_cancelled_owned(connection.map(drop));
+        // Its errors are those of its requests. Each poll locks the token, so threads must not share one.
+        let running = self.closed.child_token().run_until_cancelled_owned(connection.map(drop));
         AbortOnDropHandle::new(Handle::current().spawn(running))
     }
 

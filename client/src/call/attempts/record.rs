@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use http::HeaderMap;
 use wardkeep_proto::{
     error::Code,
     headers::{CALL_ID, RUNS, WOULD_LIMIT, find_header},
@@ -25,8 +26,7 @@ pub(super) fn note_end(noted: &mut Attempt, outcome: &mut AttemptOutcome, is_nod
         | AttemptOutcome::Refused(_, reply, _) => {
             noted.reply.http = status_in(reply.headers()).map(u16::from);
             if is_node {
-                noted.runs = reply.headers_mut().remove(RUNS).as_ref().and_then(Run::read);
-                noted.would_be_limited = find_header(reply.headers(), &WOULD_LIMIT).is_some();
+                read_notes_of_node(noted, reply.headers_mut());
             }
             if noted.reply.is_failure() { AttemptEnding::Failed } else { AttemptEnding::Answered }
         }
@@ -34,6 +34,15 @@ pub(super) fn note_end(noted: &mut Attempt, outcome: &mut AttemptOutcome, is_nod
     };
     if outcome.for_race(0).is_unbegun() {
         noted.ending = AttemptEnding::NotBegun;
+    }
+}
+
+fn read_notes_of_node(noted: &mut Attempt, head: &mut HeaderMap) {
+    noted.runs = find_header(head, &RUNS).and_then(Run::read);
+    noted.would_be_limited = find_header(head, &WOULD_LIMIT).is_some() && head.remove(WOULD_LIMIT).is_some();
+    // The head of an envelope reaches no caller.
+    if noted.reply.http.is_none() {
+        head.remove(RUNS);
     }
 }
 
@@ -49,9 +58,14 @@ impl RunningAttempts {
         let call = &self.call;
         let mut attempts = std::mem::take(&mut self.noted);
         for (noted, begun) in attempts.iter_mut().zip(&self.begun) {
-            noted.member.clone_from(&begun.attempt.link.peer.name);
+            noted.member = Some(begun.attempt.link.name.clone());
             noted.started_after = begun.attempt.started - call.started;
             noted.took = begun.took();
+            if let Some(resent_at) = begun.attempt.progress.resent_at.get() {
+                let began = *resent_at - begun.attempt.started;
+                let lost = Run { fault: Some((began, AttemptEnding::Lost)), ..Run::default() };
+                noted.runs = Some(vec![lost, Run { began, ..Run::default() }]);
+            }
             // An error of the channel is stored only if the caller gets it, so nobody could look up this ID.
             let undelivered = begun.end.as_ref().and_then(|end| end.outcome.as_ref()?.error());
             if let Some(error) = undelivered.filter(|error| originated_here(error)) {

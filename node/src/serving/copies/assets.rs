@@ -29,7 +29,8 @@ impl Worker {
     async fn serve_asset(&self, envelope: &HeaderMap, first: &Part) -> Option<Response<Body>> {
         let body = first.clone().followed_by(Body::empty(), |status| status);
         let mut request = Request::read(envelope, body).await.ok()?;
-        let reply = timeout(TIMEOUT, self.upstream.http.as_ref()?.send(&mut request)).await.ok()?.ok()?;
+        let reply =
+            timeout(TIMEOUT, self.upstream.http.as_ref()?.send(&mut request, &|| ())).await.ok()?.ok()?;
         let status = status_in(reply.headers())?;
         (status.is_success() || status == StatusCode::NOT_MODIFIED).then_some(reply)
     }

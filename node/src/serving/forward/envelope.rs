@@ -97,7 +97,7 @@ impl Forward {
 
 /// Sends a request to the newest copy, and counts nothing.
 async fn ask_newest(copies: &Copies, request: &mut HttpRequest) -> Response<Body> {
-    let ask = async { copies.newest()?.upstream.http.as_ref()?.send(request).await.ok() };
+    let ask = async { copies.newest()?.upstream.http.as_ref()?.send(request, &|| ()).await.ok() };
     ask.await.unwrap_or_else(|| Status::unavailable("no copy answers").into_http())
 }
 
@@ -141,7 +141,12 @@ impl Call {
         let Some(upstream) = &lease.worker.upstream.http else {
             return Err(Fault::NotReady("speaks gRPC".to_owned()));
         };
-        let mut reply = match upstream.send(request).await {
+        let on_resend = || {
+            if let Some(attempt) = self.context.attempt() {
+                attempt.notes.lock().resent();
+            }
+        };
+        let mut reply = match upstream.send(request, &on_resend).await {
             Ok(reply) => reply,
             Err(failure) => {
                 if let Failure::BadRequest(status) = &failure {

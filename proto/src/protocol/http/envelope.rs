@@ -17,9 +17,15 @@ use bytes::{BufMut as _, Bytes, BytesMut};
 use http::{HeaderMap, HeaderName, HeaderValue};
 use http_body::{Body as HttpBody, Frame, SizeHint};
 use http_body_util::{BodyExt as _, Full};
+use memchr::memchr_iter;
 use prost::Message as _;
 use tokio::time::timeout;
 use tonic::{Status, body::Body};
+
+use crate::{
+    error::ERROR_ID_KEY,
+    protocol::http::{FORWARDED_FOR, FORWARDED_HOST, FORWARDED_PROTO},
+};
 
 /// The flag and the length in front of a gRPC message.
 const PREFIX_BYTES: usize = 5;
@@ -153,10 +159,17 @@ pub fn write_fields(fields: &HeaderMap) -> Bytes {
 /// Fails if a name or a value is not valid.
 pub fn read_fields(lines: &Bytes) -> Result<HeaderMap, Status> {
     let read = || {
-        let mut fields = HeaderMap::new();
-        for line in lines.split(|byte| *byte == b'\n').filter(|line| !line.is_empty()) {
+        let mut fields = HeaderMap::try_with_capacity(memchr_iter(b'\n', lines).count()).ok()?;
+        let mut start = 0;
+        for end in memchr_iter(b'\n', lines).chain([lines.len()]) {
+            let line = &lines[start..end];
+            start = end + 1;
+            if line.is_empty() {
+                continue;
+            }
+
             let colon = line.iter().position(|byte| *byte == b':')?;
-            let name = HeaderName::from_bytes(&line[..colon]).ok()?;
+            let name = field_name(&line[..colon])?;
             let value = HeaderValue::from_maybe_shared(lines.slice_ref(&line[colon + 1..])).ok()?;
             fields.try_append(name, value).ok()?;
         }
@@ -165,9 +178,28 @@ pub fn read_fields(lines: &Bytes) -> Result<HeaderMap, Status> {
     read().ok_or_else(|| malformed("a header is not valid"))
 }
 
+/// A name that is not standard needs memory of its own, unless it is one of those that each request has.
+fn field_name(name: &[u8]) -> Option<HeaderName> {
+    match name {
+        b"x-forwarded-for" => Some(FORWARDED_FOR),
+        b"x-forwarded-host" => Some(FORWARDED_HOST),
+        b"x-forwarded-proto" => Some(FORWARDED_PROTO),
+        _ => HeaderName::from_bytes(name).ok(),
+    }
+}
+
 /// The error of an envelope that none of our programs has made.
 pub fn malformed(what: &str) -> Status {
     Status::invalid_argument(format!("this is no HTTP message: {what}"))
+}
+
+/// It has the ID of the error in the trailers of the envelope.
+fn cut_short(trailers: Option<&HeaderMap>) -> Status {
+    let mut status = Status::unavailable("the HTTP message was cut short");
+    if let Some(id) = trailers.and_then(|it| it.get(ERROR_ID_KEY)?.to_str().ok()?.parse().ok()) {
+        status.metadata_mut().insert(ERROR_ID_KEY, id);
+    }
+    status
 }
 
 /// The body of an envelope, made from that of an HTTP message.
@@ -242,8 +274,7 @@ impl Reader {
                     Some(Err(status)) => Some(status),
                     None => None,
                 };
-            let broken_off =
-                || failure.unwrap_or_else(|| Status::unavailable("the HTTP message was cut short"));
+            let broken_off = || failure.unwrap_or_else(|| cut_short(self.trailers.as_ref()));
             return Poll::Ready(self.last.take().ok_or_else(broken_off));
         }
     }

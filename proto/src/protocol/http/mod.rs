@@ -29,6 +29,13 @@ pub const OTHER_ROUTES: &str = "other routes";
 
 const MAX_PATTERN_BYTES: usize = 512;
 
+/// The addresses of the caller and of the proxies before ours.
+pub const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
+/// The `Host` that the caller has sent.
+pub const FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
+/// The scheme that the caller has used.
+pub const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
+
 /// The service that an HTTP ward offers.
 pub fn service(ward: &str) -> String {
     format!("{SERVICE_PREFIX}{ward}")
@@ -51,7 +58,16 @@ pub fn is_unnamed(path: &str) -> bool {
 }
 
 pub(super) fn service_of(path: &str) -> &str {
-    path.split('/').nth(1).unwrap_or_default()
+    service_and_route(path).0
+}
+
+/// Each request asks for these several times, and `str::split` takes longer to set up than this takes to run.
+fn service_and_route(path: &str) -> (&str, &str) {
+    let path = path.strip_prefix('/').unwrap_or(path);
+    match memchr::memchr(b'/', path.as_bytes()) {
+        Some(slash) => (&path[..slash], &path[slash + 1..]),
+        None => (path, ""),
+    }
 }
 
 pub(super) fn route_of(path: &str) -> String {
@@ -60,7 +76,7 @@ pub(super) fn route_of(path: &str) -> String {
 
 /// The route in the path of an envelope, as [`routes::fold`] writes it.
 pub fn named_route(path: &str) -> Option<&str> {
-    path.splitn(3, '/').nth(2).filter(|route| !route.is_empty())
+    Some(service_and_route(path).1).filter(|route| !route.is_empty())
 }
 
 /// Whether a request may be hedged, repeated and shadowed, unless its path is [excepted](is_excepted).
@@ -132,7 +148,12 @@ pub fn write_ending(
     reply: &HeaderMap,
     route: impl FnOnce() -> String,
 ) {
-    envelope.insert(HTTP_STATUS, status.as_u16().into());
+    let number = if status == StatusCode::OK {
+        const { HeaderValue::from_static("200") }
+    } else {
+        status.as_u16().into()
+    };
+    envelope.insert(HTTP_STATUS, number);
     let code = match status.as_u16() {
         429 => {
             // It is about the caller. Another copy with a limit of its own must not undo that.
@@ -214,7 +235,10 @@ pub fn remove_hop_by_hop(headers: &mut HeaderMap) {
     if removed.is_empty() {
         return;
     }
-    let named = items(headers, &header::CONNECTION).filter_map(|name| HeaderName::from_bytes(name).ok());
+    // Most messages name only `keep-alive`, which is in the list already.
+    let named = items(headers, &header::CONNECTION)
+        .filter(|name| *name != b"keep-alive")
+        .filter_map(|name| HeaderName::from_bytes(name).ok());
     // Without these two, the message would mean something else.
     removed.extend(named.filter(|name| name != header::HOST && name != header::CONTENT_LENGTH));
     // RFC 9112, section 6.3: the length does not count then.

@@ -63,7 +63,10 @@ fn has_word(text: &str, wanted: &[&str]) -> bool {
 
 fn is_credential(name: &str) -> bool {
     let name = name.to_ascii_lowercase();
-    name != "author" && CREDENTIALS.iter().any(|it| name.contains(it)) || has_word(&name, &SHORT_CREDENTIALS)
+    // Each header is asked about. For so short a text, `str::contains` compares at each position.
+    let has =
+        |word: &[u8]| name.as_bytes().windows(word.len()).any(|part| part[0] == word[0] && part == word);
+    name != "author" && CREDENTIALS.iter().any(|it| has(it.as_bytes())) || has_word(&name, &SHORT_CREDENTIALS)
 }
 
 fn is_token(segment: &str) -> bool {
@@ -158,8 +161,8 @@ impl Visit {
 
     /// Whether anybody might make this request, at any time.
     pub fn is_public(&self) -> bool {
-        let has_secret = self.has_session() || self.path().split('/').any(is_token);
-        self.first.method == "GET" && !self.has_query() && !has_secret && !self.is_long_poll()
+        let has_secret = || self.has_session() || self.path().split('/').any(is_token);
+        self.first.method == "GET" && !self.has_query() && !has_secret() && !self.is_long_poll()
     }
 }
 

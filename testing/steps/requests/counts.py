@@ -1,0 +1,169 @@
+#!/usr/bin/env python3
+"""Compares records, metrics and the access log with what eight callers and three faulty servers have counted.
+
+python3 testing/steps/requests/counts.py WARDKEEP
+"""
+
+import collections
+import concurrent.futures
+import contextlib
+import http.client
+import itertools
+import json
+import os
+import pathlib
+import re
+import socket
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Callable, Iterator
+from typing import Any
+
+import grpc
+
+WARDKEEP = os.path.abspath(sys.argv[1])
+SERVER = [sys.executable, str(pathlib.Path(__file__).with_name("server.py").resolve())]
+# As many as `wardkeep requests` lists.
+REQUESTS = 1000
+Record = dict[str, Any]
+
+
+def free_address() -> str:
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        return f"127.0.0.1:{listener.getsockname()[1]}"
+
+
+@contextlib.contextmanager
+def running(command: list[str], **variables: str) -> Iterator[None]:
+    quiet = subprocess.DEVNULL
+    with subprocess.Popen(command, env=os.environ | variables, stdout=quiet, stderr=quiet) as process:
+        try:
+            yield
+        finally:
+            process.terminate()
+
+
+def wait_for(what: str, holds: Callable[[], bool]) -> None:
+    deadline = time.monotonic() + 60
+    while time.monotonic() < deadline:
+        with contextlib.suppress(OSError):
+            if holds():
+                return
+        time.sleep(0.2)
+    raise TimeoutError(what)
+
+
+def fetch(address: str, verb: str, path: str, headers: dict[str, str]) -> tuple[int, str]:
+    with contextlib.closing(http.client.HTTPConnection(address, timeout=30)) as connection:
+        connection.request(verb, path, headers=headers)
+        reply = connection.getresponse()
+        return reply.status, reply.read().decode()
+
+
+def output(*args: str) -> str:
+    return subprocess.run([WARDKEEP, *args], capture_output=True, text=True, check=False).stdout
+
+
+class Site(contextlib.ExitStack):
+    """`up` or `proxy` with three servers."""
+
+    def __init__(self, command: str, protocol: str) -> None:
+        super().__init__()
+        self.command = command
+        self.protocol = protocol
+        self.address = free_address()
+        self.metrics = free_address()
+        self.channel = self.enter_context(grpc.insecure_channel(self.address, [("grpc.enable_http_proxy", 0)]))
+
+    def start(self, flags: list[str]) -> None:
+        self.enter_context(contextlib.chdir(self.enter_context(tempfile.TemporaryDirectory())))
+        line = [WARDKEEP, self.command, *flags, "--listen", self.address, "--http-listen", self.metrics]
+        line += ["--access-log=access.log", "--protocol=http" if self.protocol == "http" else "--safe=*/GET"]
+        if self.command == "up":
+            self.enter_context(running([*line, "--copies=3", "--", *SERVER, self.protocol]))
+            wait_for("three copies", lambda: "3 of 3" in output("ward", "show", "app"))
+            return
+        for address in [free_address() for _ in range(3)]:
+            self.enter_context(running([*SERVER, self.protocol], PORT=address.partition(":")[2]))
+            line += ["--member", address]
+        self.enter_context(running(line))
+        wait_for("three members", lambda: self.metric("proxy_ready_nodes") == 3)
+
+    def metric(self, name: str) -> float:
+        _, text = fetch(self.metrics, "GET", "/metrics", {})
+        return sum(map(float, re.findall(rf"^wardkeep_{name}\b.* (\S+)$", text, re.MULTILINE)))
+
+    def send(self, name: str) -> int | str:
+        """Returns the status. One request in ten is a write."""
+        verb = "POST" if name.endswith("0") else "GET"
+        headers = {"traceparent": f"00-{name}-{'1' * 16}-00"}
+        if self.protocol == "http":
+            return fetch(self.address, verb, f"/carts/{name}", headers)[0]
+        try:
+            self.channel.unary_unary(f"/shop.Cart/{verb}")(name.encode(), 30, tuple(headers.items()))
+        except grpc.RpcError as error:
+            return error.code().name
+        return "OK"
+
+    def records(self) -> list[Record]:
+        source = ["--proxy", self.metrics] if self.command == "proxy" else []
+        return list(map(json.loads, output("requests", "-o", "jsonl", "-n", str(REQUESTS), *source).splitlines()))
+
+
+def check_runs(records: list[Record], *, observes: bool) -> int:
+    """Returns how many attempts were cancelled on their way to a server. Nobody but that server can know it."""
+    runs = collections.Counter(pathlib.Path("runs").read_text().split())
+    unseen = 0
+    for record in records:
+        endings = [it["ending"] for it in record["attempts"] if it["ending"] != "not_begun"]
+        missing = len(endings) - runs[record["trace_id"]]
+        assert 0 <= missing <= endings.count("cancelled"), (runs[record["trace_id"]], record)
+        if observes or "POST" in record["route"]:
+            assert len(endings) == 1, record
+        unseen += missing
+    return unseen
+
+
+def check(site: Site, *, observes: bool) -> str:
+    names = [f"{number + 1:032}" for number in range(REQUESTS)]
+    with concurrent.futures.ThreadPoolExecutor(8) as callers:
+        statuses = dict(zip(names, callers.map(site.send, names), strict=True))
+    log = pathlib.Path("access.log")
+    wait_for("all counts", lambda: site.metric("requests_total") == log.read_text().count("\n") == REQUESTS)
+
+    records = site.records()
+    assert {it["trace_id"]: it["status"][site.protocol] for it in records} == statuses
+    logged = {it["wardkeep.id"]: it["wardkeep.outcome"] for it in map(json.loads, log.read_text().splitlines())}
+    assert logged == {it["id"]: it["outcome"] for it in records}
+    unseen = check_runs(records, observes=observes)
+
+    attempts = [it for record in records for it in record["attempts"] if it["ending"] != "not_begun"]
+    sent = collections.Counter(it["reason"] for it in attempts)
+    won = collections.Counter(it["reason"] for it in attempts if it["delivered"] and it["ending"] == "answered")
+    would_have = collections.Counter(word for record in records for word in record["would_have"])
+    counted = {
+        "requests_failed": sum(status not in {200, "OK"} for status in statuses.values()),
+        "request_retries": sent["retry"],
+        "requests_saved": won["retry"],
+        "request_hedges": sent["hedge"],
+        "request_hedges_won": won["hedge"],
+        "requests_would_have_hedged": would_have["hedged"],
+        "requests_would_have_retried": would_have["retried"],
+    }
+    metrics = {name: site.metric(f"{name}_total") for name in counted}
+    assert metrics == counted, (metrics, counted)
+    assert (len(would_have) == 2) if observes else (won["retry"] and won["hedge"] and not would_have), counted
+    shown = ", ".join(f"{name.partition('_')[2]} {count}" for name, count in counted.items() if count)
+    return f"{shown}; {unseen} cancelled attempts never arrived"
+
+
+def main() -> None:
+    for command, protocol, flags in itertools.product(["up", "proxy"], ["grpc", "http"], [[], ["--observe"]]):
+        with Site(command, protocol) as site:
+            site.start(flags)
+            print(command, *flags, f"with {protocol}:", check(site, observes=bool(flags)), flush=True)
+
+
+main()
