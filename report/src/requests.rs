@@ -164,7 +164,7 @@ pub fn ending(attempt: &RequestAttempt) -> (String, Tone) {
         AttemptEnding::Answered if attempt.delivered => (with_code("won"), Tone::Good),
         AttemptEnding::Answered => (with_code("answered"), Tone::Plain),
         AttemptEnding::Failed => (with_code("failed"), Tone::Bad),
-        AttemptEnding::Lost => ("lost".to_owned(), Tone::Bad),
+        AttemptEnding::Lost => ("lost without a reply".to_owned(), Tone::Bad),
         other => (word(other), Tone::Warn),
     }
 }

@@ -68,6 +68,9 @@ pub(crate) fn costs(looks: &[Look], at: Duration, turn: u64) -> impl Iterator<It
 /// The lower median of the members' loads, so that one slow member does not make all of them look busy. A member without
 /// a known load counts as idle.
 pub(crate) fn utilisation(looks: &[Look]) -> f64 {
+    if looks.iter().all(|look| look.reported_load.is_none()) {
+        return 0.0;
+    }
     lower_median(looks.iter().map(|look| look.reported_load.unwrap_or_default())).unwrap_or_default()
 }
 

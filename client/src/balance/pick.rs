@@ -129,6 +129,9 @@ fn next(
         let alike = asked.first().is_none_or(|first| alike(&labels.same, &all[*first].labels.same));
         unlike && (alike || !equal)
     };
+    if let [last] = pool {
+        return allowed(&last).then_some(*last);
+    }
     // First compare the class, then which preferred labels have been used already.
     let rank = |i: &usize| {
         let labels = all[*i].labels;

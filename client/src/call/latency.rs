@@ -28,9 +28,10 @@ pub(crate) struct Window {
     current: Histogram<u32>,
     previous: Histogram<u32>,
     began: Instant,
-    /// Percentiles: percent, the value of `count` when it was computed, and the latency.
-    cached: Vec<(f64, u64, Duration)>,
-    count: u64,
+    /// The percentiles that have been asked for, by percent.
+    cached: Vec<(f64, Duration)>,
+    /// Samples since they were computed.
+    new_samples: u64,
 }
 
 impl Window {
@@ -38,7 +39,7 @@ impl Window {
     pub(crate) fn new(now: Instant) -> Self {
         let longest = MAX_RECORDED.as_micros() as u64;
         let empty = || Histogram::new_with_bounds(1, longest, 2).expect("the bounds are valid");
-        Self { current: empty(), previous: empty(), began: now, cached: Vec::new(), count: 0 }
+        Self { current: empty(), previous: empty(), began: now, cached: Vec::new(), new_samples: 0 }
     }
 
     /// Records how long an attempt took. An attempt that was cancelled is recorded with the time until then.
@@ -46,7 +47,7 @@ impl Window {
     pub(crate) fn record(&mut self, now: Instant, took: Duration) {
         self.rotate(now);
         self.current.saturating_record(u64::try_from(took.as_micros()).unwrap_or(u64::MAX).max(1));
-        self.count += 1;
+        self.new_samples += 1;
     }
 
     /// The time within which `percent` of the attempts were answered. `None` if there are too few samples.
@@ -56,21 +57,25 @@ impl Window {
         if samples < MIN_SAMPLES {
             return None;
         }
-        let count = self.count;
-        let fresh = |(p, at, _): &&(f64, u64, Duration)| {
-            *p == percent && count - at < RECOMPUTE_AFTER.max(samples / NEW_SHARE)
-        };
-        if let Some((_, _, value)) = self.cached.iter().find(fresh) {
-            return Some(*value);
+        let cached = self.cached.iter().find(|(known, _)| *known == percent).map(|(_, value)| *value);
+        if cached.is_some() && self.new_samples < RECOMPUTE_AFTER.max(samples / NEW_SHARE) {
+            return cached;
         }
+
+        // Joining the windows is most of the work, so all percentiles are computed together.
         let mut both = self.previous.clone();
         // This cannot fail, because both histograms have the same bounds.
         let _ = both.add(&self.current);
-        let value = Duration::from_micros(both.value_at_percentile(percent));
-        self.cached.retain(|(p, _, _)| *p != percent);
+        let value_at = |percent| Duration::from_micros(both.value_at_percentile(percent));
+        for (known, value) in &mut self.cached {
+            *value = value_at(*known);
+        }
+        self.new_samples = 0;
+
+        let value = value_at(percent);
         // There is one entry for each percentile that a policy uses.
-        if self.cached.len() < 8 {
-            self.cached.push((percent, self.count, value));
+        if cached.is_none() && self.cached.len() < 8 {
+            self.cached.push((percent, value));
         }
         Some(value)
     }

@@ -99,10 +99,7 @@ pub(crate) fn facts(record: &RequestRecord) -> Table {
     table.fact("error ID", requests::error_id(record).unwrap_or_default());
 
     let in_program = span(took.saturating_sub(queued));
-    table.fact(
-        "took",
-        format!("{}: {} queued in wardkeep, {in_program} in the program", span(took), span(queued)),
-    );
+    table.fact("took", format!("{}: {} in wardkeep, {in_program} in the program", span(took), span(queued)));
     if lasted > took + Duration::from_millis(10) {
         table.fact("streamed", format!("for another {}", span(lasted - took)));
     }

@@ -60,7 +60,11 @@ pub fn of_service(service: &Service<'_>) -> Vec<Table> {
     nodes.into_iter().chain(by_method(&service.methods())).collect()
 }
 
-/// Tables one below the other, each after an empty line.
+/// Tables one below the other, each after an empty line, and what they count.
 pub fn render(tables: &[Table], out: &Out) -> String {
-    tables.iter().map(|table| format!("\n{}", table.render(out))).collect()
+    let mut text = String::from_iter(tables.iter().map(|table| format!("\n{}", table.render(out))));
+    if !tables.is_empty() {
+        text += &out.paragraph("(each row counts its attempts of the last 10s, or else its last few)", 0);
+    }
+    text
 }

@@ -116,7 +116,7 @@ impl Fleet {
         for (ward, cause) in self.namesakes.convicted(now, &self.nodes, &self.steward) {
             if self.nodes.get(&ward.node).is_some_and(|node| node.info.observes) {
                 self.namesakes.left_running(&ward);
-                let text = format!("without --observe, it would have been restarted: {}", cause.reason);
+                let text = format!("would have restarted it without --observe: {}", cause.reason);
                 self.add_event(new_event(v1::EventKind::Steward, &ward.node, &ward.ward, text));
                 continue;
             }

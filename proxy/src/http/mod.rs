@@ -57,6 +57,8 @@ const SHORT_BODY: (u64, Duration) = (32 << 10, Duration::from_millis(100));
 /// After an upgrade: how long the program may go on sending when the caller has closed its side.
 const HALF_CLOSED_FOR: Duration = Duration::from_secs(30);
 
+const ERROR_ID: http::HeaderName = http::HeaderName::from_static(ERROR_ID_KEY);
+
 /// What the user has said about HTTP.
 #[derive(Clone, Default)]
 pub(super) struct Settings {
@@ -208,7 +210,11 @@ pub(super) fn only_grpc(request: &Request<Body>) -> Response<Body> {
 /// Makes the body of a request's envelope.
 async fn wrap(head: Parts, mut body: Body, checked: &Checked) -> Result<(Body, Option<Withheld>), Status> {
     let mut first = Part {
-        method: Bytes::copy_from_slice(head.method.as_str().as_bytes()),
+        method: if head.method == Method::GET {
+            "GET".into()
+        } else {
+            Bytes::copy_from_slice(head.method.as_str().as_bytes())
+        },
         target: head.uri.path_and_query().map_or_else(|| "/".into(), |target| target.to_string().into()),
         headers: write_fields(&head.headers),
         ..Part::default()
@@ -259,8 +265,8 @@ async fn unwrap(
     let status = u16::try_from(first.status).ok().and_then(|status| StatusCode::from_u16(status).ok());
     *reply.status_mut() = status.ok_or_else(|| malformed("it has no status"))?;
     *reply.headers_mut() = read_fields(&first.headers)?;
-    if let Some(id) = outer.headers.remove(ERROR_ID_KEY) {
-        reply.headers_mut().insert(ERROR_ID_KEY, id);
+    if let Some(id) = find_header(&outer.headers, &ERROR_ID) {
+        reply.headers_mut().insert(ERROR_ID, id.clone());
     }
     let content = Content::new(&first, Some(reader));
     match withheld {

@@ -182,15 +182,18 @@ impl<M: Clone + PartialEq> Race<M> {
         let (allowed, counter) = if self.rules.retry.is_some() {
             (true, Some(&stats.rounds))
         } else if budget.is_throttled() || is_over_budget {
-            self.hedges.withheld = Some(NotHedged::Budget);
+            self.hedges.withhold(NotHedged::Budget);
             (false, None)
         } else if self.rounds.is_pausing {
             (budget.hedges.take(false), Some(&stats.rounds))
         } else if self.is_replacement() {
             (true, None)
         } else {
-            self.hedges.withheld = self.take_hedge(now, budget, condition, room).err();
-            (self.hedges.withheld.is_none(), Some(&stats.hedges))
+            let taken = self.take_hedge(now, budget, condition, room);
+            if let Err(reason) = taken {
+                self.hedges.withhold(reason);
+            }
+            (taken.is_ok(), Some(&stats.hedges))
         };
         if allowed && self.omits_hedge() {
             return false;

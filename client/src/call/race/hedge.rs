@@ -28,8 +28,17 @@ pub(super) struct Hedges {
     payer: Option<CallInfo>,
     /// The budget allows none before this time.
     not_before: Duration,
-    /// Why the last one that was due has not been sent.
-    pub(super) withheld: Option<NotHedged>,
+    /// Why the first one that was due has not been sent.
+    withheld: Option<NotHedged>,
+}
+
+impl Hedges {
+    /// A call that is kept waiting soon costs more than the budget has, so later reasons would hide the cause.
+    pub(super) fn withhold(&mut self, reason: NotHedged) {
+        if reason != NotHedged::NotLate {
+            self.withheld.get_or_insert(reason);
+        }
+    }
 }
 
 impl<M: Clone + PartialEq> Race<M> {
@@ -96,11 +105,12 @@ impl<M: Clone + PartialEq> Race<M> {
         }
         // If its member is in trouble, the wait says nothing about what the request costs.
         let waited = if best == Condition::Healthy { now } else { Duration::ZERO };
-        if !hedges.allows(call.began_at + now, delay, waited) {
+        // Without real hedges, nobody knows what they would have cost or earned.
+        if !self.rules.observes && !hedges.allows(call.began_at + now, delay, waited) {
             return Err(NotHedged::Budget);
         }
         let needed = self.choose_member_with_room(condition, room).ok_or(NotHedged::NoRoom)?;
-        // A hedge that is not sent can neither cost nor earn anything.
+
         if !self.rules.observes {
             hedges.hedge_sent(call.began_at + now, now);
             self.hedges.timed.push((self.log.started + 1, needed));
@@ -143,7 +153,7 @@ impl<M: Clone + PartialEq> Race<M> {
         self.log.running.retain(|other| *other != attempt);
         self.hedges.timed.retain(|(hedge, _)| *hedge != attempt);
         self.release(&[attempt]);
-        self.hedges.withheld = Some(NotHedged::NoRoom);
+        self.hedges.withhold(NotHedged::NoRoom);
         let hedges = budget.hedges_of(self.hedges.payer);
         hedges.hedge_ended(self.rules.call.began_at + now);
         hedges.earn(now);

@@ -12,7 +12,7 @@ impl Pool {
         for member in self.members.iter_mut().filter(|it| !it.is_reported_as_kept) {
             let Some(why) = member.worker.state().would_be_replaced.clone() else { continue };
             member.is_reported_as_kept = true;
-            let text = format!("without --observe, {} would have been replaced: it {why}", member.worker);
+            let text = format!("{} would have been replaced without --observe: it {why}", member.worker);
             news.push(v1::CopyExit { copy: member.worker.number, text, ..Default::default() });
         }
 

@@ -72,6 +72,7 @@ pub(super) fn describe(facts: &Facts<'_>) -> Wording {
         .clone()
         .or(at_start.map(|(why, _)| why))
         .or_else(|| facts.ready.iter().filter(stays).find_map(|it| wrong_in_service(it)))
+        .or_else(|| facts.ready.iter().filter(stays).find_map(|it| recent_fault(it)))
         .or_else(|| facts.worse.map(str::to_owned))
         .or_else(|| Some(facts.incident.filter(|(_, at)| at.elapsed() < SHOWN_FOR)?.0.clone()));
     let waits_for = facts.starting.iter().find_map(|it| Some(it.state().unhealthy.clone()?.0));
@@ -144,11 +145,17 @@ fn wrong_in_service(worker: &Worker) -> Option<String> {
         .unhealthy
         .as_ref()
         .filter(|(fault, since)| since.elapsed() > SHOWN_AFTER && !is_excused(fault, since));
+    unhealthy.map(|(fault, _)| format!("{worker} {fault}"))
+}
+
+/// What has lately gone wrong in a call to a copy. That may be over, so it must not hide what is wrong with another.
+fn recent_fault(worker: &Worker) -> Option<String> {
+    let state = worker.state();
     // Calls may find out before we do that somebody stops a container.
     let shown = if worker.container().is_some() { SHOWN_AFTER..SHOWN_FOR } else { Duration::ZERO..SHOWN_FOR };
     // A process that is about to exit stops listening first, and a silent one may be busy. If it stays so, its checks say that.
     let of_call =
         state.fault.as_ref().filter(|(fault, _)| !matches!(fault, Fault::NotListening(_) | Fault::Silent));
-    let (fault, _) = unhealthy.or(of_call.filter(|(_, at)| shown.contains(&at.elapsed())))?;
+    let (fault, _) = of_call.filter(|(_, at)| shown.contains(&at.elapsed()))?;
     Some(format!("{worker} {fault}"))
 }

@@ -13,7 +13,7 @@ use std::{
     time::Duration,
 };
 
-use bytes::{BufMut as _, Bytes, BytesMut};
+use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use http::{HeaderMap, HeaderName, HeaderValue};
 use http_body::{Body as HttpBody, Frame, SizeHint};
 use http_body_util::{BodyExt as _, Full};
@@ -288,8 +288,10 @@ impl Reader {
         if self.unread.len() < PREFIX_BYTES + length {
             return Ok(None);
         }
-        let message = self.unread.split_to(PREFIX_BYTES + length).split_off(PREFIX_BYTES);
-        Part::decode(message).map(Some).map_err(|_| malformed("a part cannot be decoded"))
+        self.unread.advance(PREFIX_BYTES);
+        Part::decode(self.unread.split_to(length))
+            .map(Some)
+            .map_err(|_| malformed("a part cannot be decoded"))
     }
 }
 

@@ -37,17 +37,25 @@ const MAX_DEPTH: usize = 6;
 /// Longer words are IDs or titles.
 const MAX_WORD_BYTES: usize = 28;
 
+/// As long as a short hash of git. Shorter words of these letters are English, such as `feed`.
+const MIN_HEX_BYTES: usize = 7;
+
 /// A name with one of these endings is that of a page or a script. Other files are data, and often have personal names.
 const PAGE_ENDINGS: [&str; 9] = ["html", "htm", "php", "json", "xml", "aspx", "jsp", "cgi", "do"];
 
 /// Whether a part of a path, or a key in JSON, looks like an ID, a token, a date or a title, and not like a name in a program.
 pub fn is_id(word: &str) -> bool {
+    // Most words are like this, and each request has several.
+    if word.len() < MIN_HEX_BYTES && word.bytes().all(|byte| byte.is_ascii_lowercase()) {
+        return false;
+    }
+
     let count = |is_one: fn(&u8) -> bool| word.bytes().filter(is_one).count();
     let is_plain = word.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));
     // `v2`, `oauth2` and `2fa` are names.
     let digits = count(u8::is_ascii_digit);
     let is_numbered = digits > 1 || digits == 1 && !word.bytes().any(|byte| byte.is_ascii_lowercase());
-    let is_hex = word.len() >= 7 && word.bytes().all(|byte| byte.is_ascii_hexdigit());
+    let is_hex = word.len() >= MIN_HEX_BYTES && word.bytes().all(|byte| byte.is_ascii_hexdigit());
     let is_random = count(u8::is_ascii_uppercase) > 3 && count(u8::is_ascii_lowercase) > 0;
     let is_title = count(|byte| *byte == b'-') > 2 || word.len() > MAX_WORD_BYTES;
     !is_plain || is_numbered || is_hex || is_random || is_title

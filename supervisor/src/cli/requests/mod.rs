@@ -70,7 +70,7 @@ pub(crate) async fn run(session: &Session, args: &RequestsArgs) -> Result<Exit, 
     print(out, &requests, text)?;
     note_silence(out, silent);
     if requests.is_empty() {
-        out.progress("(no such request is remembered)");
+        out.progress("(no such request is remembered; records do not outlast a restart)");
     } else if requests.len() == query.limit as usize && args.limit.is_none() {
         out.note(&format!("(the newest {}; for others, use -n or a filter)", requests.len()));
     }

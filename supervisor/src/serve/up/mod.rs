@@ -145,7 +145,7 @@ impl Up {
         let shown = self.shown_addresses(&listener, &settings.proxy, &supervisor);
 
         if settings.proxy.observe {
-            print::say("only observing; `wardkeep ward show` says what wardkeep would have done");
+            print::say("only observing: nothing is sent twice; see `wardkeep requests --would-have`");
         }
         let stop = &self.stop_entrance;
         let stop_supervisor = CancellationToken::new();

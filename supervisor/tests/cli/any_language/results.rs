@@ -77,8 +77,8 @@ async fn on_a_node_that_only_observes_such_a_ward_is_reported_once_and_kept() {
         let nodes = nodes(lab, "").await;
         let broken = nodes[1].ask("break").await.pid;
         under_load(&nodes, lab.shows("status", "not restarted, because of --observe")).await;
-        let (_, events) = lab.shows("events", "would have been restarted").await;
-        assert!(lives(broken) && events.matches("would have been").count() == 1, "{events}");
+        let (_, events) = lab.shows("events", "would have restarted it").await;
+        assert!(lives(broken) && events.matches("would have").count() == 1, "{events}");
     })
     .await;
 }

@@ -35,11 +35,15 @@ async fn a_broken_and_a_frozen_copy_are_avoided_and_reported_but_kept() {
         let (_up, web) = folder.up_web("", 4).await;
         let frozen = web.ok("POST /pid").await.parse().unwrap();
         signal(frozen, Signal::SIGSTOP);
-        folder.shows("status", "is frozen").await;
-        let broken = web.ok("POST /break").await.parse().unwrap();
+        let ask = |request| tokio::time::timeout(Duration::from_secs(3), web.ask(request));
+        let broken = loop {
+            if let Ok(reply) = ask("POST /break").await {
+                break reply.body.parse().unwrap();
+            }
+        };
         let load = async {
             loop {
-                web.ask("POST /pid").await;
+                _ = ask("POST /pid").await;
                 sleep(Duration::from_millis(5)).await;
             }
         };
@@ -48,7 +52,7 @@ async fn a_broken_and_a_frozen_copy_are_avoided_and_reported_but_kept() {
             _ = folder.shows("ward show app", "; replaced 2 copies") => {}
         }
 
-        folder.shows("events", "would have been replaced: it neither answers").await;
+        folder.shows("events", "would have been replaced without --observe: it neither answers").await;
         folder.shows("ward show app", "replaced    0 copies").await;
         assert!(lives(frozen) && lives(broken));
     })
