@@ -218,6 +218,7 @@ impl ControlLoop {
                 if changes_release(&changes, &name) {
                     self.setup.host.adopt_release(slot, force);
                 }
+                self.setup.host.scale(slot);
                 self.reroute(slot, &before)?;
                 self.announce_ward(slot);
             }

@@ -26,6 +26,12 @@ pub(super) fn next(copies: &[(Stage, bool)], wanted: usize, exclusive: bool) -> 
     if let Some(index) = outdated(Stage::Starting).or(surplus) {
         return Some(Step::Retire(index));
     }
+    // Fewer are wanted now. Those that are still starting go first, and then the newest, which have the fewest sessions.
+    let newest = |stage| copies.iter().rposition(|copy| *copy == (stage, false));
+    if outdated(Stage::Ready).is_none() && starting + ready > wanted {
+        return newest(Stage::Starting).or(newest(Stage::Ready)).map(Step::Retire);
+    }
+
     let replaces = outdated(Stage::Ready).is_some() && starting == 0 && leaving < wanted;
     let starts = if exclusive { copies.is_empty() } else { starting + ready < wanted || replaces };
     starts.then_some(Step::Start)
@@ -63,6 +69,19 @@ mod tests {
             }
             assert_eq!(copies, vec![(Ready, false); wanted], "seed {seed}");
         }
+    }
+
+    #[test]
+    fn if_fewer_are_wanted_the_newest_go_but_none_that_serves_before_one_that_starts() {
+        assert_eq!(
+            next(&[(Ready, false), (Starting, false), (Ready, false)], 1, false),
+            Some(Step::Retire(1))
+        );
+        assert_eq!(
+            next(&[(Ready, false), (Leaving, false), (Ready, false)], 1, false),
+            Some(Step::Retire(2))
+        );
+        assert_eq!(next(&[(Ready, false), (Leaving, false), (Leaving, false)], 1, false), None);
     }
 
     #[test]

@@ -78,6 +78,8 @@ pub(crate) enum Order {
     },
     /// The next restart is only for new settings of the ward. Its containers can run on.
     Redescribed,
+    /// Run so many copies from now on.
+    Scale(usize),
     /// No incarnation follows a hand-over.
     NoSuccessor,
     /// The fleet's restart budget allows to replace this copy.
@@ -295,6 +297,13 @@ impl Pool {
             }
             Order::NoSuccessor => {}
             Order::Redescribed => self.is_redescribed = true,
+            Order::Scale(copies) => {
+                // The copy that has failed to start may no longer be wanted.
+                if copies < self.run.serve.copies {
+                    self.failed_start = None;
+                }
+                Arc::make_mut(&mut self.run).serve.copies = copies;
+            }
             Order::Replace(copy) => self.allowed = Some(copy),
             Order::Run(command) => {
                 self.started += 1;

@@ -28,6 +28,7 @@ pub(super) const LAST_CALLS: Duration = Duration::from_secs(600);
 const MIN_AGE_AT_LIMIT: Duration = Duration::from_secs(10);
 
 /// An incarnation of a program that serves.
+#[derive(Clone)]
 pub(crate) struct Run {
     pub(crate) incarnation: Arc<Incarnation>,
     pub(crate) program: Arc<Program>,

@@ -141,6 +141,16 @@ impl WardTable {
         hosted.ward = ward;
     }
 
+    /// Gives a program the number of copies in its description, unless it is about to restart anyway.
+    pub(crate) fn scale(&self, slot: u32) {
+        if let Some(hosted) = self.at(slot).filter(|hosted| !hosted.outdated)
+            && let (Some(pool), Work::Process(program, _)) = (hosted.pool(), &hosted.ward.work)
+            && let Some(serve) = &program.serve
+        {
+            pool.order(Order::Scale(serve.copies));
+        }
+    }
+
     /// Sets the services of a program that serves, and returns those that it had.
     pub(crate) fn replace_offer(&mut self, slot: u32, offer: Arc<Offer>) -> Option<Arc<Offer>> {
         match &mut self.at_mut(slot).filter(|hosted| !hosted.leaving)?.ward.work {

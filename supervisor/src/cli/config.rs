@@ -144,6 +144,14 @@ pub(crate) async fn run(session: &Session, command: &ConfigCommand) -> Result<Ex
         } else {
             apply(session, target, false).await?
         };
+        for scaled in outcome.changes.iter().filter(|it| it.noun == "ward" && it.key == "copies") {
+            if let Ok(wanted) = scaled.after.parse()
+                && !change.detach
+                && !outcome.restarts.contains(&scaled.name)
+            {
+                super::rolling::until_scaled(session, target, &scaled.name, wanted).await?;
+            }
+        }
         let restarted = match (outcome.restarts.len(), change.detach) {
             (0, _) => "nothing restarted".to_owned(),
             (n, true) => format!("{} to restart", count(n, "ward")),

@@ -15,6 +15,9 @@ use wardkeep_report::{
 
 const LOOK_INTERVAL: Duration = Duration::from_secs(2);
 
+/// Many programs are ready within a second.
+const SCALE_INTERVAL: Duration = Duration::from_millis(100);
+
 /// The node ends the wait long before, if a copy does not become ready. This only bounds it.
 const LONGEST_ROLL: Duration = Duration::from_secs(6 * 3_600);
 
@@ -32,6 +35,50 @@ pub(super) async fn while_copies_start<T>(
         ended = change(&patient) => ended,
         failure = Box::pin(follow(session, node, ward)) => Err(failure),
     }
+}
+
+/// Waits until a ward has so many copies in service. Returns at once if it does not run.
+pub(super) async fn until_scaled(
+    session: &Session,
+    node: &str,
+    ward: &str,
+    wanted: u32,
+) -> Result<(), Failure> {
+    let deadline = Instant::now() + if session.timeout_is_given { session.timeout } else { LONGEST_ROLL };
+    let mut told = String::new();
+    while Instant::now() < deadline {
+        let (_, fleet) = session.fleet().await?;
+        if !fleet.nodes.iter().any(|it| name_of(it) == node && it.attending) {
+            return Err(Failure::new(
+                Exit::Unreachable,
+                "the node is no longer connected; see `wardkeep status`",
+            ));
+        }
+        let found = fleet
+            .wards
+            .iter()
+            .find(|it| it.node == node && short_name(it) == ward && it.state() == WardState::Running);
+        let Some(copies) = found.and_then(|it| it.copies.as_ref()) else { return Ok(()) };
+        if copies.wanted == wanted && copies.processes.len() == wanted as usize {
+            return Ok(());
+        }
+        if copies.wanted == wanted && copies.cannot_start {
+            return Err(Failure::new(
+                Exit::Failed,
+                format!("{ward}: {}; its other copies go on", one_line(&copies.problem)),
+            ));
+        }
+
+        if !copies.notice.is_empty() && copies.notice != told {
+            session.out.progress(&format!("{node}/{ward}: {}", one_line(&copies.notice)));
+            told.clone_from(&copies.notice);
+        }
+        sleep(SCALE_INTERVAL).await;
+    }
+    Err(Failure::new(
+        Exit::Timeout,
+        format!("{ward} does not have {wanted} copies yet; the change goes on, see `wardkeep status`"),
+    ))
 }
 
 /// Returns when no copies have been starting for the session's timeout.

@@ -3,6 +3,7 @@
 mod deploys;
 mod differential;
 mod healing;
+mod lifecycle;
 mod observe;
 mod readiness;
 mod requests;
