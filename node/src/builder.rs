@@ -71,6 +71,7 @@ pub struct NodeBuilder {
     limits: Limits,
     insecure: bool,
     restartable: bool,
+    is_part_of_up: bool,
     notifies_systemd: bool,
     check_flag: Option<&'static str>,
     audience: Audience,
@@ -303,6 +304,13 @@ impl NodeBuilder {
         self
     }
 
+    /// The process also has a supervisor and a proxy, so the node refuses to restart it.
+    #[doc(hidden)]
+    pub fn part_of_up(mut self) -> Self {
+        self.is_part_of_up = true;
+        self
+    }
+
     /// Checks everything that [`Self::bind`] checks, except whether the address is free.
     ///
     /// # Errors
@@ -465,6 +473,7 @@ impl NodeBuilder {
             runtime: RuntimeWatch::start(),
             reexec: Arc::new(plan),
             restartable: self.restartable,
+            is_part_of_up: self.is_part_of_up,
             systemd: self.notifies_systemd.then(Systemd::of_this_process).flatten(),
             ending: Ending::default(),
             server: JoinSet::new(),
@@ -584,6 +593,7 @@ impl Node {
             limits: Limits::default(),
             insecure: false,
             restartable: false,
+            is_part_of_up: false,
             notifies_systemd: false,
             check_flag: None,
             audience: Audience::Trusted,

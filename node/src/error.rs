@@ -286,6 +286,11 @@ pub enum NodeError {
         /// How long the call has waited.
         waited: Duration,
     },
+    /// A restart in place would also end the supervisor and the proxy.
+    #[error(
+        "not restarted, because it is part of `wardkeep up`; use `wardkeep ward restart`, or stop and start `up`"
+    )]
+    PartOfUp,
 }
 
 impl NodeError {
@@ -332,7 +337,9 @@ impl NodeError {
             Self::NoSuchWard { .. } => ("NO_SUCH_WARD", Code::NotFound),
             Self::TooManyWards { .. } => ("TOO_MANY_WARDS", Code::ResourceExhausted),
             Self::Ended => ("NODE_ENDED", Code::FailedPrecondition),
-            Self::RestartRefused(_) | Self::RestartTooLate => ("RESTART_REFUSED", Code::FailedPrecondition),
+            Self::RestartRefused(_) | Self::RestartTooLate | Self::PartOfUp => {
+                ("RESTART_REFUSED", Code::FailedPrecondition)
+            }
             Self::CannotReexecute { .. } => ("CANNOT_REEXECUTE", Code::Unavailable),
             Self::OldEpoch { .. } => ("OLD_EPOCH", Code::FailedPrecondition),
             Self::NoMandate => ("NO_MANDATE", Code::FailedPrecondition),
@@ -372,7 +379,7 @@ impl Kind for NodeError {
             Self::OutcomeUnknown { .. } | Self::WaitedTooLong { .. } => OUTCOME_UNKNOWN_LINE,
             Self::DeadlineExceeded { .. } => "It took too long. Please try again.",
             Self::Unfit(_) => "The configuration was not applied.",
-            Self::RestartRefused(_) | Self::RestartTooLate => "The node was not restarted and keeps running.",
+            Self::RestartRefused(_) | Self::RestartTooLate | Self::PartOfUp => "The node was not restarted and keeps running.",
             Self::Cancelled | Self::Withdrawn { .. } => "The request was cancelled.",
             Self::AlreadyDone { .. } => "That has been done already.",
             Self::StillRuns { .. } | Self::NothingToJoin { .. } => {

@@ -93,6 +93,7 @@ impl ControlLoop {
                 Ok(())
             }
             Some(Kind::ApplyConfig(apply)) => self.begin_apply(id, apply),
+            Some(Kind::RestartNode(_)) if self.setup.is_part_of_up => Err(NodeError::PartOfUp.into()),
             Some(Kind::RestartNode(restart)) => {
                 self.begin_restart_check(id, restart);
                 return None;

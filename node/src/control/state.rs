@@ -124,6 +124,7 @@ pub(crate) struct Setup {
     pub(crate) reexec: Arc<reexec::Plan>,
     /// A steward may restart the node in place, not only an operator.
     pub(crate) restartable: bool,
+    pub(crate) is_part_of_up: bool,
     /// Runs the server on the runtime of the wards. Empty if there is no server.
     pub(crate) server: JoinSet<()>,
     /// Ends the server.

@@ -285,6 +285,7 @@ impl Up {
                 wards,
                 docker::reader(self.source.clone(), self.compose.clone()),
             )
+            .part_of_up()
             .state_dir(self.project.releases_of(&self.args.command));
         if file.output_dir.is_none() {
             builder = builder.output_dir(self.project.path("output"));

@@ -41,3 +41,16 @@ async fn another_number_of_copies_starts_or_drains_only_the_difference() {
     })
     .await;
 }
+
+#[tokio::test]
+async fn node_restart_is_refused_and_disturbs_nothing() {
+    with_folder(async |folder| {
+        folder.write(&folder.web_ward("app", ""));
+        let (_up, web) = folder.up_web("", 1).await;
+        let before = web.ok("GET /pid").await;
+        let (code, text) = under_load(&web, folder.run("node restart --all -y")).await;
+        assert!(code != 0 && text.contains("it is part of `wardkeep up`"), "{text}");
+        assert_eq!(web.ok("GET /pid").await, before);
+    })
+    .await;
+}
