@@ -17,6 +17,7 @@ use super::{
     http::{self as plain_http, Assignment, Front},
     label_gate::{LabelGate, offers},
     port::Port,
+    quick_stop::QuickStop,
     route::Router,
     threads::Threads,
 };
@@ -27,6 +28,7 @@ pub(super) struct Ports {
     pub(super) router: Arc<Router>,
     pub(super) channel: Replicated,
     pub(super) threads: Arc<Threads>,
+    pub(super) quick_stop: Option<QuickStop>,
     pub(super) settings: plain_http::Settings,
 }
 
@@ -128,6 +130,7 @@ impl Ports {
             router: Some(self.router.clone()),
             front,
             gate: Some(gate),
+            quick_stop: self.quick_stop.clone(),
             strangers: Strangers::Welcome,
             tls: None,
         }

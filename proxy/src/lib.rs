@@ -21,6 +21,7 @@ mod members;
 pub mod metrics;
 mod port;
 mod queues;
+mod quick_stop;
 mod reflection;
 mod requests;
 mod route;
@@ -36,6 +37,7 @@ use std::{
     time::Duration,
 };
 
+use futures_util::future::OptionFuture;
 use tokio::{
     net::TcpListener,
     sync::watch,
@@ -70,6 +72,7 @@ use self::{
     metrics::Metrics,
     port::Port,
     queues::Queues,
+    quick_stop::QuickStop,
     reflection::PlainServers,
     requests::Records,
     route::{Router, Standalone},
@@ -273,18 +276,24 @@ pub async fn run(
         );
         servers.spawn(web_port::serve(listener, service, access(None), limits, NEVER, stop.clone()));
     }
+    let quick_stop = (compose.is_some() && file.grace.is_none()).then(|| QuickStop::new(channel.clone()));
     if let Some(compose) = compose {
-        let (router, channel, threads, settings) =
-            (router.clone(), channel.clone(), threads.clone(), settings.clone());
-        servers.spawn(
-            labelled::Ports { compose, router, channel, threads, settings }.serve(limits, stop.clone()),
-        );
+        let ports = labelled::Ports {
+            compose,
+            router: router.clone(),
+            channel: channel.clone(),
+            threads: threads.clone(),
+            quick_stop: quick_stop.clone(),
+            settings: settings.clone(),
+        };
+        servers.spawn(ports.serve(limits, stop.clone()));
     }
     let front = file.takes_http().then(|| Front::new(router.clone(), &channel, assignment, settings));
     let port = Port {
         router: (!file.is_http()).then_some(router),
         front,
         gate: None,
+        quick_stop: quick_stop.clone(),
         strangers: if is_entrance { Strangers::Welcome } else { Strangers::Limited },
         tls: if file.is_http() { None } else { guard },
     };
@@ -301,7 +310,10 @@ pub async fn run(
     systemd::stopping();
     stop.cancel();
     learner.health.close();
-    while servers.join_next().await.is_some() {}
+    tokio::select! {
+        _ = servers.join_all() => {}
+        Some(()) = OptionFuture::from(quick_stop.as_ref().map(QuickStop::wait)) => {}
+    }
     tokio::join!(channel.close(), records.close());
     Ok(())
 }

@@ -10,7 +10,9 @@ use tonic::{Status, body::Body};
 use wardkeep_proto::{protocol::grpc::is_grpc, tls::Tls};
 use wardkeep_server::http2::{self, Limits, Protocols, Strangers};
 
-use super::{http::Front, label_gate::LabelGate, route::Router, threads::SpreadListener};
+use super::{
+    http::Front, label_gate::LabelGate, quick_stop::QuickStop, route::Router, threads::SpreadListener,
+};
 
 /// Each browser has several connections, and each WebSocket one. The limit of open files usually comes first.
 const MAX_HTTP_CONNECTIONS: usize = 100_000;
@@ -23,6 +25,7 @@ pub(super) struct Port {
     /// Set if labels say what it takes.
     pub(super) gate: Option<LabelGate>,
     pub(super) strangers: Strangers,
+    pub(super) quick_stop: Option<QuickStop>,
     /// For callers of gRPC.
     pub(super) tls: Option<Arc<dyn Tls>>,
 }
@@ -54,6 +57,13 @@ impl Port {
     }
 
     pub(super) fn call(&self, request: Request<Body>) -> BoxFuture<'static, Response<Body>> {
+        match &self.quick_stop {
+            Some(quick_stop) => quick_stop.track(request, |request| self.dispatch(request)),
+            None => self.dispatch(request),
+        }
+    }
+
+    fn dispatch(&self, request: Request<Body>) -> BoxFuture<'static, Response<Body>> {
         if let Some(front) = &self.front
             && !is_grpc(&request)
         {

@@ -45,6 +45,7 @@ pub fn simulated_proxy(
         router: Some(router),
         front: Some(front),
         gate: None,
+        quick_stop: None,
         strangers: Strangers::Welcome,
         tls: None,
     });

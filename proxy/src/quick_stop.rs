@@ -1,0 +1,55 @@
+//! Ends the proxy in a container soon after SIGTERM. Its successor cannot start before, so new callers fail for as long as this takes.
+//!
+//! Streams, long polls and other reads can be asked for again. Only a request that may change something is worth the wait.
+
+use std::time::Duration;
+
+use futures_util::{FutureExt as _, future::BoxFuture};
+use http::{Request, Response};
+use tokio::time::{sleep, timeout};
+use tokio_util::task::TaskTracker;
+use tonic::body::Body;
+use wardkeep_client::Replicated;
+use wardkeep_proto::protocol::grpc::is_grpc;
+
+/// Docker kills a container 10 s after SIGTERM, and the node and the supervisor have to stop as well.
+const TIME_FOR_WRITES: Duration = Duration::from_secs(7);
+
+/// For ordinary pages, and to send the last replies. With the start of the next container, the gap stays under 2 s.
+const TIME_FOR_THE_REST: Duration = Duration::from_millis(500);
+
+#[derive(Clone)]
+pub(super) struct QuickStop {
+    channel: Replicated,
+    writes: TaskTracker,
+}
+
+impl QuickStop {
+    pub(super) fn new(channel: Replicated) -> Self {
+        Self { channel, writes: TaskTracker::new() }
+    }
+
+    /// Passes a request to `serve`. If it may change something, it counts until its reply begins.
+    pub(super) fn track(
+        &self,
+        request: Request<Body>,
+        serve: impl FnOnce(Request<Body>) -> BoxFuture<'static, Response<Body>>,
+    ) -> BoxFuture<'static, Response<Body>> {
+        let may_write = if is_grpc(&request) {
+            !self.channel.is_stream(request.uri().path())
+        } else {
+            !request.method().is_safe()
+        };
+        let reply = serve(request);
+        if may_write { self.writes.track_future(reply).boxed() } else { reply }
+    }
+
+    /// Call it when the ports have stopped accepting. Returns when their connections are to be closed.
+    pub(super) async fn wait(&self) {
+        self.writes.close();
+        if timeout(TIME_FOR_WRITES, self.writes.wait()).await.is_err() {
+            tracing::warn!(target: "wardkeep::proxy", requests = self.writes.len(), "requests did not finish in time; see `grace` under [proxy]");
+        }
+        sleep(TIME_FOR_THE_REST).await;
+    }
+}
