@@ -76,7 +76,8 @@ pub use crate::{
 };
 #[doc(hidden)]
 pub use crate::{
-    deprecated::*, overload::worker_queue::WorkerQueue, process::containers, ward::rules::DeployRules,
+    deprecated::*, overload::worker_queue::WorkerQueue, process::containers, reexec::socket_of_systemd,
+    ward::rules::DeployRules,
 };
 
 #[cfg(feature = "mimalloc")]

@@ -191,6 +191,26 @@ impl Plan {
     }
 }
 
+/// The socket that systemd has opened for the callers of a proxy, if there is one.
+///
+/// # Errors
+/// Says in one line what is wrong with the socket unit.
+pub fn socket_of_systemd() -> Result<Option<TcpListener>, String> {
+    // Then the socket is that of a node, from the previous image.
+    if std::env::var_os(HELD_VARIABLE).is_some() {
+        return Ok(None);
+    }
+    let mut sockets = listenfd::ListenFd::from_env();
+    let remedy = "give the socket unit one ListenStream with a port";
+    if sockets.len() > 1 {
+        return Err(format!("systemd has passed {} sockets; {remedy}", sockets.len()));
+    }
+    let wrong = |error| format!("cannot use the socket from systemd: {error}; {remedy}");
+    let Some(listener) = sockets.take_tcp_listener(0).map_err(wrong)? else { return Ok(None) };
+    listener.set_nonblocking(true).map_err(wrong)?;
+    Ok(Some(listener))
+}
+
 /// The listening socket that this process has inherited from its previous image or from systemd. Only the
 /// first caller gets it. A second owner of the same file descriptor would close it while the first still uses
 /// it.

@@ -213,7 +213,9 @@ pub async fn run(
         None => {
             // Callers of HTTP reach only what the user has named for them.
             let what = if file.is_http() { "HTTP" } else { "gRPC" };
-            let listener = listen(what, address, file.insecure || is_shared || file.is_http()).await?;
+            let inherited = wardkeep_node::socket_of_systemd().map_err(NodeError::Misconfigured)?;
+            let listener =
+                listen(what, address, inherited, file.insecure || is_shared || file.is_http()).await?;
             (listener, Arc::new(Threads::start().map_err(cannot_listen)?), None, None)
         }
     };
@@ -255,7 +257,7 @@ pub async fn run(
     let access = |tls| Access { tls, public_metrics: false, error_buffer: ErrorBuffer::log_only() };
     if let Some(address) = &file.http_listen {
         let (listener, channel) =
-            (listen("metrics", address, file.insecure || is_shared).await?, channel.clone());
+            (listen("metrics", address, None, file.insecure || is_shared).await?, channel.clone());
         let pages = requests::page::service(records.clone(), channel.clone());
         let records = records.clone();
         let measure = move || ready(Some(metrics.families(&channel, &records)));
@@ -271,7 +273,7 @@ pub async fn run(
     }
     if let Some(address) = &file.web_listen {
         let (listener, service) = (
-            listen(WEB, address, file.insecure || is_entrance).await?,
+            listen(WEB, address, None, file.insecure || is_entrance).await?,
             web::service(router.clone(), &file.allow_origins, file.allow_credentials),
         );
         servers.spawn(web_port::serve(listener, service, access(None), limits, NEVER, stop.clone()));
@@ -338,7 +340,18 @@ async fn report(channel: &Replicated, calls: Option<&CopyCalls>, records: &Recor
     }
 }
 
-async fn listen(what: &str, address: &str, may_be_public: bool) -> Result<TcpListener, Error> {
+/// A socket that is `inherited` takes the place of the address, under the same rules.
+async fn listen(
+    what: &str,
+    address: &str,
+    inherited: Option<std::net::TcpListener>,
+    may_be_public: bool,
+) -> Result<TcpListener, Error> {
+    let cannot = |source| ServerError::CannotListen { address: address.to_owned(), source };
+    let address = &match &inherited {
+        Some(listener) => listener.local_addr().map_err(cannot)?.to_string(),
+        None => address.to_owned(),
+    };
     if !may_be_public && http2::resolve(address, true).await?.iter().any(|it| !it.ip().is_loopback()) {
         let safe = if what == WEB {
             "put a web server in front of 127.0.0.1"
@@ -350,8 +363,10 @@ async fn listen(what: &str, address: &str, may_be_public: bool) -> Result<TcpLis
         );
         return Err(NodeError::Misconfigured(why).into());
     }
-    let listener = http2::open(address, may_be_public).await?;
-    let cannot = |source| ServerError::CannotListen { address: address.to_owned(), source };
+    let listener = match inherited {
+        Some(listener) => listener,
+        None => http2::open(address, may_be_public).await?,
+    };
     listener.set_nonblocking(true).map_err(cannot)?;
     let bound = listener.local_addr().map_err(cannot)?;
     tracing::info!(target: "wardkeep::proxy", "serving {what} on {bound}");

@@ -71,7 +71,7 @@ fn systemd_finds_nothing_wrong_with_the_units() {
         return;
     }
     let site = Site::empty();
-    for (unit, name) in [("supervisor", "supervisor"), ("node@", "node@a")] {
+    for (unit, name) in [("supervisor", "supervisor"), ("node@", "node@a"), ("up@", "up@a")] {
         let file = format!("{}/../deploy/systemd/wardkeep-{unit}.service", env!("CARGO_MANIFEST_DIR"));
         let text = fs::read_to_string(file).unwrap();
         for line in ["StartLimitIntervalSec=0", "OOMPolicy=continue", "Type=notify"] {

@@ -4,6 +4,7 @@ mod addresses;
 mod docker;
 mod flags;
 mod print;
+mod socket_activation;
 
 use std::{
     convert::Infallible,
@@ -130,7 +131,12 @@ impl Up {
             Some(compose) => docker::open_web(compose, &self.project).await.map_err(ServeError::Usage)?,
             None => None,
         };
-        let listener = open_entrance(self.args.listen.as_ref().or(settings.proxy.listen.as_ref())).await?;
+        let inherited = socket_activation::listener().map_err(ServeError::Usage)?;
+        let callers_wait = inherited.is_some();
+        let listener = match inherited {
+            Some(listener) => listener,
+            None => open_entrance(self.args.listen.as_ref().or(settings.proxy.listen.as_ref())).await?,
+        };
         let threads =
             Threads::start().map_err(|error| ServeError::Usage(format!("cannot start threads: {error}")))?;
         let threads = Arc::new(threads);
@@ -162,8 +168,13 @@ impl Up {
                 node: (info.into(), service),
                 compose: self.compose.clone(),
             };
-            let entering =
-                proxy::run(settings.proxy, channel, Some(&address), tls, Some(entrance), stop.cancelled());
+            let entering = async {
+                if callers_wait {
+                    stop.run_until_cancelled(socket_activation::first_starts(&handle)).await;
+                }
+                proxy::run(settings.proxy, channel, Some(&address), tls, Some(entrance), stop.cancelled())
+                    .await
+            };
 
             let hosting = Box::pin(self.host(node, entering, published_web, &session));
             let reloading = async || {

@@ -54,3 +54,48 @@ async fn node_restart_is_refused_and_disturbs_nothing() {
     })
     .await;
 }
+
+/// Starts wardkeep with this socket, as systemd would.
+fn activated(folder: &Folder, socket: &std::net::TcpListener, line: &str) -> Process {
+    let wardkeep = folder.command(line);
+    let wardkeep = wardkeep.as_std();
+    let mut shell = tokio::process::Command::new("sh");
+    shell
+        .args(["-c", r#"LISTEN_PID=$$ LISTEN_FDS=1 exec "$0" "$@" 3<&2 2>&1"#])
+        .arg(wardkeep.get_program())
+        .args(wardkeep.get_args());
+    shell
+        .envs(wardkeep.get_envs().filter_map(|(name, value)| Some((name, value?))))
+        .current_dir(folder.site.dir.path());
+    Process::start(
+        shell.stderr(std::os::fd::OwnedFd::from(socket.try_clone().unwrap())).stdout(Stdio::piped()),
+    )
+}
+
+#[tokio::test]
+async fn callers_wait_in_the_socket_of_systemd_through_a_crash_and_a_slow_start() {
+    with_folder(async |folder| {
+        folder.write(&folder.web_ward("app", ""));
+        folder.site.write("web.py", include_str!("web.py"));
+        let socket = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let web = Web(socket.local_addr().unwrap().to_string());
+        let mut up = activated(folder, &socket, "up --http-listen off");
+        web.ok("POST /pid").await;
+        up.killed().await;
+
+        let waiting = Raw::open(&web.0, "POST /pid HTTP/1.1\nHost: a\nConnection: close\n\n").await;
+        folder.site.write("web.py", &format!("import time; time.sleep(6)\n{}", include_str!("web.py")));
+        let _up = activated(folder, &socket, "up --http-listen off");
+        assert_eq!(waiting.reply().await.status, 200);
+
+        let front = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let _proxy = activated(folder, &front, &format!("proxy --protocol http --member {}", web.0));
+        Web(front.local_addr().unwrap().to_string()).ok("POST /pid").await;
+        let public = std::net::TcpListener::bind("0.0.0.0:0").unwrap();
+        activated(folder, &public, &format!("proxy --member {}", web.0))
+            .out
+            .says("other machines could reach")
+            .await;
+    })
+    .await;
+}
