@@ -6,6 +6,7 @@
 //!
 //! [`records`] tells operators about the attempts that have ended.
 
+pub(crate) mod in_flight;
 mod records;
 
 use std::{

@@ -63,6 +63,11 @@ pub use wardkeep_server::{
 };
 pub use wardkeep_steward::{Backoff, Escalate, GroupSpec, Restart, Strategy};
 
+#[doc(hidden)]
+pub use crate::{
+    attempts::in_flight::AttemptsInFlight, deprecated::*, overload::worker_queue::WorkerQueue,
+    process::containers, reexec::socket_of_systemd, ward::rules::DeployRules,
+};
 pub use crate::{
     builder::NodeBuilder,
     config::NodeConfig,
@@ -73,11 +78,6 @@ pub use crate::{
     process::{Describe, Listen, Program, ProgramOutput, Protocol, Recycle, Serve, StartError},
     request::Audience,
     ward::{OnPanic, OrderError, ProcessWard, ServiceWard, TaskWard, Ward, WardContext, WorkUnit},
-};
-#[doc(hidden)]
-pub use crate::{
-    deprecated::*, overload::worker_queue::WorkerQueue, process::containers, reexec::socket_of_systemd,
-    ward::rules::DeployRules,
 };
 
 #[cfg(feature = "mimalloc")]

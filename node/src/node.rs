@@ -19,6 +19,7 @@ use wardkeep_server::{
 };
 
 use crate::{
+    attempts::in_flight::AttemptsInFlight,
     control::{self, Answer, NodeSnapshot, OwnerRequest, Setup},
     error::NodeError,
     outgoing::way_out::{self, WayOut},
@@ -171,6 +172,12 @@ impl Node {
     /// The address that the node listens on.
     pub fn local_addr(&self) -> SocketAddr {
         self.handle.address
+    }
+
+    /// For the records of a proxy in this process.
+    #[doc(hidden)]
+    pub fn attempts_in_flight(&self) -> AttemptsInFlight {
+        AttemptsInFlight(self.setup.attempts.clone())
     }
 
     /// Gives each program an address for its own calls, which this proxy serves.

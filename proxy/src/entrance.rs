@@ -10,6 +10,7 @@ use tokio::net::TcpListener;
 use tonic::body::Body;
 use wardkeep_client::{Member, ReplicatedBuilder};
 use wardkeep_containers::Compose;
+use wardkeep_node::AttemptsInFlight;
 use wardkeep_proto::{headers, protocol::http::is_http, tls::Caller};
 use wardkeep_server::{boxed_service::BoxedService, peer::Peer};
 
@@ -25,6 +26,7 @@ pub struct Entrance {
     pub threads: Arc<Threads>,
     /// The node in the same process.
     pub node: (Member, BoxedService),
+    pub attempts: AttemptsInFlight,
     /// The project whose labelled ports it serves, too.
     pub compose: Option<Arc<Compose>>,
 }

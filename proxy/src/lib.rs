@@ -208,22 +208,24 @@ pub async fn run(
     let is_shared = guard.as_ref().is_some_and(|tls| tls.identity().role() == Role::Proxy);
     let address = file.listen.as_deref().unwrap_or(PROXY_ADDRESS);
     let cannot_listen = |source| ServerError::CannotListen { address: address.to_owned(), source };
-    let (listener, threads, own_node, compose) = match entrance {
-        Some(Entrance { listener, threads, node, compose }) => (listener, threads, Some(node), compose),
+    let (listener, threads, own_node, attempts, compose) = match entrance {
+        Some(Entrance { listener, threads, node, attempts, compose }) => {
+            (listener, threads, Some(node), Some(attempts), compose)
+        }
         None => {
             // Callers of HTTP reach only what the user has named for them.
             let what = if file.is_http() { "HTTP" } else { "gRPC" };
             let inherited = wardkeep_node::socket_of_systemd().map_err(NodeError::Misconfigured)?;
             let listener =
                 listen(what, address, inherited, file.insecure || is_shared || file.is_http()).await?;
-            (listener, Arc::new(Threads::start().map_err(cannot_listen)?), None, None)
+            (listener, Arc::new(Threads::start().map_err(cannot_listen)?), None, None, None)
         }
     };
     let bound = listener.local_addr().map_err(cannot_listen)?;
 
     let settings = http::Settings::read(&file).map_err(NodeError::Misconfigured)?;
-    let records =
-        Records::new(&file, bound, settings.trusted_proxies.clone()).map_err(NodeError::Misconfigured)?;
+    let records = Records::new(&file, bound, settings.trusted_proxies.clone(), attempts)
+        .map_err(NodeError::Misconfigured)?;
     let metrics = Metrics::default();
     let only = match &file.services[..] {
         [service] if !file.takes_http() => service,

@@ -29,7 +29,7 @@ pub fn simulated_proxy(
 
     let assignment = assignment(&file, own_node.as_ref().map(|(node, _)| node));
     let calls = file.directory.as_ref().map(|_| Arc::default());
-    let records = Records::new(&file, ([127, 0, 0, 1], 0).into(), Vec::new())?;
+    let records = Records::new(&file, ([127, 0, 0, 1], 0).into(), Vec::new(), None)?;
     let standalone = Standalone {
         is_entrance: own_node.is_some(),
         calls: calls.clone(),

@@ -15,6 +15,7 @@ use ipnet::IpNet;
 use tokio::time::Instant;
 use wardkeep_client::Member;
 use wardkeep_config::proxy::{AccessLogFormat, ProxyFile};
+use wardkeep_node::AttemptsInFlight;
 use wardkeep_proto::{
     error::Code,
     machine_name,
@@ -38,6 +39,8 @@ pub(super) struct Records {
     trusted_proxies: Vec<IpNet>,
     keeps_queries: bool,
     observes: bool,
+    /// Set in `up`.
+    own_node: Option<AttemptsInFlight>,
     log: Option<(LogFile, AccessLogFormat)>,
     state: Mutex<State>,
 }
@@ -55,6 +58,7 @@ impl Records {
         file: &ProxyFile,
         address: SocketAddr,
         trusted_proxies: Vec<IpNet>,
+        own_node: Option<AttemptsInFlight>,
     ) -> Result<Arc<Self>, String> {
         let log = file.access_log.as_deref().map(LogFile::open).transpose()?;
         Ok(Arc::new(Self {
@@ -62,6 +66,7 @@ impl Records {
             trusted_proxies,
             keeps_queries: file.log_queries,
             observes: file.observe,
+            own_node,
             log: log.map(|log| (log, file.access_log_format.unwrap_or_default())),
             state: Mutex::default(),
         }))

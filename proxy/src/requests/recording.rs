@@ -18,7 +18,7 @@ use wardkeep_proto::{
     new_id, prefix,
     requests::Attempt,
     sync::Mutex,
-    v1::AttemptReason,
+    v1::{AttemptEnding, AttemptReason},
 };
 
 use super::{
@@ -178,6 +178,12 @@ impl Open {
 
 impl RecordCall for Open {
     fn sent(&self, mut call: SentCall) {
+        if let Some(node) = &self.records.own_node {
+            for cancelled in call.attempts.iter_mut().filter(|it| it.ending == AttemptEnding::Cancelled) {
+                node.complete(call.id, call.started, cancelled);
+            }
+        }
+
         self.note(|record| {
             call.attempts.iter_mut().for_each(|it| it.started_after += call.started - record.arrived);
             if record.id.is_nil() {

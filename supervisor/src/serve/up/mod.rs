@@ -166,6 +166,7 @@ impl Up {
                 listener,
                 threads: threads.clone(),
                 node: (info.into(), service),
+                attempts: node.attempts_in_flight(),
                 compose: self.compose.clone(),
             };
             let entering = async {
