@@ -30,6 +30,8 @@ signal.signal(signal.SIGUSR1, fail)
 signal.signal(signal.SIGUSR2, sicken)
 Pages.version_string = lambda self: os.uname().nodename
 Pages.do_PUT = lambda self: __import__("time").sleep(45) or self.reply(200, {})
+Pages.do_HEAD = Pages.do_PUT
+Pages.do_PATCH = lambda self: __import__("time").sleep(4) or self.reply(200, {})
 Pages.log_request = lambda *args: None
 print("the front is up", flush=True)
 """

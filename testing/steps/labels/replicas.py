@@ -292,6 +292,37 @@ def killed():
             until(lambda: "deploy of web" not in project.status()[1] and tolerant(lambda: is_tidy(names)), "its end")
 
 
+def quick_stop():
+    (us,) = project.containers("wardkeep")
+    with trouble("a stop during a long poll and a write", ".*"), concurrent.futures.ThreadPoolExecutor() as callers:
+        poll, write = (callers.submit(ask, verb, "/") for verb in ("HEAD", "PATCH"))
+        time.sleep(1)
+        project.shell(f"docker stop {us}")
+        assert project.inspect([us], ".State.ExitCode") == ["0"], "Docker has had to kill it"
+        assert write.result()[0] == 200 and poll.result()[0] != 200
+        project.shell(f"docker start {us}")
+
+
+def observe():
+    def run_with(old, new):
+        project.edit("docker-compose.override.yml", old, new)
+        project.compose("up -d --no-deps wardkeep")
+
+    with trouble("--observe", ".*", well=False):
+        run_with("up --docker", "up --observe --docker")
+        project.until_ready()
+        paused, sick, killed = project.containers("web")
+        before = project.inspect([paused, sick], ".State.StartedAt")
+        restarted(killed, lambda: project.shell(f"docker kill {killed}"))
+        project.until_ready()
+        project.shell(f"docker pause {paused} && docker kill -s USR2 {sick}")
+        until(lambda: "; replaced 2 copies" in project.wardkeep("ward show web").stdout, "two reports")
+        time.sleep(given.later)
+        assert before == project.inspect([paused, sick], ".State.StartedAt")
+        project.shell(f"docker unpause {paused} && docker restart {sick}")
+        run_with("up --observe --docker", "up --docker")
+
+
 def tolerant(look):
     """A container may go while it is inspected."""
     with contextlib.suppress(AssertionError):
@@ -348,6 +379,8 @@ PARTS = {
         socket_proxy,
         labels,
         sticky,
+        quick_stop,
+        observe,
         one_replica,
     )
 }

@@ -79,7 +79,7 @@ async fn callers_wait_in_the_socket_of_systemd_through_a_crash_and_a_slow_start(
         folder.site.write("web.py", include_str!("web.py"));
         let socket = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let web = Web(socket.local_addr().unwrap().to_string());
-        let mut up = activated(folder, &socket, "up --http-listen off");
+        let up = activated(folder, &socket, "up --http-listen off");
         web.ok("POST /pid").await;
         up.killed().await;
 
