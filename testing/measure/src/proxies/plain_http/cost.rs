@@ -22,6 +22,9 @@ use crate::{
 const WAYS: [Way; 6] =
     [Way::HttpProxy, Way::HttpUp, Way::HttpHaProxy, Way::HttpNginx, Way::Caddy, Way::Traefik];
 
+/// The goal for the CPU at each of [`hop::LOADS`].
+const MAX_TIMES_NGINX: [f64; 3] = [1.5, 2.0, 2.0];
+
 const SOCKETS: u64 = 10_000;
 const MAX_KIB: f64 = 40.0;
 
@@ -42,11 +45,12 @@ pub(super) fn measure(rig: &Rig, report: &mut Report) -> Result<()> {
     for (column, name) in cpu.columns[..hop::LOADS.len()].iter().enumerate() {
         let ratio = |peer: Way| cpu.median(Way::HttpProxy.name(), column) / cpu.median(peer.name(), column);
         let [caddy, traefik, nginx] = [Way::Caddy, Way::Traefik, Way::HttpNginx].map(ratio);
+        let most = MAX_TIMES_NGINX[column];
         let what = format!(
-            "{}, the proxy uses less CPU than Caddy ({caddy:.2}) and Traefik ({traefik:.2}), and at most twice that of nginx ({nginx:.2})",
+            "{}, the proxy uses less CPU than Caddy ({caddy:.2}) and Traefik ({traefik:.2}), and at most {most} times that of nginx ({nginx:.2})",
             name.trim_start_matches("µs ")
         );
-        report.goals.push(Goal { what, met: caddy < 1.0 && traefik < 1.0 && nginx <= 2.0 });
+        report.goals.push(Goal { what, met: caddy < 1.0 && traefik < 1.0 && nginx <= most });
     }
     // Each needs two files in a proxy.
     let sockets = runtime.block_on(websockets(rig, SOCKETS.min(files.saturating_sub(400) / 2)))?;
