@@ -98,7 +98,7 @@ impl Namesakes {
         }
     }
 
-    /// Notes that a convicted ward is left running because of `--observe`.
+    /// Notes that an outlier is left running because of `--observe`.
     pub(crate) fn left_running(&mut self, id: &WardId) {
         if let Some(service) = self.services.get_mut(&id.ward) {
             service.observed.push(id.node.clone());
