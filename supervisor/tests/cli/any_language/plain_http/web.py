@@ -222,6 +222,8 @@ class Handler(BaseHTTPRequestHandler):
         if self.is_hedge(query):
             return self.reply("second")
         if fault == "dies":
+            # Otherwise the listener may outlast this connection, and take an attempt that nobody notes.
+            self.server.socket.shutdown(socket.SHUT_RDWR)
             os._exit(1)
         if fault == "hangs":
             select.select([self.connection], [], [], 5)
