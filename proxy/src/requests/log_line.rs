@@ -11,7 +11,7 @@ use wardkeep_config::proxy::AccessLogFormat;
 use wardkeep_proto::{
     protocol::{
         self,
-        http::{hosts, items, named_route, ward_of},
+        http::{FORWARDED_FOR, hosts, items, named_route, ward_of},
     },
     requests::{self, SLOW, time},
     v1::{NotHedged, RequestAttempt},
@@ -46,8 +46,7 @@ impl Head {
         // Each trusted proxy has added the address of its own caller. Anyone can have written those before.
         let mut client = peer;
         if peer.is_some_and(&is_trusted) {
-            let mut earlier =
-                Vec::from_iter(items(headers, &header::HeaderName::from_static("x-forwarded-for")));
+            let mut earlier = Vec::from_iter(items(headers, &FORWARDED_FOR));
             while client.is_some_and(&is_trusted)
                 && let Some(address) = earlier.pop().and_then(|it| str::from_utf8(it).ok()?.parse().ok())
             {

@@ -54,7 +54,7 @@ pub fn is_http(path: &str) -> bool {
 
 /// Whether this is the path of the requests whose routes have no name.
 pub fn is_unnamed(path: &str) -> bool {
-    is_http(path) && path.splitn(3, '/').nth(2) == Some("")
+    is_http(path) && service_and_route(path).1.is_empty()
 }
 
 pub(super) fn service_of(path: &str) -> &str {

@@ -63,7 +63,8 @@ fn status(status: &v1::ReplyStatus) -> Json {
 
 /// The fields of `wardkeep.v1.RequestTotals`, for the wards of this name.
 pub(in crate::cli) fn totals(fleet: &v1::Fleet, ward: &str) -> Option<Json> {
-    let totals = of_ward(&fleet.proxies, ward)?;
+    let observed = Observed::of(fleet, ward);
+    let totals = of_ward(&fleet.proxies, ward).or_else(|| observed.is_some().then(Default::default))?;
     Some(json!({
         "requests": totals.requests,
         "failed": totals.failed,
@@ -73,7 +74,7 @@ pub(in crate::cli) fn totals(fleet: &v1::Fleet, ward: &str) -> Option<Json> {
         "hedges": totals.hedges,
         "hedges_won": totals.hedges_won,
         "extra_work_ms": totals.extra_work_seconds * 1e3,
-        "would_have": Observed::of(fleet, ward).map(|it| json!({
+        "would_have": observed.map(|it| json!({
             "hedged": it.hedged,
             "retried": it.retried,
             "limited": it.limited,
