@@ -13,6 +13,7 @@ readonly LANES=(
   "everyday: everyday"
   "compilers: docs package macos lean oldest bench api"
   "upgrade: upgrade"
+  "in_place: in_place"
   "installs: tutorial deb"
   "profiles: counts builds"
   "containers: containers compose"

@@ -29,6 +29,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         .boxed(".wardkeep.v1.Command.kind.releases")
         .boxed(".wardkeep.v1.Copies.releases")
         .boxed(".wardkeep.v1.Error.failed_call")
+        .boxed(".wardkeep.v1.NodeInfo.upgrades")
         .boxed(".wardkeep.v1.Event.releases")
         .boxed(".wardkeep.v1.Event.deploy");
     boxed.build_transport(false).compile_fds(descriptors)?;

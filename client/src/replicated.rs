@@ -99,6 +99,18 @@ impl Replicated {
         self.roster.health_of(service).await
     }
 
+    /// Keeps the members that the directory has listed so far, whatever it says from now on.
+    #[doc(hidden)]
+    pub fn leave_directory(&self) {
+        self.roster.has_left_directory.cancel();
+    }
+
+    /// Whether the directory has answered, and names have been looked up.
+    #[doc(hidden)]
+    pub fn knows_members(&self) -> bool {
+        self.roster.source.borrow().seen
+    }
+
     /// Takes errors to the supervisor of the directory, like those of the channel itself. `None` without a directory.
     #[doc(hidden)]
     pub fn recorder(&self) -> Option<&Recorder> {
@@ -110,6 +122,13 @@ impl Replicated {
     pub fn is_stream(&self, path: &str) -> bool {
         let known = self.shared.methods.read().unwrap_or_else(PoisonError::into_inner);
         known.declared.shapes.get(path).is_some_and(|shape| shape.streams())
+    }
+
+    /// Whether they say that of its replies.
+    #[doc(hidden)]
+    pub fn streams_replies(&self, path: &str) -> bool {
+        let known = self.shared.methods.read().unwrap_or_else(PoisonError::into_inner);
+        known.declared.shapes.get(path).is_some_and(|shape| shape.server_streaming)
     }
 
     /// Tells the supervisor of the directory how the calls of a proxy end. It replaces a report that has not been sent yet.

@@ -43,7 +43,7 @@ use crate::{convert::Invalid, file::Given};
 /// Fails with one line: the file, the line number, what is wrong, and the nearest existing key if one is
 /// misspelled.
 pub fn read<T: DeserializeOwned>(path: &Path) -> Result<T, String> {
-    load(path, parse, |_| Ok(())).map(|(file, ())| file)
+    load(path, &input::file(path)?, parse, |_| Ok(())).map(|(file, ())| file)
 }
 
 /// Reads a node's file, and converts it to a configuration. Keys in `given` are not checked, because
@@ -52,8 +52,13 @@ pub fn read<T: DeserializeOwned>(path: &Path) -> Result<T, String> {
 /// # Errors
 /// Fails with one line: the file, the line number if there is one, and what is wrong.
 pub fn node(path: &Path, given: Given<'_>) -> Result<(NodeFile, NodeConfig), String> {
+    node_in(path, &input::file(path)?, given)
+}
+
+/// The same for a file whose text has been read already.
+pub fn node_in(path: &Path, text: &str, given: Given<'_>) -> Result<(NodeFile, NodeConfig), String> {
     let parse = |text: &str| interpolate::node_file(text, &|name| std::env::var(name).ok());
-    let (file, configuration) = load(path, parse, |file: &NodeFile| file.configuration(given))?;
+    let (file, configuration) = load(path, text, parse, |file: &NodeFile| file.configuration(given))?;
     warn_of_env_files(&file)?;
     Ok((file, configuration))
 }
@@ -72,7 +77,7 @@ fn warn_of_env_files(file: &NodeFile) -> Result<(), String> {
 /// # Errors
 /// As [`node`].
 pub fn supervisor(path: &Path, given: Given<'_>) -> Result<(SupervisorFile, file::SupervisorConfig), String> {
-    load(path, parse, |file: &SupervisorFile| file.configuration(given))
+    load(path, &input::file(path)?, parse, |file: &SupervisorFile| file.configuration(given))
 }
 
 fn parse<F: DeserializeOwned>(text: &str) -> Result<F, String> {
@@ -81,14 +86,14 @@ fn parse<F: DeserializeOwned>(text: &str) -> Result<F, String> {
 
 fn load<F, C>(
     path: &Path,
+    text: &str,
     parse: impl FnOnce(&str) -> Result<F, String>,
     convert: impl FnOnce(&F) -> Result<C, Invalid>,
 ) -> Result<(F, C), String> {
     let shown = path.display();
-    let text = input::file(path)?;
-    let file = parse(&text).map_err(|wrong| format!("{shown}:{wrong}"))?;
-    let converted = convert(&file).map_err(|wrong| located(path, &text, None, &wrong))?;
-    warn_of_values(path, &text);
+    let file = parse(text).map_err(|wrong| format!("{shown}:{wrong}"))?;
+    let converted = convert(&file).map_err(|wrong| located(path, text, None, &wrong))?;
+    warn_of_values(path, text);
     Ok((file, converted))
 }
 

@@ -85,7 +85,7 @@ pub struct ProxyFile {
     #[serde(with = "duration")]
     #[schemars(schema_with = "value_schemas::duration")]
     pub default_deadline: Option<Duration>,
-    /// How long calls may take to finish at a shutdown. Default: `"30s"`; with `--docker`, 7s for writes and 500ms for the rest.
+    /// How long calls may take to finish at a shutdown or an upgrade. Default: `"30s"`. A shutdown with `--docker` gives writes 7s, and the rest 500ms.
     #[serde(with = "duration")]
     #[schemars(schema_with = "value_schemas::duration")]
     pub grace: Option<Duration>,

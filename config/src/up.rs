@@ -9,7 +9,7 @@ use toml::{
 };
 use wardkeep_node::NodeConfig;
 use wardkeep_proto::{patterns::ANY_SERVICE, v1::ConfigEffect};
-use wardkeep_server::config_diff::Entry;
+use wardkeep_server::config_diff::{Entry, PROXY};
 
 use crate::{
     NodeFile, SupervisorFile,
@@ -38,7 +38,7 @@ pub struct Source {
     pub once: Vec<String>,
     /// What the entrance speaks, if a flag says that.
     pub protocol: Option<Protocol>,
-    /// Keys of `[supervisor]` that flags set.
+    /// Keys of `[supervisor]` that flags set, and those of `[proxy]` as `proxy.KEY`.
     pub given: Vec<&'static str>,
 }
 
@@ -54,12 +54,19 @@ impl Source {
     /// Fails with one line: the file, the line number if there is one, and what is wrong.
     pub fn read(&self) -> Result<Settings, String> {
         let text = self.file.as_deref().map(input::file).transpose()?.unwrap_or_default();
+        self.parse(&text, &text)
+    }
+
+    /// `[proxy]` comes from `proxy_text`. That is an earlier text of the file if a change to that table has failed.
+    pub fn parse(&self, text: &str, proxy_text: &str) -> Result<Settings, String> {
         let path = self.file.as_deref().unwrap_or(Path::new(FILE));
         let at_line = |wrong: String| format!("{}:{wrong}", path.display());
-        let mut table = DeTable::parse(&text).map_err(|error| at_line(explain(&text, &error)))?;
-        let supervisor: SupervisorFile = take(&text, &mut table, "supervisor").map_err(at_line)?;
-        let proxy_keys: toml::Table = take(&text, &mut table.clone(), "proxy").map_err(at_line)?;
-        let mut proxy: ProxyFile = take(&text, &mut table, "proxy").map_err(at_line)?;
+        let parse = |text| DeTable::parse(text).map_err(|error| at_line(explain(text, &error)));
+        let mut table = parse(text)?;
+        table.get_mut().remove("proxy");
+        let supervisor: SupervisorFile = take(text, &mut table, "supervisor").map_err(at_line)?;
+        let proxy_keys: toml::Table = take(proxy_text, &mut parse(proxy_text)?, "proxy").map_err(at_line)?;
+        let mut proxy: ProxyFile = take(proxy_text, &mut parse(proxy_text)?, "proxy").map_err(at_line)?;
         if proxy.directory.is_some() {
             return Err(format!(
                 "{}: [proxy] uses the supervisor of `up`; remove `directory`",
@@ -70,7 +77,7 @@ impl Source {
             containers::allow_no_command(table.get_mut());
         }
         let mut node =
-            interpolate::node_table(&text, table, &|name| std::env::var(name).ok()).map_err(at_line)?;
+            interpolate::node_table(text, table, &|name| std::env::var(name).ok()).map_err(at_line)?;
         self.add_flags(&mut node, &self.services.as_ref().map(|list| (list.0)()).unwrap_or_default())?;
         if self.services.is_some() {
             if node.insecure || supervisor.insecure || proxy.insecure {
@@ -81,19 +88,19 @@ impl Source {
         }
         let of_node = node.configuration(Given::default()).map_err(|wrong| match self.ward {
             Some(_) if wrong.entry.is_some_and(|(kind, _)| kind == "ward") => wrong.to_string(),
-            _ => located(path, &text, None, &wrong),
+            _ => located(path, text, None, &wrong),
         })?;
         proxy.protocol = self.protocol.or(proxy.protocol);
         assign_http_wards(&node.ward, &mut proxy).map_err(|wrong| format!("{}: {wrong}", path.display()))?;
         let of_supervisor = supervisor.configuration(&self.given);
         let mut of_supervisor =
-            of_supervisor.map_err(|wrong| located(path, &text, Some("supervisor"), &wrong))?;
-        let entry = Entry::new("", "proxy").notes("", "restart `wardkeep up`", "");
+            of_supervisor.map_err(|wrong| located(path, text, Some("supervisor"), &wrong))?;
+        let entry = Entry::new("", PROXY);
         let with_key = |entry: Entry, (key, value): (&String, &toml::Value)| {
-            entry.key(format!("proxy.{key}"), ConfigEffect::Refused, value.to_string())
+            entry.key(format!("proxy.{key}"), ConfigEffect::Live, value.to_string())
         };
-        of_supervisor.entries.push(proxy_keys.iter().fold(entry, with_key));
-        warn_of_values(path, &text);
+        of_supervisor.entries.push(proxy_keys.iter().fold(entry, with_key).without(&self.given));
+        warn_of_values(path, text);
         warn_of_env_files(&node)?;
         Ok(Settings { node: (node, of_node), supervisor: (supervisor, of_supervisor), proxy })
     }

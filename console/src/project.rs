@@ -10,6 +10,7 @@ use std::{
 
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
 use sha2::{Digest as _, Sha256};
+use wardkeep_server::upgrade::files;
 
 const FOLDER: &str = ".wardkeep";
 
@@ -51,10 +52,16 @@ impl Project {
         if !ignore.metadata().is_ok_and(|file| file.len() > 0) {
             unless_full(fs::write(ignore, "*\n")).map_err(cannot)?;
         }
+        if let Some(inherited) = files::take_named(ADDRESS) {
+            files::keep(ADDRESS, &inherited).map_err(cannot)?;
+            return Ok(Self { dir, address: inherited.into() });
+        }
+
         let address = File::options().create(true).append(true).open(dir.join(ADDRESS)).map_err(cannot)?;
         for _ in 0..LOCK_TRIES {
             match address.try_lock() {
                 Ok(()) => {
+                    files::keep(ADDRESS, &address).map_err(cannot)?;
                     return address.set_len(0).map_err(cannot).map(|()| Self { dir: dir.clone(), address });
                 }
                 Err(TryLockError::WouldBlock) => tokio::time::sleep(LOCK_PAUSE).await,
@@ -89,6 +96,10 @@ impl Project {
 
     /// Lets commands in the project's folder find its supervisor.
     pub fn announce(&self, supervisor: &str) -> io::Result<()> {
+        // A successor has the address of its predecessor.
+        if self.address.metadata()?.len() > 0 {
+            return Ok(());
+        }
         unless_full((&self.address).write_all(format!("{supervisor}\n").as_bytes()))
     }
 }

@@ -6,7 +6,7 @@
 
 mod builder;
 
-use std::{convert::Infallible, net::SocketAddr, path::Path, sync::Arc};
+use std::{convert::Infallible, net::SocketAddr, path::Path, sync::Arc, time::Duration};
 
 use futures_util::{
     FutureExt as _,
@@ -16,6 +16,7 @@ use tokio::{
     net::TcpListener,
     sync::{Notify, mpsc, oneshot, watch},
     task::JoinSet,
+    time::sleep,
 };
 use tokio_util::sync::CancellationToken;
 use tonic::codec::CompressionEncoding::Gzip;
@@ -34,7 +35,9 @@ use wardkeep_server::{
     http2::{self, Listener},
     peer::Peer,
     services::Services,
-    systemd, web_port,
+    systemd,
+    upgrade::{self, listeners},
+    web_port,
 };
 use wardkeep_tls::authority::AuthorityFile;
 
@@ -59,6 +62,9 @@ pub use wardkeep_config::{
     file::SupervisorConfig,
     launch::{COMMAND_TIMEOUT, Launch, LaunchKind, SOCKET},
 };
+
+/// The successor cannot start before, and a node that is frozen never closes its connection.
+const LAST_CALLS_AT_UPGRADE: Duration = Duration::from_secs(1);
 
 // The steps that can fail are not in builder.rs, because the group of an error depends on the file that raises it.
 impl SupervisorBuilder {
@@ -87,7 +93,7 @@ impl SupervisorBuilder {
     /// the history is damaged or from a later version.
     pub async fn bind(self, address: &str) -> Result<Supervisor, Error> {
         let any_address = self.insecure || self.certificates.is_some();
-        let (listener, address) = open(address, any_address).await?;
+        let (listener, address) = open("supervisor", address, any_address).await?;
         let engine = match self.store.clone() {
             Some(store) => {
                 check_shared(&self.settings.launches).map_err(SupervisorError::BadStore)?;
@@ -104,7 +110,7 @@ impl SupervisorBuilder {
         let http = match &self.http {
             None => None,
             Some(Http { address, if_free }) => {
-                match open(address, any_address || self.public_metrics).await {
+                match open("web UI", address, any_address || self.public_metrics).await {
                     Err(error) if *if_free => {
                         tracing::warn!(
                             target: "wardkeep::supervisor",
@@ -120,8 +126,8 @@ impl SupervisorBuilder {
     }
 }
 
-async fn open(address: &str, insecure: bool) -> Result<(TcpListener, SocketAddr), Error> {
-    let listener = http2::open(address, insecure).await?;
+async fn open(name: &str, address: &str, insecure: bool) -> Result<(TcpListener, SocketAddr), Error> {
+    let listener = listeners::open(name, address, insecure).await?;
     let cannot = |source| SupervisorError::CannotListen { address: address.to_owned(), source };
     listener.set_nonblocking(true).map_err(cannot)?;
     let address = listener.local_addr().map_err(cannot)?;
@@ -299,7 +305,10 @@ impl<L: Listener> Supervisor<L> {
             builder.notifies_systemd.then(systemd::stopping);
             health.close();
             stop.cancel();
-            while serving.join_next().await.is_some() {}
+            tokio::select! {
+                () = async { while serving.join_next().await.is_some() {} } => {}
+                () = sleep(LAST_CALLS_AT_UPGRADE), if upgrade::is_leaving() => {}
+            }
             died.map_or(Ok(()), |died| Err(task_failed(died)))
         };
         let leading = engine.lead(lasting, address, stop.clone());

@@ -22,6 +22,7 @@ use wardkeep_proto::{
         self, bulk_jobs_server::BulkJobsServer, deploy_reviews_server::DeployReviewsServer,
         deploys_server::DeploysServer, jobs_server::JobsServer, operator_server::OperatorServer,
         requests_server::RequestsServer, stewardship_server::StewardshipServer,
+        upgrades_server::UpgradesServer,
     },
 };
 use wardkeep_server::{error_buffer::ErrorBuffer, services::Services};
@@ -163,6 +164,7 @@ impl Term {
         let services = Services::new()
             .with(StewardshipServer::new(attend).accept_compressed(Gzip))
             .with(DeployReviewsServer::new(operator.clone()).accept_compressed(Gzip))
+            .with(UpgradesServer::new(operator.clone()).accept_compressed(Gzip))
             .with(DeploysServer::new(operator.clone()).accept_compressed(Gzip))
             .with(
                 RequestsServer::new(api::requests::Api::new(operator.clone(), stop.clone()))

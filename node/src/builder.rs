@@ -31,10 +31,11 @@ use wardkeep_server::{
     error::ServerError,
     error_buffer::ErrorBuffer,
     health::Health,
-    http2::{Ending, Limits, open, resolve},
+    http2::{Ending, Limits, resolve},
     process_state::raise_file_limit,
     services::Services,
     systemd::Systemd,
+    upgrade::{files, first_process, listeners},
     well_formed::Place,
     wire,
 };
@@ -47,13 +48,16 @@ use crate::{
     error::NodeError,
     node::{Node, NodeHandle, OWNER_REQUEST_QUEUE},
     overload::{ConfiguredLimits, Tenants},
-    process::output_files,
+    process::{inheritance::Inheritance, output_files},
     reexec,
     request::{Audience, NodeLayer, RouteTable, Routing, Wards},
     state_dir::StateDir,
     trial::candidate,
     ward::{Ward, WardTable, rules},
 };
+
+/// The name under which a successor inherits the listener.
+const LISTENER: &str = "node";
 
 /// Builds a [`Node`]. Created by [`Node::builder`].
 #[must_use = "a node does nothing until it is bound and run"]
@@ -78,6 +82,7 @@ pub struct NodeBuilder {
     tenants: Option<Tenants>,
     config: Option<ConfigFile>,
     trial: String,
+    inheritance: Option<Box<Inheritance>>,
     state_dir: Option<std::path::PathBuf>,
     output_dir: Option<std::path::PathBuf>,
     #[cfg(any(test, feature = "testing"))]
@@ -343,15 +348,18 @@ impl NodeBuilder {
     /// # Errors
     /// Fails if two wards have the same name or service, if the address is invalid or in use, or if it is not
     /// a loopback address and neither [`NodeBuilder::tls`] nor [`NodeBuilder::insecure`] is set.
-    pub async fn bind(self, address: &str) -> Result<Node, Error> {
+    pub async fn bind(mut self, address: &str) -> Result<Node, Error> {
         let mut before = reexec::Handover::default();
         let listener = match reexec::inherited() {
             Some(listener) => {
                 before = reexec::Handover::inherited();
+                let cannot = |source| ServerError::CannotListen { address: address.to_owned(), source };
+                files::keep(LISTENER, &listener).map_err(cannot)?;
                 listener
             }
-            None => open(address, self.insecure || self.tls.is_some()).await?,
+            None => listeners::open(LISTENER, address, self.insecure || self.tls.is_some()).await?,
         };
+        self.inheritance = Box::pin(Inheritance::take()).await.map(Box::new);
         let mut node = self.listen_on(listener)?;
         node.setup.host.hold_as_before(&before.held);
         node.setup.info.cut_off = before.cut_off;
@@ -424,13 +432,17 @@ impl NodeBuilder {
             layered: None,
         };
         let router = router.behind(self.layers, self.audience);
-        let boot = new_id();
+        let predecessor = self.inheritance.as_ref().and_then(|it| it.state.as_ref().ok()).map(|it| &it.info);
+        let boot = predecessor.and_then(|it| it.boot_id.parse().ok()).unwrap_or_else(new_id);
         if self.info.uri.is_empty() {
             self.info.uri = reached_at(address, self.tls.as_deref());
         }
         let state = StateDir::new(self.state_dir, &self.info);
-        // Without a supervisor, nobody could admit it.
-        if !matches!(&*self.trial, "" | "0") && supervisor.is_some() {
+        if let Some(predecessor) = predecessor {
+            self.info.release.clone_from(&predecessor.release);
+            self.info.on_trial = predecessor.on_trial;
+        } else if !matches!(&*self.trial, "" | "0") && supervisor.is_some() {
+            // Without a supervisor, nobody could admit it.
             self.info.release = candidate::release(&self.trial);
             self.info.on_trial =
                 candidate::pass(&state).read().is_none_or(|it| it != self.info.release.as_bytes());
@@ -438,9 +450,9 @@ impl NodeBuilder {
         let info = v1::NodeInfo {
             deploys: true,
             boot_id: boot.to_string(),
-            pid: std::process::id(),
+            pid: first_process::pid(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
-            started_at: Some(timestamp(Utc::now())),
+            started_at: predecessor.map_or_else(|| Some(timestamp(Utc::now())), |it| it.started_at),
             ..self.info
         };
         let (owner_requests, inbox) = mpsc::channel(OWNER_REQUEST_QUEUE);
@@ -474,6 +486,8 @@ impl NodeBuilder {
             reexec: Arc::new(plan),
             restartable: self.restartable,
             is_part_of_up: self.is_part_of_up,
+            upgrade_orders: None,
+            inheritance: self.inheritance.map(|it| *it),
             systemd: self.notifies_systemd.then(Systemd::of_this_process).flatten(),
             ending: Ending::default(),
             server: JoinSet::new(),
@@ -600,6 +614,7 @@ impl Node {
             tenants: None,
             config: None,
             trial: std::env::var(candidate::VARIABLE).unwrap_or_default(),
+            inheritance: None,
             state_dir: None,
             output_dir: None,
             #[cfg(any(test, feature = "testing"))]

@@ -30,7 +30,7 @@ impl NodeConfig {
     }
 }
 
-type Read = Arc<dyn Fn() -> Result<NodeConfig, String> + Send + Sync>;
+pub(crate) type Read = Arc<dyn Fn() -> Result<NodeConfig, String> + Send + Sync>;
 
 /// The configuration that is in effect, and how to read the file again.
 #[derive(Clone)]

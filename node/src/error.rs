@@ -288,7 +288,7 @@ pub enum NodeError {
     },
     /// A restart in place would also end the supervisor and the proxy.
     #[error(
-        "not restarted, because it is part of `wardkeep up`; use `wardkeep ward restart`, or stop and start `up`"
+        "not restarted, because it is part of `wardkeep up`; use `wardkeep ward restart` or `wardkeep upgrade`"
     )]
     PartOfUp,
 }

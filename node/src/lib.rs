@@ -34,6 +34,7 @@ mod control;
 mod deprecated;
 mod error;
 mod fatal_requests;
+mod handover;
 mod node;
 #[doc(hidden)]
 pub mod outgoing;
@@ -48,6 +49,7 @@ mod state_dir;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 mod trial;
+mod upgrader;
 mod utilisation;
 mod ward;
 
@@ -66,7 +68,7 @@ pub use wardkeep_steward::{Backoff, Escalate, GroupSpec, Restart, Strategy};
 #[doc(hidden)]
 pub use crate::{
     attempts::in_flight::AttemptsInFlight, deprecated::*, overload::worker_queue::WorkerQueue,
-    process::containers, reexec::socket_of_systemd, ward::rules::DeployRules,
+    process::containers, reexec::socket_of_systemd, upgrader::Upgrader, ward::rules::DeployRules,
 };
 pub use crate::{
     builder::NodeBuilder,

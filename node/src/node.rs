@@ -16,6 +16,7 @@ use wardkeep_server::{
     http2::{self, Limits},
     panics,
     peer::Peer,
+    upgrade,
 };
 
 use crate::{
@@ -211,7 +212,7 @@ impl Node {
         // If this future is dropped, the control loop shuts the node down.
         let running = setup.shutdown.clone().drop_guard();
         let server = http2::serve(listener, router, limits, setup.ending.clone(), tls);
-        setup.server.spawn(server.map(drop));
+        setup.server.spawn(upgrade::taken_over().then(|()| server).map(drop));
         let mut ended = spawn_control_thread(setup)?;
         let result = tokio::select! {
             result = &mut ended => result,

@@ -20,6 +20,7 @@ use wardkeep_proto::{Error, text::clean};
 use wardkeep_server::{
     log_queue,
     process_state::{raise_file_limit, restore_file_limit},
+    upgrade::{files, first_process},
 };
 
 use crate::error::NodeError;
@@ -106,18 +107,6 @@ impl Handover {
     }
 }
 
-/// The path by which this program was started, with its symbolic links: they may lead to a new release by the time of
-/// the restart. The first argument is only a convention, so it must lead to the `real` file.
-fn started_as(real: PathBuf) -> PathBuf {
-    let first = PathBuf::from(std::env::args_os().next().unwrap_or_default());
-    let folders = match std::env::var_os("PATH") {
-        Some(path) if first.components().count() == 1 => std::env::split_paths(&path).collect(),
-        _ => vec![PathBuf::new()],
-    };
-    let mut paths = folders.into_iter().filter_map(|folder| std::path::absolute(folder.join(&first)).ok());
-    paths.find(|path| path.canonicalize().is_ok_and(|it| it == real)).unwrap_or(real)
-}
-
 impl Plan {
     /// Remembers how this process was started.
     ///
@@ -125,7 +114,7 @@ impl Plan {
     /// Fails if the path of the program is unknown.
     pub(crate) fn new(listener: TcpListener, check: Option<&'static str>) -> std::io::Result<Self> {
         // The path, not the open file: if the program has been upgraded by then, the new version starts.
-        let program = started_as(std::env::current_exe()?);
+        let program = first_process::installed_program()?;
         Ok(Self { program, args: std::env::args_os().skip(1).collect(), listener: Some(listener), check })
     }
 
@@ -168,6 +157,10 @@ impl Plan {
         let Some(listener) = &self.listener else {
             return failed(std::io::ErrorKind::Unsupported.into());
         };
+        let mut command = Command::new(&self.program);
+        if let Err(source) = first_process::keep_through_exec(&mut command) {
+            return failed(source);
+        }
         // The lines that are still in memory would end with this image.
         log_queue::flush();
         if let Err(errno) = fcntl(listener, FcntlArg::F_SETFD(FdFlag::empty())) {
@@ -177,7 +170,7 @@ impl Plan {
         restore_file_limit();
         // The protocol of systemd's socket activation, as `listenfd` reads it: LISTEN_FDS sockets, starting
         // with the file descriptor LISTEN_FDS_FIRST_FD, for the process LISTEN_PID.
-        let source = Command::new(&self.program)
+        let source = command
             .args(&self.args)
             .env("LISTEN_FDS", "1")
             .env("LISTEN_FDS_FIRST_FD", listener.as_raw_fd().to_string())
@@ -206,7 +199,10 @@ pub fn socket_of_systemd() -> Result<Option<TcpListener>, String> {
         return Err(format!("systemd has passed {} sockets; {remedy}", sockets.len()));
     }
     let wrong = |error| format!("cannot use the socket from systemd: {error}; {remedy}");
-    let Some(listener) = sockets.take_tcp_listener(0).map_err(wrong)? else { return Ok(None) };
+    let name = "socket of systemd";
+    let passed = sockets.take_tcp_listener(0).map_err(wrong)?;
+    let Some(listener) = passed.or_else(|| Some(files::take_named(name)?.into())) else { return Ok(None) };
+    files::keep(name, &listener).map_err(wrong)?;
     listener.set_nonblocking(true).map_err(wrong)?;
     Ok(Some(listener))
 }

@@ -11,7 +11,10 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use wardkeep_client::{Member, Replicated};
 use wardkeep_config::proxy::Protocol;
 use wardkeep_containers::Compose;
-use wardkeep_server::http2::{Limits, Strangers};
+use wardkeep_server::{
+    http2::{Limits, Strangers},
+    upgrade::{self, files, listeners},
+};
 
 use super::{
     http::{self as plain_http, Assignment, Front},
@@ -62,7 +65,13 @@ impl Ports {
                 if protocol == Protocol::Http { &mut wards.of_http } else { &mut wards.of_grpc }
                     .push(name.clone());
             }
-            open.retain(|port, _| wanted.contains_key(port));
+            // The successor is about to inherit the listeners.
+            if !upgrade::is_leaving() {
+                open.keys()
+                    .filter(|port| !wanted.contains_key(port))
+                    .for_each(|port| files::forget(&listener_name(*port)));
+                open.retain(|port, _| wanted.contains_key(port));
+            }
             claims.retain(|port, _| wanted.contains_key(port));
             let known = members.borrow_and_update().clone();
             let mut problems = BTreeMap::new();
@@ -80,7 +89,7 @@ impl Ports {
                     }
                     continue;
                 }
-                match listen(port).await {
+                match listeners::inherit_or(&listener_name(port), listen(port)).await {
                     Ok(listener) => {
                         let closing = stop.child_token();
                         let (sender, current) = watch::channel(self.port(&wards));
@@ -111,6 +120,7 @@ impl Ports {
                 Ok(()) = members.changed() => {}
                 Some(_) = servers.join_next() => {}
                 () = stop.cancelled() => break,
+                () = upgrade::retired() => break,
             }
         }
         while servers.join_next().await.is_some() {}
@@ -135,6 +145,10 @@ impl Ports {
             tls: None,
         }
     }
+}
+
+fn listener_name(port: u16) -> String {
+    format!("port {port}")
 }
 
 async fn listen(port: u16) -> std::io::Result<TcpListener> {

@@ -4,7 +4,7 @@
 //! nodes which methods may be repeated. [`health`] and [`reflection`] answer for all of them.
 //! [`threads`] serve the calls, [`queues`] hold them for declared workers,
 //! [`http`] translates plain HTTP, [`web`] translates for browsers, [`requests`] keeps records, and [`metrics`] counts. [`way_out`] is the same proxy in a node, and
-//! [`entrance`] in `wardkeep up`, where compose services have [`labelled`] ports.
+//! [`entrance`] in `wardkeep up`, where compose services have [`labelled`] ports. [`handover`] is its part of an upgrade.
 //!
 //! This crate is an internal part of `wardkeep` and changes with it. Do not depend on it directly.
 #![forbid(unsafe_code)]
@@ -12,6 +12,7 @@
 
 mod digits;
 mod entrance;
+mod handover;
 mod health;
 mod http;
 mod label_gate;
@@ -37,7 +38,7 @@ use std::{
     time::Duration,
 };
 
-use futures_util::future::OptionFuture;
+use futures_util::future::{OptionFuture, join};
 use tokio::{
     net::TcpListener,
     sync::watch,
@@ -59,6 +60,7 @@ use wardkeep_server::{
     health::Health,
     http2::{self, Limits, Strangers},
     systemd,
+    upgrade::{self, GRACE, first_process, listeners},
     web_port::{self, Access},
 };
 use wardkeep_tls::Credentials;
@@ -77,9 +79,6 @@ use self::{
     requests::Records,
     route::{Router, Standalone},
 };
-
-/// How long calls may take to finish at a shutdown, by default.
-const GRACE: Duration = Duration::from_secs(30);
 
 /// The windows of results have slices of this length.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
@@ -255,11 +254,24 @@ pub async fn run(
     let channel = learner.channel.clone();
 
     let limits = Limits { shutdown_grace: file.grace.unwrap_or(GRACE), ..Limits::default() };
+    let open = async |what, address: Option<&str>, may_be_public| {
+        OptionFuture::from(address.map(|address| listen(what, address, None, may_be_public)))
+            .await
+            .transpose()
+    };
+    let metrics_listener = open("metrics", file.http_listen.as_deref(), file.insecure || is_shared).await?;
+    let web_listener = open(WEB, file.web_listen.as_deref(), file.insecure || is_entrance).await?;
+
+    // Nothing can fail from here on.
+    let _work = upgrade::work();
+    settings.keep_sessions_through_upgrades();
+    handover::prepare(channel.clone(), is_entrance);
+    handover::take_over(&channel).await;
+
     let mut servers = JoinSet::new();
     let access = |tls| Access { tls, public_metrics: false, error_buffer: ErrorBuffer::log_only() };
-    if let Some(address) = &file.http_listen {
-        let (listener, channel) =
-            (listen("metrics", address, None, file.insecure || is_shared).await?, channel.clone());
+    if let Some(listener) = metrics_listener {
+        let channel = channel.clone();
         let pages = requests::page::service(records.clone(), channel.clone());
         let records = records.clone();
         let measure = move || ready(Some(metrics.families(&channel, &records)));
@@ -273,11 +285,8 @@ pub async fn run(
             stop.clone(),
         ));
     }
-    if let Some(address) = &file.web_listen {
-        let (listener, service) = (
-            listen(WEB, address, None, file.insecure || is_entrance).await?,
-            web::service(router.clone(), &file.allow_origins, file.allow_credentials),
-        );
+    if let Some(listener) = web_listener {
+        let service = web::service(router.clone(), &file.allow_origins, file.allow_credentials);
         servers.spawn(web_port::serve(listener, service, access(None), limits, NEVER, stop.clone()));
     }
     let quick_stop = (compose.is_some() && file.grace.is_none()).then(|| QuickStop::new(channel.clone()));
@@ -306,17 +315,24 @@ pub async fn run(
 
     tokio::select! {
         () = shutdown => {}
+        () = upgrade::retired() => {}
         () = learner.run() => {}
         () = report(&channel, calls.as_deref(), &records) => {}
         () = systemd::report("", || ready(())), if !is_entrance => {}
     }
     tracing::info!(target: "wardkeep::proxy", "finishing the calls in progress");
-    systemd::stopping();
-    stop.cancel();
-    learner.health.close();
-    tokio::select! {
-        _ = servers.join_all() => {}
-        Some(()) = OptionFuture::from(quick_stop.as_ref().map(QuickStop::wait)) => {}
+    let finished = async move { while servers.join_next().await.is_some() {} };
+    if upgrade::is_leaving() {
+        // Callers must not hear that the service stops.
+        finished.await;
+    } else {
+        systemd::stopping();
+        stop.cancel();
+        learner.health.close();
+        tokio::select! {
+            _ = join(finished, first_process::wait_for_predecessors(limits.shutdown_grace)) => {}
+            Some(()) = OptionFuture::from(quick_stop.as_ref().map(QuickStop::wait)) => {}
+        }
     }
     tokio::join!(channel.close(), records.close());
     Ok(())
@@ -366,11 +382,10 @@ async fn listen(
         return Err(NodeError::Misconfigured(why).into());
     }
     let listener = match inherited {
-        Some(listener) => listener,
-        None => http2::open(address, may_be_public).await?,
+        Some(listener) => TcpListener::from_std(listener).map_err(cannot)?,
+        None => listeners::open_or_move(what, address, address).await.map_err(cannot)?,
     };
-    listener.set_nonblocking(true).map_err(cannot)?;
     let bound = listener.local_addr().map_err(cannot)?;
     tracing::info!(target: "wardkeep::proxy", "serving {what} on {bound}");
-    Ok(TcpListener::from_std(listener).map_err(cannot)?)
+    Ok(listener)
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::{FutureExt as _, future::BoxFuture};
 use http::{Request, Response};
 use tokio::time::{sleep, timeout};
-use tokio_util::task::TaskTracker;
+use tokio_util::task::{TaskTracker, task_tracker::TaskTrackerToken};
 use tonic::body::Body;
 use wardkeep_client::Replicated;
 use wardkeep_proto::protocol::grpc::is_grpc;
@@ -17,6 +17,12 @@ const TIME_FOR_WRITES: Duration = Duration::from_secs(7);
 
 /// For ordinary pages, and to send the last replies. With the start of the next container, the gap stays under 2 s.
 const TIME_FOR_THE_REST: Duration = Duration::from_millis(500);
+
+/// An extension of an HTTP request. The stop waits for it, so whoever finds that the request is safe drops it.
+#[derive(Clone)]
+pub(super) struct MayWrite {
+    _counted: TaskTrackerToken,
+}
 
 #[derive(Clone)]
 pub(super) struct QuickStop {
@@ -32,14 +38,14 @@ impl QuickStop {
     /// Passes a request to `serve`. If it may change something, it counts until its reply begins.
     pub(super) fn track(
         &self,
-        request: Request<Body>,
+        mut request: Request<Body>,
         serve: impl FnOnce(Request<Body>) -> BoxFuture<'static, Response<Body>>,
     ) -> BoxFuture<'static, Response<Body>> {
-        let may_write = if is_grpc(&request) {
-            !self.channel.is_stream(request.uri().path())
-        } else {
-            !request.method().is_safe()
-        };
+        if !is_grpc(&request) {
+            request.extensions_mut().insert(MayWrite { _counted: self.writes.token() });
+            return serve(request);
+        }
+        let may_write = !self.channel.streams_replies(request.uri().path());
         let reply = serve(request);
         if may_write { self.writes.track_future(reply).boxed() } else { reply }
     }

@@ -14,7 +14,10 @@ use wardkeep_client::Member;
 use wardkeep_config::proxy::ProxyFile;
 use wardkeep_node::outgoing::way_out::{Owner, Proxy, VARIABLE};
 use wardkeep_proto::{endpoint::reachable, protocol::grpc::is_grpc, v1};
-use wardkeep_server::http2::{self, Limits, Protocols, Strangers};
+use wardkeep_server::{
+    http2::{self, Limits, Protocols, Strangers},
+    upgrade,
+};
 use wardkeep_tls::Credentials;
 
 use super::{
@@ -76,6 +79,8 @@ impl WayOut {
             None,
             CancellationToken::new(),
         )?;
+        let channel = learner.channel.clone();
+        upgrade::before_handover(move |_| channel.leave_directory());
         let front = Front::new(router.clone(), &learner.channel, Assignment::WayOut, Default::default());
         let (own, has_directory) = (self.own.clone(), self.directory.is_some());
         let learn = async move {

@@ -26,4 +26,5 @@ pub mod requests;
 pub mod schedules;
 pub mod services;
 pub mod tree;
+pub mod upgrades;
 pub mod words;

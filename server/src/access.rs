@@ -73,6 +73,7 @@ pub const TABLE: &[(&str, Allowed)] = &[
     ("/wardkeep.v1.Operator/DrainNode", CHANGE),
     ("/wardkeep.v1.Operator/ForgetNode", CHANGE),
     ("/wardkeep.v1.Operator/RestartNode", CHANGE),
+    ("/wardkeep.v1.Upgrades/UpgradeNode", CHANGE),
     ("/wardkeep.v1.Operator/RestartWard", CHANGE),
     ("/wardkeep.v1.Operator/StartGroup", CHANGE),
     ("/wardkeep.v1.Operator/StartWard", CHANGE),

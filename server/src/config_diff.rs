@@ -140,6 +140,14 @@ pub fn refusal(changes: &[ConfigChange]) -> Option<String> {
     Some(format!("nothing was changed: {} cannot be changed while it runs: {note}", keys.join(", ")))
 }
 
+/// The name of the entry with the keys under `[proxy]`. `wardkeep up` applies those by handing over to a successor.
+pub const PROXY: &str = "proxy";
+
+/// Whether this is a change of that entry.
+pub fn is_of_proxy(change: &ConfigChange) -> bool {
+    change.noun.is_empty() && change.name == PROXY
+}
+
 /// The names of the entries with this noun that were added, changed or removed, depending on `action`.
 pub fn named<'a>(changes: &'a [ConfigChange], noun: &str, action: ConfigAction) -> Vec<&'a str> {
     let mut names: Vec<&str> = Vec::new();

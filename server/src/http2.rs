@@ -37,6 +37,7 @@ use crate::{
     peer::{self, Peer},
     preface,
     streams::Streams,
+    upgrade,
 };
 
 pub use crate::{
@@ -145,7 +146,7 @@ impl Acceptor {
     }
 
     /// Waits for the next connection. Keep the returned [`Place`] until the connection ends. `None` if the
-    /// server stops.
+    /// server stops, or a successor has taken over.
     pub async fn next<L: Listener>(
         &self,
         listener: &mut L,
@@ -162,6 +163,8 @@ impl Acceptor {
                         }
                     }
                     Err(error) if is_peer_error(&error) => {}
+                    // The successor has closed it.
+                    Err(_) if upgrade::grace_if_retired().is_some() => std::future::pending().await,
                     Err(error) => {
                         // This happens, for example, without free file descriptors. Without a pause, the loop
                         // would use a whole core.
@@ -171,7 +174,12 @@ impl Acceptor {
                 }
             }
         };
-        self.stop.run_until_cancelled(accepted).await
+        tokio::select! {
+            biased;
+            // First, because the listener may hold a connection that it has accepted already.
+            accepted = self.stop.run_until_cancelled(accepted) => accepted,
+            () = upgrade::retired() => None,
+        }
     }
 }
 
@@ -247,6 +255,7 @@ where
         limits.header_bytes = limits.header_bytes.max(http1::MAX_HEAD_BYTES as u32);
     }
     let (tasks, ending) = (TaskTracker::new(), ending.into());
+    let _work = upgrade::work();
     let end = CancellationToken::new();
     // If this future is dropped instead of stopped, its connections are dropped, too.
     let _end_with_me = end.clone().drop_guard();
@@ -295,8 +304,10 @@ where
         tasks.spawn_on(serving, &listener.runtime());
     }
     tasks.close();
-    if timeout(limits.shutdown_grace, tasks.wait()).await.is_err() {
-        tracing::warn!(grace = ?limits.shutdown_grace, "calls did not finish in time; closing their connections");
+    ending.leave();
+    let grace = upgrade::grace_if_retired().unwrap_or(limits.shutdown_grace);
+    if timeout(grace, tasks.wait()).await.is_err() {
+        tracing::warn!(?grace, "calls did not finish in time; closing their connections");
         end.cancel();
         let _ = timeout(Duration::from_secs(1), tasks.wait()).await;
     }

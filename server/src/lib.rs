@@ -5,6 +5,7 @@
 //! * [`services`], [`well_formed`]: tonic services whose errors always have an ID, a place and a reason;
 //! * `health`, `reflection`: gRPC's standard services;
 //! * `process_state`, `systemd`: what programs inherit, and what a daemon tells its service manager;
+//! * `upgrade`: what a daemon passes on to its successor;
 //! * [`error_buffer`]: errors that wait to be sent to the supervisor;
 //! * [`telemetry`]: log lines, and spans for OpenTelemetry;
 //! * `web_port`, `metrics`: a port for browsers and for Prometheus;
@@ -72,6 +73,8 @@ pub mod telemetry;
 pub mod throttle;
 #[doc(hidden)]
 pub mod tunnel;
+#[doc(hidden)]
+pub mod upgrade;
 #[doc(hidden)]
 pub mod upstream;
 pub mod variables;

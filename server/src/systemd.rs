@@ -16,6 +16,8 @@ use std::{
 use tokio::time::sleep;
 use wardkeep_proto::text::clean;
 
+use crate::upgrade::first_process;
+
 /// The variables of the protocol. They are meant for this process, and not for those that it starts.
 pub const VARIABLES: [&str; 3] = ["NOTIFY_SOCKET", "WATCHDOG_USEC", "WATCHDOG_PID"];
 
@@ -35,7 +37,7 @@ impl Systemd {
     /// `None` if no service manager listens.
     pub fn of_this_process() -> Option<Self> {
         let [name, period, pid] = VARIABLES.map(env::var_os);
-        let is_ours = pid.is_none_or(|pid| pid == std::process::id().to_string().as_str());
+        let is_ours = pid.is_none_or(|pid| pid == first_process::pid().to_string().as_str());
         let period =
             period.and_then(|micros| micros.to_str()?.parse().ok()).filter(|micros| is_ours && *micros > 0);
         Self::at(&name?, period.map(Duration::from_micros))
@@ -66,8 +68,11 @@ impl Systemd {
         self.send("STOPPING=1");
     }
 
-    fn send(&self, message: &str) {
-        if let Err(error) = self.socket.send_to_addr(message.as_bytes(), &self.address) {
+    /// Sends any message. systemd listens only to the process that it has started.
+    pub fn send(&self, message: &str) {
+        if !first_process::is_this() {
+            first_process::tell(message);
+        } else if let Err(error) = self.socket.send_to_addr(message.as_bytes(), &self.address) {
             tracing::debug!(%error, "cannot notify systemd");
         }
     }

@@ -25,6 +25,7 @@ use crate::{
     http1,
     http2::{Acceptor, Limits, Place},
     peer::Peer,
+    upgrade,
 };
 
 /// The place of a denial, in its error.
@@ -67,7 +68,7 @@ pub async fn serve(
         tasks.spawn(connection(stream, info, place, max_age, handler.clone()));
     }
     tasks.close();
-    let _ = timeout(2 * limits.shutdown_grace, tasks.wait()).await;
+    let _ = timeout(upgrade::grace_if_retired().unwrap_or(2 * limits.shutdown_grace), tasks.wait()).await;
 }
 
 /// What is needed to answer requests.
@@ -125,6 +126,7 @@ async fn connection(
     tokio::select! {
         () = served.as_mut() => return,
         () = stop.cancelled() => {}
+        () = upgrade::retired() => {}
         () = sleep(max_age) => {}
         () = outdated => {}
         unused = connection.has_to_go() => if unused {
@@ -132,7 +134,7 @@ async fn connection(
         },
     }
     goaway.cancel();
-    let _ = timeout(limits.shutdown_grace, served).await;
+    let _ = timeout(upgrade::grace_if_retired().unwrap_or(limits.shutdown_grace), served).await;
 }
 
 async fn answer(request: Request<Body>, handler: &Handler) -> Response<Body> {

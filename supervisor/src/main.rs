@@ -9,9 +9,15 @@ use wardkeep::{
     },
     console, serve,
 };
+use wardkeep_server::upgrade;
 
 fn main() -> ExitCode {
     wardkeep_server::process_state::use_built_in_name_services();
+    upgrade::enable();
+    if let Err(error) = serve::continue_if_parent() {
+        eprintln!("wardkeep: cannot watch the process that has taken over: {error}");
+        return Exit::Failed.into();
+    }
     let cli = match cli::read() {
         Ok(cli) => cli,
         Err(exit) => return exit.into(),
@@ -32,7 +38,11 @@ fn main() -> ExitCode {
     let json = cli.global.output.is_json();
     let run = |daemon| match runtime.block_on(daemon) {
         Ok(()) => Exit::Ok,
-        Err(error) => cli::fail(serve::failure(error), json),
+        Err(error) => {
+            let failure = serve::failure(error);
+            upgrade::give_up_if_starting(&failure.message);
+            cli::fail(failure, json)
+        }
     };
     let exit = match cli.command {
         Command::Serve(Serve::Supervisor(args)) => run(serve::supervisor(args, &cli.log)),

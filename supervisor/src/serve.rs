@@ -2,6 +2,7 @@
 //! environment overrides the configuration file, and the file overrides the defaults.
 
 mod up;
+mod upgrade;
 
 use std::{
     io::{self, IsTerminal as _},
@@ -25,19 +26,27 @@ use wardkeep_daemon::{
     supervisor::{SharedStore, Supervisor, SupervisorBuilder},
     waiting,
 };
-use wardkeep_node::{Node, NodeBuilder, signalled, telemetry::LogFormat};
+use wardkeep_node::{Node, NodeBuilder, Upgrader, signalled, telemetry::LogFormat};
 use wardkeep_proto::{Error, endpoint::without_ipv4_brackets, identity::Role, machine_name, tls::Tls};
 use wardkeep_proxy as proxy;
-use wardkeep_server::{panics, process_state::raise_file_limit, telemetry};
+use wardkeep_server::{
+    panics,
+    process_state::raise_file_limit,
+    telemetry,
+    upgrade::{begin_shutdown, is_leaving, take_over},
+};
 use wardkeep_tls::{
     Credentials, authority::AuthorityFile, has_certificate, join_if_needed, joined_supervisor,
 };
 
 pub use self::up::up;
+use self::upgrade::Upgrades;
+#[doc(hidden)]
+pub use self::upgrade::parent::continue_if_parent;
 #[doc(hidden)]
 pub use crate::deprecated::serve::*;
 use crate::{
-    cli::args::{self, LogArgs, ProxyArgs, ServeNode, ServeSupervisor},
+    cli::args::{self, LogArgs, ProxyArgs, ServeNode, ServeSupervisor, VERSION},
     orphans,
 };
 
@@ -89,7 +98,7 @@ fn shutdown_signal() -> impl Future<Output = ()> {
     let mut signal = Box::pin(maybe_done(signalled(kinds)));
     // The first poll installs the handlers.
     let _ = (&mut signal).now_or_never();
-    signal
+    signal.then(|()| begin_shutdown())
 }
 
 /// Runs the daemon and calls `reload` at each SIGHUP. In a terminal SIGHUP shuts the daemon down instead, see
@@ -109,8 +118,10 @@ async fn run_with_reload<T>(daemon: impl Future<Output = T>, reload: impl AsyncF
     let hangups = async {
         loop {
             hangup.recv().await;
-            tracing::info!("SIGHUP: reading the configuration again");
-            reload().await;
+            if !is_leaving() {
+                tracing::info!("SIGHUP: reading the configuration again");
+                reload().await;
+            }
         }
     };
     tokio::select! {
@@ -148,6 +159,8 @@ pub fn supervisor(args: ServeSupervisor, log_args: &LogArgs) -> LocalBoxFuture<'
         let telemetry = log("wardkeep-supervisor", log_args)?;
         let (mut shutdown, _reaping) = (pin!(shutdown_signal()), orphans::reap());
         raise_file_limit();
+        // `pkill -USR2 wardkeep` is meant for nodes and proxies.
+        let _ignored = tokio::signal::unix::signal(SignalKind::user_defined2());
         let mut builder = Supervisor::builder();
         builder.notifies_systemd = true;
         if let Some(path) = args.config.clone() {
@@ -286,12 +299,15 @@ pub fn node(args: ServeNode, log_args: &LogArgs) -> LocalBoxFuture<'_, Result<()
             ("observe", args.observe),
         ]);
         let (mut file, configuration) = match &args.config {
-            Some(path) => config::node(path, &given).map_err(ServeError::Usage)?,
+            Some(path) => upgrade::text_at_start(path)
+                .and_then(|text| config::node_in(path, &text, &given))
+                .map_err(ServeError::Usage)?,
             None => Default::default(),
         };
         file.observe |= args.observe;
         let telemetry = log("wardkeep-node", log_args)?;
         let shutdown = shutdown_signal();
+        let mut upgrades = Upgrades::new(args.config.clone(), None);
         let name = args.name.or(file.name.clone()).map(|name| name.replace("{hostname}", machine_name()));
         let tls = match &args.token_file {
             _ if args.insecure || file.insecure => None,
@@ -326,12 +342,17 @@ pub fn node(args: ServeNode, log_args: &LogArgs) -> LocalBoxFuture<'_, Result<()
         }
         let listen = args.listen.or(file.listen).unwrap_or(default);
         if args.check {
-            return Ok(builder.check(&listen).await?);
+            builder.check(&listen).await?;
+            upgrade::pass_check();
+            return Ok(());
         }
-        let node = builder.bind(&listen).await?;
+        let mut node = builder.bind(&listen).await?;
+        upgrades.node = Some(Upgrader::of(&mut node, VERSION));
         node.give_way_out(proxy::WayOut::new(name, node.local_addr(), supervisors, tls, file.observe));
         let handle = node.handle();
-        let result = run_with_reload(node.run_until(shutdown), async || handle.reload().await).await;
+        let serving = run_with_reload(node.run_until(shutdown), async || handle.reload().await);
+        let taking_over = upgrade::until_adopted(&handle).then(|()| take_over());
+        let (result, ()) = tokio::join!(upgrades.during(&(), serving), taking_over);
         drop(telemetry);
         Ok(result?)
     })
@@ -419,8 +440,10 @@ pub fn proxy(
         let _warnings = args.check.then(|| log("wardkeep-proxy", log_args)).transpose()?;
         let channel = proxy::check(&file, joins).map_err(ServeError::Usage)?;
         if args.check {
+            upgrade::pass_check();
             return Ok(());
         }
+        let upgrades = Upgrades::new(None, file.grace);
         let telemetry = log("wardkeep-proxy", log_args)?;
         let _reaping = orphans::reap();
         raise_file_limit();
@@ -439,7 +462,8 @@ pub fn proxy(
         let is_alone = file.is_http() && file.services.is_empty() && file.directory.is_none();
         let (directory, tls) = if is_alone { (None, None) } else { (directory, tls) };
         let directory = directory.as_deref().or(file.members.is_empty().then_some(DEFAULT_SUPERVISOR));
-        let result = proxy::run(file, channel, directory, tls, None, shutdown_signal()).await;
+        let serving = Box::pin(proxy::run(file, channel, directory, tls, None, shutdown_signal()));
+        let result = upgrades.during(&(), serving).await;
         drop(telemetry);
         Ok(result?)
     })

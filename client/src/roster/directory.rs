@@ -44,7 +44,11 @@ where
         let mut away = false;
         loop {
             let mut viewed = false;
-            let Err(ended) = self.watch(&mut viewed).await;
+            let Err(ended) = tokio::select! {
+                biased;
+                () = self.roster.has_left_directory.cancelled() => return,
+                ended = self.watch(&mut viewed) => ended,
+            };
             if viewed {
                 (backoff, away) = (pauses(), false);
             }

@@ -15,6 +15,7 @@ use tokio::{
     sync::{Notify, watch},
     time::{Instant, timeout},
 };
+use tokio_util::sync::CancellationToken;
 use wardkeep_proto::sync::Mutex;
 
 use self::{
@@ -35,6 +36,7 @@ pub(crate) struct Roster {
     list: Mutex<List>,
     pub(crate) members: Arc<Members>,
     pub(crate) source: watch::Sender<Source>,
+    pub(crate) has_left_directory: CancellationToken,
     checks_health: bool,
     /// Set once the task runs that looks up names. Notified when there may be new ones.
     names: Mutex<Option<Arc<Notify>>>,
@@ -48,6 +50,7 @@ impl Roster {
             list: Mutex::new(list),
             members,
             source,
+            has_left_directory: CancellationToken::new(),
             checks_health,
             names: Mutex::default(),
         });

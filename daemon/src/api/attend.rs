@@ -207,6 +207,7 @@ fn bounded(mut kind: Up) -> Option<Up> {
         // One more than allowed is kept, so that the fleet notices and refuses them.
         Up::GroupsChanged(changed) => changed.groups.truncate(validate::MAX_WARDS + 1),
         Up::ConfigAnswer(answer) => truncate::config(answer),
+        Up::Upgrades(state) => truncate::upgrades(state),
         // The fleet refuses a second `Hello` whatever is in it.
         Up::Hello(hello) => *hello = v1::Hello::default(),
         Up::DrainChange(_) | Up::Goodbye(_) | Up::WardLeft(_) | Up::Pong(_) => {}

@@ -36,7 +36,7 @@ use crate::{error::SupervisorError, fleet::errors::report};
 const LEADER_WAIT: Duration = Duration::from_secs(2);
 
 /// The services that only the leader has.
-const OF_LEADER: [&str; 7] = [
+const OF_LEADER: [&str; 8] = [
     v1::stewardship_server::SERVICE_NAME,
     v1::operator_server::SERVICE_NAME,
     v1::jobs_server::SERVICE_NAME,
@@ -44,6 +44,7 @@ const OF_LEADER: [&str; 7] = [
     v1::deploys_server::SERVICE_NAME,
     v1::deploy_reviews_server::SERVICE_NAME,
     v1::requests_server::SERVICE_NAME,
+    v1::upgrades_server::SERVICE_NAME,
 ];
 
 /// What a supervisor does.

@@ -334,6 +334,7 @@ pub(crate) fn config(answer: &mut v1::ConfigAnswer) {
 /// Limits the parts of a `Hello` that [`validate::check`] does not check.
 pub(crate) fn hello(hello: &mut v1::Hello) {
     hello.wards.iter_mut().for_each(ward);
+    hello.node.iter_mut().filter_map(|node| node.upgrades.as_deref_mut()).for_each(upgrades);
     hello.died.iter_mut().for_each(dead_process);
     let old = hello.history.len().saturating_sub(HISTORY);
     hello.history.drain(..old);
@@ -352,6 +353,11 @@ pub(crate) fn hello(hello: &mut v1::Hello) {
             decision.groups.iter_mut().for_each(id);
         }
     }
+}
+
+pub(crate) fn upgrades(state: &mut v1::UpgradeState) {
+    sentence(&mut state.why);
+    id(&mut state.program);
 }
 
 #[cfg(test)]

@@ -127,6 +127,10 @@ impl Book {
         self.index_of_running(subject).map(|index| &self.deploys[index])
     }
 
+    pub(crate) fn any_running(&self) -> Option<&Deploy> {
+        self.deploys.iter().find(|deploy| is_running(deploy))
+    }
+
     /// Adds a deploy that has just begun.
     pub(crate) fn begin(&mut self, deploy: Deploy, reason: &str, actor: &str) {
         self.add(deploy);

@@ -169,6 +169,7 @@ pub(crate) enum OperatorRequest {
     /// An order for a node: to restart, to drain, or to undrain.
     Order(CommandKind, v1::NodeRequest),
     ForgetNode(String),
+    Upgrade(String),
     /// Let nodes accept the blocked requests to the services of a ward again.
     Unblock(WardId),
     /// The sender gets the ID of the deploy.

@@ -41,6 +41,7 @@ pub(crate) mod snapshots;
 pub(crate) mod stalls;
 pub(crate) mod state;
 pub(crate) mod tally;
+mod upgrades;
 pub(crate) mod validate;
 pub(crate) mod view;
 

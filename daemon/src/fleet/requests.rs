@@ -68,6 +68,10 @@ impl Fleet {
                 Event::StartGroup { group, cause: why }
             }
             OperatorRequest::Order(aim, wanted) => return self.give_order(aim, &wanted, cause, actor),
+            OperatorRequest::Upgrade(node) => {
+                self.upgrade(&node, cause, &actor)?;
+                return Ok(None);
+            }
             OperatorRequest::Unblock(ward) => {
                 self.check_ward(&ward)?;
                 let known = self.nodes.get(&ward.node).and_then(|record| record.ward(&ward.ward));
@@ -218,7 +222,7 @@ impl Fleet {
         let _ = wanted.answer.send(outcome);
     }
 
-    fn reconfigure(&mut self, now: SupervisorConfig, wanted: &ConfigRequest) -> ConfigAnswer {
+    fn reconfigure(&mut self, mut now: SupervisorConfig, wanted: &ConfigRequest) -> ConfigAnswer {
         let changes = config_diff::diff(&self.settings.config.entries, &now.entries);
         let outcome = v1::ConfigOutcome { changes, ..Default::default() };
         if wanted.dry_run {
@@ -227,7 +231,18 @@ impl Fleet {
         if let Some(why) = config_diff::refusal(&outcome.changes) {
             return Err(SupervisorError::Unfit(why).into());
         }
-        self.record_changes("", &outcome.changes, wanted);
+        let (of_proxy, others): (Vec<_>, Vec<_>) =
+            outcome.changes.iter().cloned().partition(config_diff::is_of_proxy);
+        if !of_proxy.is_empty() {
+            self.apply_to_proxy(&of_proxy, wanted)?;
+            // They are in effect only in the successor, which may fail.
+            now.entries.retain(|entry| !entry.is("", config_diff::PROXY));
+            now.entries.extend(
+                self.settings.config.entries.iter().find(|it| it.is("", config_diff::PROXY)).cloned(),
+            );
+        }
+
+        self.record_changes("", &others, wanted);
         self.steward.configure(now.steward);
         let (max_age, max_bytes) = now.history;
         self.outbox.retain(Retention { max_age, max_bytes });

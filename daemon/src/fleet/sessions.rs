@@ -290,6 +290,7 @@ impl Fleet {
                 let clock = record.clock.clone();
                 self.keep_errors(records, &clock);
             }
+            Up::Upgrades(state) => self.upgrade_changed(&name, state),
             Up::Attempts(found) => record.answer_search(found),
             Up::Output(output) => record.answer_output(output),
             Up::Trial(trial) => self.trial_reported(&name, trial),

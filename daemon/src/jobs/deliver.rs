@@ -239,7 +239,9 @@ impl Deliveries {
         for member in view.members.iter().filter(|member| !member.unresponsive) {
             let Some(node) = &member.node else { continue };
             let place = (node.name.clone(), node.boot_id.clone());
-            for offer in member.offers.iter().filter(|offer| member.ready && offer.ready) {
+            // Its successor would not know the job.
+            let takes_jobs = member.ready && node.upgrades.as_ref().is_none_or(|it| !it.under_way);
+            for offer in member.offers.iter().filter(|offer| takes_jobs && offer.ready) {
                 offers.ready.entry(offer.service.clone()).or_default().push(place.clone());
                 for method in &offer.missing_methods {
                     offers

@@ -131,7 +131,10 @@ pub(crate) async fn run(
     }
     // Dropping this kills commands that still run.
     drop(launching);
-    children.end(&launches).await;
+    // A successor finds them by their PID files.
+    if !wardkeep_server::upgrade::is_leaving() {
+        children.end(&launches).await;
+    }
 }
 
 fn start_children(children: &mut Children, launches: &[Launch]) {

@@ -10,7 +10,7 @@ use wardkeep_proto::{
 };
 use wardkeep_server::{
     config_diff::{self, named},
-    wire,
+    upgrade, wire,
 };
 use wardkeep_steward::{Cause, Event, Phase, WardId};
 
@@ -66,6 +66,9 @@ impl ControlLoop {
             self.send(Up::ConfigAnswer(answer));
             return Ok(());
         };
+        if upgrade::is_leaving() {
+            return Err(NodeError::Unfit("it is being upgraded: try again in a moment".to_owned()).into());
+        }
         if self.applying.is_some() || !self.config_reads.is_empty() {
             return Err(NodeError::Unfit(BUSY.to_owned()).into());
         }
@@ -125,7 +128,7 @@ impl ControlLoop {
         self.send(Up::ConfigAnswer(v1::ConfigAnswer { id: command, error, ..Default::default() }));
     }
 
-    fn changes_to(&self, after: &NodeConfig) -> Vec<v1::ConfigChange> {
+    pub(super) fn changes_to(&self, after: &NodeConfig) -> Vec<v1::ConfigChange> {
         let before = self.setup.config.as_ref().map(|file| file.now.entries.as_slice());
         config_diff::diff(before.unwrap_or_default(), &after.entries)
     }

@@ -7,7 +7,7 @@ use wardkeep_proto::{
     trace,
     v1::{self, node_message::Kind as Up},
 };
-use wardkeep_server::wire;
+use wardkeep_server::{upgrade, wire};
 
 use crate::{control::ControlLoop, error::NodeError, ward::NextTry};
 
@@ -76,6 +76,13 @@ impl ControlLoop {
                 held
             }
             Some(Kind::ReplaceCopy(replace)) => host.replace_copy(replace.slot, replace.copy),
+            Some(Kind::Upgrade(order)) => {
+                // If there is no room, the upgrade that waits will do.
+                self.setup.upgrade_orders.iter().for_each(|orders| _ = orders.try_send(order));
+                Ok(())
+            }
+            // The supervisor repeats the order to the successor.
+            Some(Kind::Trial(_)) if upgrade::is_leaving() => Ok(()),
             Some(Kind::Trial(order)) => {
                 self.follow(*order);
                 Ok(())
@@ -145,6 +152,7 @@ fn command_name(kind: &v1::command::Kind) -> &'static str {
         Kind::Start(_) => "start",
         Kind::Stop(_) => "stop",
         Kind::RestartNode(_) => "restart node",
+        Kind::Upgrade(_) => "upgrade",
         Kind::Drain(_) => "drain",
         Kind::Hold(_) => "hold",
         Kind::ReplaceCopy(_) => "replace a copy",

@@ -35,7 +35,7 @@ pub(crate) struct Leadership {
     /// What the node's own steward has done, for the next supervisor.
     pub(crate) history: Vec<wardkeep_proto::v1::Event>,
     /// The sequence number of the latest event.
-    sequence: u64,
+    pub(crate) sequence: u64,
     /// The groups and the restart counts that the supervisor has passed on, in case the node's own steward
     /// takes over.
     pub(crate) legacy: (Vec<GroupSpec>, Memory),

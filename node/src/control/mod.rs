@@ -29,6 +29,7 @@ pub(crate) mod shutdown;
 pub(crate) mod state;
 pub(crate) mod symbolizer;
 pub(crate) mod tracebacks;
+mod upgrade;
 
 pub use self::state::*;
 pub(crate) use self::{
@@ -49,7 +50,7 @@ use wardkeep_proto::{
     Error,
     v1::{self, node_message::Kind as Up, steward_message::Kind as Down},
 };
-use wardkeep_server::{systemd::Systemd, wire};
+use wardkeep_server::{systemd::Systemd, upgrade::is_leaving, wire};
 use wardkeep_steward::{Event, WardId};
 
 use crate::{reexec::Handover, ward::Ward};
@@ -120,6 +121,7 @@ impl ControlLoop {
         if self.setup.hooks.skips_scans {
             self.maintenance.stop_scans();
         }
+        let is_successor = self.take_over_from_predecessor();
         if self.setup.draining.load(Relaxed) || self.setup.info.on_trial {
             self.drain(true);
         }
@@ -148,7 +150,7 @@ impl ControlLoop {
         // Only a supervisor knows the wards of other nodes, and the strategies in its own file.
         let may_wait =
             |ward: &Ward| ward.spec.group.is_some() || ward.rules.after.iter().any(|it| it.contains('/'));
-        if is_answered && self.setup.host.routes().any(|(ward, _)| may_wait(ward)) {
+        if is_answered && (is_successor || self.setup.host.routes().any(|(ward, _)| may_wait(ward))) {
             self.setup.leadership.await_supervisor(self.now());
         } else {
             self.take_over();
@@ -160,7 +162,7 @@ impl ControlLoop {
         let restart = loop {
             tokio::select! {
                 () = shutdown.cancelled() => break None,
-                Some(request) = self.setup.owner_requests.recv() => self.on_request(request),
+                Some(request) = self.setup.owner_requests.recv() => self.on_request(request).await,
                 Some(event) = self.session_events.recv() => self.on_event(event),
                 noticed = self.setup.host.noticed() => self.setup.host.settle(noticed),
                 Some(Ok(asked)) = self.config_reads.join_next() => self.apply(asked),
@@ -194,7 +196,7 @@ impl ControlLoop {
         &self.setup.info.name
     }
 
-    fn on_request(&mut self, request: OwnerRequest) {
+    async fn on_request(&mut self, request: OwnerRequest) {
         match request {
             OwnerRequest::Drain(on, answer) => {
                 self.drain(on);
@@ -204,6 +206,7 @@ impl ControlLoop {
                 let _ = answer.send(self.add_in_order(*ward));
             }
             OwnerRequest::Remove(ward, answer) => self.remove(&ward, answer),
+            OwnerRequest::Upgrade(step) => Box::pin(self.take_upgrade_step(step)).await,
             OwnerRequest::Reload(None) => self.reload(),
             OwnerRequest::Reload(Some(answer)) => self.reload_for(answer),
             #[cfg(any(test, feature = "testing"))]
@@ -225,7 +228,10 @@ impl ControlLoop {
                 self.output_requests.clear();
                 let now = self.now();
                 let is_news = std::mem::take(&mut self.welcomed) || self.last_disconnect != why;
-                if is_news && !self.setup.shutdown.is_cancelled() {
+                if is_leaving() {
+                    // The next session is that of the successor.
+                    self.session.abort_all();
+                } else if is_news && !self.setup.shutdown.is_cancelled() {
                     tracing::warn!(node = %self.name(), "no session with the supervisor: {why}");
                 }
                 self.last_disconnect = why;

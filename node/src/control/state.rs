@@ -14,7 +14,9 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 use wardkeep_proto::{Error, v1};
-use wardkeep_server::{error_buffer::ErrorBuffer, health::Health, http2::Ending, systemd::Systemd};
+use wardkeep_server::{
+    error_buffer::ErrorBuffer, health::Health, http2::Ending, systemd::Systemd, upgrade::files::Manifest,
+};
 use wardkeep_steward::Action;
 
 use crate::{
@@ -24,6 +26,7 @@ use crate::{
         Leadership, Maintenance, OutputRequests, RuntimeWatch, SessionEvent, SessionLink, Symbolizer,
         Tracebacks, deploy::Deploys, session,
     },
+    process::inheritance::Inheritance,
     reexec,
     request::RouteTable,
     ward::{Ward, WardTable},
@@ -42,9 +45,32 @@ pub(crate) enum OwnerRequest {
     Remove(String, Answer),
     /// Apply the configuration file, and say whether it was accepted.
     Reload(Option<Answer>),
+    Upgrade(UpgradeStep),
     /// Pass an event, such as an operator's request, to the node's own steward.
     #[cfg(any(test, feature = "testing"))]
     Ask(wardkeep_steward::Event),
+}
+
+/// What an [`Upgrader`](crate::Upgrader) asks for.
+pub(crate) enum UpgradeStep {
+    /// Begin a handover, unless something is in the way. The answer also has the longest grace of a ward.
+    Begin {
+        /// What the file says now.
+        file: Option<NodeConfig>,
+        asked_at: Instant,
+        answer: oneshot::Sender<Result<(Manifest, Duration), Obstacle>>,
+    },
+    /// Add the programs to the manifest, and leave them alone from then on.
+    HandOver(Manifest, oneshot::Sender<Manifest>),
+    /// Tell the supervisor how an upgrade has ended, and why.
+    Report(v1::UpgradeOutcome, String),
+}
+
+/// Why a node cannot hand over.
+pub(crate) enum Obstacle {
+    /// It may be gone in a moment.
+    Passing(String),
+    Lasting(String),
 }
 
 /// The state of a node at one moment. See [`NodeHandle::snapshots`](crate::NodeHandle::snapshots).
@@ -125,6 +151,10 @@ pub(crate) struct Setup {
     /// A steward may restart the node in place, not only an operator.
     pub(crate) restartable: bool,
     pub(crate) is_part_of_up: bool,
+    /// Set if the program that runs the node carries out upgrades.
+    pub(crate) upgrade_orders: Option<mpsc::Sender<v1::UpgradeOrder>>,
+    /// Until the control loop has taken it over.
+    pub(crate) inheritance: Option<Inheritance>,
     /// Runs the server on the runtime of the wards. Empty if there is no server.
     pub(crate) server: JoinSet<()>,
     /// Ends the server.

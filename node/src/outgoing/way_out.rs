@@ -6,6 +6,7 @@
 use std::{
     fmt, io,
     net::{Ipv4Addr, SocketAddr},
+    os::fd::{AsRawFd as _, RawFd},
     sync::Arc,
     time::Duration,
 };
@@ -19,6 +20,7 @@ use tokio::{
     time::sleep,
 };
 use tokio_util::task::AbortOnDropHandle;
+use wardkeep_server::upgrade::{self, files};
 
 use super::CopyCalls;
 
@@ -73,6 +75,7 @@ impl fmt::Debug for WayOut {
 /// A port and its connections are closed when this is dropped.
 pub(crate) struct Port {
     pub(crate) address: SocketAddr,
+    pub(crate) listener: RawFd,
     _serving: AbortOnDropHandle<()>,
 }
 
@@ -83,12 +86,16 @@ impl WayOut {
         Self { proxy, room: Arc::new(Semaphore::new(usize::from(ports).max(16))) }
     }
 
-    /// Opens a port, which is served on `runtime`.
-    pub(crate) fn open(&self, owner: Owner, runtime: &Handle) -> io::Result<Port> {
+    /// Opens a port, or takes over one that is `inherited`. It is served on `runtime`.
+    pub(crate) fn open(&self, owner: Owner, inherited: Option<RawFd>, runtime: &Handle) -> io::Result<Port> {
         let no_room =
             |_: TryAcquireError| io::Error::other("the node may open too few files; raise its `ulimit -Hn`");
         let permit = self.room.clone().try_acquire_owned().map_err(no_room)?;
-        let listener = std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
+        let listener = match inherited.and_then(files::take) {
+            Some(inherited) => inherited.into(),
+            None => std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?,
+        };
+        let number = listener.as_raw_fd();
         listener.set_nonblocking(true)?;
         let address = listener.local_addr()?;
         let listener = {
@@ -97,15 +104,21 @@ impl WayOut {
         };
         let proxy = self.proxy.clone();
         let serving = runtime.spawn(async move {
+            let _work = upgrade::work();
+            upgrade::taken_over().await;
             let first = loop {
-                match listener.accept().await {
-                    Ok((first, _)) => break first,
-                    Err(_) => sleep(ACCEPT_PAUSE).await,
+                tokio::select! {
+                    biased;
+                    () = upgrade::retired() => return,
+                    accepted = listener.accept() => match accepted {
+                        Ok((first, _)) => break first,
+                        Err(_) => sleep(ACCEPT_PAUSE).await,
+                    },
                 }
             };
             proxy.serve(listener, first, owner).await;
             drop(permit);
         });
-        Ok(Port { address, _serving: AbortOnDropHandle::new(serving) })
+        Ok(Port { address, listener: number, _serving: AbortOnDropHandle::new(serving) })
     }
 }

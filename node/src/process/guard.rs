@@ -11,7 +11,7 @@
 //! can then find the program in `/proc`.
 
 use std::{
-    collections::{BTreeSet, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     fmt::Display,
     io::{self, ErrorKind, PipeWriter, Write as _},
     process::Stdio,
@@ -31,6 +31,7 @@ use tokio::{
 use wardkeep_proto::{backoff::doubling, new_id, sync::Mutex};
 
 use super::ProcessStats;
+use crate::handover::ProcessState;
 
 /// The guard's program. It reads these lines:
 ///
@@ -83,6 +84,8 @@ pub(crate) struct Guard(Mutex<State>);
 struct State {
     /// The process groups of running programs.
     groups: BTreeSet<i32>,
+    /// The processes of wards, by PID. A successor takes these over.
+    of_wards: BTreeMap<i32, Arc<Mutex<ProcessState>>>,
     /// The process groups that have ended most recently, oldest first.
     past_groups: VecDeque<i32>,
     process: Option<GuardProcess>,
@@ -129,6 +132,32 @@ impl Guard {
         state.send('+', leader);
         drop(state);
         Ok((child, Group { id: Pid::from_raw(leader), guard: self.clone() }))
+    }
+
+    /// Takes over a group from a predecessor. The guard process is not told: it would kill the group if this successor failed.
+    pub(crate) fn adopt(self: &Arc<Self>, leader: i32) -> Group {
+        Group { id: Pid::from_raw(leader), guard: self.clone() }
+    }
+
+    /// `None` if the process has ended.
+    pub(crate) fn state_of(&self, leader: i32) -> Option<ProcessState> {
+        Some(self.0.lock().of_wards.get(&leader)?.lock().clone())
+    }
+
+    /// Leaves the processes of wards to a successor, and kills all others, such as probes.
+    pub(crate) async fn hand_over(&self) {
+        let process = {
+            let mut state = self.0.lock();
+            for group in state.groups.iter().filter(|group| !state.of_wards.contains_key(group)) {
+                let _ = killpg(Pid::from_raw(*group), Signal::SIGKILL);
+            }
+            state.unavailable = true;
+            state.process.take()
+        };
+        // Its pipe is still open, so it kills nothing.
+        if let Some(mut process) = process {
+            let _ = timeout(STOP_TIMEOUT, process.shell.kill()).await;
+        }
     }
 
     /// Writes lines that had to wait, and replaces a guard process that has ended. Call it at intervals.
@@ -251,6 +280,16 @@ fn write(mut pipe: &PipeWriter, text: &mut Vec<u8>) -> io::Result<()> {
     Ok(())
 }
 
+/// Returns when only zombies are left of a group. The kernel does not announce that.
+pub(crate) async fn group_emptied(id: Pid) {
+    let mut looks = 0;
+    let is_alive = move || ProcessStats::take().is_ok_and(|all| all.usage(id.as_raw()).processes > 0);
+    while killpg(id, None).is_ok() && tokio::task::spawn_blocking(is_alive).await.unwrap_or(false) {
+        tokio::time::sleep(doubling(Duration::from_millis(5)..=Duration::from_millis(200), looks)).await;
+        looks += 1;
+    }
+}
+
 impl Group {
     pub(crate) fn id(&self) -> Pid {
         self.id
@@ -261,15 +300,11 @@ impl Group {
         let _ = killpg(self.id, signal);
     }
 
-    /// Returns when only zombies are left of the group. The kernel does not announce that.
-    pub(crate) async fn emptied(&self) {
-        let id = self.id;
-        let mut looks = 0;
-        let is_alive = move || ProcessStats::take().is_ok_and(|all| all.usage(id.as_raw()).processes > 0);
-        while killpg(id, None).is_ok() && tokio::task::spawn_blocking(is_alive).await.unwrap_or(false) {
-            tokio::time::sleep(doubling(Duration::from_millis(5)..=Duration::from_millis(200), looks)).await;
-            looks += 1;
-        }
+    /// Lets [`Guard::state_of`] find the state of its leader, for as long as the group exists.
+    pub(crate) fn keep_state(&self, state: ProcessState) -> Arc<Mutex<ProcessState>> {
+        let state = Arc::new(Mutex::new(state));
+        self.guard.0.lock().of_wards.insert(self.id.as_raw(), state.clone());
+        state
     }
 
     /// Sends a signal to the program itself. Do not call it after the program was reaped: its PID may then
@@ -284,6 +319,7 @@ impl Drop for Group {
         self.signal(Signal::SIGKILL);
         let mut state = self.guard.0.lock();
         state.groups.remove(&self.id.as_raw());
+        state.of_wards.remove(&self.id.as_raw());
         if state.past_groups.len() >= MAX_PAST_GROUPS {
             state.past_groups.pop_front();
         }

@@ -7,6 +7,7 @@
 //! * [`env_file`] and [`user`] give it its variables and its rights.
 //! * [`guard`] and [`parent_death`] make sure that a program, and everything it has started, ends with its
 //!   node, however the node ends.
+//! * [`child`] starts the process of a ward, or adopts one from the [`inheritance`] of an upgrade.
 //! * [`output`] reads both output streams at a bounded pace into a [`tail`], which also keeps them in [`output_files`].
 //! * [`sd_notify`] and [`probe`] (with [`http_probe`]) receive what a program reports about its health.
 //! * [`inspect`] finds out what a stuck program is doing.
@@ -16,11 +17,13 @@
 //!   processes that it cannot have started itself: to wait for any child would steal exit codes from other
 //!   code in this process.
 
+pub(crate) mod child;
 pub mod containers;
 pub(crate) mod crash_report;
 pub(crate) mod env_file;
 pub(crate) mod guard;
 pub(crate) mod http_probe;
+pub(crate) mod inheritance;
 pub(crate) mod inspect;
 pub(crate) mod last_words;
 pub(crate) mod memory;

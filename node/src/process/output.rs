@@ -12,13 +12,14 @@ use futures_util::{
     future::{BoxFuture, Fuse, join},
 };
 use tokio::{
-    io::{AsyncBufReadExt as _, AsyncRead, BufReader},
-    process::Child,
+    io::{AsyncBufReadExt as _, AsyncRead, AsyncReadExt as _, BufReader},
+    net::unix::pipe::Receiver,
     time::{Instant, sleep_until, timeout_at},
 };
 use wardkeep_proto::{cut, text::clean, timestamp, v1};
+use wardkeep_server::upgrade;
 
-use crate::process::Tail;
+use crate::process::{Tail, child::Child};
 
 /// Longest line, in bytes. Longer ones are cut.
 const MAX_LINE_LEN: usize = 4_096;
@@ -55,17 +56,32 @@ pub(crate) fn read_both<'a>(
     source: Source<'a>,
     tail: &'a Tail,
 ) -> Fuse<BoxFuture<'a, ()>> {
-    let out = read(child.stdout.take(), v1::OutputStream::Stdout, source, tail);
-    let err = read(child.stderr.take(), v1::OutputStream::Stderr, source, tail);
+    let read_pipe = |pipe: Option<Receiver>, stream| {
+        let state = child.state.clone();
+        async move {
+            upgrade::taken_over().await;
+            let begun = state.lock().stream(stream).clone().unwrap_or_default().unfinished;
+            let note_unfinished = |line: &[u8]| {
+                if let Some(noted) = state.lock().stream(stream) {
+                    line.clone_into(&mut noted.unfinished);
+                }
+            };
+            read(pipe.map(|pipe| begun.chain(pipe)), stream, source, tail, note_unfinished).await;
+            *state.lock().stream(stream) = None;
+        }
+    };
+    let out = read_pipe(child.stdout.take(), v1::OutputStream::Stdout);
+    let err = read_pipe(child.stderr.take(), v1::OutputStream::Stderr);
     join(out, err).map(drop).boxed().fuse()
 }
 
-/// Reads one output stream of a program until it ends.
+/// Reads one output stream of a program until it ends. After each read, `note_unfinished` gets what there is of the next line.
 pub(crate) async fn read(
     from: Option<impl AsyncRead + Unpin>,
     stream: v1::OutputStream,
     source: Source<'_>,
     tail: &Tail,
+    note_unfinished: impl Fn(&[u8]),
 ) {
     let Some(from) = from else { return };
     let mut reader = BufReader::with_capacity(CHUNK, from);
@@ -97,6 +113,7 @@ pub(crate) async fn read(
             }
         };
         reader.consume(length);
+        note_unfinished(&lines.line);
         lines.keep_pace().await;
     }
 }

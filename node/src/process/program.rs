@@ -22,7 +22,7 @@ use crate::{
         containers::Engine,
         env_file::{EnvFile, Variables},
         output_files::MIN_DISK_BYTES,
-        parent_death, sd_notify, start_error,
+        sd_notify, start_error,
         user::User,
     },
 };
@@ -661,7 +661,6 @@ impl Program {
         if let Some(socket) = notify {
             command.env("NOTIFY_SOCKET", socket.path());
         }
-        parent_death::kill_with_parent(&mut command);
         command
     }
 

@@ -10,7 +10,7 @@ use std::{
     fs::{self, Permissions},
     io::{self, IoSliceMut},
     os::{
-        fd::{AsRawFd as _, RawFd},
+        fd::{AsRawFd, RawFd},
         unix::fs::PermissionsExt as _,
     },
     path::{Path, PathBuf},
@@ -33,6 +33,7 @@ use tokio::{
     task::spawn_blocking,
     time::{Instant, sleep_until},
 };
+use wardkeep_server::upgrade::{self, files};
 
 use crate::process::stats;
 
@@ -146,15 +147,20 @@ impl Socket {
         let folder = PrivateFolder(mkdtemp(&std::path::absolute(folder)?.join(FOLDER))?);
         let socket = UnixDatagram::bind(folder.0.join(SOCKET))?;
         setsockopt(&socket, PassCred, &true)?;
+        Ok(Self::new(socket, folder))
+    }
+
+    /// Takes over the socket of a predecessor, and its folder.
+    pub(crate) fn adopt(number: RawFd) -> Option<Self> {
+        let socket = UnixDatagram::from_std(files::take(number)?.into()).ok()?;
+        let address = socket.local_addr().ok()?;
+        let folder = address.as_pathname().filter(|path| path.ends_with(SOCKET))?.parent()?;
+        Some(Self::new(socket, PrivateFolder(folder.to_owned())))
+    }
+
+    fn new(socket: UnixDatagram, folder: PrivateFolder) -> Self {
         let buffer = Box::new([0; 4096]);
-        Ok(Self {
-            socket,
-            folder,
-            buffer,
-            interval_ends: Instant::now(),
-            received: 0,
-            stranger_logged: false,
-        })
+        Self { socket, folder, buffer, interval_ends: Instant::now(), received: 0, stranger_logged: false }
     }
 
     /// The path to pass to the program in `NOTIFY_SOCKET`.
@@ -166,6 +172,7 @@ impl Socket {
     /// the sender is neither in the process group `group` nor a descendant of its leader, the result is
     /// empty. Cancel safe.
     pub(crate) async fn next(&mut self, group: Pid) -> io::Result<Vec<Message>> {
+        upgrade::taken_over().await;
         if self.received >= MAX_PER_INTERVAL {
             sleep_until(self.interval_ends).await;
         }
@@ -187,6 +194,12 @@ impl Socket {
             return Ok(Vec::new());
         }
         Ok(messages)
+    }
+}
+
+impl AsRawFd for Socket {
+    fn as_raw_fd(&self) -> RawFd {
+        self.socket.as_raw_fd()
     }
 }
 

@@ -8,6 +8,7 @@ use std::{
 use chrono::{DateTime, Utc};
 use wardkeep_proto::{cut, date, sync::Mutex, v1};
 
+use crate::handover::OutputState;
 use crate::process::{
     LastWords,
     crash_report::is_detail,
@@ -150,6 +151,20 @@ impl Tail {
         kept.inherited = files.last_sequence();
         kept.newest = kept.inherited;
         self.files.get_or_init(|| Mutex::new(files));
+    }
+
+    pub(crate) fn hand_over(&self) -> OutputState {
+        let kept = self.kept.lock();
+        OutputState { lines: kept.lines.clone().into(), newest: kept.newest, before_boot: kept.inherited }
+    }
+
+    /// Continues with the lines of a predecessor. Call it before the first line.
+    pub(crate) fn take_over(&self, state: OutputState) {
+        let kept = &mut *self.kept.lock();
+        kept.bytes = state.lines.iter().map(size).sum();
+        kept.lines = state.lines.into();
+        kept.newest = state.newest;
+        kept.inherited = state.before_boot;
     }
 
     pub(crate) fn has_unwritten(&self) -> bool {

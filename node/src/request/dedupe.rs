@@ -230,6 +230,8 @@ impl RunningCall {
     async fn execute(mut self, first: Arc<Call>, request: Request<Body>) {
         let call = Arc::new(Call::for_shared_run(&first, self.run.cancellation.clone()));
         let run = self.run.clone();
+        let jobs = &first.incarnation().home.jobs;
+        let _job = run.alone.is_some().then(|| jobs.get_or_init(Default::default).token());
         let work = self.work(call, request);
         tokio::select! {
             () = work => {}

@@ -9,6 +9,7 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 use wardkeep_proto::endpoint::reachable;
+use wardkeep_server::upgrade::first_process::has_predecessor;
 
 use super::{
     copies::Worker,
@@ -224,6 +225,9 @@ impl Checks {
 
     /// Whether all calls have ended, or have had their time.
     pub(super) fn is_drained(&self, Leave { since, grace, patience, .. }: Leave) -> bool {
+        if since.elapsed() < patience && has_predecessor() {
+            return false;
+        }
         let state = self.worker.state();
         // A stream may never end. But a silent copy may be in the middle of its work for one.
         let for_streams = if state.is_given_up { patience } else { grace };

@@ -59,7 +59,7 @@ pub(super) async fn read_output(
 ) -> Infallible {
     let (to_stdout, stdout) = duplex(PIPE_BYTES);
     let (to_stderr, stderr) = duplex(PIPE_BYTES);
-    let read = |from, stream| output::read(Some(from), stream, source, tail);
+    let read = |from, stream| output::read(Some(from), stream, source, tail, |_| {});
     let sent = engine.output(container, [to_stdout, to_stderr]);
     join3(sent, read(stdout, OutputStream::Stdout), read(stderr, OutputStream::Stderr)).await;
     pending().await

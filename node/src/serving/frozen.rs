@@ -12,6 +12,7 @@
 use std::{sync::Arc, time::Duration};
 
 use tokio::{task::spawn_blocking, time::sleep};
+use wardkeep_server::upgrade::first_process::has_predecessor;
 
 use super::{
     copies::{Place, Worker},
@@ -113,7 +114,7 @@ async fn rests(worker: &Worker, drain: Duration, is_wanted: impl Fn() -> bool) -
             lasted = Duration::ZERO;
         }
 
-        let may_be_working = !is_stopped && worker.state().has_work();
+        let may_be_working = !is_stopped && (worker.state().has_work() || has_predecessor());
         worker.state().is_frozen = lasted >= SHOWN_AFTER && !may_wait && !may_be_working;
         let limit = if may_wait { ASLEEP_FOR } else { FROZEN_AFTER };
         if lasted < limit || !is_wanted() {

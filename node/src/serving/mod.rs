@@ -36,6 +36,6 @@ pub(crate) use self::{
     forward::{CallersFault, OneCopy},
     headers::{prepare, status_of},
     offer::Offer,
-    pool::{Candidate, Control, Order, PoolHandle, Progress, SLOW_START, start},
+    pool::{Candidate, Control, Inherited, Order, PoolHandle, Progress, SLOW_START, start},
     run::Run,
 };

@@ -16,6 +16,7 @@ use wardkeep_server::{accepting_compressed, upstream::Unwell};
 
 use super::upstream::{Address, Fault, Upstream};
 use crate::{
+    handover::OfferState,
     process::{Describe, Program, Serve, is_service_name},
     ward::Route,
 };
@@ -46,6 +47,19 @@ impl Offer {
     /// That of an HTTP ward, which is known before it starts.
     pub(crate) fn of_http(ward: &str) -> Self {
         Self { services: vec![protocol::http::service(ward)], ..Self::default() }
+    }
+
+    pub(crate) fn hand_over(&self) -> OfferState {
+        let descriptors = self.descriptors.iter().map(|set| set.to_vec()).collect();
+        OfferState { services: self.services.clone(), descriptors }
+    }
+
+    pub(crate) fn take_over(state: OfferState) -> Self {
+        Self {
+            methods: Methods::read(state.descriptors.iter().map(Vec::as_slice)).unwrap_or_default(),
+            services: state.services,
+            descriptors: state.descriptors.into_iter().map(Arc::from).collect(),
+        }
     }
 
     /// What several processes offer together. They differ while a new version replaces the old one.

@@ -2,6 +2,7 @@
 
 mod backoff;
 mod containers;
+mod handover;
 mod kind;
 mod observed;
 mod problems;
@@ -19,7 +20,7 @@ use std::{
 
 use futures_util::{FutureExt as _, StreamExt as _, future::BoxFuture, stream::FuturesUnordered};
 use tokio::{
-    sync::{Notify, mpsc, watch},
+    sync::{Notify, mpsc, oneshot, watch},
     time::Instant,
 };
 use wardkeep_proto::v1::{self, ExitKind};
@@ -35,6 +36,7 @@ use self::{
     trial::Trial,
 };
 pub(crate) use self::{
+    handover::Inherited,
     problems::SLOW_START,
     trial::{Candidate, Control, Progress},
 };
@@ -48,6 +50,7 @@ use super::{
     run::{LAST_CALLS, Launch, Leave, Run},
 };
 use crate::{
+    handover::PoolState,
     process::Protocol,
     ward::{Ended, Handler, ServiceDescription, WardEvent, open_route},
 };
@@ -93,6 +96,8 @@ pub(crate) enum Order {
     /// The candidate is about to get real calls. Stop the second process of the old release that a trial may have.
     BeginCanary,
     EndTrial,
+    /// Describe the copies for an upgrade, and do nothing from then on.
+    LeaveToSuccessor(oneshot::Sender<PoolState>),
 }
 
 /// When this is dropped, the pool stops its copies and ends.
@@ -110,11 +115,10 @@ impl PoolHandle {
 }
 
 /// Creates the pool of a ward. Run the future on the thread of the control loop.
-pub(crate) fn start(run: Arc<Run>) -> (PoolHandle, impl Future<Output = ()>) {
+pub(crate) fn start(run: Arc<Run>, inherited: Option<Inherited>) -> (PoolHandle, impl Future<Output = ()>) {
     let (orders, received) = mpsc::unbounded_channel();
     let handle = PoolHandle { orders, copies: Arc::default() };
-    handle.order(Order::Start(run.clone()));
-    let pool = Pool {
+    let mut pool = Pool {
         outlook: Outlook::default(),
         is_redescribed: false,
         run,
@@ -138,7 +142,15 @@ pub(crate) fn start(run: Arc<Run>) -> (PoolHandle, impl Future<Output = ()>) {
         spares: Vec::new(),
         reported: v1::Copies::default(),
     };
-    (handle, pool.run(received))
+    let mut kind: Box<dyn Kind> = match &pool.run.program.engine {
+        Some(engine) => Box::new(Containers::new(engine)),
+        None => Box::new(Processes),
+    };
+    match inherited {
+        Some(inherited) => pool.take_over(inherited, &mut *kind),
+        None => handle.order(Order::Start(pool.run.clone())),
+    }
+    (handle, pool.run(kind, received))
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -226,18 +238,19 @@ struct Pool {
 }
 
 impl Pool {
-    async fn run(mut self, mut orders: mpsc::UnboundedReceiver<Order>) {
+    async fn run(mut self, mut kind: Box<dyn Kind>, mut orders: mpsc::UnboundedReceiver<Order>) {
         let mut is_hosted = true;
-        let mut kind: Box<dyn Kind> = match &self.run.program.engine {
-            Some(engine) => Box::new(Containers::new(engine)),
-            None => Box::new(Processes),
-        };
         while is_hosted || !self.members.is_empty() {
             tokio::select! {
                 () = kind.news(self.phase == Phase::Down) => {}
                 order = orders.recv(), if is_hosted => {
                     is_hosted = order.is_some();
+                    let is_last = matches!(order, Some(Order::LeaveToSuccessor(_)));
                     self.obey(order.unwrap_or(Order::Stop(self.run.spec.grace)), &mut *kind);
+                    if is_last {
+                        // Returning would kill the copies.
+                        pending::<()>().await;
+                    }
                     self.outlook = kind.outlook(&self);
                 }
                 Some((number, ended)) = self.processes.next() => self.copy_ended(number, ended),
@@ -313,6 +326,7 @@ impl Pool {
             Order::Roll(run, progress) => self.roll(run, progress),
             Order::BeginCanary => self.begin_canary(),
             Order::EndTrial => self.end_trial(Progress::Down),
+            Order::LeaveToSuccessor(answer) => drop(answer.send(self.state_for_successor())),
         }
     }
 

@@ -3,17 +3,19 @@
 use std::{
     io,
     net::{Ipv4Addr, TcpListener},
+    os::fd::AsRawFd,
     sync::Arc,
     time::Duration,
 };
 
 use futures_util::FutureExt as _;
+use prost::Message as _;
 use tokio::{
     net::TcpSocket,
-    process::Child,
     sync::{Notify, watch},
     time::{Instant, sleep},
 };
+use wardkeep_server::upgrade::files;
 
 use super::{
     checks::{Checks, POLL_INTERVAL},
@@ -23,13 +25,17 @@ use super::{
     upstream::{Address, Fault},
 };
 use crate::{
+    handover::{CopyState, millis_ago},
     outgoing::CopyCalls,
-    process::{Group, LastWords, Listen, Program, Release, Socket, StartError, Started, inspect, output},
+    process::{
+        Group, Kept, LastWords, Listen, Program, Release, Socket, StartError, Started, child::Child, inspect,
+        output,
+    },
     ward::{Ended, process::Running},
 };
 
 /// Keeps an address for a copy.
-type Reservation = Box<dyn Send>;
+type Reservation = Option<Box<dyn AsRawFd + Send>>;
 
 impl Run {
     fn reserve(&self, program: &Program) -> io::Result<(Address, Reservation)> {
@@ -43,20 +49,20 @@ impl Run {
                 if let Some((user, folder)) = program.user.as_ref().zip(path.parent()) {
                     std::os::unix::fs::chown(folder, Some(user.uid), Some(user.gid))?;
                 }
-                (Address::Unix(path), Box::new(neighbour))
+                (Address::Unix(path), Some(Box::new(neighbour)))
             }
             Listen::Socket | Listen::Port => {
                 // The program can bind this port, but the system gives it to nobody else.
                 let socket = TcpSocket::new_v4()?;
                 socket.set_reuseaddr(true)?;
                 socket.bind((Ipv4Addr::LOCALHOST, 0).into())?;
-                (Address::tcp(socket.local_addr()?), Box::new(socket))
+                (Address::tcp(socket.local_addr()?), Some(Box::new(socket)))
             }
             Listen::Fixed(address) => {
                 // gRPC's core binds with SO_REUSEPORT, and would share the calls with whoever is there already.
                 TcpListener::bind(address)
                     .map_err(|error| io::Error::other(format!("{address}: {error}")))?;
-                (Address::tcp(address), Box::new(()))
+                (Address::tcp(address), None)
             }
         })
     }
@@ -96,16 +102,54 @@ impl Run {
             }
         };
         let outgoing = CopyCalls::new(&self.incarnation.home.outgoing, self.incarnation.slot, number);
-        let mut command = program.command(None);
-        let way_out = self.incarnation.open_way_out(&program, &outgoing, &mut command);
-        let started = self.incarnation.home.guard.start(command);
-        let (child, group) =
+        let socket = reservation.as_ref().map(|socket| socket.as_raw_fd());
+        let started = self.incarnation.start_process(&program, &outgoing, program.command(None), socket);
+        let (child, group, way_out) =
             started.map_err(|error| self.failure().start_failed(StartError::new(&program, error)))?;
         let id = group.id().as_raw();
         let worker = Worker::new(number, Place::Group(id), self.upstream(address), origin, outgoing);
         let copy =
             Process { checks: Checks { run: self, settings, worker: worker.clone(), changed }, group: id };
         Ok((worker, copy.run(child, group, orders).inspect(|_| drop((reservation, way_out))).boxed()))
+    }
+
+    pub(super) fn adopt_process(
+        self: Arc<Self>,
+        state: CopyState,
+        orders: Orders,
+        changed: Arc<Notify>,
+    ) -> Launched {
+        let release = Arc::new(Release::decode(&*state.release).unwrap_or_default());
+        let program = release.program(&self.program);
+        let generation = if state.is_current { self.release.clone() } else { Kept::default() };
+        let origin = Started { generation, release, marks: state.marks, at: millis_ago(state.age_ms) };
+
+        let socket = state.process.socket;
+        let (address, reservation): (_, Reservation) = match state.address.parse() {
+            Ok(address) => (Address::tcp(address), socket.and_then(files::take).map(|it| Box::new(it) as _)),
+            Err(_) => {
+                let path = state.address.trim_start_matches("unix:");
+                (Address::Unix(path.into()), socket.and_then(Socket::adopt).map(|it| Box::new(it) as _))
+            }
+        };
+
+        let id = state.process.pid;
+        let outgoing = CopyCalls::new(&self.incarnation.home.outgoing, self.incarnation.slot, state.number);
+        let (child, group, way_out) = self.incarnation.adopt_process(&program, &outgoing, state.process);
+        let worker = Worker::new(state.number, Place::Group(id), self.upstream(address), origin, outgoing);
+        if let Some(offer) = state.offer {
+            worker.upstream.http.iter().for_each(|http| http.assume_loaded());
+            let mut known = worker.state();
+            known.offer = Some(Arc::new(offer::Offer::take_over(offer)));
+            known.total_calls = state.calls;
+            known.has_answered = state.has_answered;
+            known.predecessor = state.sessions_of;
+        }
+
+        let checks =
+            Checks { run: self, settings: offer::Settings::of(&program), worker: worker.clone(), changed };
+        let copy = Process { checks, group: id };
+        (worker, copy.run(child, group, orders).inspect(|_| drop((reservation, way_out))).boxed())
     }
 }
 

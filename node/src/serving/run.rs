@@ -17,6 +17,7 @@ use super::{
 };
 use crate::{
     error::NodeError,
+    handover::CopyState,
     process::{Kept, LastWords, Listen, Probe, Program, Protocol, Serve, Tail, containers::Container},
     ward::{Ended, Incarnation, Route, process::FailureReport},
 };
@@ -56,6 +57,8 @@ pub(super) type Orders = watch::Receiver<Option<Leave>>;
 /// What a new copy is.
 pub(super) enum Launch {
     Process,
+    /// A process that a predecessor has started.
+    Adopted(Box<CopyState>),
     /// A container that runs already.
     Container(Box<Container>),
     /// A new container of this image, which is removed when the copy ends.
@@ -134,6 +137,7 @@ impl Run {
                 let observer = self.observer(engine, (&image, &known), number, changed);
                 Ok((observer.checks.worker.clone(), observer.run_candidate(image, known, orders).boxed()))
             }
+            (Launch::Adopted(state), _) => Ok(self.adopt_process(*state, orders, changed)),
             _ => self.start_process(number, orders, changed),
         }
     }

@@ -15,15 +15,21 @@ use crate::{
 /// Longest time between two probes until the program is ready.
 const MAX_INTERVAL_AT_START: Duration = Duration::from_millis(200);
 
-/// Probes until this future is dropped.
-pub(crate) async fn watch(probe: &Probe, program: &Program, incarnation: &Arc<Incarnation>) {
+/// Probes until this future is dropped. It is `ready` already if it was so before an upgrade.
+pub(crate) async fn watch(probe: &Probe, program: &Program, incarnation: &Arc<Incarnation>, mut ready: bool) {
     let mut prober = Prober::new(probe, program, incarnation.home.guard.clone());
     let address = prober.to_string();
-    let (mut ready, mut healthy, since) = (false, true, time_text());
+    let mut healthy = true;
+    let since = time_text();
     let show_not_ready = |why: &str| {
         incarnation.set_status(format!("not ready since {since}: its health probe ({address}) says: {why}"));
     };
-    show_not_ready("no answer yet");
+    if ready {
+        // Its status may say otherwise, and only a change renews that.
+        incarnation.set_status(String::new());
+    } else {
+        show_not_ready("no answer yet");
+    }
     loop {
         sleep(if ready { probe.interval } else { probe.interval.min(MAX_INTERVAL_AT_START) }).await;
         match prober.ask().await {

@@ -1,6 +1,8 @@
 //! One run of a ward, from its start to its end, and what it shares with its node.
 
 use std::{
+    io,
+    os::fd::RawFd,
     sync::{
         Arc, MutexGuard, OnceLock,
         atomic::{
@@ -39,12 +41,13 @@ use wardkeep_server::{error_buffer::ErrorBuffer, peer::Peer, well_formed::Place}
 use crate::{
     error::NodeError,
     fatal_requests::{FatalRequests, call_file::Run},
+    handover::ProcessState,
     outgoing::{
         CopyCalls, Registry,
         way_out::{self, Owner, Port, WayOut},
     },
     overload::{ConfiguredLimits, turns::Turns},
-    process::{Guard, Program, inspect::INSPECTION_TIME},
+    process::{Group, Guard, Program, child::Child, inspect::INSPECTION_TIME},
     serving::Offer,
     stall::{Code, Tracked, Tracker},
     utilisation::Utilisation,
@@ -84,6 +87,10 @@ pub(crate) struct Home {
     pub(crate) outgoing: Arc<Registry>,
     /// Set if the program that runs the node has provided a proxy.
     pub(crate) way_out: OnceLock<WayOut>,
+    /// Cancelled when the programs are left to a successor.
+    pub(crate) handed_over: CancellationToken,
+    /// Those that are running. Set by the first one.
+    pub(crate) jobs: OnceLock<TaskTracker>,
 }
 
 impl Home {
@@ -111,6 +118,8 @@ impl Home {
             observes,
             outgoing: Arc::default(),
             way_out: OnceLock::new(),
+            handed_over: CancellationToken::new(),
+            jobs: OnceLock::new(),
         };
         (Arc::new(home), reported)
     }
@@ -362,24 +371,50 @@ impl Incarnation {
         &self.parts().calls
     }
 
-    /// Gives a command the address for its own calls, if its program is to have one.
-    pub(crate) fn open_way_out(
+    /// Starts a process, with the address for its own calls if it is to have one. For `socket`, see [`ProcessState::socket`].
+    pub(crate) fn start_process(
         &self,
         program: &Program,
         calls: &Arc<CopyCalls>,
-        command: &mut Command,
+        mut command: Command,
+        socket: Option<RawFd>,
+    ) -> io::Result<(Child, Group, Option<Port>)> {
+        let port = self.open_way_out(program, calls, None);
+        command.envs(port.as_ref().map(|port| (way_out::VARIABLE, port.address.to_string())));
+        let (child, group) = Child::start(&self.home.guard, command)?;
+        child.state.lock().socket = socket;
+        child.state.lock().way_out = port.as_ref().map(|port| port.listener);
+        Ok((child, group, port))
+    }
+
+    /// The same for a process that a predecessor has started.
+    pub(crate) fn adopt_process(
+        &self,
+        program: &Program,
+        calls: &Arc<CopyCalls>,
+        mut state: ProcessState,
+    ) -> (Child, Group, Option<Port>) {
+        let port = state.way_out.and_then(|listener| self.open_way_out(program, calls, Some(listener)));
+        state.way_out = port.as_ref().map(|port| port.listener);
+        let (child, group) = Child::adopt(&self.home.guard, state);
+        (child, group, port)
+    }
+
+    fn open_way_out(
+        &self,
+        program: &Program,
+        calls: &Arc<CopyCalls>,
+        inherited: Option<RawFd>,
     ) -> Option<Port> {
         let user = program.user_of_way_out()?;
         let is_other_user = !Peer::User(user).is_own();
         let owner = Owner { ward: self.ward.clone(), user, is_other_user, calls: calls.clone() };
-        let opened = self.home.way_out.get()?.open(owner, &self.home.runtime);
-        let port = opened
+        let opened = self.home.way_out.get()?.open(owner, inherited, &self.home.runtime);
+        opened
             .inspect_err(
                 |error| tracing::warn!(ward = %self.ward, "it starts without {}: {error}", way_out::VARIABLE),
             )
-            .ok()?;
-        command.env(way_out::VARIABLE, port.address.to_string());
-        Some(port)
+            .ok()
     }
 
     /// Adds the header that tells callers what answered.

@@ -21,6 +21,7 @@ pub(crate) mod context;
 pub(crate) mod description;
 pub(crate) mod entry;
 pub(crate) mod events;
+mod handover;
 pub(crate) mod health;
 pub(crate) mod heartbeat;
 pub(crate) mod incarnation;

@@ -28,8 +28,9 @@ pub(crate) fn time_text() -> String {
 }
 
 impl<'a> NotifyState<'a> {
-    pub(crate) fn new(incarnation: &'a Arc<Incarnation>, program: &Program) -> Self {
-        let (awaits_ready, probed) = (program.notify, program.probe.is_some());
+    pub(crate) fn new(incarnation: &'a Arc<Incarnation>, program: &Program, is_ready: bool) -> Self {
+        let awaits_ready = program.notify && !is_ready;
+        let probed = program.probe.is_some();
         let (since, doing, status) = (time_text(), "", String::new());
         let state = Self { incarnation, awaits_ready, probed, since, doing, status };
         if awaits_ready {

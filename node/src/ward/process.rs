@@ -3,19 +3,22 @@
 //! A stop sends the stop signal to the group, or only to the program if that stops its own children. After
 //! the grace the whole group gets SIGKILL.
 
-use std::{io, process::ExitStatus, sync::Arc, time::Duration};
+use std::{io, os::fd::AsRawFd as _, process::ExitStatus, sync::Arc, time::Duration};
 
 use futures_util::{FutureExt as _, future::FusedFuture};
 use nix::sys::signal::Signal;
-use tokio::{
-    process::Child,
-    time::{Instant, sleep, sleep_until, timeout},
-};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 use wardkeep_proto::{Error, v1};
+use wardkeep_server::upgrade;
 
 use crate::{
     error::NodeError,
-    process::{Group, LastWords, Message, Program, Socket, StartError, Tail, inspect, output},
+    handover::ProcessState,
+    outgoing::way_out::Port,
+    process::{
+        Group, LastWords, Message, Program, Socket, StartError, Tail, child::Child, group_emptied, inspect,
+        output,
+    },
     ward::{Ended, Incarnation, NotifyState, StopOrder, StopSignal, health, stop_order},
 };
 
@@ -27,9 +30,11 @@ const REAP_TIMEOUT: Duration = Duration::from_secs(2);
 /// for ever.
 const OUTPUT_TIMEOUT: Duration = Duration::from_millis(200);
 
-/// Interval at which the node pulses for a program that has sent `STOPPING=1`, and so need not pulse any
-/// more.
-const STOPPING_PULSE_INTERVAL: Duration = Duration::from_millis(100);
+/// Interval at which the node pulses for a program that cannot be heard, or has sent `STOPPING=1` and need not pulse any more.
+const OWN_PULSE_INTERVAL: Duration = Duration::from_millis(100);
+
+/// After an error in reading sd_notify messages.
+const READ_PAUSE: Duration = Duration::from_secs(10);
 
 /// A running program.
 pub(crate) struct Running<'a> {
@@ -47,45 +52,70 @@ enum Outcome {
     Failed(NodeError),
 }
 
+/// A program that has been started or adopted.
+pub(crate) struct Begun {
+    program: Program,
+    process: (Child, Group, Option<Port>),
+    socket: Option<Socket>,
+    /// A predecessor has seen it become ready.
+    is_ready: bool,
+}
+
+impl Begun {
+    pub(crate) fn start(program: &Program, incarnation: &Incarnation) -> Result<Self, Ended> {
+        let resolved = program.resolved_for_start(&incarnation.ward);
+        let program = resolved.map_err(|error| FailureReport { program, incarnation }.start_failed(error))?;
+        let failure = FailureReport { program: &program, incarnation };
+        let socket = match Socket::open() {
+            Ok(socket) => Some(socket),
+            Err(source) if program.needs_socket() => {
+                return Err(failure.start_failed(StartError::NoSocket { program: program.name(), source }));
+            }
+            Err(_) => None,
+        };
+
+        let command = program.command(socket.as_ref());
+        let process = incarnation
+            .start_process(&program, incarnation.calls(), command, socket.as_ref().map(Socket::as_raw_fd))
+            .map_err(|source| failure.start_failed(StartError::new(&program, source)))?;
+        Ok(Self { program, process, socket, is_ready: false })
+    }
+
+    pub(crate) fn adopt(
+        program: &Program,
+        incarnation: &Incarnation,
+        state: ProcessState,
+        is_ready: bool,
+    ) -> Self {
+        // It runs, even if its files are gone.
+        let program = program.resolved().unwrap_or_else(|_| program.clone());
+        let socket = state.socket.and_then(Socket::adopt);
+        let process = incarnation.adopt_process(&program, incarnation.calls(), state);
+        Self { program, process, socket, is_ready }
+    }
+}
+
 /// Runs one incarnation until the program exits, fails or is stopped. The output goes to `tail`. `grace`
 /// applies if the program fails or says that it is stopping.
 pub(crate) async fn run(
-    program: Arc<Program>,
+    begun: Begun,
     incarnation: Arc<Incarnation>,
     mut stop: StopSignal,
     tail: Arc<Tail>,
     grace: Duration,
 ) -> Ended {
-    let program = match program.resolved_for_start(&incarnation.ward) {
-        Ok(resolved) => resolved,
-        Err(error) => {
-            return FailureReport { program: &program, incarnation: &incarnation }.start_failed(error);
-        }
-    };
+    let Begun { program, process: (mut child, group, _way_out), socket, is_ready } = begun;
     let failure = FailureReport { program: &program, incarnation: &incarnation };
-    let socket = match Socket::open() {
-        Ok(socket) => Some(socket),
-        Err(source) if program.needs_socket() => {
-            return failure.start_failed(StartError::NoSocket { program: program.name(), source });
-        }
-        Err(_) => None,
-    };
-    let mut command = program.command(socket.as_ref());
-    let _way_out = incarnation.open_way_out(&program, incarnation.calls(), &mut command);
-    let (mut child, group) = match incarnation.home.guard.start(command) {
-        Ok(started) => started,
-        Err(source) => return failure.start_failed(StartError::new(&program, source)),
-    };
     incarnation.set_program_group(group.id().as_raw());
     let source = output::Source { ward: &incarnation.ward, incarnation: incarnation.number, copy: 0 };
     let mut output = output::read_both(&mut child, source, &tail);
     if !program.notify && program.probe.is_none() {
         incarnation.report_ready();
     }
-    let mut state = NotifyState::new(&incarnation, &program);
+    let mut state = NotifyState::new(&incarnation, &program, is_ready);
     let probing = async {
         if let Some(probe) = &program.probe {
-            health::watch(probe, &program, &incarnation).await;
+            health::watch(probe, &program, &incarnation, is_ready).await;
         }
     };
     let mut probing = Box::pin(probing.fuse());
@@ -110,7 +140,7 @@ pub(crate) async fn run(
                     break Outcome::Failed(NodeError::RestartWanted { program: program.name() });
                 }
             }
-            () = sleep(STOPPING_PULSE_INTERVAL), if exit_deadline.is_some() => {
+            () = sleep(OWN_PULSE_INTERVAL), if exit_deadline.is_some() => {
                 if exit_deadline.is_some_and(|by| by <= Instant::now()) {
                     break Outcome::Failed(NodeError::Overstayed { program: program.name(), grace });
                 }
@@ -118,6 +148,8 @@ pub(crate) async fn run(
             }
             () = &mut output => {}
             () = &mut probing => {}
+            // Its messages are not read yet.
+            () = sleep(OWN_PULSE_INTERVAL), if upgrade::phase() == upgrade::Phase::Starting => incarnation.heart.pulse(),
             (used, limit) = incarnation.over_memory() => {
                 break Outcome::Failed(NodeError::OverMemory { program: program.name(), used, limit });
             }
@@ -157,8 +189,9 @@ async fn next_messages(socket: &mut Option<Socket>, group: &Group) -> Vec<Messag
             Some(open) => match open.next(group.id()).await {
                 Ok(messages) => return messages,
                 Err(error) => {
-                    tracing::warn!(%error, "cannot read the program's sd_notify messages any more");
-                    *socket = None;
+                    tracing::warn!(%error, "cannot read the program's sd_notify messages");
+                    // The socket stays open, because a successor may get it.
+                    sleep(READ_PAUSE).await;
                 }
             },
         }
@@ -187,10 +220,13 @@ impl Running<'_> {
         mut output: impl FusedFuture<Output = ()> + Unpin,
     ) -> Ended {
         let Self { program, incarnation, .. } = self;
-        if program.stops_children {
-            self.group.signal_leader(program.stop_signal);
-        } else {
-            self.group.signal(program.stop_signal);
+        // A predecessor may have sent it, and many programs quit at once at the second one.
+        if !std::mem::replace(&mut self.child.state.lock().has_stop_signal, true) {
+            if program.stops_children {
+                self.group.signal_leader(program.stop_signal);
+            } else {
+                self.group.signal(program.stop_signal);
+            }
         }
         let mut by = Instant::now().checked_add(grace);
         let mut more_orders = true;
@@ -199,7 +235,7 @@ impl Running<'_> {
             drop(child.wait().await);
             // A start script ends at once. The program that it has started has got the signal, too.
             if !program.stops_children {
-                group.emptied().await;
+                group_emptied(group.id()).await;
             }
         });
         let ended_well = loop {

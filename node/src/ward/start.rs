@@ -10,7 +10,9 @@ use wardkeep_steward::Phase;
 
 use crate::serving::{self, Order};
 use crate::ward::{
-    Control, Ended, Incarnation, StopSignal, Sweep, WardEvent, WardTable, Work, process, service,
+    Control, Ended, Incarnation, StopSignal, Sweep, WardEvent, WardTable, Work,
+    process::{self, Begun},
+    service,
 };
 
 impl WardTable {
@@ -72,7 +74,7 @@ impl WardTable {
                 if let Some(pool) = &more.pool {
                     pool.order(Order::Start(run));
                 } else {
-                    let (pool, task) = serving::start(run);
+                    let (pool, task) = serving::start(run, None);
                     pool.copies.set_standings(standings);
                     more.pool = Some(pool);
                     self.pools.spawn(task);
@@ -81,7 +83,12 @@ impl WardTable {
             Work::Process(program, _) => {
                 hosted.more().pool = None;
                 let tail = hosted.more().tail.clone().unwrap_or_default();
-                self.run(&incarnation, |stop| process::run(program, incarnation.clone(), stop, tail, grace));
+                self.run(&incarnation.clone(), |stop| async move {
+                    match Begun::start(&program, &incarnation) {
+                        Ok(begun) => process::run(begun, incarnation, stop, tail, grace).await,
+                        Err(ended) => ended,
+                    }
+                });
             }
         }
         self.note(slot, None);
@@ -90,7 +97,7 @@ impl WardTable {
 
     /// Runs a service or program in a task of the node. After an order to stop, it ends within the grace plus
     /// a constant time, whatever the ward's code does.
-    fn run<F>(&mut self, incarnation: &Arc<Incarnation>, run: impl FnOnce(StopSignal) -> F)
+    pub(super) fn run<F>(&mut self, incarnation: &Arc<Incarnation>, run: impl FnOnce(StopSignal) -> F)
     where
         F: Future<Output = Ended> + Send + 'static,
     {
@@ -98,9 +105,16 @@ impl WardTable {
         if let Some(hosted) = self.at_mut(incarnation.slot) {
             hosted.control = Some(Control::Watched(stop));
         }
-        let (run, incarnation) = (Contained::new(run(stop_signal)), incarnation.clone());
+        let mut run = Box::pin(Contained::new(run(stop_signal)));
+        let incarnation = incarnation.clone();
         self.runs.spawn(async move {
-            let ended = run.await.unwrap_or_else(|bug| Ended::new(v1::ExitKind::Failed).with_error(bug));
+            let ended = tokio::select! {
+                biased;
+                // Dropping it would kill its program.
+                () = incarnation.home.handed_over.cancelled() => std::future::pending().await,
+                ended = &mut run => ended,
+            };
+            let ended = ended.unwrap_or_else(|bug| Ended::new(v1::ExitKind::Failed).with_error(bug));
             (incarnation, ended)
         });
     }

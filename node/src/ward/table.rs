@@ -104,6 +104,17 @@ impl WardTable {
         slot
     }
 
+    /// Gives the wards the slots that they had in a predecessor, by name. Call it before the first start.
+    pub(super) fn renumber(&mut self, slots: &HashMap<&str, u32>, next_slot: u32) {
+        self.next_slot = next_slot;
+        for hosted in &mut self.wards {
+            hosted.slot = slots.get(hosted.ward.name()).copied().unwrap_or(self.next_slot);
+            self.next_slot = self.next_slot.max(hosted.slot + 1);
+        }
+        self.by_name = self.by_name.iter().map(|position| self.wards[*position as usize].slot).collect();
+        self.wards.sort_by_key(|hosted| hosted.slot);
+    }
+
     /// Keeps the output of all programs in this folder, too. Call it before the first start.
     pub(crate) fn keep_output_in(&mut self, dir: PathBuf) {
         self.wards.iter().for_each(|hosted| hosted.keep_output_in(&dir));

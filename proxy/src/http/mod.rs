@@ -2,10 +2,11 @@
 //! out of its own.
 //!
 //! [`head`] checks a request and rewrites its headers. [`targets`] finds its service and its name, with [`slugs`]. [`problem`] has our own
-//! replies, [`sessions`] keeps users with their copies, [`assets`] finds the release of a page, and [`members`] talks to servers that are no wards.
+//! replies, [`sessions`] keeps users with their copies, by [`homes`], [`assets`] finds the release of a page, and [`members`] talks to servers that are no wards.
 
 mod assets;
 mod head;
+mod homes;
 pub(super) mod members;
 mod problem;
 mod sessions;
@@ -48,7 +49,7 @@ use self::{
     sessions::{Sessions, home_of},
     targets::Targets,
 };
-use super::{requests::Recording, route::Router};
+use super::{quick_stop::MayWrite, requests::Recording, route::Router};
 
 /// A body of up to this size travels with its head, if it arrives within this time. Such a request can move on to another copy
 /// until a byte of it has been sent.
@@ -77,6 +78,11 @@ impl Settings {
         };
         let trusted_proxies = file.trusted_proxies.iter().map(network).collect::<Result<_, _>>()?;
         Ok(Self { once: file.once.clone(), trusted_proxies, sessions: Sessions::read(file)? })
+    }
+
+    /// Call it once, for the settings with which the process serves.
+    pub(super) fn keep_sessions_through_upgrades(&self) {
+        homes::share(self.sessions.homes.clone());
     }
 }
 
@@ -154,6 +160,10 @@ impl Front {
         let is_safe = is_safe(&head.method, has_body, checked.is_upgrade)
             && !target.is_excepted
             && !is_excepted(&self.settings.once, head.uri.path());
+        let may_write = head.extensions.remove::<MayWrite>();
+        if is_safe {
+            drop(may_write);
+        }
         let is_asset = is_safe && is_hashed(head.uri.path());
         label(&mut envelope, &mut head, is_safe);
         let sessions = &self.settings.sessions;

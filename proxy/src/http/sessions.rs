@@ -3,7 +3,7 @@
 //! The [`Home`] of a session is in a cookie of ours. If the session is named by a header or by the program's own cookie, it is in
 //! a table instead. The channel and the node do the routing.
 
-use std::{collections::HashMap, sync::Arc};
+use std::sync::Arc;
 
 use http::{HeaderMap, HeaderName, HeaderValue, Response, header};
 use tonic::body::Body;
@@ -17,11 +17,10 @@ use wardkeep_proto::{
     sync::Mutex,
 };
 
+use super::homes::Homes;
+
 /// Only the beginning of a longer value counts for affinity.
 const MAX_KEY_BYTES: usize = 512;
-
-/// A session is forgotten when so many others have been used since, or up to twice as many. That takes 18 MiB at most.
-const MIN_REMEMBERED: usize = 400_000;
 
 /// Our cookie begins with so many random hex digits. They tell the users of a copy apart, and are too few to track one.
 const USER_DIGITS: usize = 4;
@@ -45,7 +44,7 @@ pub(super) struct Sessions {
     source: Option<KeySource>,
     is_loose: bool,
     is_sticky: bool,
-    homes: Arc<Mutex<Homes>>,
+    pub(super) homes: Arc<Mutex<Homes>>,
 }
 
 /// What [`Sessions::begin`] has found in a request.
@@ -193,32 +192,6 @@ fn table_key(ward: u64, value: &HeaderValue) -> u64 {
     ward ^ hash(value.as_bytes())
 }
 
-/// The homes of the sessions that were used last.
-#[derive(Default)]
-struct Homes {
-    recent: HashMap<u64, Home>,
-    /// What `recent` had when it was full.
-    older: HashMap<u64, Home>,
-}
-
-impl Homes {
-    fn get(&mut self, key: u64) -> Option<Home> {
-        if let Some(home) = self.recent.get(&key) {
-            return Some(*home);
-        }
-        let home = self.older.remove(&key)?;
-        self.insert(key, home);
-        Some(home)
-    }
-
-    fn insert(&mut self, key: u64, home: Home) {
-        if self.recent.len() >= MIN_REMEMBERED {
-            self.older = std::mem::take(&mut self.recent);
-        }
-        self.recent.insert(key, home);
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -274,18 +247,5 @@ mod tests {
     fn loose_affinity_is_no_session() {
         let sessions = sessions("affinity = 'cookie:sid'\nloose_affinity = true");
         assert_eq!(visit(&sessions, "sid=a", HERE, "").0, Some(Affinity::Cache(hash(b"a"))));
-    }
-
-    #[test]
-    fn the_table_is_bounded_and_keeps_a_session_that_is_in_use() {
-        let mut homes = Homes::default();
-        homes.insert(0, HERE);
-        for key in 1..=2 * MIN_REMEMBERED as u64 {
-            homes.insert(key, THERE);
-            if key % 100_000 == 0 {
-                assert_eq!(homes.get(0), Some(HERE));
-            }
-        }
-        assert_eq!(homes.get(1), None);
     }
 }

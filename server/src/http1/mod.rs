@@ -18,7 +18,7 @@ use hyper::{body::Incoming, server::conn::http1, service::service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::{
     io::{AsyncWriteExt as _, copy, sink},
-    time::timeout,
+    time::{sleep, timeout},
 };
 use tonic::{body::Body, transport::server::TcpConnectInfo};
 use tower::Service;
@@ -29,7 +29,7 @@ use wardkeep_proto::{
 };
 
 use self::watched::{Activity, Watcher};
-use crate::connections::Connection;
+use crate::{connections::Connection, upgrade::grace_if_retired};
 
 /// The largest head of a request. Browsers send up to 4 KiB for each cookie.
 pub const MAX_HEAD_BYTES: usize = 64 << 10;
@@ -43,6 +43,10 @@ const MAX_BUFFER_BYTES: usize = 128 << 10;
 /// How long the rest of an upload is read and dropped after the last reply. Closing with unread bytes resets the connection,
 /// and the caller may lose the reply (RFC 9112, section 9.6).
 const LINGER: Duration = Duration::from_secs(5);
+
+/// When a successor has taken over, a connection gets so long for one more request, whose reply says that it closes. If a busy
+/// connection were closed between two requests, the next one could be on its way, and callers do not send a POST again.
+const LAST_REQUEST: Duration = Duration::from_secs(2);
 
 /// Gets the connection after an upgrade, and the bytes that had been read from it.
 type Continuation = Box<dyn FnOnce(Box<dyn Io>, Bytes) -> BoxFuture<'static, ()> + Send>;
@@ -139,7 +143,9 @@ where
     let is_for_visitors = matches!(origin.audience, Audience::Visitors);
     let leave = pin!(async {
         tokio::select! {
-            () = goaway => {}
+            () = goaway => if grace_if_retired().is_some() {
+                Box::pin(sleep(LAST_REQUEST)).await;
+            },
             _ = origin.connection.has_to_go(), if is_for_visitors => {}
         }
         Event::Leave
@@ -221,6 +227,8 @@ where
         let mut reply = reply.await?;
         if let Some(asked) = reply.extensions_mut().remove::<Upgrade>() {
             upgrade.replace(asked.replace(None));
+        } else if grace_if_retired().is_some() {
+            reply.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
         }
         Ok(reply.map(|body| exchange.until_end_of(body)))
     })

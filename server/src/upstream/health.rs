@@ -129,6 +129,11 @@ impl Upstream {
         Ok(checked?)
     }
 
+    /// It has answered before an upgrade, so checks need not find out whether it has loaded.
+    pub fn assume_loaded(&self) {
+        self.health.state().has_answered = true;
+    }
+
     /// Whether its probe passes only by a redirect to https. Frameworks send that before any handler runs.
     pub fn is_probe_redirected(&self) -> bool {
         self.health.state().is_probe_redirected

@@ -14,9 +14,10 @@ use wardkeep_proto::v1::{ConfigEffect, ConfigOutcome, ConfigRequest, Fleet, Node
 use wardkeep_report::{
     format::{count, one_line, some},
     names::{name_of, short_name},
+    upgrades::is_part_of_up,
     words::word,
 };
-use wardkeep_server::config_diff::{refusal, sentence};
+use wardkeep_server::config_diff::{is_of_proxy, refusal, sentence};
 
 use crate::cli::{
     args::ConfigCommand,
@@ -121,6 +122,8 @@ pub(crate) async fn run(session: &Session, command: &ConfigCommand) -> Result<Ex
             return Err(Failure::usage(format!("{target}: {}", one_line(&why))));
         }
     }
+    // A successor applies those, and takes over the wards as they are.
+    outcomes.sort_by_key(|(_, outcome)| outcome.changes.iter().any(is_of_proxy));
     let changing = outcomes.iter().filter(|(_, outcome)| is_changed(outcome));
     let changing: Vec<_> = changing.map(|(target, _)| target.clone()).collect();
     let first_held = outcomes.iter().find_map(|(target, it)| Some(held_back(target, it.held_back.first()?)));
@@ -144,6 +147,13 @@ pub(crate) async fn run(session: &Session, command: &ConfigCommand) -> Result<Ex
         } else {
             apply(session, target, false).await?
         };
+        if outcome.changes.iter().any(is_of_proxy)
+            && !change.detach
+            && let Some(node) =
+                fleet.nodes.iter().find(|it| it.attending && it.info.as_ref().is_some_and(is_part_of_up))
+        {
+            super::upgrade::wait(session, node).await?;
+        }
         for scaled in outcome.changes.iter().filter(|it| it.noun == "ward" && it.key == "copies") {
             if let Ok(wanted) = scaled.after.parse()
                 && !change.detach

@@ -27,6 +27,12 @@ pub(crate) fn node(node: &v1::Node) -> Json {
         "pid": info.pid,
         "boot_id": info.boot_id,
         "version": info.version,
+        "upgrades": info.upgrades.map(|upgrades| json!({
+            "count": upgrades.count,
+            "outcome": (upgrades.count > 0).then(|| word(upgrades.outcome())),
+            "why": some(&upgrades.why),
+            "program": upgrades.program,
+        })),
         "started_at": rfc3339(info.started_at),
         "last_report_at": rfc3339(node.last_report_at),
         "leaked_threads": node.leaked_threads,

@@ -37,6 +37,7 @@ pub(crate) mod state_dir;
 pub(crate) mod status;
 pub(crate) mod store;
 pub(crate) mod tls;
+mod upgrade;
 pub(crate) mod ward;
 
 use clap::{CommandFactory as _, FromArgMatches as _, error::ErrorKind, parser::ValueSource};
@@ -131,6 +132,7 @@ async fn dispatch(cli: Cli) -> Result<Exit, Failure> {
         Command::Group(command) => group::run(&session, command).await,
         Command::Config(command) => config::run(&session, command).await,
         Command::Deploy(args) => Box::pin(deploy::run(&session, args)).await,
+        Command::Upgrade { nodes, change } => upgrade::run(&session, nodes, change).await,
         Command::Error(command) => error::run(&session, command).await,
         Command::Requests(args) => requests::run(&session, args).await,
         Command::Explain(args) => explain::run(&session, args).await,

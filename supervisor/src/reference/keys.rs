@@ -33,7 +33,7 @@ The file of [`wardkeep up`](../guides/up.md) has the keys of [a node's file](#a-
 | table | keys | change |
 |---|---|---|
 | `[supervisor]` | those of [a supervisor's file](#a-supervisors-file) | as listed there |
-| `[proxy]` | those of [a proxy's file](#a-proxys-file), except `directory` | refused |
+| `[proxy]` | those of [a proxy's file](#a-proxys-file), except `directory` | [live, through a successor](upgrades.md#changes-to-the-proxy) |
 
 `up` has [its own defaults](flags.md#wardkeep-up) for addresses. Unless the file says otherwise, its node is named `main`, and its data and the output of programs are in `.wardkeep`.
 "#;

@@ -323,6 +323,16 @@ def observe():
         run_with("up --observe --docker", "up --docker")
 
 
+def in_place():
+    """A change to [proxy] takes this way, too."""
+    with trouble("three upgrades in place"):
+        containers = project.containers("web") + project.containers("wardkeep")
+        before = project.inspect(containers, ".State.StartedAt")
+        for _ in range(3):
+            project.wardkeep("upgrade")
+        assert before == project.inspect(containers, ".State.StartedAt")
+
+
 def tolerant(look):
     """A container may go while it is inspected."""
     with contextlib.suppress(AssertionError):
@@ -379,6 +389,7 @@ PARTS = {
         socket_proxy,
         labels,
         sticky,
+        in_place,
         quick_stop,
         observe,
         one_replica,

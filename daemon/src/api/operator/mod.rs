@@ -5,6 +5,7 @@ pub(crate) mod config;
 mod deploys;
 pub(crate) mod output;
 pub(crate) mod trends;
+mod upgrades;
 
 use std::{sync::Arc, time::Duration};
 

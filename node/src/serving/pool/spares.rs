@@ -11,12 +11,18 @@ use crate::serving::copies::Copies;
 const MAX_SPARES: usize = 3;
 
 pub(super) struct Spare {
-    member: Member,
+    pub(super) member: Member,
     /// The list by which a trial finds it.
     list: Option<Arc<Copies>>,
     /// How long it stays after the roll.
     stays_for: Duration,
     rolled_at: Option<Instant>,
+}
+
+impl Spare {
+    pub(super) fn time_left(&self) -> Duration {
+        self.stays_for.saturating_sub(self.rolled_at.map(|at| at.elapsed()).unwrap_or_default())
+    }
 }
 
 impl Pool {

@@ -5,7 +5,7 @@ use clap::Command;
 const GROUPS: [(&str, &[&str]); 6] = [
     ("Run services", &["up", "init", "proxy", "serve"]),
     ("See what happens", &["status", "top", "web", "requests", "graph", "explain", "events", "error"]),
-    ("Operate", &["deploy", "ward", "node", "group", "config"]),
+    ("Operate", &["deploy", "ward", "node", "group", "config", "upgrade"]),
     ("Make calls", &["call", "job", "health"]),
     ("Secure and back up", &["tls", "join", "store"]),
     ("Install", &["completions", "man-pages", "copy-to"]),

@@ -52,7 +52,7 @@ pub use wardkeep_console::operator::options::{DEFAULT_SUPERVISOR, Format, Global
 pub use wardkeep_daemon::join_secrets::JoinSecret;
 
 /// The commit is from `build.rs`.
-const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), " (", env!("WARDKEEP_BUILT_FROM"), ")");
+pub(crate) const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), " (", env!("WARDKEEP_BUILT_FROM"), ")");
 
 const AFTER_HELP: &str = "\
 You can shorten commands and names while they are unique: `wardkeep n ls`.
@@ -161,6 +161,21 @@ pub enum Command {
         wardkeep deploy thumbs --release v1.4 --watch 10m\n  wardkeep deploy thumbs --undo\n  wardkeep deploy --node shop-4"
     )]
     Deploy(DeployArgs),
+    /// Continue with the wardkeep that is installed now, while programs keep running
+    #[command(
+        after_help = "It upgrades `wardkeep up`, or each `wardkeep serve node` in turn. The new program checks the files \
+        first. No port closes, and requests in progress get 30 s to finish.\n\
+        SIGUSR2 does the same, also for `wardkeep proxy`.\n\n\
+        Examples:\n  wardkeep upgrade\n  wardkeep upgrade shop-1 shop-2 -y"
+    )]
+    Upgrade {
+        /// Names of nodes, or unique prefixes [default: all]
+        #[arg(value_name = "NODE")]
+        nodes: Vec<String>,
+        /// Options of every change.
+        #[command(flatten)]
+        change: Change,
+    },
     /// List recent, slow and failed requests, and show the attempts of one
     #[command(
         after_help = "TOOK is the time until the reply began. QUEUED is the part of it that the request waited in \

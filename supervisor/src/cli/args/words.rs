@@ -27,7 +27,7 @@ const VERBS: [(&str, &str); 12] = [
 ];
 
 /// Verbs that need no noun, and names that other tools use for our commands.
-const SHORT: [(&str, &[&str]); 16] = [
+const SHORT: [(&str, &[&str]); 17] = [
     ("logs", &["ward", "logs"]),
     ("log", &["ward", "logs"]),
     ("tail", &["ward", "logs"]),
@@ -42,6 +42,8 @@ const SHORT: [(&str, &[&str]); 16] = [
     // And `requests`.
     ("r", &["restart"]),
     ("re", &["restart"]),
+    // And `upgrade`.
+    ("u", &["up"]),
     ("drain", &["node", "drain"]),
     ("undrain", &["node", "undrain"]),
     ("forget", &["node", "forget"]),

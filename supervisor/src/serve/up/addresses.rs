@@ -4,6 +4,7 @@ use std::io::ErrorKind;
 
 use tokio::net::TcpListener;
 use wardkeep_config::{proxy::PROXY_ADDRESS, up::FILE};
+use wardkeep_server::upgrade::listeners;
 
 use crate::serve::ServeError;
 
@@ -16,7 +17,8 @@ pub(super) fn if_free(usual: &'static str) -> &'static str {
 
 pub(super) async fn open_entrance(chosen: Option<&String>) -> Result<TcpListener, ServeError> {
     let address = chosen.map_or_else(|| if_free(PROXY_ADDRESS), |it| it.trim_start_matches("http://"));
-    TcpListener::bind(address).await.map_err(|error| {
+    let setting = if chosen.is_some() { address } else { PROXY_ADDRESS };
+    listeners::open_or_move("entrance", setting, address).await.map_err(|error| {
         let remedy = match error.kind() {
             ErrorKind::AddrInUse => "stop the program that has it, or choose another address with --listen",
             ErrorKind::PermissionDenied => "choose a port above 1023 with --listen",

@@ -8,6 +8,7 @@ use wardkeep_config::{containers::Services, up::Source};
 use wardkeep_console::{operator::session::Session, project::Project, web};
 use wardkeep_containers::Compose;
 use wardkeep_node::{NodeConfig, NodeHandle};
+use wardkeep_server::upgrade::listeners;
 
 use super::print;
 
@@ -46,7 +47,8 @@ pub(super) async fn open_web(compose: &Compose, project: &Project) -> Result<Opt
     if published.is_none() {
         return Ok(None);
     }
-    let listener = TcpListener::bind((Ipv4Addr::UNSPECIFIED, WEB_PORT)).await;
+    let listener =
+        listeners::inherit_or("published web UI", TcpListener::bind((Ipv4Addr::UNSPECIFIED, WEB_PORT))).await;
     listener.map(Some).map_err(|error| {
         format!("the web UI cannot listen on port {WEB_PORT}: {error}; give --http-listen another port")
     })

@@ -22,8 +22,12 @@ pub(super) fn source(args: &UpArgs) -> Result<Source, String> {
     let MethodArgs { safe, idempotent, proto, proto_path } = args.methods.clone();
     let HttpArgs { protocol, once, probe, http2, .. } = *args.http.clone();
     let file = args.config.clone().or_else(|| Path::new(FILE).exists().then(|| FILE.into()));
-    let (file, given) =
-        (file.as_deref().map(absolute), given(&[("http_listen", args.http_listen.is_some())]));
+    let file = file.as_deref().map(absolute);
+    let given = given(&[
+        ("http_listen", args.http_listen.is_some()),
+        ("proxy.listen", args.listen.is_some()),
+        ("proxy.affinity", args.affinity.is_some()),
+    ]);
     if args.command.is_empty() {
         return match file {
             None if !args.docker => Err(format!(

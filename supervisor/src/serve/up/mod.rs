@@ -3,6 +3,7 @@
 mod addresses;
 mod docker;
 mod flags;
+mod handover;
 mod print;
 mod socket_activation;
 
@@ -29,27 +30,37 @@ use wardkeep_console::{
 };
 use wardkeep_containers::Compose;
 use wardkeep_daemon::supervisor::{Supervisor, local_uri};
-use wardkeep_node::{Node, NodeConfig};
+use wardkeep_node::{Node, NodeConfig, Upgrader};
 use wardkeep_proto::{Error, identity::Role, machine_name, tls::Tls as _};
 use wardkeep_proxy::{self as proxy, Entrance, Threads, WayOut};
-use wardkeep_server::{panics, telemetry};
+use wardkeep_server::{
+    panics, telemetry,
+    upgrade::{first_process, is_leaving},
+};
 use wardkeep_tls::{
     Credentials,
     authority::{AuthorityFile, Grant},
 };
 
-use self::addresses::{ANY_PORT, if_free, open_entrance, with_remedy};
+use self::{
+    addresses::{ANY_PORT, if_free, open_entrance, with_remedy},
+    handover::Handover,
+};
 use super::{
     ServeError, absolute, all_addresses, bind_supervisor, credentials, log, node_builder, run_with_reload,
     shutdown_signal,
+    upgrade::{Upgrades, give_up_if_failed, pass_check, until_adopted},
 };
-use crate::cli::args::{LogArgs, LogFormat, ServeSupervisor, UpArgs};
+use crate::cli::args::{LogArgs, LogFormat, ServeSupervisor, UpArgs, VERSION};
 
 /// Not the name of the machine: that changes with each container, and is the default of the next node.
 const NODE: &str = "main";
 
 /// The programs' output is printed, and not logged. Its target `ward` is also the beginning of all ours.
-const WARNINGS: &str = "warn,ward=off,wardkeep=warn,wardkeep::fleet::sessions=error";
+const WARNINGS: &str = "warn,ward=off,wardkeep=warn,wardkeep::upgrade=info,wardkeep::fleet::sessions=error";
+
+/// After an upgrade, Ctrl-C arrives twice within this time: from the terminal, and through the first process.
+const ECHO: Duration = Duration::from_millis(300);
 
 /// Runs a project until SIGTERM or Ctrl-C.
 ///
@@ -61,7 +72,7 @@ pub fn up(args: UpArgs, global: Global, log_args: &LogArgs) -> LocalBoxFuture<'_
             if args.docker { Some(Compose::open().await.map_err(ServeError::Usage)?) } else { None };
         let mut source = flags::source(&args).map_err(ServeError::Usage)?;
         source.services = compose.as_ref().map(docker::services);
-        let mut settings = source.read().map_err(ServeError::Usage)?;
+        let (handover, mut settings) = Handover::read(&source).map_err(ServeError::Usage)?;
         flags::add_to_proxy(&args, &mut settings.proxy);
         settings.proxy.observe |= args.observe || settings.node.0.observe;
         settings.node.0.observe = settings.proxy.observe;
@@ -70,6 +81,7 @@ pub fn up(args: UpArgs, global: Global, log_args: &LogArgs) -> LocalBoxFuture<'_
         let has_tls = !settings.supervisor.0.insecure && AuthorityFile::of(&tls_dir).exists();
         let channel = proxy::check(&settings.proxy, has_tls).map_err(ServeError::Usage)?;
         if args.check {
+            pass_check();
             return Ok(());
         }
 
@@ -90,6 +102,7 @@ pub fn up(args: UpArgs, global: Global, log_args: &LogArgs) -> LocalBoxFuture<'_
             project,
             tls_dir,
             has_tls,
+            handover,
             stop_entrance: CancellationToken::new(),
         };
         Box::pin(up.run(settings, channel, first_signal)).await
@@ -113,6 +126,7 @@ struct Up {
     project: Project,
     tls_dir: PathBuf,
     has_tls: bool,
+    handover: Handover,
     /// The parts end in this order: the entrance, the node, the supervisor.
     stop_entrance: CancellationToken,
 }
@@ -125,6 +139,7 @@ impl Up {
         first_signal: impl Future<Output = ()>,
     ) -> Result<(), ServeError> {
         let mut first_signal = pin!(first_signal);
+        let mut upgrades = Upgrades::new(self.source.file.clone(), settings.proxy.grace);
 
         // All that can fail comes before a program starts.
         let published_web = match &self.compose {
@@ -132,7 +147,7 @@ impl Up {
             None => None,
         };
         let inherited = socket_activation::listener().map_err(ServeError::Usage)?;
-        let callers_wait = inherited.is_some();
+        let mut callers_wait = inherited.is_some() && first_process::is_this();
         let listener = match inherited {
             Some(listener) => listener,
             None => open_entrance(self.args.listen.as_ref().or(settings.proxy.listen.as_ref())).await?,
@@ -154,12 +169,20 @@ impl Up {
             print::say("only observing: nothing is sent twice; see `wardkeep requests --would-have`");
         }
         let stop = &self.stop_entrance;
-        let stop_supervisor = CancellationToken::new();
+        let Handover { stop_supervisor, supervisor_stopped, printed, .. } = &self.handover;
         let reload = supervisor.reload();
-        let supervising = supervisor.run_until(stop_supervisor.cancelled()).inspect(|_| stop.cancel());
+        let supervising = supervisor.run_until(stop_supervisor.cancelled()).inspect(|ended| {
+            give_up_if_failed(ended);
+            supervisor_stopped.cancel();
+            if !is_leaving() {
+                stop.cancel();
+            }
+        });
         let serving = async {
             let _then = stop_supervisor.drop_guard_ref();
-            let node = self.bind_node(settings.node, &address).await?;
+            let mut node = Box::pin(self.bind_node(settings.node, &address)).await?;
+            callers_wait |=
+                upgrades.node.insert(Upgrader::of(&mut node, VERSION)).restarted_because.is_some();
             let handle = node.handle();
             let (info, service) = node.in_process();
             let entrance = Entrance {
@@ -170,6 +193,7 @@ impl Up {
                 compose: self.compose.clone(),
             };
             let entering = async {
+                until_adopted(&handle).await;
                 if callers_wait {
                     stop.run_until_cancelled(socket_activation::first_starts(&handle)).await;
                 }
@@ -177,12 +201,13 @@ impl Up {
                     .await
             };
 
-            let hosting = Box::pin(self.host(node, entering, published_web, &session));
+            let hosting =
+                upgrades.during(&self.handover, Box::pin(self.host(node, entering, published_web, &session)));
             let reloading = async || {
                 reload.notify_one();
                 handle.reload().await;
             };
-            let printing = print::run(&session, shown, &handle, flags::declaring(&self.args), stop);
+            let printing = print::run(&session, shown, &handle, flags::declaring(&self.args), stop, printed);
             Ok::<_, ServeError>(
                 print::during(Box::pin(printing), Box::pin(run_with_reload(hosting, reloading))).await?,
             )
@@ -207,8 +232,11 @@ impl Up {
         let following = docker::run(self.compose.as_deref(), &handle, web, &self.stop_entrance);
 
         let stop_node = CancellationToken::new();
-        let entering = entering.inspect(|_| stop_node.cancel());
-        let hosting = node.run_until(stop_node.cancelled()).inspect(|_| self.stop_entrance.cancel());
+        let entering = entering.inspect(give_up_if_failed).inspect(|_| stop_node.cancel());
+        let hosting = node
+            .run_until(stop_node.cancelled())
+            .inspect(give_up_if_failed)
+            .inspect(|_| self.stop_entrance.cancel());
         tokio::select! {
             (entered, hosted) = async { tokio::join!(entering, hosting) } => entered.and(hosted),
             never = Box::pin(following) => match never {},
@@ -217,6 +245,9 @@ impl Up {
 
     async fn obey_signals(&self, first_signal: impl Future<Output = ()>) -> Infallible {
         first_signal.await;
+        if !first_process::is_this() {
+            tokio::time::sleep(ECHO).await;
+        }
         let second_signal = shutdown_signal();
         print::say("stopping; press Ctrl-C again to stop at once");
         self.stop_entrance.cancel();

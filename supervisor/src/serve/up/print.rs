@@ -15,13 +15,22 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 use wardkeep_console::operator::{output_text::harmless, session::Session};
 use wardkeep_node::NodeHandle;
-use wardkeep_proto::v1::{Ward, WardState, WatchOutputRequest};
+use wardkeep_proto::{
+    sync::Mutex,
+    v1::{Ward, WardState, WatchOutputRequest},
+};
 use wardkeep_report::{
     alarms::{Alarm, Diagnosis},
     names::short_name,
     repeats::{Declaring, sent_once},
 };
-use wardkeep_server::log_queue;
+use wardkeep_server::{
+    log_queue,
+    upgrade::{
+        self,
+        files::{self, Manifest},
+    },
+};
 
 /// Texts that wait for the reader of stdout. Beyond that, the node keeps the output.
 const QUEUE: usize = 16;
@@ -31,6 +40,28 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// How long the last lines may take to be printed.
 const LAST_LINES: Duration = Duration::from_millis(100);
+
+/// How far the output of each ward has been printed. A successor goes on there.
+pub(super) struct Printed {
+    /// The boot ID and the sequence number, by the name of the ward.
+    last_lines: Mutex<BTreeMap<String, (String, u64)>>,
+    handed_over: CancellationToken,
+}
+
+impl Printed {
+    const NOTE: &str = "printed";
+
+    pub(super) fn inherited() -> Self {
+        let last_lines = files::take_note(Self::NOTE).and_then(|note| serde_json::from_slice(&note).ok());
+        Self { last_lines: Mutex::new(last_lines.unwrap_or_default()), handed_over: CancellationToken::new() }
+    }
+
+    /// This process prints only what it has queued so far.
+    pub(super) fn hand_over(&self, manifest: &mut Manifest) {
+        self.handed_over.cancel();
+        manifest.add_note(Self::NOTE, serde_json::json!(*self.last_lines.lock()).to_string());
+    }
+}
 
 /// Writes a line to stderr, and never waits.
 pub(super) fn say(line: &str) {
@@ -56,6 +87,7 @@ pub(super) async fn run(
     node: &NodeHandle,
     how: Declaring,
     stopping: &CancellationToken,
+    printed: &Printed,
 ) {
     let (texts, mut queued) = mpsc::channel::<String>(QUEUE);
     let write = async {
@@ -67,6 +99,8 @@ pub(super) async fn run(
         }
     };
     let tell = async {
+        let mut is_told_already = upgrade::phase() == upgrade::Phase::Starting;
+        upgrade::taken_over().await;
         let addresses =
             [entrance.map(|it| format!("call    {it}\n")), web.map(|it| format!("web UI  {it}\n"))];
         _ = texts.send(addresses.into_iter().flatten().collect()).await;
@@ -90,6 +124,7 @@ pub(super) async fn run(
                             short_name(ward).to_owned(),
                             node,
                             &texts,
+                            printed,
                         ));
                     }
                     String::new()
@@ -98,16 +133,19 @@ pub(super) async fn run(
                 let (first, more) = state.split_once('\n').unwrap_or((&state, ""));
                 let more = if before.ends_with(more) { "" } else { more };
                 let more = String::from_iter(more.lines().map(|line| session.out.paragraph(line, 2)));
-                _ = texts.send(session.out.paragraph(first, 0) + &more).await;
+                if !is_told_already {
+                    _ = texts.send(session.out.paragraph(first, 0) + &more).await;
+                }
                 *before = state;
             }
+            is_told_already = false;
         }
     };
     tokio::select! {
         () = write => {}
-        () = tell => {}
+        Some(()) = printed.handed_over.run_until_cancelled(tell) => {}
         // A ward that ends with `up` has not recovered.
-        Some(()) = stopping.run_until_cancelled(tell_alarms(session, how, &texts)) => {}
+        Some(Some(())) = printed.handed_over.run_until_cancelled(stopping.run_until_cancelled(tell_alarms(session, how, &texts))) => {}
     }
 }
 
@@ -169,8 +207,17 @@ async fn follow(
     ward: String,
     handle: &NodeHandle,
     texts: &mpsc::Sender<String>,
+    printed: &Printed,
 ) -> String {
-    let mut request = WatchOutputRequest { node, ward: ward.clone(), follow: true, ..Default::default() };
+    let (boot_id, after_sequence) = printed.last_lines.lock().get(&ward).cloned().unwrap_or_default();
+    let mut request = WatchOutputRequest {
+        node,
+        ward: ward.clone(),
+        follow: true,
+        boot_id,
+        after_sequence,
+        ..Default::default()
+    };
     while handle.snapshots().borrow().wards.iter().any(|it| short_name(it) == ward) {
         let read = async {
             let mut pages =
@@ -186,12 +233,21 @@ async fn follow(
                     request.after_sequence = line.sequence;
                 }
                 request.boot_id = page.boot_id;
-                texts.send(text).await.ok()?;
+                let room = texts.reserve().await.ok()?;
+                if printed.handed_over.is_cancelled() {
+                    return None;
+                }
+                room.send(text);
+                printed
+                    .last_lines
+                    .lock()
+                    .insert(ward.clone(), (request.boot_id.clone(), request.after_sequence));
             }
             Some(())
         };
         read.await;
         sleep(RETRY_PAUSE).await;
     }
+    printed.last_lines.lock().remove(&ward);
     ward
 }

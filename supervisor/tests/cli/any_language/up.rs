@@ -316,3 +316,21 @@ async fn calls_with_the_same_affinity_go_to_the_same_copy() {
     })
     .await;
 }
+
+#[tokio::test]
+async fn an_upgrade_waits_for_the_job_that_runs_and_holds_back_the_next() {
+    with_folder(async |folder| {
+        let (_up, client) = folder.up(&format!("-- {} -B worker.py unix:{{socket}}", folder.python)).await;
+        let before = client.ask("").await.pid;
+        folder.site.write("jobs", &"{\"text\": \"note runs sleep 2\"}\n".repeat(3));
+        folder.ok("job limit test.Work --concurrency 1").await;
+        folder.ok("job add test.Work/Once --each jobs").await;
+        until(|| !folder.site.lines("runs").is_empty()).await;
+
+        folder.ok("upgrade").await;
+        while !folder.ok("job ls").await.contains("\n3 done\n") {}
+        assert_eq!(folder.site.lines("runs").len(), 3);
+        assert_eq!(client.ask("").await.pid, before);
+    })
+    .await;
+}

@@ -4,7 +4,7 @@ use super::{healing::under_load, *};
 
 impl Folder {
     /// Those of the ward `app`, the oldest first.
-    async fn pids(&self) -> Vec<u32> {
+    pub(super) async fn pids(&self) -> Vec<u32> {
         let copies = self.site.fleet().await.wards.remove(0).copies.unwrap();
         copies.processes.iter().map(|it| it.pid).collect()
     }
@@ -80,8 +80,11 @@ async fn callers_wait_in_the_socket_of_systemd_through_a_crash_and_a_slow_start(
         let socket = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let web = Web(socket.local_addr().unwrap().to_string());
         let up = activated(folder, &socket, "up --http-listen off");
-        web.ok("POST /pid").await;
+        let copy = web.ok("POST /pid").await;
+        folder.ok("upgrade").await;
+        assert_eq!(web.ok("POST /pid").await, copy);
         up.killed().await;
+        until(|| !lives(copy.parse().unwrap())).await;
 
         let waiting = Raw::open(&web.0, "POST /pid HTTP/1.1\nHost: a\nConnection: close\n\n").await;
         folder.site.write("web.py", &format!("import time; time.sleep(6)\n{}", include_str!("web.py")));

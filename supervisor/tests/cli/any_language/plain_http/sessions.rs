@@ -133,3 +133,21 @@ async fn the_redirect_or_4xx_of_a_hedge_does_not_beat_the_first_attempt() {
     })
     .await;
 }
+
+#[tokio::test]
+async fn sessions_outlast_upgrades() {
+    for keys in ["sticky = true", "[proxy]\naffinity = 'cookie:sid'"] {
+        with_folder(async |folder| {
+            folder.write(&folder.web_ward("web", &format!("copies = 3\n{keys}")));
+            let (_up, web) = folder.up_web("", 3).await;
+            let mut users = users_everywhere(&web, 3).await;
+            for _ in 0..2 {
+                users.extend(tokio::join!(folder.ok("upgrade"), users_everywhere(&web, 3)).1);
+                for user in &mut users {
+                    user.assert_known(&web, "GET /account").await;
+                }
+            }
+        })
+        .await;
+    }
+}

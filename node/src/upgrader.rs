@@ -1,0 +1,97 @@
+//! How the program `wardkeep` takes its node through an upgrade in place.
+
+use std::time::Duration;
+
+use tokio::{
+    sync::{mpsc, oneshot},
+    task::spawn_blocking,
+    time::{Instant, sleep},
+};
+use wardkeep_proto::v1;
+use wardkeep_server::upgrade::{self, files::Manifest};
+
+use crate::{
+    config::Read,
+    control::{Obstacle, OwnerRequest, UpgradeStep},
+    node::{Node, NodeHandle},
+};
+
+const RETRY_PAUSE: Duration = Duration::from_millis(250);
+
+const ENDED: &str = "it is stopping";
+
+/// See the [module](self).
+pub struct Upgrader {
+    /// Those of the supervisor.
+    pub orders: mpsc::Receiver<v1::UpgradeOrder>,
+    /// Set if the programs of a predecessor could not be taken over: why.
+    pub restarted_because: Option<String>,
+    node: NodeHandle,
+    read: Option<Read>,
+}
+
+impl Upgrader {
+    /// `program` is the version of this one.
+    pub fn of(node: &mut Node, program: &str) -> Self {
+        let (sender, orders) = mpsc::channel(1);
+        let setup = &mut *node.setup;
+        let inheritance = setup.inheritance.as_ref();
+        if upgrade::is_enabled() {
+            setup.upgrade_orders = Some(sender);
+            setup.info.upgrades = Some(Box::new(v1::UpgradeState {
+                count: inheritance.map_or(0, |it| it.upgrades),
+                program: program.to_owned(),
+                under_way: inheritance.is_some(),
+                part_of_up: setup.is_part_of_up,
+                ..Default::default()
+            }));
+        }
+        Self {
+            orders,
+            restarted_because: inheritance.and_then(|it| it.state.as_ref().err().cloned()),
+            read: setup.config.as_ref().map(|file| file.read.clone()),
+            node: node.handle(),
+        }
+    }
+
+    /// Begins a handover, and waits for what is in its way if that may pass. Also returns the longest grace of a ward.
+    ///
+    /// # Errors
+    /// Says in one line why not. Nothing has changed then.
+    pub async fn begin(&self) -> Result<(Manifest, Duration), String> {
+        let asked_at = Instant::now();
+        loop {
+            let read = self.read.clone();
+            let file = spawn_blocking(move || read.map(|read| read()).transpose());
+            let file = file.await.map_err(|error| error.to_string())??;
+
+            let (answer, answered) = oneshot::channel();
+            self.send(UpgradeStep::Begin { file, asked_at, answer }).await;
+            match answered.await.map_err(|_| ENDED)? {
+                Ok(begun) => return Ok(begun),
+                Err(Obstacle::Passing(_)) if asked_at.elapsed() < upgrade::GRACE => sleep(RETRY_PAUSE).await,
+                Err(Obstacle::Passing(why) | Obstacle::Lasting(why)) => return Err(why),
+            }
+        }
+    }
+
+    /// Adds the programs to a manifest. From then on the node only serves calls, so a successor has to follow.
+    ///
+    /// # Errors
+    /// Fails if the node has ended.
+    pub async fn hand_over(&self, manifest: Manifest) -> Result<Manifest, String> {
+        let (answer, answered) = oneshot::channel();
+        self.send(UpgradeStep::HandOver(manifest, answer)).await;
+        Ok(answered.await.map_err(|_| ENDED)?)
+    }
+
+    /// Tells the supervisor how an upgrade has ended.
+    pub async fn report(&self, outcome: v1::UpgradeOutcome, why: String) {
+        self.send(UpgradeStep::Report(outcome, why)).await;
+    }
+
+    async fn send(&self, step: UpgradeStep) {
+        // If the node has ended, the answer is dropped together with the request.
+        let _ = self.node.owner_requests.send(OwnerRequest::Upgrade(step)).await;
+    }
+}

@@ -1,0 +1,84 @@
+//! Listeners that stay open through an upgrade. A successor gets the one of the same name.
+
+use std::{
+    io,
+    net::{Shutdown, SocketAddr, TcpListener as StdListener},
+};
+
+use nix::sys::socket::{setsockopt, sockopt::ReusePort};
+use socket2::Socket;
+use tokio::net::{TcpListener, TcpSocket, lookup_host};
+use wardkeep_proto::{Error, sync::Mutex};
+
+use super::files;
+use crate::{error::ServerError, http2};
+
+/// The kernel lowers it to its own limit.
+const BACKLOG: u32 = 4_096;
+
+/// Listeners of the predecessor whose address has changed.
+static MOVED: Mutex<Vec<Socket>> = Mutex::new(Vec::new());
+
+/// Like [`http2::open`], for a port whose address cannot change.
+pub async fn open(name: &str, address: &str, insecure: bool) -> Result<StdListener, Error> {
+    let cannot = |source| ServerError::CannotListen { address: address.to_owned(), source };
+    let listener = match files::take_named(name).map(StdListener::from) {
+        Some(inherited) => {
+            // The settings that allowed its address may be gone.
+            http2::resolve(&inherited.local_addr().map_err(cannot)?.to_string(), insecure).await?;
+            inherited
+        }
+        None => http2::open(address, insecure).await?,
+    };
+    files::keep(name, &listener).map_err(cannot)?;
+    Ok(listener)
+}
+
+/// For a port that may have any address. `bind` is only awaited if no listener was inherited.
+pub async fn inherit_or(
+    name: &str,
+    bind: impl Future<Output = io::Result<TcpListener>>,
+) -> io::Result<TcpListener> {
+    let listener = match files::take_named(name) {
+        Some(inherited) => TcpListener::from_std(inherited.into())?,
+        None => bind.await?,
+    };
+    files::keep(name, &listener)?;
+    Ok(listener)
+}
+
+/// For a port whose address can change. It stays as it is while its `setting` does.
+pub async fn open_or_move(what: &str, setting: &str, address: &str) -> io::Result<TcpListener> {
+    let prefix = format!("{what} on ");
+    let bind = async {
+        let old = files::take_by_prefix(&prefix).map(Socket::from);
+        let mut bound = Err(io::Error::new(io::ErrorKind::InvalidInput, "could not resolve to any address"));
+        for address in lookup_host(address).await? {
+            bound = bound.or_else(|_| bind_beside(old.as_ref(), address));
+        }
+        MOVED.lock().extend(old);
+        bound
+    };
+    inherit_or(&format!("{prefix}{setting}"), bind).await
+}
+
+fn bind_beside(old: Option<&Socket>, address: SocketAddr) -> io::Result<TcpListener> {
+    let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+    socket.set_reuseaddr(true)?;
+    // From 127.0.0.1:80 to 0.0.0.0:80, for example.
+    if let Some(old) = old
+        && old.local_addr()?.as_socket().is_some_and(|before| before.port() == address.port())
+    {
+        setsockopt(old, ReusePort, &true)?;
+        socket.set_reuseport(true)?;
+    }
+    socket.bind(address)?;
+    socket.listen(BACKLOG)
+}
+
+/// The predecessor keeps them open until it ends, and callers would wait there in vain.
+pub(super) fn close_moved() {
+    for listener in MOVED.lock().drain(..) {
+        let _ = listener.shutdown(Shutdown::Read);
+    }
+}

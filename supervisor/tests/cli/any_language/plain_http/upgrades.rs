@@ -1,0 +1,213 @@
+//! Upgrades in place, and changes to `[proxy]`. `testing/steps/in_place` has many more, and kills.
+
+use std::os::unix::fs::{PermissionsExt as _, symlink};
+
+use nix::sys::signal::Signal;
+
+use super::{healing::under_load, *};
+
+impl Folder {
+    /// A command whose program can be replaced.
+    fn installed(&self, line: &str) -> tokio::process::Command {
+        self.site.write("web.py", include_str!("web.py"));
+        let usual = self.command(line);
+        let usual = usual.as_std();
+        symlink(usual.get_program(), self.site.path("wardkeep")).unwrap();
+
+        let mut command = tokio::process::Command::new(self.site.path("wardkeep"));
+        command.args(usual.get_args()).current_dir(self.site.dir.path());
+        command.envs(usual.get_envs().filter_map(|(name, value)| Some((name, value?))));
+        command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null());
+        command
+    }
+
+    async fn up_installed(&self, line: &str) -> (Process, Web) {
+        let mut up = Process::start(&mut self.installed(line));
+        let web = Web(up.out.word_after("http://").await);
+        self.ready_copies(1).await;
+        (up, web)
+    }
+
+    /// Installs a program that runs this script, and then wardkeep.
+    async fn install(&self, script: &str) {
+        let real = self.command("up").as_std().get_program().to_owned();
+        self.site.write("script", &format!("#!/bin/bash\n{script}\nexec {real:?} \"$@\""));
+        fs::set_permissions(self.site.path("script"), fs::Permissions::from_mode(0o755)).unwrap();
+        // A file that this process has written may still be open in a child of another test, and could not be executed.
+        let mut copy = tokio::process::Command::new("cp");
+        copy.args(["--remove-destination", "script", "wardkeep"]).current_dir(self.site.dir.path());
+        assert!(copy.status().await.unwrap().success());
+    }
+
+    async fn fails(&self, line: &str, code: i32, part: &str) {
+        let (found, text) = self.run(line).await;
+        assert!(found == code && text.contains(part), "{found}: {text}");
+    }
+}
+
+fn script_ward(name: &str, script: &str, keys: &str) -> String {
+    format!("[[ward]]\nname = '{name}'\ncommand = ['sh', '-c', {script:?}]\n{keys}\n")
+}
+
+#[tokio::test]
+async fn programs_streams_and_the_way_out_go_on_and_a_kill_still_leaves_nothing() {
+    with_folder(async |folder| {
+        folder.write(&folder.web_ward("app", "copies = 2\n[proxy]\ngrace = '5m'"));
+        let (up, web) = folder.up_web("", 2).await;
+        let before = folder.pids().await;
+        let mut stream = Raw::open(&web.0, "GET /events?go HTTP/1.1\nHost: a\n\n").await;
+        stream.read_to("first").await;
+
+        for _ in 0..3 {
+            assert!(under_load(&web, folder.ok("upgrade")).await.contains("main: continues with wardkeep"));
+            web.ok("GET /ask?app").await;
+        }
+        assert_eq!(folder.pids().await, before);
+
+        // The old copies stay for the stream, although the current process knows nothing of it.
+        folder.ok("ward restart app -y").await;
+        folder.site.write("go", "");
+        assert!(stream.read_to("second").await.ends_with("second"));
+        until(|| !before.iter().copied().any(lives)).await;
+
+        folder.ok("upgrade").await;
+        let last = folder.pids().await;
+        up.killed().await;
+        until(|| !last.iter().copied().any(lives) && std::net::TcpStream::connect(&web.0).is_err()).await;
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn each_ward_stays_as_it_was_and_its_output_and_its_end_are_seen() {
+    with_folder(async |folder| {
+        let until_go = "until [ -e go ]; do sleep 0.05; done";
+        let wards = [
+            folder.web_ward("app", ""),
+            script_ward("done", "echo $$ >>done", "restart = 'transient'"),
+            script_ward("held", "exec sleep 600", ""),
+            script_ward("good", &format!("echo $$ >>good; {until_go}"), "restart = 'transient'"),
+            script_ward("bad", &format!("echo one; {until_go}; echo two; exit 7"), "restart = 'temporary'"),
+            script_ward("tidy", "trap 'touch tidied; exit' TERM; while :; do sleep 1; done", ""),
+        ];
+        // The slots of the others have a gap afterwards.
+        folder.write(&(script_ward("gone", "exec sleep 600", "") + &wards.concat()));
+        let (mut up, _) = folder.up_installed("up --listen 127.0.0.1:0").await;
+        folder.write(&wards.concat());
+        folder.ok("config apply -y").await;
+        folder.ok("ward stop held -y").await;
+        up.out.says("bad | one").await;
+
+        folder.ok("upgrade").await;
+        folder.site.write("go", "");
+        assert!(up.out.says("bad | ").await.contains("two"));
+        folder.shows("explain bad", "exit status: 7").await;
+        let names_of_running = |fleet: &v1::Fleet| {
+            let running = fleet.wards.iter().filter(|it| it.state() != v1::WardState::Stopped);
+            Vec::from_iter(running.map(|it| it.spec.clone().unwrap().name))
+        };
+        folder.site.until(|fleet| (names_of_running(fleet) == ["app", "tidy"]).then_some(())).await;
+        assert_eq!([folder.site.lines("done").len(), folder.site.lines("good").len()], [1, 1]);
+
+        up.signal(Signal::SIGTERM);
+        assert!(up.ended().await.success() && fs::exists(folder.site.path("tidied")).unwrap());
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_bad_program_a_bad_file_or_a_deploy_changes_nothing() {
+    with_folder(async |folder| {
+        let good = folder.web_ward("app", "");
+        folder.write(&good);
+        let (_up, web) = folder.up_installed("up --listen 127.0.0.1:0").await;
+        let before = folder.pids().await;
+        under_load(&web, async {
+            folder.write("colour = 1");
+            folder.fails("upgrade", 2, "wardkeep.toml:2").await;
+            folder.write(&folder.web_ward("app", "copies = 2"));
+            folder.fails("upgrade", 2, "not applied: ward app: copies 1 -> 2").await;
+            folder.write(&good);
+
+            folder.install("exit 0").await;
+            folder.fails("upgrade", 2, "cannot take over").await;
+            folder.install("[[ $* == *--check ]] || exit 3").await;
+            folder.fails("upgrade", 1, "goes on as before, because the new process failed").await;
+            folder.install("").await;
+            folder.ok("upgrade").await;
+        })
+        .await;
+        assert_eq!(folder.pids().await, before);
+
+        folder.site.write("web.py", "import time; time.sleep(600)");
+        folder.ok("deploy app -y --detach").await;
+        folder.fails("upgrade", 2, "a deploy of app is in progress").await;
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn changes_to_the_proxy_apply_while_it_runs_and_one_that_fails_is_taken_back() {
+    with_folder(async |folder| {
+        let write = |keys: String| folder.write(&folder.web_ward("app", &format!("[proxy]\n{keys}")));
+        let address = Site::empty().address;
+        write(format!("listen = '{address}'"));
+        let (_up, web) = folder.up_installed("up").await;
+        let copy = web.ok("GET /pid").await;
+        // A change is no upgrade.
+        folder.install("exit 1").await;
+
+        under_load(&web, async {
+            write(format!("listen = '{address}'\naccess_log = 'access.log'"));
+            folder.ok("config apply -y").await;
+            until(|| !folder.site.lines("access.log").is_empty()).await;
+
+            let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+            write(format!("listen = '{}'", taken.local_addr().unwrap()));
+            folder.fails("config apply -y", 1, "cannot listen on").await;
+            assert!(folder.ok("config apply --dry-run").await.contains("proxy.listen"));
+        })
+        .await;
+
+        write(format!("listen = '{}'", address.replace("127.0.0.1", "0.0.0.0")));
+        folder.ok("config apply -y").await;
+        assert_eq!(web.ok("GET /pid").await, copy);
+        assert_eq!(Web(address.replace("127.0.0.1", "127.0.0.2")).ok("GET /pid").await, copy);
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_proxy_hands_over_at_sigusr2_and_systemd_still_hears_from_it() {
+    with_folder(async |folder| {
+        let member = Site::empty().address;
+        let mut command =
+            folder.installed(&format!("proxy --protocol http --listen 127.0.0.1:0 --member {member}"));
+        let _server = folder.web_server(&member);
+        until(|| std::net::TcpStream::connect(&member).is_ok()).await;
+        let systemd = tokio::net::UnixDatagram::bind(folder.site.path("notify")).unwrap();
+        let mut proxy =
+            Process::start(command.env("NOTIFY_SOCKET", folder.site.path("notify")).stderr(Stdio::piped()));
+        let web = Web(proxy.err.word_after("serving HTTP on ").await);
+        web.ok("GET /pid").await;
+
+        for _ in 0..2 {
+            let upgrade = async {
+                proxy.signal(Signal::SIGUSR2);
+                proxy.err.says("upgrade: continues with").await
+            };
+            under_load(&web, upgrade).await;
+        }
+
+        let mut message = [0; 100];
+        while let Ok(length) = systemd.try_recv(&mut message) {
+            assert_ne!(&message[..length], b"STOPPING=1");
+        }
+        proxy.signal(Signal::SIGTERM);
+        while !message.starts_with(b"STOPPING=1") {
+            systemd.recv(&mut message).await.unwrap();
+        }
+        assert!(proxy.ended().await.success());
+    })
+    .await;
+}

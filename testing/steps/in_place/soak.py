@@ -1,0 +1,130 @@
+#!/usr/bin/env python3
+"""Runs `up` under generated ordinary traffic, with a fault, a deploy or an upgrade every few minutes.
+
+python3 testing/steps/in_place/soak.py WARDKEEP [--minutes 120] [--every 150]
+"""
+
+import argparse
+import concurrent.futures
+import contextlib
+import itertools
+import os
+import random
+import signal
+import statistics
+import time
+
+from load import Caller, Load
+from sites import Up
+
+
+class Visitors(Load):
+    """They read pages and think. Some load a burst of assets, wait for a report or a long poll, or write."""
+
+    def call(self, seed):
+        dice = random.Random(seed)
+        with contextlib.closing(Caller(self.site)) as caller:
+            while not self.stop.wait(dice.expovariate(1 / self.pause)):
+                self.time(caller, "get", f"/page?{dice.lognormvariate(-5, 1):.4f}")
+                self.time(caller, dice.choice(["grpc_get", "grpc_get", "grpc_put", "post", "relay"]))
+                chance = dice.random()
+                if chance < 0.05:
+                    with concurrent.futures.ThreadPoolExecutor(6) as browser:
+                        list(browser.map(self.load_assets, range(6)))
+                elif chance < 0.08:
+                    self.time(caller, "get", f"/report?{dice.uniform(1, 5):.1f}")
+                elif chance < 0.09:
+                    self.time(caller, "get", "/poll?12")
+            self.written += caller.written
+
+    def load_assets(self, connection):
+        with contextlib.closing(Caller(self.site)) as caller:
+            for number in range(4):
+                self.time(caller, "get", f"/static/{connection}{number}.png")
+
+
+class Soaked(Up):
+    grace = "30s"
+    releases = itertools.count(1)
+
+    def web_copy(self):
+        (ward,) = [it for it in self.status()["wards"] if it["ward"] == "web"]
+        return ward["copies"]["processes"][0]["pid"]
+
+    def kill_web(self):
+        os.kill(self.web_copy(), signal.SIGKILL)
+
+    def freeze_web(self):
+        os.kill(self.web_copy(), signal.SIGSTOP)
+
+    def kill_stock(self):
+        os.kill(self.programs("app.py grpc")[0], signal.SIGKILL)
+
+    def freeze_db(self):
+        os.kill(self.programs("app.py db")[0], signal.SIGSTOP)
+
+    def deploy(self):
+        self.link_release(next(self.releases))
+        self.run("deploy web -y")
+
+    def change_proxy(self):
+        text = self.read("wardkeep.toml")
+        key = "trusted_proxies = ['10.0.0.0/8']\n"
+        self.write("wardkeep.toml", text.replace(key, "") if key in text else text + key)
+        self.run("config apply -y")
+
+
+# Each with the ward that it harms.
+EVENTS = [
+    ("upgrade", None),
+    ("kill_web", "web"),
+    ("deploy", None),
+    ("freeze_db", "db"),
+    ("kill_stock", "stock"),
+    ("freeze_web", "web"),
+    ("deploy", None),
+    ("change_proxy", None),
+]
+
+
+def soak(site, events, seconds):
+    """Returns what was wrong, and the memory after each event."""
+    wrong = []
+    sizes = []
+    with Visitors(site, range(6), pause=1.5) as load, concurrent.futures.ThreadPoolExecutor() as threads:
+        for event, ward in itertools.islice(itertools.cycle(EVENTS), events):
+            end = time.monotonic() + seconds
+            known = len(load.failures)
+            action = threads.submit(getattr(site, event))
+            alarms = set()
+            while time.monotonic() < end or not action.done():
+                time.sleep(5)
+                alarms.update(str(problem) for problem in site.status().get("problems", []))
+
+            failures = load.failures[known:]
+            news = [it for it in failures if "get" in it[0] or not ward]
+            news += [alarm for alarm in alarms if not ward or ward not in alarm]
+            news += filter(None, [action.exception()])
+            files, memory = site.usage()
+            sizes.append(memory)
+            wrong += news
+            figures = f"{len(failures)} failed, {len(alarms)} alarms, {files} files, {memory:.1f} MiB"
+            print(time.strftime("%X"), f"{event}: {figures}", *news, flush=True)
+
+    print(f"{len(load.seconds)} requests, {len(load.failures)} failed, {load.wrong_writes()} writes doubled or lost")
+    assert load.wrong_writes() == 0
+    return wrong, sizes
+
+
+parser = argparse.ArgumentParser()
+parser.add_argument("wardkeep")
+parser.add_argument("--minutes", type=int, default=120)
+parser.add_argument("--every", type=int, default=150, help="seconds between two events")
+args = parser.parse_args()
+with Soaked(args.wardkeep) as started:
+    found, measured = soak(started, args.minutes * 60 // args.every, args.every)
+    first = statistics.median(measured[: len(EVENTS)])
+    last = statistics.median(measured[-len(EVENTS) :])
+    print(f"median memory in the first round {first:.1f} MiB, in the last {last:.1f} MiB")
+    assert not found, found
+    assert last <= first * 1.25

@@ -1,0 +1,190 @@
+#!/usr/bin/env python3
+"""Upgrades that go wrong: bad programs and files, a program that dies meanwhile, and kills at each step.
+
+python3 testing/steps/in_place/troubles.py WARDKEEP [NAME...]
+"""
+
+import concurrent.futures
+import contextlib
+import os
+import signal
+import sys
+import time
+
+from helpers import until
+from load import Load
+from sites import Node, Proxy, Up
+
+
+def install_script(site, before_start):
+    """A program that passes its check, and runs this line before it starts."""
+    script = f'#!/bin/bash\n[[ $* == *--check* ]] || {{ {before_start}; }}\nexec -a "$0" {site.wardkeep} "$@"\n'
+    site.install(script.encode())
+
+
+@contextlib.contextmanager
+def unnoticed(site):
+    """No request fails meanwhile, and the same programs run afterwards."""
+    programs = site.programs()
+    with Load(site, site.kinds) as load:
+        yield
+    assert not load.failures, load.failures[:5]
+    assert load.wrong_writes() == 0 and site.programs() == programs
+
+
+def expect(site, text, code):
+    if isinstance(site, Proxy):
+        site.upgrade(text)
+    else:
+        assert text in (said := site.run("upgrade", code)), said
+
+
+def bad_programs(site):
+    with open(site.wardkeep, "rb") as program, unnoticed(site):
+        for content in program.read(1 << 20), b"", b"#!/bin/sh\nexit 0\n", b"#!/bin/sh\nexit 1\n":
+            site.install(content)
+            expect(site, "nothing was changed", 2)
+        site.installed.unlink()
+        expect(site, "No such file", 2)
+
+        for line in "exit 0", "kill -SEGV $$", "sleep 8; exit 3":
+            install_script(site, line)
+            expect(site, "goes on as before", 1)
+        site.install()
+        site.upgrade()
+    site.usage()
+
+
+def bad_files(site):
+    files = {file.name: file.read_text() for file in site.folder.glob("*.toml")}
+    with unnoticed(site):
+        for name, text in files.items():
+            site.write(name, f"colour = 1\n{text}")
+        expect(site, ".toml:1", 2)
+        for name, text in files.items():
+            site.write(name, text)
+        site.upgrade()
+
+
+def file_changes_meanwhile(site):
+    install_script(site, "sed -i 's/copies = 3/copies = 4/' wardkeep.toml")
+    with unnoticed(site):
+        site.upgrade()
+    assert "copies 3 -> 4" in site.run("config apply -y")
+
+
+def way_back_fails(site):
+    install_script(site, "echo damaged >.wardkeep/data/epoch")
+    with unnoticed(site), concurrent.futures.ThreadPoolExecutor() as threads:
+        upgrade = threads.submit(expect, site, "goes on as before", 1)
+        until(lambda: "until this is mended" in site.read("log"), "the way back to fail")
+        (site.folder / ".wardkeep/data/epoch").unlink()
+        upgrade.result()
+    site.assert_whole_output()
+
+
+def launched_node(site):
+    """It keeps its programs. When it is frozen, the successor waits for it, and must not take `db` for stalled."""
+    ward = f"name = 'far'\ncommand = '{sys.executable} app.py http far'\nserve = {{ protocol = 'http' }}"
+    site.write("far.toml", f"listen = '{site.reserve_address()}'\n[[ward]]\n{ward}")
+    launch = f"[[supervisor.node]]\nname = 'b'\nlaunch = {[site.wardkeep, 'serve', 'node', '--config', 'far.toml']}"
+    site.write("wardkeep.toml", site.read("wardkeep.toml").replace('"5s"', '"3s"') + launch)
+    site.run("config apply -y")
+    until(lambda: "1 of 1" in site.run("ward show far", None), "the other node")
+    with unnoticed(site):
+        site.run("upgrade main")
+
+    db = site.programs("app.py db")
+    (node,) = site.programs("far.toml")
+    os.kill(node, signal.SIGSTOP)
+    site.run("upgrade main")
+    with contextlib.suppress(ProcessLookupError):
+        os.kill(node, signal.SIGCONT)
+    assert site.programs("app.py db") == db
+
+
+def programs_die_meanwhile(site):
+    count = len(site.programs())
+    for _ in range(2):
+        before = site.programs()
+        victims = [site.programs(part)[0] for part in ("app.py db", "current/app.py", "app.py grpc")]
+        install_script(site, f"kill -9 {' '.join(map(str, victims))}; sleep 5")
+        with Load(site, ["get", "grpc_get"]) as load:
+            site.upgrade()
+            until(lambda: len(site.programs()) == count, "the replacements")
+            site.wait_until_served()
+        assert not load.failures, load.failures
+        assert set(before) - set(site.programs()) == set(victims)
+        assert "SIGKILL" in site.run("explain db")
+
+
+def other_version(site):
+    before = site.programs()
+    # The second byte of the node's note is its version.
+    change = r"s/(\x04node\x12[\x80-\xff]*.\x08)\x01/$1\x63/s"
+    file = "/proc/$$/fd/$WARDKEEP_HANDOVER"
+    install_script(site, f"perl -0777 -pe '{change}' {file} >changed; cat changed >{file}")
+    with Load(site, ["get"]) as load:
+        expect(site, "its programs were restarted: the handover has version 99", 0)
+        site.wait_until_served()
+    # The only node of a fleet refuses calls while its wards start, as after `node restart`.
+    assert not load.failures or isinstance(site, Node), load.failures
+    assert len(set(site.programs()) - set(before)) == len(site.programs()) == len(before)
+
+
+def kills(site):
+    """Kills the first, the old or the newest process, at times that cover a whole upgrade."""
+    site.upgrade()
+    begun = time.monotonic()
+    site.upgrade()
+    whole = time.monotonic() - begun
+    count = len(site.programs())
+    for role in "first", "old", "newest":
+        survived = 0
+        for step in range(12):
+            if role == "old":
+                site.upgrade()
+                site.usage()
+            first = site.daemons[0]
+            old = newest(site)
+            first.send_signal(signal.SIGUSR2)
+            time.sleep(whole * step / 10)
+            with contextlib.suppress(ProcessLookupError):
+                os.kill({"first": first.pid, "old": old, "newest": newest(site)}[role], signal.SIGKILL)
+
+            time.sleep(whole + 1)
+            if first.poll() is None:
+                survived += 1
+            else:
+                until(lambda: not site.programs() and not site.own_processes(), lambda: str(site.processes()), 10)
+                site.start_daemon()
+            site.wait_until_served()
+            assert len(site.programs()) == count
+        print(f"  {role}: it went on {survived} times, and left nothing behind {12 - survived} times", flush=True)
+
+
+def newest(site):
+    def started_at(pid):
+        with contextlib.suppress(OSError), open(f"/proc/{pid}/stat") as stat:
+            return int(stat.read().rsplit(")")[-1].split()[19])
+        return 0
+
+    return max(site.own_processes(), key=started_at)
+
+
+for trouble, kinds in [
+    (bad_programs, [Up, Node, Proxy]),
+    (bad_files, [Up, Node, Proxy]),
+    (file_changes_meanwhile, [Up, Node]),
+    (way_back_fails, [Up]),
+    (launched_node, [Up]),
+    (programs_die_meanwhile, [Up, Node]),
+    (other_version, [Up, Node]),
+    (kills, [Up, Node]),
+]:
+    for kind in kinds:
+        if set(sys.argv[2:]) <= {trouble.__name__, kind.__name__}:
+            print(f"{trouble.__name__}, {kind.__name__}", flush=True)
+            with kind(sys.argv[1]) as started:
+                trouble(started)
+            until(lambda: not started.processes(), "the end of all processes", 10)
