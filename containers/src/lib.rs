@@ -107,6 +107,17 @@ impl Compose {
     /// # Errors
     /// Says in one line why there is no engine or no project, and what to do.
     pub async fn open() -> Result<Arc<Self>, String> {
+        let compose = Self::read().await?;
+        compose
+            .clean_up()
+            .await
+            .map_err(|error| format!("the container engine says: {}", describe(&error)))?;
+        compose.project.lock().publish();
+        Ok(compose)
+    }
+
+    /// Like [`Self::open`], and changes nothing.
+    pub async fn read() -> Result<Arc<Self>, String> {
         let docker = connect::engine().await?;
         let (own_id, name) = connect::own_container(&docker).await?;
         let project = Mutex::new(Project::new(own_id, connect::is_podman(&docker).await));
@@ -119,7 +130,7 @@ impl Compose {
             while let Some(event) = past.next().await {
                 compose.project.lock().note(&event?);
             }
-            compose.clean_up().await
+            Ok(())
         };
         read.await.map_err(|error| format!("the container engine says: {}", describe(&error)))?;
         compose.project.lock().publish();

@@ -70,6 +70,9 @@ _wardkeep() {
             wardkeep,proxy)
                 cmd="wardkeep__subcmd__proxy"
                 ;;
+            wardkeep,requests)
+                cmd="wardkeep__subcmd__requests"
+                ;;
             wardkeep,restart)
                 cmd="wardkeep__subcmd__restart"
                 ;;
@@ -99,6 +102,9 @@ _wardkeep() {
                 ;;
             wardkeep,up)
                 cmd="wardkeep__subcmd__up"
+                ;;
+            wardkeep,upgrade)
+                cmd="wardkeep__subcmd__upgrade"
                 ;;
             wardkeep,ward)
                 cmd="wardkeep__subcmd__ward"
@@ -226,6 +232,9 @@ _wardkeep() {
             wardkeep__subcmd__help,proxy)
                 cmd="wardkeep__subcmd__help__subcmd__proxy"
                 ;;
+            wardkeep__subcmd__help,requests)
+                cmd="wardkeep__subcmd__help__subcmd__requests"
+                ;;
             wardkeep__subcmd__help,restart)
                 cmd="wardkeep__subcmd__help__subcmd__restart"
                 ;;
@@ -255,6 +264,9 @@ _wardkeep() {
                 ;;
             wardkeep__subcmd__help,up)
                 cmd="wardkeep__subcmd__help__subcmd__up"
+                ;;
+            wardkeep__subcmd__help,upgrade)
+                cmd="wardkeep__subcmd__help__subcmd__upgrade"
                 ;;
             wardkeep__subcmd__help,ward)
                 cmd="wardkeep__subcmd__help__subcmd__ward"
@@ -644,7 +656,7 @@ _wardkeep() {
 
     case "${cmd}" in
         wardkeep)
-            opts="-o -v -h -V --supervisor --output --tls-dir --timeout --log-format --verbose --help --version up init serve proxy status graph top web node ward group config deploy error explain events call job tls store join health completions man-pages copy-to show start stop restart help"
+            opts="-o -v -h -V --supervisor --output --tls-dir --timeout --log-format --verbose --help --version up init serve proxy status graph top web node ward group config deploy upgrade requests error explain events call job tls store join health completions man-pages copy-to show start stop restart help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 1 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -1014,7 +1026,7 @@ _wardkeep() {
             return 0
             ;;
         wardkeep__subcmd__deploy)
-            opts="-l -y -o -v -h --node --label --undo --further --accept-changes --diff --expect-change --shadow --requests --calls --within --warm-up --allow-unproven --share-volumes --watch --release --reason --detach --yes --supervisor --output --tls-dir --timeout --log-format --verbose --help"
+            opts="-l -y -o -v -h --node --label --undo --further --accept-changes --diff --expect-change --shadow --requests --calls --within --warm-up --allow-unproven --image --share-volumes --watch --release --reason --detach --yes --supervisor --output --tls-dir --timeout --log-format --verbose --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -1053,6 +1065,10 @@ _wardkeep() {
                     return 0
                     ;;
                 --warm-up)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --image)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
@@ -1792,7 +1808,7 @@ _wardkeep() {
             return 0
             ;;
         wardkeep__subcmd__help)
-            opts="up init serve proxy status graph top web node ward group config deploy error explain events call job tls store join health completions man-pages copy-to show start stop restart help"
+            opts="up init serve proxy status graph top web node ward group config deploy upgrade requests error explain events call job tls store join health completions man-pages copy-to show start stop restart help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -2407,6 +2423,20 @@ _wardkeep() {
             COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
             return 0
             ;;
+        wardkeep__subcmd__help__subcmd__requests)
+            opts=""
+            if [[ ${cur} == -* || ${COMP_CWORD} -eq 3 ]] ; then
+                COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
+                return 0
+            fi
+            case "${prev}" in
+                *)
+                    COMPREPLY=()
+                    ;;
+            esac
+            COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
+            return 0
+            ;;
         wardkeep__subcmd__help__subcmd__restart)
             opts=""
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 3 ]] ; then
@@ -2688,6 +2718,20 @@ _wardkeep() {
             return 0
             ;;
         wardkeep__subcmd__help__subcmd__up)
+            opts=""
+            if [[ ${cur} == -* || ${COMP_CWORD} -eq 3 ]] ; then
+                COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
+                return 0
+            fi
+            case "${prev}" in
+                *)
+                    COMPREPLY=()
+                    ;;
+            esac
+            COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
+            return 0
+            ;;
+        wardkeep__subcmd__help__subcmd__upgrade)
             opts=""
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 3 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
@@ -4130,7 +4174,7 @@ _wardkeep() {
             return 0
             ;;
         wardkeep__subcmd__proxy)
-            opts="-I -n -v -o -h --config --listen --directory --member --workers --member-tls --member-ca --member-cert --member-key --member-server-name --affinity --service --safe --idempotent --proto --proto-path --policy --attempts --service-config --http-listen --web-listen --allow-origin --allow-credentials --token-file --name --insecure --check --protocol --once --trusted-proxy --sticky --loose-affinity --probe --http2 --log-format --verbose --supervisor --output --tls-dir --timeout --help"
+            opts="-I -n -v -o -h --config --listen --directory --member --workers --member-tls --member-ca --member-cert --member-key --member-server-name --affinity --service --safe --idempotent --proto --proto-path --policy --attempts --observe --service-config --http-listen --web-listen --allow-origin --allow-credentials --token-file --name --insecure --check --protocol --once --trusted-proxy --sticky --loose-affinity --probe --http2 --access-log --access-log-format --log-queries --log-format --verbose --supervisor --output --tls-dir --timeout --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -4252,6 +4296,14 @@ _wardkeep() {
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
+                --access-log)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --access-log-format)
+                    COMPREPLY=($(compgen -W "json combined" -- "${cur}"))
+                    return 0
+                    ;;
                 --log-format)
                     COMPREPLY=($(compgen -W "text json" -- "${cur}"))
                     return 0
@@ -4274,6 +4326,68 @@ _wardkeep() {
                     ;;
                 --timeout)
                     COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                *)
+                    COMPREPLY=()
+                    ;;
+            esac
+            COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
+            return 0
+            ;;
+        wardkeep__subcmd__requests)
+            opts="-f -n -o -v -h --follow --failed --slow --slower-than --hedged --would-have --route --since --limit --proxy --supervisor --output --tls-dir --timeout --log-format --verbose --help"
+            if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
+                COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
+                return 0
+            fi
+            case "${prev}" in
+                --slower-than)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --route)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --since)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --limit)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                -n)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --proxy)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --supervisor)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --output)
+                    COMPREPLY=($(compgen -W "table wide json jsonl name" -- "${cur}"))
+                    return 0
+                    ;;
+                -o)
+                    COMPREPLY=($(compgen -W "table wide json jsonl name" -- "${cur}"))
+                    return 0
+                    ;;
+                --tls-dir)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --timeout)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --log-format)
+                    COMPREPLY=($(compgen -W "text json" -- "${cur}"))
                     return 0
                     ;;
                 *)
@@ -4420,7 +4534,7 @@ _wardkeep() {
             return 0
             ;;
         wardkeep__subcmd__serve__subcmd__node)
-            opts="-v -o -h --config --listen --token-file --name --insecure --check --log-format --verbose --supervisor --output --tls-dir --timeout --help"
+            opts="-v -o -h --config --listen --token-file --name --observe --insecure --check --log-format --verbose --supervisor --output --tls-dir --timeout --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 3 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -5506,7 +5620,7 @@ _wardkeep() {
             return 0
             ;;
         wardkeep__subcmd__up)
-            opts="-I -v -o -h --docker --listen --copies --workers --stop-first --name --safe --idempotent --proto --proto-path --http-listen --config --check --affinity --protocol --once --trusted-proxy --sticky --loose-affinity --probe --http2 --log-format --verbose --supervisor --output --tls-dir --timeout --help"
+            opts="-I -v -o -h --docker --listen --copies --workers --stop-first --observe --name --safe --idempotent --proto --proto-path --http-listen --config --check --affinity --protocol --once --trusted-proxy --sticky --loose-affinity --probe --http2 --access-log --access-log-format --log-queries --log-format --verbose --supervisor --output --tls-dir --timeout --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -5576,6 +5690,14 @@ _wardkeep() {
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
+                --access-log)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --access-log-format)
+                    COMPREPLY=($(compgen -W "json combined" -- "${cur}"))
+                    return 0
+                    ;;
                 --log-format)
                     COMPREPLY=($(compgen -W "text json" -- "${cur}"))
                     return 0
@@ -5598,6 +5720,48 @@ _wardkeep() {
                     ;;
                 --timeout)
                     COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                *)
+                    COMPREPLY=()
+                    ;;
+            esac
+            COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
+            return 0
+            ;;
+        wardkeep__subcmd__upgrade)
+            opts="-y -o -v -h --reason --detach --yes --supervisor --output --tls-dir --timeout --log-format --verbose --help"
+            if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
+                COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
+                return 0
+            fi
+            case "${prev}" in
+                --reason)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --supervisor)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --output)
+                    COMPREPLY=($(compgen -W "table wide json jsonl name" -- "${cur}"))
+                    return 0
+                    ;;
+                -o)
+                    COMPREPLY=($(compgen -W "table wide json jsonl name" -- "${cur}"))
+                    return 0
+                    ;;
+                --tls-dir)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --timeout)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --log-format)
+                    COMPREPLY=($(compgen -W "text json" -- "${cur}"))
                     return 0
                     ;;
                 *)

@@ -271,7 +271,7 @@ fn pattern(text: &str) -> Result<String, String> {
 #[derive(Args, Clone, Debug)]
 pub struct UpArgs {
     /// Run in a compose project, and make wards of its services that have a label such as wardkeep.http
-    #[arg(long, conflicts_with_all = ["command", "check", "protocol", "once", "safe", "idempotent"])]
+    #[arg(long, conflicts_with_all = ["command", "protocol", "once", "safe", "idempotent"])]
     pub docker: bool,
     /// Address for callers. It may be public [default: 127.0.0.1:7600, or a free port]
     #[arg(long, value_name = "ADDR", env = "WARDKEEP_LISTEN", hide_env_values = true)]

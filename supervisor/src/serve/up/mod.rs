@@ -68,8 +68,11 @@ const ECHO: Duration = Duration::from_millis(300);
 /// See [`ServeError`].
 pub fn up(args: UpArgs, global: Global, log_args: &LogArgs) -> LocalBoxFuture<'_, Result<(), ServeError>> {
     Box::pin(async move {
-        let compose =
-            if args.docker { Some(Compose::open().await.map_err(ServeError::Usage)?) } else { None };
+        let compose = match (args.docker, args.check) {
+            (false, _) => None,
+            (true, false) => Some(Compose::open().await.map_err(ServeError::Usage)?),
+            (true, true) => Some(Compose::read().await.map_err(ServeError::Usage)?),
+        };
         let mut source = flags::source(&args).map_err(ServeError::Usage)?;
         source.services = compose.as_ref().map(docker::services);
         let (handover, mut settings) = Handover::read(&source).map_err(ServeError::Usage)?;

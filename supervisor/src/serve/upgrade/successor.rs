@@ -2,6 +2,7 @@
 
 use std::{
     env,
+    ffi::OsString,
     io::{self, Write as _},
     os::unix::{net::UnixStream as StdStream, process::CommandExt as _},
     path::Path,
@@ -9,6 +10,7 @@ use std::{
     time::Duration,
 };
 
+use clap::Parser as _;
 use tokio::{
     io::{AsyncBufReadExt as _, AsyncReadExt as _, BufReader},
     net::UnixStream,
@@ -16,6 +18,8 @@ use tokio::{
     time::timeout,
 };
 use wardkeep_server::upgrade::{PREDECESSOR, READY, exit, files::Manifest};
+
+use crate::cli::args::{self, Cli, understood};
 
 /// It works even if the file has been replaced.
 pub(super) const SAME_PROGRAM: &str = "/proc/self/exe";
@@ -54,13 +58,26 @@ pub(in crate::serve) fn pass_check() {
     }
 }
 
+/// Adds `--check` to a command line. At its end, that could be an argument of the user's program.
+fn with_check(mut words: Vec<OsString>) -> Vec<OsString> {
+    let of_user = match Cli::try_parse_from(understood(words.clone())).map(|cli| cli.command) {
+        Ok(args::Command::Up(up)) => up.command.len(),
+        _ => 0,
+    };
+    let own = &words[..words.len() - of_user];
+    let end = own.iter().position(|word| word == "--").unwrap_or(own.len());
+    words.insert(end, "--check".into());
+    words
+}
+
 /// Has a program check the files. The error says in one line what is wrong.
 pub(super) async fn check(program: &Path) -> Result<(), String> {
-    let mut args = Vec::from_iter(env::args_os().skip(1));
-    // What follows `--` is the user's command.
-    args.insert(args.iter().position(|arg| arg == "--").unwrap_or(args.len()), "--check".into());
     let mut command = tokio::process::Command::new(program);
-    command.args(args).env(QUESTION, "1").stdin(Stdio::null()).kill_on_drop(true);
+    command
+        .args(with_check(env::args_os().collect()).iter().skip(1))
+        .env(QUESTION, "1")
+        .stdin(Stdio::null())
+        .kill_on_drop(true);
 
     let unfit = |how: String| format!("{} {how}; install wardkeep there again", program.display());
     let ended = timeout(CHECK_TIMEOUT, command.output())
@@ -69,7 +86,9 @@ pub(super) async fn check(program: &Path) -> Result<(), String> {
         .map_err(|error| unfit(format!("cannot be executed: {error}")))?;
     if !ended.status.success() {
         let said = String::from_utf8_lossy(&ended.stderr);
-        return Err(match said.lines().rfind(|line| !line.trim().is_empty()) {
+        // A wrong flag is followed by the usage, and a wrong file may follow warnings.
+        let of_flags = said.lines().find_map(|line| line.strip_prefix("error: "));
+        return Err(match of_flags.or_else(|| said.lines().rfind(|line| !line.trim().is_empty())) {
             Some(line) => line.trim_start_matches("wardkeep: ").to_owned(),
             None => unfit(format!("ended with {}", ended.status)),
         });
@@ -120,5 +139,26 @@ impl Successor {
         let _ = child.kill();
         let _ = timeout(EXIT_TIMEOUT, spawn_blocking(move || child.wait())).await;
         Err(why)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_flag_of_a_check_never_goes_to_the_users_program() {
+        for line in [
+            "wardkeep proxy --check",
+            "wardkeep u --copies 2 --check -- npm start -- -x",
+            "wardkeep up --copies 2 --check python app.py",
+            "wardkeep -v up --check npm start -- -x",
+        ] {
+            let words = || line.split(' ').map(OsString::from);
+            assert_eq!(
+                with_check(words().filter(|word| word != "--check").collect()),
+                Vec::from_iter(words())
+            );
+        }
     }
 }
