@@ -18,10 +18,12 @@ import uuid
 
 import grpc
 
-from check import ERROR_ID_KEY, PATIENCE, SERVICE, Failed, Peer, expect, generate, read_well_formed, require
+from check import ERROR_ID_KEY, SERVICE, Failed, Peer, expect, generate, read_well_formed, require
 
 CALLS = 500 if os.environ.get("WARDKEEP_LONG") == "1" else 20
 IN_FLIGHT = 16
+# In a debug build on a busy machine, so many errors of 1 MiB at once can take more than 10 s.
+PATIENCE = 60
 KB = 1024
 SIBLINGS = 200
 # Duration of the sibling calls. Some errors must arrive while all siblings are in progress.
