@@ -35,9 +35,7 @@ use wardkeep_server::{
     http2::{self, Listener},
     peer::Peer,
     services::Services,
-    systemd,
-    upgrade::{self, listeners},
-    web_port,
+    systemd, upgrade, web_port,
 };
 use wardkeep_tls::authority::AuthorityFile;
 
@@ -127,7 +125,7 @@ impl SupervisorBuilder {
 }
 
 async fn open(name: &str, address: &str, insecure: bool) -> Result<(TcpListener, SocketAddr), Error> {
-    let listener = listeners::open(name, address, insecure).await?;
+    let listener = http2::inherit_or_open(name, address, insecure).await?;
     let cannot = |source| SupervisorError::CannotListen { address: address.to_owned(), source };
     listener.set_nonblocking(true).map_err(cannot)?;
     let address = listener.local_addr().map_err(cannot)?;

@@ -31,11 +31,11 @@ use wardkeep_server::{
     error::ServerError,
     error_buffer::ErrorBuffer,
     health::Health,
-    http2::{Ending, Limits, resolve},
+    http2::{Ending, Limits, inherit_or_open, resolve},
     process_state::raise_file_limit,
     services::Services,
     systemd::Systemd,
-    upgrade::{files, first_process, listeners},
+    upgrade::{files, first_process},
     well_formed::Place,
     wire,
 };
@@ -357,7 +357,7 @@ impl NodeBuilder {
                 files::keep(LISTENER, &listener).map_err(cannot)?;
                 listener
             }
-            None => listeners::open(LISTENER, address, self.insecure || self.tls.is_some()).await?,
+            None => inherit_or_open(LISTENER, address, self.insecure || self.tls.is_some()).await?,
         };
         self.inheritance = Box::pin(Inheritance::take()).await.map(Box::new);
         let mut node = self.listen_on(listener)?;

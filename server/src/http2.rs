@@ -354,6 +354,22 @@ pub async fn open(address: &str, insecure: bool) -> Result<StdListener, Error> {
     StdListener::bind(resolved.as_slice()).map_err(cannot).map_err(Error::from)
 }
 
+/// Like [`open`], for a port that stays open through an upgrade, under this name.
+#[doc(hidden)]
+pub async fn inherit_or_open(name: &str, address: &str, insecure: bool) -> Result<StdListener, Error> {
+    let cannot = |source| ServerError::CannotListen { address: address.to_owned(), source };
+    let listener = match upgrade::files::take_named(name).map(StdListener::from) {
+        Some(inherited) => {
+            // The settings that allowed its address may be gone.
+            resolve(&inherited.local_addr().map_err(cannot)?.to_string(), insecure).await?;
+            inherited
+        }
+        None => open(address, insecure).await?,
+    };
+    upgrade::files::keep(name, &listener).map_err(cannot)?;
+    Ok(listener)
+}
+
 /// Resolves an address.
 ///
 /// # Errors

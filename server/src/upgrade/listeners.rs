@@ -2,37 +2,21 @@
 
 use std::{
     io,
-    net::{Shutdown, SocketAddr, TcpListener as StdListener},
+    net::{Shutdown, SocketAddr},
 };
 
 use nix::sys::socket::{setsockopt, sockopt::ReusePort};
 use socket2::Socket;
 use tokio::net::{TcpListener, TcpSocket, lookup_host};
-use wardkeep_proto::{Error, sync::Mutex};
+use wardkeep_proto::sync::Mutex;
 
 use super::files;
-use crate::{error::ServerError, http2};
 
 /// The kernel lowers it to its own limit.
 const BACKLOG: u32 = 4_096;
 
 /// Listeners of the predecessor whose address has changed.
 static MOVED: Mutex<Vec<Socket>> = Mutex::new(Vec::new());
-
-/// Like [`http2::open`], for a port whose address cannot change.
-pub async fn open(name: &str, address: &str, insecure: bool) -> Result<StdListener, Error> {
-    let cannot = |source| ServerError::CannotListen { address: address.to_owned(), source };
-    let listener = match files::take_named(name).map(StdListener::from) {
-        Some(inherited) => {
-            // The settings that allowed its address may be gone.
-            http2::resolve(&inherited.local_addr().map_err(cannot)?.to_string(), insecure).await?;
-            inherited
-        }
-        None => http2::open(address, insecure).await?,
-    };
-    files::keep(name, &listener).map_err(cannot)?;
-    Ok(listener)
-}
 
 /// For a port that may have any address. `bind` is only awaited if no listener was inherited.
 pub async fn inherit_or(
