@@ -7,7 +7,7 @@ use std::{os::unix::process::CommandExt as _, process::Command, sync::OnceLock};
 use nix::{
     sys::{
         resource::{Resource::RLIMIT_NOFILE, getrlimit, setrlimit},
-        signal::SigSet,
+        signal::{SaFlags, SigAction, SigHandler, SigSet, Signal, sigaction},
         stat::{Mode, umask},
     },
     unistd::{Gid, Uid, setgid, setgroups, setsid, setuid},
@@ -100,6 +100,25 @@ pub fn switch_user(command: &mut Command, user: Uid, group: Gid, groups: Vec<Gid
     };
     // SAFETY: between fork and exec, the closure must neither allocate nor lock. It only makes system calls.
     unsafe { command.pre_exec(switch) };
+}
+
+/// Keeps these signals pending from now on, for the next image of this process. Call it on the thread that will exec.
+///
+/// Blocking them only there is not enough: other threads would take them, until the exec has ended those.
+pub fn defer_signals(signals: &[Signal]) -> nix::Result<()> {
+    /// Blocks the signal in the thread that has got it, and sends it again.
+    extern "C" fn defer(signal: libc::c_int, _: *mut libc::siginfo_t, context: *mut libc::c_void) {
+        // SAFETY: the kernel passes the thread's context, whose mask it restores afterwards. All three calls are async-signal-safe.
+        unsafe {
+            libc::sigaddset(&raw mut (*context.cast::<libc::ucontext_t>()).uc_sigmask, signal);
+            libc::kill(libc::getpid(), signal);
+        }
+    }
+
+    SigSet::from_iter(signals.iter().copied()).thread_block()?;
+    let action = SigAction::new(SigHandler::SigAction(defer), SaFlags::SA_RESTART, SigSet::empty());
+    // SAFETY: the handler touches no shared state.
+    signals.iter().try_for_each(|signal| unsafe { sigaction(*signal, &action) }.map(drop))
 }
 
 /// Files that this process has opened itself are marked already. Those that it has inherited are not.

@@ -163,6 +163,18 @@ def kills(site):
         print(f"  {role}: it went on {survived} times, and left nothing behind {12 - survived} times", flush=True)
 
 
+def signals_around_the_exec(site):
+    """The first process executes itself 250 ms after its last request. No SIGTERM may get lost around then."""
+    for milliseconds in [*range(240, 270, 2), 1000]:
+        first = site.spawn(site.installed, "proxy", "--config", "http.toml", "--listen", "127.0.0.1:0")
+        for text, then in ("proxy up", signal.SIGUSR2), ("finishing the calls", signal.SIGTERM):
+            site.write("log", "")
+            until(lambda text=text: text in site.read("log"), text, 60, 0.001)
+            time.sleep(milliseconds / 1000)
+            first.send_signal(then)
+        assert first.wait(30) == 0
+
+
 def newest(site):
     def started_at(pid):
         with contextlib.suppress(OSError), open(f"/proc/{pid}/stat") as stat:
@@ -180,6 +192,7 @@ for trouble, kinds in [
     (launched_node, [Up]),
     (programs_die_meanwhile, [Up, Node]),
     (other_version, [Up, Node]),
+    (signals_around_the_exec, [Proxy]),
     (kills, [Up, Node]),
 ]:
     for kind in kinds:

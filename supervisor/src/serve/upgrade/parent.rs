@@ -19,9 +19,10 @@ use nix::{
     sys::socket::{MsgFlags, recv},
     unistd::Pid,
 };
-use tokio::{io::Interest, net::UnixStream, signal::unix::SignalKind, time::sleep};
+use tokio::{io::Interest, net::UnixStream, signal::unix::SignalKind, task::spawn_blocking, time::sleep};
 use wardkeep_server::{
     log_queue,
+    process_state::defer_signals,
     systemd::Systemd,
     upgrade::{
         exit,
@@ -45,8 +46,8 @@ const HANDOVER: &str = "X_HANDOVER=1";
 const DAEMON: &str = "daemon";
 const MESSAGES: &str = "messages";
 
-/// A signal that arrives during an exec is lost. They are most likely right after an upgrade, so the exec waits this long.
-const EXEC_DELAY: Duration = Duration::from_secs(1);
+/// Before an exec: the time to pass on signals that the runtime has caught already.
+const LAST_SIGNALS: Duration = Duration::from_millis(250);
 
 #[derive(Default)]
 pub(super) struct Parent {
@@ -96,13 +97,20 @@ impl Parent {
         drop(successor);
 
         if first_process::is_this() {
+            let ready_for_exec = async {
+                finished.await;
+                log_queue::flush();
+                let _ = defer_signals(&PASSED_ON);
+                sleep(LAST_SIGNALS).await;
+            };
             tokio::select! {
+                biased;
                 never = self.watch_daemon() => match never {},
-                _ = futures_util::future::join(finished, sleep(EXEC_DELAY)) => {}
+                () = ready_for_exec => {}
             }
-            log_queue::flush();
             let error = self.shrink();
             tracing::warn!(%error, "the first process keeps its memory");
+            self.take_deferred_signals();
             return self.watch_daemon().await;
         }
 
@@ -114,6 +122,13 @@ impl Parent {
         }
         log_queue::flush();
         std::process::exit(0)
+    }
+
+    /// Passes on the signals that all threads block.
+    fn take_deferred_signals(&mut self) {
+        let next =
+            async |()| Some((spawn_blocking(|| SigSet::from_iter(PASSED_ON).wait()).await.ok()?.ok()?, ()));
+        self.signals.push(stream::unfold((), next).boxed());
     }
 
     async fn watch_daemon(&mut self) -> Infallible {
@@ -178,8 +193,6 @@ impl Parent {
         }
         self.messages.iter().for_each(|messages| manifest.add_file(MESSAGES, messages));
         let mut command = command(SAME_PROGRAM.as_ref());
-        // They wait until the next image has handlers.
-        let _ = SigSet::from_iter(PASSED_ON).thread_block();
         manifest.pass_to(&mut command).err().unwrap_or_else(|| command.exec())
     }
 }
@@ -195,8 +208,7 @@ pub fn continue_if_parent() -> io::Result<()> {
         let mut parent =
             Parent { messages: Some(UnixStream::from_std(messages.into())?), daemon, ..Parent::default() };
         parent.keeps_zombies = files::take_note(HANDOVER).is_some();
-        parent.catch(&PASSED_ON)?;
-        SigSet::from_iter(PASSED_ON).thread_unblock()?;
+        parent.take_deferred_signals();
         match parent.watch_daemon().await {}
     })
 }
