@@ -121,6 +121,18 @@ async fn call_often(channel: &Replicated, times: usize, at_a_time: usize) {
     assert_eq!(failed.into_inner(), 0);
 }
 
+/// Calls at least `times` times, and until each of two members has its four connections. Those open only while calls pile up,
+/// which depends on the scheduler. Returns the number of calls.
+async fn warm_up(channel: &Replicated, times: usize, at_a_time: usize) -> usize {
+    let mut made = 0;
+    while made < times || channel.stats().connections < 8 {
+        assert!(made < times + 50_000, "{:?}", channel.stats());
+        call_often(channel, 512, at_a_time).await;
+        made += 512;
+    }
+    made
+}
+
 /// A reply of about 100 bytes.
 fn reply(name: &str) -> Fleet {
     let supervisor = Supervisor { machine: name.to_owned(), version: "v".repeat(88), ..Default::default() };
@@ -228,8 +240,8 @@ async fn losers_cost_nothing(in_flight: usize, in_band: bool) {
     let channel = channel.connect_timeout(PATIENT).build().unwrap();
     within(operator(&channel).list_errors(ListErrorsRequest::default())).await.unwrap();
 
-    // After a quarter of the calls, connections, tables and the allocator have reached their size.
-    call_often(&channel, calls / 4, in_flight).await;
+    // After a quarter of the calls, tables and the allocator have reached their size.
+    let early = warm_up(&channel, calls / 4, in_flight).await;
     let settled = async || {
         while ring.over.load(SeqCst) < channel.stats().cancelled as usize || channel.stats().lingering > 0 {
             tokio::task::yield_now().await;
@@ -238,7 +250,9 @@ async fn losers_cost_nothing(in_flight: usize, in_band: bool) {
     within(settled()).await;
     let metrics = Handle::current().metrics();
     let (memory, tasks) = (resident(), metrics.num_alive_tasks());
-    call_often(&channel, calls - calls / 4, in_flight).await;
+    let later = calls - calls / 4;
+    call_often(&channel, later, in_flight).await;
+    let calls = early + later;
     within(settled()).await;
 
     let stats = channel.stats();
@@ -291,8 +305,9 @@ async fn close_races_close_no_connection() {
     let channel =
         builder(vec![a.member("a"), b.member("b")]).policy(ReplicationPolicy::All(2)).hedging_limits(limits);
     let channel = channel.connect_timeout(PATIENT).build().unwrap();
-    let calls = calls();
-    call_often(&channel, calls, 64).await;
+    let early = warm_up(&channel, 0, 64).await;
+    call_often(&channel, calls(), 64).await;
+    let calls = early + calls();
     assert_eq!((a.accepted.load(SeqCst), b.accepted.load(SeqCst)), (4, 4));
     assert_eq!(channel.stats().wins.values().sum::<u64>() as usize, calls);
     assert_eq!(channel.stats().cancelled as usize, calls);
