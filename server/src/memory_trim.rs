@@ -3,7 +3,7 @@
 
 /// Returns free memory to the system, as far as the allocator can. This may take a while.
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
-pub(crate) fn trim() {
+pub fn trim() {
     #[allow(
         unsafe_code,
         reason = "the declaration is that of malloc_trim(3), which any thread may call at any time"
@@ -18,4 +18,4 @@ pub(crate) fn trim() {
 
 /// Other allocators do this on their own.
 #[cfg(not(all(target_os = "linux", target_env = "gnu")))]
-pub(crate) fn trim() {}
+pub fn trim() {}

@@ -11,7 +11,7 @@ use tokio::{task::JoinSet, time::Instant};
 #[cfg(feature = "symbols")]
 use wardkeep_proto::error::symbols::Symbols;
 use wardkeep_proto::{error::is_of_this_build, v1};
-use wardkeep_server::error_buffer::ErrorBuffer;
+use wardkeep_server::{error_buffer::ErrorBuffer, memory_trim};
 
 /// Stands in for the debug information of the binary, which is read only with the feature `symbols`.
 #[cfg(not(feature = "symbols"))]
@@ -50,7 +50,11 @@ impl Symbolizer {
     pub(crate) fn sweep(&mut self) {
         if let Some(old) = self.symbols.take_if(|(_, used)| used.elapsed() >= SYMBOLS_IDLE_TIMEOUT) {
             // This may take milliseconds.
-            tokio::task::spawn_blocking(move || drop(old));
+            tokio::task::spawn_blocking(move || {
+                drop(old);
+                // The next thread that reads it may have another arena, and could not reuse this memory.
+                memory_trim::trim();
+            });
         }
     }
 

@@ -125,6 +125,6 @@ with Soaked(args.wardkeep) as started:
     found, measured = soak(started, args.minutes * 60 // args.every, args.every)
     first = statistics.median(measured[: len(EVENTS)])
     last = statistics.median(measured[-len(EVENTS) :])
-    print(f"median memory in the first round {first:.1f} MiB, in the last {last:.1f} MiB")
+    print(f"median memory in the first round {first:.1f} MiB, in the last {last:.1f}, at most {max(measured):.1f}")
     assert not found, found
-    assert last <= first * 1.25
+    assert last <= first * 1.25 and max(measured) <= first * 1.5
