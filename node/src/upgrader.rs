@@ -31,6 +31,9 @@ pub struct Upgrader {
 }
 
 impl Upgrader {
+    /// The note with the text of the node's file. A later edit must not count as applied.
+    pub const FILE_NOTE: &str = "file";
+
     /// `program` is the version of this one.
     pub fn of(node: &mut Node, program: &str) -> Self {
         let (sender, orders) = mpsc::channel(1);
@@ -55,12 +58,17 @@ impl Upgrader {
     }
 
     /// Begins a handover, and waits for what is in its way if that may pass. Also returns the longest grace of a ward.
+    /// `read_text` reads the node's file, if it has one.
     ///
     /// # Errors
     /// Says in one line why not. Nothing has changed then.
-    pub async fn begin(&self) -> Result<(Manifest, Duration), String> {
+    pub async fn begin(
+        &self,
+        read_text: impl Fn() -> Result<Option<String>, String>,
+    ) -> Result<(Manifest, Duration), String> {
         let asked_at = Instant::now();
         loop {
+            let text = read_text()?;
             let read = self.read.clone();
             let file = spawn_blocking(move || read.map(|read| read()).transpose());
             let file = file.await.map_err(|error| error.to_string())??;
@@ -68,7 +76,12 @@ impl Upgrader {
             let (answer, answered) = oneshot::channel();
             self.send(UpgradeStep::Begin { file, asked_at, answer }).await;
             match answered.await.map_err(|_| ENDED)? {
-                Ok(begun) => return Ok(begun),
+                Ok((mut manifest, grace)) => {
+                    if let Some(text) = text {
+                        manifest.add_note(Self::FILE_NOTE, text);
+                    }
+                    return Ok((manifest, grace));
+                }
                 Err(Obstacle::Passing(_)) if asked_at.elapsed() < upgrade::GRACE => sleep(RETRY_PAUSE).await,
                 Err(Obstacle::Passing(why) | Obstacle::Lasting(why)) => return Err(why),
             }

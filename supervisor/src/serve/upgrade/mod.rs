@@ -47,9 +47,6 @@ const TARGET: &str = "wardkeep::upgrade";
 /// The note that tells a successor why it runs the old program.
 const FAILURE: &str = "failure";
 
-/// The note with the text of the node's file. A later edit must not count as applied.
-const FILE: &str = "file";
-
 /// A successor has opened all its ports so long after it has taken over.
 const LAST_PORTS: Duration = Duration::from_millis(200);
 
@@ -148,7 +145,7 @@ impl Upgrades {
     }
 
     /// Finds all that can be known in advance. If it fails, nothing has changed.
-    async fn begin(&mut self, daemon: &impl Daemon, order: UpgradeOrder) -> Result<Handover, String> {
+    async fn begin(&mut self, daemon: &impl Daemon, order: UpgradeOrder) -> Result<Prepared, String> {
         let cannot = |error| format!("cannot prepare the upgrade: {error}");
         let program = if order.same_program {
             SAME_PROGRAM.into()
@@ -160,21 +157,18 @@ impl Upgrades {
         self.parent.prepare().map_err(cannot)?;
 
         let (manifest, of_wards) = match &self.node {
-            Some(node) => node.begin().await?,
+            Some(node) => node.begin(|| self.file.as_deref().map(input::file).transpose()).await?,
             None => (upgrade::begin_handover().ok_or("it is stopping")?, Duration::ZERO),
         };
-        Ok(Handover { program, manifest, grace: self.grace.unwrap_or(upgrade::GRACE.max(of_wards)) })
+        Ok(Prepared { program, manifest, grace: self.grace.unwrap_or(upgrade::GRACE.max(of_wards)) })
     }
 
     /// Returns only if this process goes on.
-    async fn hand_over(&mut self, daemon: &impl Daemon, handover: Handover) -> Result<Infallible, String> {
-        let Handover { program, mut manifest, grace } = handover;
+    async fn hand_over(&mut self, daemon: &impl Daemon, prepared: Prepared) -> Result<Infallible, String> {
+        let Prepared { program, mut manifest, grace } = prepared;
         first_process::become_predecessor();
         first_process::add_to(&mut manifest);
         manifest.add_kept_files();
-        if let Some(file) = &self.file {
-            manifest.add_note(FILE, input::file(file)?);
-        }
         if self.node.is_some() {
             self.parent.begin_handover_of_node();
         }
@@ -214,7 +208,8 @@ impl Upgrades {
     }
 }
 
-struct Handover {
+/// An upgrade that has passed its checks.
+struct Prepared {
     program: PathBuf,
     manifest: Manifest,
     grace: Duration,
@@ -241,7 +236,7 @@ async fn go_back(manifest: &Manifest) -> Successor {
 
 /// The text with which a node starts.
 pub(super) fn text_at_start(file: &Path) -> Result<String, String> {
-    files::take_text(FILE).map_or_else(|| input::file(file), Ok)
+    files::take_text(Upgrader::FILE_NOTE).map_or_else(|| input::file(file), Ok)
 }
 
 /// Call it when a part of a daemon has ended.
