@@ -58,7 +58,7 @@ use wardkeep_server::{
     error::ServerError,
     error_buffer::ErrorBuffer,
     health::Health,
-    http2::{self, Limits, Strangers},
+    http2::{Limits, Strangers},
     systemd,
     upgrade::{self, GRACE, first_process, listeners},
     web_port::{self, Access},
@@ -366,11 +366,16 @@ async fn listen(
     may_be_public: bool,
 ) -> Result<TcpListener, Error> {
     let cannot = |source| ServerError::CannotListen { address: address.to_owned(), source };
-    let address = &match &inherited {
-        Some(listener) => listener.local_addr().map_err(cannot)?.to_string(),
-        None => address.to_owned(),
+    let is_inherited = inherited.is_some();
+    let listener = match inherited {
+        Some(listener) => TcpListener::from_std(listener).map_err(cannot)?,
+        None => listeners::open_or_move(what, address, address).await.map_err(cannot)?,
     };
-    if !may_be_public && http2::resolve(address, true).await?.iter().any(|it| !it.ip().is_loopback()) {
+    let bound = listener.local_addr().map_err(cannot)?;
+
+    // A name may resolve differently each time, so the rule is about the socket. No caller has been accepted yet.
+    if !may_be_public && !bound.ip().is_loopback() {
+        let address = if is_inherited { bound.to_string() } else { address.to_owned() };
         let safe = if what == WEB {
             "put a web server in front of 127.0.0.1"
         } else {
@@ -381,11 +386,6 @@ async fn listen(
         );
         return Err(NodeError::Misconfigured(why).into());
     }
-    let listener = match inherited {
-        Some(listener) => TcpListener::from_std(listener).map_err(cannot)?,
-        None => listeners::open_or_move(what, address, address).await.map_err(cannot)?,
-    };
-    let bound = listener.local_addr().map_err(cannot)?;
     tracing::info!(target: "wardkeep::proxy", "serving {what} on {bound}");
     Ok(listener)
 }

@@ -18,7 +18,7 @@ const TIME_FOR_WRITES: Duration = Duration::from_secs(7);
 /// For ordinary pages, and to send the last replies. With the start of the next container, the gap stays under 2 s.
 const TIME_FOR_THE_REST: Duration = Duration::from_millis(500);
 
-/// An extension of an HTTP request. The stop waits for it, so whoever finds that the request is safe drops it.
+/// A request extension that delays the stop while it exists. `Front` drops it early if the request is safe.
 #[derive(Clone)]
 pub(super) struct MayWrite {
     _counted: TaskTrackerToken,
