@@ -495,8 +495,14 @@ impl Pool {
     }
 
     fn launch(&mut self, run: &Arc<Run>, what: Launch) -> Result<Member, Ended> {
-        self.started += 1;
-        let (number, (orders, received)) = (self.started, watch::channel(None));
+        let number = match &what {
+            // Sessions know it by its number.
+            Launch::Adopted(copy) => copy.number,
+            _ => self.started + 1,
+        };
+        self.started = self.started.max(number);
+
+        let (orders, received) = watch::channel(None);
         let (worker, process) = run.clone().start(what, number, received, self.changed.clone())?;
         self.copies.add(&worker);
         self.processes.push(process.map(move |ended| (number, ended)).boxed());

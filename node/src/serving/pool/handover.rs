@@ -86,8 +86,6 @@ impl Pool {
 
     fn adopt_copy(&mut self, copy: CopyState) {
         let CopyState { incarnation, is_leaving, spare_ms, .. } = copy;
-        // Sessions know it by its number.
-        self.started = copy.number.saturating_sub(1);
         let Ok(mut member) = self.launch(&self.run.clone(), Launch::Adopted(Box::new(copy))) else { return };
         member.incarnation = incarnation;
 
