@@ -73,6 +73,38 @@ def file_changes_meanwhile(site):
     assert "copies 3 -> 4" in site.run("config apply -y")
 
 
+def sighup_meanwhile(site):
+    """The successor gets it, also from a process that is a successor itself."""
+    for copies in 4, 5:
+        before = set(site.programs())
+        edit = f"sed -i 's/copies = {copies - 1}/copies = {copies}/' wardkeep.toml"
+        install_script(site, f"{edit}; kill -HUP {site.daemons[0].pid}")
+        site.upgrade()
+        until(lambda before=before: before < set(site.programs()), "one more copy")
+
+
+def programs_stop_meanwhile(site):
+    """A ward that stops is waited for. A copy that leaves gets no second signal, which many take for "at once"."""
+    script = f"trap 'echo TERM >>signals; left=30' TERM; {sys.executable} app.py http slow & "
+    site.write("slow.sh", script + 'while [ "$left" != 0 ]; do sleep 0.1; left=${left:+$((left - 1))}; done')
+    others = site.read("wardkeep.toml")
+    ward = "[[ward]]\nname = 'slow'\ncommand = 'sh slow.sh'\nserve = { protocol = 'http' }\ngrace = '1m'\n"
+    site.write("wardkeep.toml", f"{others}{ward}copies = 2\n")
+    site.run("config apply -y")
+    until(lambda: "2 of 2" in site.run("ward show slow", None), "both copies")
+
+    site.write("wardkeep.toml", others + ward)
+    with concurrent.futures.ThreadPoolExecutor() as threads:
+        for command, left in ("config apply -y", 1), ("ward stop slow -y", 0):
+            site.write("signals", "")
+            threads.submit(site.run, command, None)
+            until(lambda: site.read("signals"), "the stop signal")
+            site.upgrade()
+            assert left or not site.programs("slow.sh")
+            until(lambda left=left: len(site.programs("slow.sh")) == left, "the end of the copy")
+            assert site.read("signals") == "TERM\n"
+
+
 def way_back_fails(site):
     install_script(site, "echo damaged >.wardkeep/data/epoch")
     with unnoticed(site), concurrent.futures.ThreadPoolExecutor() as threads:
@@ -188,6 +220,8 @@ for trouble, kinds in [
     (bad_programs, [Up, Node, Proxy]),
     (bad_files, [Up, Node, Proxy]),
     (file_changes_meanwhile, [Up, Node]),
+    (sighup_meanwhile, [Up, Node]),
+    (programs_stop_meanwhile, [Up, Node]),
     (way_back_fails, [Up]),
     (launched_node, [Up]),
     (programs_die_meanwhile, [Up, Node]),

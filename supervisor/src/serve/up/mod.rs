@@ -294,8 +294,15 @@ impl Up {
         shutdown: impl Future<Output = ()>,
     ) -> Result<Option<Supervisor>, ServeError> {
         let source = self.source.clone();
-        let builder = Supervisor::builder()
-            .configured(self.name_of_source(), configuration, move || Ok(source.read()?.supervisor.1));
+        let args = self.args.clone();
+        let has_tls = self.has_tls;
+        let read_again = move || {
+            let mut settings = source.read()?;
+            flags::add_to_proxy(&args, &mut settings.proxy);
+            drop(proxy::check(&settings.proxy, has_tls)?);
+            Ok(settings.supervisor.1)
+        };
+        let builder = Supervisor::builder().configured(self.name_of_source(), configuration, read_again);
 
         let mut flags = ServeSupervisor {
             http_listen: self.args.http_listen.clone(),

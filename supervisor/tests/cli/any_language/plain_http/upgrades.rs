@@ -116,6 +116,30 @@ async fn each_ward_stays_as_it_was_and_its_output_and_its_end_are_seen() {
 }
 
 #[tokio::test]
+async fn a_websocket_works_after_an_upgrade_until_the_grace_is_over() {
+    with_folder(async |folder| {
+        folder.write(&folder.web_ward("app", "[proxy]\ngrace = '5m'"));
+        let (_up, web) = folder.up_web("", 1).await;
+        let open = async || {
+            let request = "GET /echo HTTP/1.1\nHost: a\nConnection: Upgrade\nUpgrade: websocket\n\n";
+            let mut socket = Raw::open(&web.0, request).await;
+            socket.read_to("\r\n\r\n").await;
+            socket
+        };
+        let mut with_long_grace = open().await;
+        folder.write(&folder.web_ward("app", "[proxy]\ngrace = '1s'"));
+        folder.ok("upgrade").await;
+
+        let mut with_short_grace = open().await;
+        folder.ok("upgrade").await;
+        assert_eq!(with_short_grace.read_to("\0").await, "");
+        with_long_grace.send("hello\n").await;
+        assert_eq!(with_long_grace.read_to("HELLO").await, "HELLO");
+    })
+    .await;
+}
+
+#[tokio::test]
 async fn a_bad_program_a_bad_file_or_a_deploy_changes_nothing() {
     with_folder(async |folder| {
         let good = folder.web_ward("app", "");
@@ -161,6 +185,9 @@ async fn changes_to_the_proxy_apply_while_it_runs_and_one_that_fails_is_taken_ba
             write(format!("listen = '{address}'\naccess_log = 'access.log'"));
             folder.ok("config apply -y").await;
             until(|| !folder.site.lines("access.log").is_empty()).await;
+
+            write(format!("listen = '{address}'\naccess_log = 'missing/access.log'"));
+            folder.fails("config apply --dry-run", 2, "the folder of the access log is missing").await;
 
             let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
             write(format!("listen = '{}'", taken.local_addr().unwrap()));
