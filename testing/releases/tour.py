@@ -68,9 +68,10 @@ class Tour:
         self.seen: dict[str, set[str]] = {topic: set() for topic in TOPICS}
         self.has_jobs, self.has_proxy = lab.has("job"), lab.has("proxy")
         self.has_deploys = lab.has("deploy")
+        self.has_requests = lab.has("requests")
         self.http, self.proxy_http, self.proxy_web = lab.address(), lab.address(), lab.address()
-        # Values that differ from run to run. Steps name them in braces.
-        self.names = {"nowhere": lab.address()}
+        # Values that differ from run to run. Steps name them in braces. Early releases record no request.
+        self.names = {"nowhere": lab.address(), "request": "ffffffff"}
 
     def note(self, text: str, format: str = "json") -> set[str]:
         """Notes the fields of documents, and returns their schemas."""
@@ -117,6 +118,8 @@ class Tour:
             call = f"""call test.Worker/Read '"x"' --address http://{self.names["proxy"]}"""
             wait_for("a call through the proxy", lambda: lab.attempt(call).returncode == 0)
             self.seen["routes"] |= web.grpc_web(self.proxy_web)
+        if self.has_requests:
+            self.names["request"] = wait_for("a recorded request", self.newest_request)
         if lab.has("web"):
             self.note(wait_for("a notification", lambda: re.search(".*ward_gave_up.*\n", lab.read("notified")))[0])
         # Nodes report figures a while after the event. Early releases have no `cpu_cores`.
@@ -131,6 +134,12 @@ class Tour:
             wait_for("a call that waits", lambda: (lab.wards()["n1/worker"]["calls"] or {}).get("tenants"))
             wait_for("work in progress", lambda: lab.wards()["n1/worker"]["oldest_work_ms"])
         lab.write("n2.toml", lab.read("n2.toml") + '\ngrace = "1s"')
+
+    def newest_request(self) -> str | None:
+        """The ID of the newest request, once the proxy offers its records to the supervisor."""
+        ended = self.lab.attempt("requests -o jsonl")
+        ids = [json.loads(line)["id"] for line in ended.stdout.splitlines()]
+        return ids[-1] if ids else None
 
     def verdicts(self) -> int:
         """Waits until all nodes are healthy, and counts how often one was not. On a busy machine they can be late."""
@@ -150,6 +159,9 @@ class Tour:
         if self.has_jobs:
             lists += ["job ls", "job queues"]
             documents += ["job show {first}", "job show {invalid}", "ward show n1/worker"]
+        if self.has_requests:
+            lists += ["requests"]
+            documents += ["requests {request}", "requests ffffffff"]
         for line in lists:
             self.step(line, format="jsonl")
         for line in lists + documents:
@@ -215,6 +227,9 @@ class Tour:
         changes = ["config apply n2", "ward stop n2/steady", "ward start n2/steady", "ward restart n2/steady"]
         for line in (*changes, "node drain n2", "node undrain n2"):
             self.step(f"{line} -y")
+        if self.lab.has("upgrade"):
+            self.step("upgrade n2 -y")
+            self.step("node show n2", "after an upgrade")
         self.lab.kill("n1")
         wait_for("n1 to be missing", lambda: not self.lab.json("node show n1")["node"]["attending"])
         for line in ("node show n1", "ward restart n1/steady -y", "node restart n2 n1 -y"):

@@ -10,6 +10,7 @@ from lab import PATIENCE
 # A server does not list its routes. A release records those of these that it has.
 ROUTES = ["/", "/metrics", "/errors", "/error?name={error}", "/jobs", "/calls", "/show?name=n1/steady"]
 ROUTES += ["/show?name=n1", "/find?name=n1/steady", "/style.css", "/live.js"]
+ROUTES += ["/graph", "/requests", "/request?name={request}"]
 
 # Labels whose values are words that queries compare with.
 WORDS = {"code", "kind", "malformed", "of", "reason", "state", "to", "verdict"}
