@@ -1,17 +1,25 @@
 //! Small files that a node keeps over its restarts. They may hold secrets, so only its user can read them.
 
+mod writer;
+
 use std::{
     env, fmt,
-    fs::{self, DirBuilder, File},
+    fs::File,
     hash::Hasher as _,
-    io::{self, Write as _},
-    os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _},
+    io,
+    os::unix::fs::MetadataExt as _,
     path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
 };
 
 use wardkeep_proto::v1;
 
+use self::writer::Writer;
 use crate::fatal_requests::hasher;
+
+/// Shorter than `WatchdogSec` of the systemd units.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A hash that is the same in every release.
 pub(crate) fn digest<'a>(parts: impl IntoIterator<Item = &'a str>) -> String {
@@ -29,6 +37,7 @@ pub(crate) struct StateDir {
     dir: Option<PathBuf>,
     /// Tells this node from others.
     owner: String,
+    writer: Arc<Writer>,
 }
 
 impl StateDir {
@@ -38,52 +47,79 @@ impl StateDir {
         let of_user = || of("XDG_STATE_HOME").or_else(|| Some(env::home_dir()?.join(".local/state")));
         let default =
             || Some(of("STATE_DIRECTORY").or_else(|| Some(of_user()?.join("wardkeep")))?.join("nodes"));
-        Self { dir: given.or_else(default), owner: digest([&*node.name, &node.config_file]) }
+        Self {
+            dir: given.or_else(default),
+            owner: digest([&*node.name, &node.config_file]),
+            writer: Arc::default(),
+        }
     }
 
     pub(crate) fn file(&self, kind: &str, name: &str) -> StateFile {
-        StateFile(self.dir.as_ref().map(|dir| dir.join(format!("{kind}-{}", digest([&*self.owner, name])))))
+        let path = self.dir.as_ref().map(|dir| dir.join(format!("{kind}-{}", digest([&*self.owner, name]))));
+        StateFile { path, writer: self.writer.clone() }
+    }
+
+    /// Whether a change is still waiting for the disk.
+    pub(crate) fn is_writing(&self) -> bool {
+        self.writer.is_writing()
+    }
+
+    /// Blocks until all changes are on disk, because the node ends.
+    pub(crate) fn flush(&self) {
+        if !self.writer.wait(FLUSH_TIMEOUT) {
+            tracing::warn!(
+                "the disk does not answer, so the node may forget the last change to its releases"
+            );
+        }
     }
 }
 
-/// A file in a [`StateDir`]. `None` if there is no such folder.
+/// A file in a [`StateDir`].
 #[derive(Clone, Default)]
-pub(crate) struct StateFile(Option<PathBuf>);
+pub(crate) struct StateFile {
+    /// `None` if there is no such folder.
+    path: Option<PathBuf>,
+    writer: Arc<Writer>,
+}
 
 impl fmt::Display for StateFile {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.as_deref().unwrap_or(Path::new("a file")).display().fmt(f)
+        self.path.as_deref().unwrap_or(Path::new("a file")).display().fmt(f)
     }
 }
 
 impl StateFile {
     /// `None` if it is missing, or if another user has written it: it may name a command.
     pub(crate) fn read(&self) -> Option<Vec<u8>> {
-        let mut file = File::open(self.0.as_ref()?).ok()?;
+        let path = self.path.as_ref()?;
+        if let Some(content) = self.writer.unwritten(path) {
+            return content;
+        }
+        let mut file = File::open(path).ok()?;
         let (is_own, mut bytes) =
             (file.metadata().ok()?.uid() == nix::unistd::geteuid().as_raw(), Vec::new());
         (is_own && io::copy(&mut file, &mut bytes).is_ok()).then_some(bytes)
     }
 
-    /// Replaces the file as a whole. The error is one line.
-    pub(crate) fn write(&self, bytes: &[u8]) -> Result<(), String> {
-        let hint = "set XDG_STATE_HOME to a folder that it can write";
-        let path = self.0.as_ref().ok_or_else(|| format!("it has no home folder; {hint}"))?;
-        let write = || {
-            DirBuilder::new().recursive(true).mode(0o700).create(path.parent().unwrap_or(path))?;
-            let new = path.with_extension("new");
-            let _ = fs::remove_file(&new);
-            let mut file = File::options().write(true).create_new(true).mode(0o600).open(&new)?;
-            file.write_all(bytes)?;
-            file.sync_data()?;
-            fs::rename(new, path)
+    /// Replaces the file as a whole. On a slow disk, it returns before that is done.
+    pub(crate) fn write(&self, bytes: &[u8]) {
+        if let Some(path) = &self.path {
+            self.writer.change(path, Some(bytes.to_vec()));
+        }
+    }
+
+    /// Why the file cannot be written, in one line.
+    pub(crate) fn failure(&self) -> Option<String> {
+        let why = match &self.path {
+            Some(path) => format!("cannot write {self}: {}", self.writer.failure(path)?),
+            None => "it has no home folder".to_owned(),
         };
-        write().map_err(|error: io::Error| format!("cannot write {self}: {error}; {hint}"))
+        Some(format!("{why}; set XDG_STATE_HOME to a folder that it can write"))
     }
 
     pub(crate) fn remove(&self) {
-        if let Some(Err(error)) = self.0.as_ref().filter(|path| path.exists()).map(fs::remove_file) {
-            tracing::warn!("cannot remove {self}: {error}");
+        if let Some(path) = &self.path {
+            self.writer.change(path, None);
         }
     }
 }

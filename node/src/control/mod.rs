@@ -181,6 +181,7 @@ impl ControlLoop {
             restart.map(|it| wire::to_duration(it.drain_timeout).unwrap_or_else(|| self.time_to_stop()));
         self.setup.systemd.iter().filter(|_| grace.is_none()).for_each(Systemd::stopping);
         let cut_off = self.leave(grace).await;
+        self.setup.host.state.flush();
         // A shutdown that was requested in the meantime takes precedence over the restart.
         if grace.is_none() || shutdown.is_cancelled() {
             return Ok(());

@@ -77,6 +77,10 @@ impl ControlLoop {
                 "ward {ward} still runs with old settings; run `wardkeep config apply`"
             ));
         }
+        // The successor reads the releases from their files.
+        if host.state.is_writing() {
+            return passing("its releases are waiting for the disk; try again when that is less busy");
+        }
         // The next steward would not know what is to follow, such as the restart of a group.
         if let Some(hosted) = host.wards.iter().find(|hosted| hosted.phase == Phase::Stopping) {
             return passing(&format!("ward {} is stopping; try again when it has", hosted.ward.name()));

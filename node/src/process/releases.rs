@@ -113,8 +113,6 @@ pub(crate) struct Releases {
     is_previous_intact: bool,
     checks: [LastCheck; 2],
     next_look: Option<Instant>,
-    /// Why the file cannot be written. Empty: it can.
-    not_stored: String,
     file: StateFile,
 }
 
@@ -182,7 +180,7 @@ impl Releases {
             service: self.standings.service.as_deref().cloned(),
             adopted: self.standings.adopted.clone(),
         };
-        self.not_stored = self.file.write(&stored.encode_to_vec()).err().unwrap_or_default();
+        self.file.write(&stored.encode_to_vec());
         self.next_look = None;
     }
 
@@ -321,7 +319,7 @@ impl Releases {
             deploy: self.own.deploy.clone(),
             differs: self.in_files.as_ref().is_some_and(|it| !good.has_place_of(it)),
             overwritten: self.own.overwritten_at.is_some(),
-            not_stored: self.not_stored.clone(),
+            not_stored: self.file.failure().unwrap_or_default(),
         })
     }
 

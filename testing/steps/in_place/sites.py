@@ -50,7 +50,7 @@ class Site(contextlib.ExitStack):
         self.wardkeep = os.path.abspath(wardkeep)
         self.folder = pathlib.Path(self.enter_context(tempfile.TemporaryDirectory()))
         self.installed = self.folder / "wardkeep"
-        self.variables = os.environ | {"SITE": str(self.folder), "XDG_STATE_HOME": str(self.folder)}
+        self.variables = os.environ | {"SITE": str(self.folder), "XDG_STATE_HOME": str(self.folder / "state")}
         self.http_address = self.reserve_address()
         self.grpc_address = self.reserve_address()
         self.daemons = []

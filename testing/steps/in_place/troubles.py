@@ -8,6 +8,7 @@ import concurrent.futures
 import contextlib
 import os
 import signal
+import subprocess
 import sys
 import time
 
@@ -207,6 +208,44 @@ def signals_around_the_exec(site):
         assert first.wait(30) == 0
 
 
+def disk_stalls(site):
+    """A deploy and an upgrade wait for the disk. The node heals meanwhile."""
+    library = site.folder / "stalled_disk.so"
+    stall = site.folder / "stall"
+    source = os.path.join(os.path.dirname(__file__), "stalled_disk.c")
+    subprocess.run(["cc", "-shared", "-fPIC", "-o", library, source], check=True)
+    install_script(site, f"export LD_PRELOAD={library} STALL_FILE={stall}")
+    site.upgrade()
+
+    @contextlib.contextmanager
+    def stalled():
+        stall.touch()
+        try:
+            yield
+        finally:
+            stall.unlink()
+
+    site.link_release(1)
+    with Load(site, ["get"]) as load, concurrent.futures.ThreadPoolExecutor() as threads:
+        with stalled():
+            deploy = threads.submit(site.run, "deploy web -y")
+            # Longer than a node may be silent in a deploy.
+            concurrent.futures.wait([deploy], 20)
+            assert not deploy.done(), deploy.result()
+            assert [it["stage"] for it in site.status()["deploys"]] == ["prepare"]
+            (db,) = site.programs("app.py db")
+            os.kill(db, signal.SIGKILL)
+            until(lambda: set(site.programs("app.py db")) - {db}, "a new db")
+        deploy.result()
+
+        with stalled():
+            site.run("ward restart web -y")
+            expect(site, "waiting for the disk", 2)
+        site.upgrade()
+        site.run("deploy web --undo -y")
+    assert not load.failures, load.failures[:5]
+
+
 def newest(site):
     def started_at(pid):
         with contextlib.suppress(OSError), open(f"/proc/{pid}/stat") as stat:
@@ -225,6 +264,7 @@ for trouble, kinds in [
     (way_back_fails, [Up]),
     (launched_node, [Up]),
     (programs_die_meanwhile, [Up, Node]),
+    (disk_stalls, [Up, Node]),
     (other_version, [Up, Node]),
     (signals_around_the_exec, [Proxy]),
     (kills, [Up, Node]),

@@ -200,6 +200,8 @@ impl ControlLoop {
                     attempt: order.attempt,
                     ward: order.ward.clone(),
                     stage: order.stage,
+                    // The next stage relies on what this one has stored.
+                    reached: part.report.reached && !self.setup.host.state.is_writing(),
                     ..part.report.clone()
                 };
                 if let Some(tapped) = &part.tapped {

@@ -48,7 +48,9 @@ impl ControlLoop {
             return Err("it has restarted with another release".to_owned());
         }
         if std::mem::take(&mut self.setup.info.on_trial) {
-            if let Err(why) = candidate::pass(&self.setup.host.state).write(part.order.release.as_bytes()) {
+            let pass = candidate::pass(&self.setup.host.state);
+            pass.write(part.order.release.as_bytes());
+            if let Some(why) = pass.failure() {
                 tracing::warn!(
                     "after a restart, this node takes no calls until it reaches its supervisor: {why}"
                 );
