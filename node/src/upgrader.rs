@@ -20,7 +20,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(250);
 
 const ENDED: &str = "it is stopping";
 
-/// See the [module](self).
+/// Takes a node through an upgrade in place.
 pub struct Upgrader {
     /// Those of the supervisor.
     pub orders: mpsc::Receiver<v1::UpgradeOrder>,

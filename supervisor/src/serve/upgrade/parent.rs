@@ -197,7 +197,7 @@ impl Parent {
     }
 }
 
-/// Does not return if this image is the result of [`Parent::shrink`].
+/// Does not return if the first process has executed itself again, to stay as a small parent.
 ///
 /// # Errors
 /// Fails if it cannot watch the daemon.
