@@ -30,8 +30,8 @@ use crate::cli::{deploy, documents, events, overview::overview};
 /// Number of latest events shown.
 const LAST_EVENTS: u32 = 5;
 
-/// How long to wait for those while the disk of the history fails.
-const EVENTS_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long to wait for those. They are on disk.
+const EVENTS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Maximum number of entries in each list above the table. `--all` lists all problems.
 const MAX_PROBLEMS: usize = 8;
@@ -46,13 +46,14 @@ pub(crate) async fn run(session: &Session, all: bool) -> Result<Exit, Failure> {
     let is_healthy = findings.problems.is_empty();
     let request = WatchEventsRequest { limit: 2 * LAST_EVENTS, ..Default::default() };
     let reading = session.all(operator.watch_events(session.request(request)));
-    let events = if is_history_written(&fleet) {
-        latest(reading.await?)
-    } else if let Ok(Ok(events)) = timeout(EVENTS_TIMEOUT, reading).await {
-        latest(events)
-    } else {
-        session.out.note("(without the latest events: the history cannot be read)");
-        Vec::new()
+    let events = match timeout(EVENTS_TIMEOUT, reading).await {
+        Ok(Ok(events)) => latest(events),
+        Ok(Err(failure)) if is_healthy => return Err(failure),
+        // The state of the fleet is in memory, and matters most now.
+        _ => {
+            session.out.note("(without the latest events: the history cannot be read)");
+            Vec::new()
+        }
     };
     let out = &session.out;
     let document = json!({
@@ -81,11 +82,6 @@ pub(crate) async fn run(session: &Session, all: bool) -> Result<Exit, Failure> {
     let names = fleet.nodes.iter().map(|node| name_of(node).to_owned());
     out.result(&document, names.chain(fleet.wards.iter().map(names::path)), &text)?;
     Ok(if is_healthy { Exit::Ok } else { Exit::Failed })
-}
-
-fn is_history_written(fleet: &Fleet) -> bool {
-    let history = fleet.supervisor.as_ref().and_then(|it| it.history.as_ref());
-    history.is_none_or(|it| it.not_written_since.is_none())
 }
 
 /// The latest events. A crash causes two events, the end of the incarnation and the verdict on it. Only the
