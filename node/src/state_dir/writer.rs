@@ -58,9 +58,15 @@ impl Writer {
     fn write_all(&self, mut write: impl FnMut(&Path, Option<&[u8]>) -> io::Result<()>) {
         let mut files = self.files.lock();
         while let Some((path, content)) = files.unwritten.first_key_value() {
-            let (path, content) = (path.clone(), content.clone());
+            let path = path.clone();
+            let content = content.clone();
             drop(files);
             let written = write(&path, content.as_deref());
+            if let Err(error) = &written
+                && self.failure(&path).is_none()
+            {
+                tracing::warn!("cannot write {}: {error}", path.display());
+            }
 
             files = self.files.lock();
             if files.unwritten.get(&path) == Some(&content) {
