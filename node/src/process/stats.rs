@@ -190,20 +190,31 @@ pub(crate) fn is_within(pid: i32, group: i32) -> bool {
     ancestors.take(MAX_ANCESTORS).any(|process| process.pgrp == group || process.pid == group)
 }
 
-/// Number of processes whose CPU time is added up for one program.
+/// Number of processes that are read for one program.
 const MAX_DESCENDANTS: usize = 64;
 
-/// The CPU time of a process and its descendants so far, as far as the kernel tells.
-pub(crate) fn cpu_time(pid: i32) -> Duration {
-    let (mut due, mut seen, mut ticks) = (vec![pid], 0, 0);
-    while let Some(pid) = due.pop().filter(|_| seen < MAX_DESCENDANTS) {
-        seen += 1;
+/// A process and its descendants, as far as the kernel tells.
+fn with_descendants(pid: i32) -> Vec<Stat> {
+    let mut due = vec![pid];
+    let mut found = Vec::new();
+    for _ in 0..MAX_DESCENDANTS {
+        let Some(pid) = due.pop() else { break };
         let Ok(process) = Process::new(pid) else { continue };
-        ticks += process.stat().map_or(0, |stat| cpu_ticks(&stat));
+        found.extend(process.stat());
         let children = process.task_main_thread().and_then(|thread| thread.children());
         due.extend(children.unwrap_or_default().into_iter().map(u32::cast_signed));
     }
-    to_duration(ticks)
+    found
+}
+
+/// The CPU time of a process and its descendants so far.
+pub(crate) fn cpu_time(pid: i32) -> Duration {
+    to_duration(with_descendants(pid).iter().map(cpu_ticks).sum())
+}
+
+/// Whether a signal has stopped a process or one of its descendants. It costs less than a scan of all processes.
+pub(crate) fn has_stopped_process(pid: i32) -> bool {
+    with_descendants(pid).iter().any(|process| process.state == 'T')
 }
 
 /// See [`ProcessStats::thread_children`].

@@ -136,7 +136,15 @@ impl Checks {
                     std::future::ready(gate.map_or_else(|| Ok(known.clone().unwrap_or_default()), Err))
                         .boxed()
                 }
-                Some(http) => offer::ask_http(http, &self.run.route, known.clone()).boxed(),
+                Some(http) => async {
+                    // It may have answered since a long request began. Then no further request need come, as the
+                    // other copies have less to do.
+                    if frozen::is_stopped_with_calls(&self.worker) {
+                        http.ping().await?;
+                    }
+                    offer::ask_http(http, &self.run.route, known.clone()).await
+                }
+                .boxed(),
                 None => offer::ask(&upstream, &self.settings, known.clone()).boxed(),
             };
             let mut answer = timeout(patience, &mut asked).await;
@@ -146,7 +154,7 @@ impl Checks {
             }
             match answer.unwrap_or(Err(Fault::Silent)) {
                 Ok(offer) => {
-                    if known.is_none_or(|known| !Arc::ptr_eq(&known, &offer)) {
+                    if known.as_ref().is_none_or(|known| !Arc::ptr_eq(known, &offer)) {
                         self.changed.notify_one();
                     }
                     let mut state = self.worker.state();

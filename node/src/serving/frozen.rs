@@ -18,7 +18,7 @@ use super::{
     copies::{Place, Worker},
     upstream::Fault,
 };
-use crate::process::{ProcessStats, containers::same_run};
+use crate::process::{ProcessStats, containers::same_run, has_stopped_process};
 
 const FROZEN_AFTER: Duration = Duration::from_secs(10);
 
@@ -77,6 +77,19 @@ fn is_silence(fault: &Fault) -> bool {
 pub(super) async fn answers(worker: &Worker) {
     while worker.upstream.handshake().await.is_err_and(|fault| is_silence(&fault)) {
         sleep(STEP).await;
+    }
+}
+
+/// Whether callers wait for a copy that a signal has stopped.
+pub(super) fn is_stopped_with_calls(worker: &Worker) -> bool {
+    if worker.state().calls.is_empty() {
+        return false;
+    }
+    match &worker.place {
+        &Place::Group(group) => has_stopped_process(group),
+        Place::Container(engine, container) => container.get().is_some_and(|container| {
+            same_run(&engine.service().borrow(), container).is_some_and(|it| it.is_stopped_by_signal)
+        }),
     }
 }
 

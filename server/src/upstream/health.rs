@@ -21,6 +21,9 @@ use super::{
 /// A server that has answered nothing for this long after a request is asked whether it lives.
 const SILENT_FOR: Duration = Duration::from_secs(1);
 
+/// The same if it has answered something else since that request. Long polls do that all day, so this is seldom.
+const ASKED_AGAIN_AFTER: Duration = Duration::from_secs(10);
+
 /// So much of a probe's reply is read, within this time. Many servers log an error if it is not.
 const MAX_BODY: (usize, Duration) = (64 << 10, Duration::from_millis(100));
 
@@ -71,8 +74,12 @@ pub(super) struct Health(Mutex<State>);
 struct State {
     /// It has answered since it last refused a connection.
     has_answered: bool,
-    /// When the first request was sent that came after the server's last reply.
+    /// Since when it owes a sign of life. Mostly, that is when the first request after its last reply was sent.
     unanswered_since: Option<Instant>,
+    /// When it has last answered a request or a ping.
+    answered_at: Option<Instant>,
+    /// Number of requests that wait for the head of their reply.
+    waiting: usize,
     /// That of the first request. Some frameworks raise an alarm at a name that they do not know.
     host: Option<HeaderValue>,
     /// How often it has been asked for its first answer.
@@ -80,23 +87,49 @@ struct State {
     is_probe_redirected: bool,
 }
 
+impl State {
+    fn note_reaction(&mut self, now: Instant) {
+        self.unanswered_since = None;
+        self.answered_at = Some(now);
+    }
+
+    /// Whether to ask if it lives. That stays so until it reacts.
+    fn look_for_silence(&mut self, now: Instant) -> bool {
+        if self.unanswered_since.is_none() && self.waiting > 0 {
+            self.unanswered_since = self.answered_at.filter(|at| now - *at > ASKED_AGAIN_AFTER);
+        }
+        self.unanswered_since.is_some_and(|since| now - since > SILENT_FOR)
+    }
+}
+
+/// Counts a request as waiting until it is dropped.
+pub(super) struct Waiting<'a>(&'a Health);
+
+impl Drop for Waiting<'_> {
+    fn drop(&mut self) {
+        self.0.state().waiting -= 1;
+    }
+}
+
 impl Health {
     fn state(&self) -> MutexGuard<'_, State> {
         self.0.lock()
     }
 
-    pub(super) fn asked(&self, headers: &HeaderMap) {
+    pub(super) fn asked(&self, headers: &HeaderMap) -> Waiting<'_> {
         let mut state = self.state();
         if state.unanswered_since.is_none() {
             state.unanswered_since = Some(Instant::now());
             state.host = headers.get(header::HOST).cloned();
         }
+        state.waiting += 1;
+        Waiting(self)
     }
 
     pub(super) fn answered(&self) {
         let mut state = self.state();
         state.has_answered = true;
-        state.unanswered_since = None;
+        state.note_reaction(Instant::now());
     }
 }
 
@@ -115,8 +148,7 @@ impl Upstream {
             return self.greet(host).await;
         }
 
-        let is_silent =
-            self.health.state().unanswered_since.is_some_and(|since| since.elapsed() > SILENT_FOR);
+        let is_silent = self.health.state().look_for_silence(Instant::now());
         let checked = if is_silent {
             self.ping().await
         } else {
@@ -188,7 +220,7 @@ impl Upstream {
         match self.ask(Method::OPTIONS, &self.whole_server(), host).await {
             Err(unsent @ Failure::Unsent(_)) => Err(unsent),
             _ => {
-                self.health.state().unanswered_since = None;
+                self.health.state().note_reaction(Instant::now());
                 Ok(())
             }
         }
@@ -225,6 +257,26 @@ impl Upstream {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_server_is_asked_again_only_while_a_request_waits() {
+        let health = Health::default();
+        let is_silent_after =
+            |seconds| health.state().look_for_silence(Instant::now() + Duration::from_secs(seconds));
+
+        let request = health.asked(&HeaderMap::new());
+        assert!(is_silent_after(2));
+        health.answered();
+        drop(request);
+        assert!(!is_silent_after(60));
+
+        let long_poll = health.asked(&HeaderMap::new());
+        health.answered();
+        assert!(!is_silent_after(2));
+        assert!(is_silent_after(11));
+        drop(long_poll);
+        assert!(is_silent_after(12), "a caller that leaves is no sign of life");
+    }
 
     #[test]
     fn a_probe_is_a_path_or_a_url_without_a_port() {

@@ -165,7 +165,7 @@ impl Upstream {
                 }
             });
         }
-        self.health.asked(message.headers());
+        let waiting = self.health.asked(message.headers());
         let mut is_lost = false;
         let reply = loop {
             let (error, unsent) = match connection.send(message).await {
@@ -197,6 +197,7 @@ impl Upstream {
             }
         };
         self.health.answered();
+        drop(waiting);
         reply::envelope(reply, connection, request).await
     }
 }

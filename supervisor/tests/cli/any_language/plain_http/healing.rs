@@ -134,6 +134,16 @@ async fn a_frozen_copy_is_replaced_and_its_callers_are_not_blamed() {
 }
 
 #[tokio::test]
+async fn a_long_request_leaves_a_copy_that_freezes_also_if_no_other_request_comes() {
+    with_folder(async |folder| {
+        folder.write(&folder.web_ward("web", "copies = 2"));
+        let (_up, web) = folder.up_web("", 2).await;
+        assert_eq!(web.ok("GET /freeze?frozen").await, "second");
+    })
+    .await;
+}
+
+#[tokio::test]
 async fn requests_wait_for_a_declared_worker_also_through_a_restart() {
     with_folder(async |folder| {
         let (_up, web) =

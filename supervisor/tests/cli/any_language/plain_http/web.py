@@ -12,6 +12,7 @@ import os
 import pathlib
 import random
 import select
+import signal
 import socket
 import socketserver
 import time
@@ -153,6 +154,14 @@ class Handler(BaseHTTPRequestHandler):
         with open(file, "a") as notes:
             print(os.getpid(), file=notes)
         os._exit(1)
+
+    def on_freeze(self, file):
+        """The first request freezes its server, after that has had time to answer a check."""
+        if not self.is_hedge(file):
+            time.sleep(3)
+            os.kill(os.getpid(), signal.SIGSTOP)
+            time.sleep(60)
+        self.reply("second")
 
     def on_count(self, _):
         self.reply(str(len(self.read_body())))
