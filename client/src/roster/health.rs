@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tonic::{Code, Request, Status, client::Grpc};
 use tonic_prost::ProstCodec;
 use tower::{ServiceExt as _, util::BoxService};
-use wardkeep_proto::{checked::Checked, text::clean};
+use wardkeep_proto::{affinity::MAX_SILENCE, checked::Checked, text::clean};
 
 use super::{Roster, checks::Health};
 use crate::balance::{Condition, Subchannel};
@@ -56,6 +56,9 @@ async fn follow_whole(roster: &Arc<Roster>, link: &Weak<Subchannel>) {
             if let Some(frozen) = link.frozen.get() {
                 frozen.send_replace(answered.elapsed());
             }
+        } else if is_silent && answered.elapsed() >= MAX_SILENCE && link.translator.is_some() {
+            // An HTTP server has no handshake that tells frozen from busy. So its calls get hedges later, and none is cut.
+            link.set_reported(Condition::Unhealthy);
         }
         drop(link);
         sleep(INTERVAL).await;
