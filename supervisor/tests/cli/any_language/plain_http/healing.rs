@@ -144,6 +144,22 @@ async fn a_long_request_leaves_a_copy_that_freezes_also_if_no_other_request_come
 }
 
 #[tokio::test]
+#[ignore = "slow; `.ci/run long` runs it"]
+async fn a_long_request_leaves_a_member_that_freezes_also_if_only_one_other_is_free() {
+    with_folder(async |folder| {
+        folder.site.write("web.py", include_str!("web.py"));
+        let addresses = [Site::empty().address, Site::empty().address];
+        let servers = Vec::from_iter(addresses.iter().map(|address| folder.web_server(address)));
+        let (_proxy, web) = folder.web_proxy("", &addresses).await;
+        for server in &servers {
+            while web.ask("POST /pid").await.body != server.pid().to_string() {}
+        }
+        assert_eq!(web.ok("GET /freeze?frozen").await, "second");
+    })
+    .await;
+}
+
+#[tokio::test]
 async fn requests_wait_for_a_declared_worker_also_through_a_restart() {
     with_folder(async |folder| {
         let (_up, web) =
