@@ -235,9 +235,11 @@ impl Subchannel {
     }
 
     pub(crate) fn room(&self, now: Instant) -> Room {
+        let health = self.health.lock();
         Room {
-            free: self.health.lock().free_workers(self.wiring.since_created(now)),
+            free: health.free_workers(self.wiring.since_created(now)),
             is_node: self.is_node(),
+            is_silent: health.is_silent,
         }
     }
 

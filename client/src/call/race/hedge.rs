@@ -28,6 +28,7 @@ pub(super) struct Hedges {
     payer: Option<CallInfo>,
     /// The budget allows none before this time.
     not_before: Duration,
+    is_at_silent_member: bool,
     /// Why the first one that was due has not been sent.
     withheld: Option<NotHedged>,
 }
@@ -103,8 +104,12 @@ impl<M: Clone + PartialEq> Race<M> {
         if best == Condition::Healthy && now < self.hedges.not_before {
             return Err(if now < delay { NotHedged::NotLate } else { NotHedged::NotHelping });
         }
-        // If its member is in trouble, the wait says nothing about what the request costs.
-        let waited = if best == Condition::Healthy { now } else { Duration::ZERO };
+        // If its member is in trouble, the wait says nothing about what the request costs. A silent one may only be busy.
+        // Then the hedge loses, and its debt stops the next ones.
+        self.hedges.is_at_silent_member =
+            self.log.running.iter().all(|attempt| room(self.member(*attempt)).is_silent);
+        let is_well = best == Condition::Healthy && !self.hedges.is_at_silent_member;
+        let waited = if is_well { now } else { Duration::ZERO };
         // Without real hedges, nobody knows what they would have cost or earned.
         if !self.rules.observes && !hedges.allows(call.began_at + now, delay, waited) {
             return Err(NotHedged::Budget);
@@ -174,7 +179,9 @@ impl<M: Clone + PartialEq> Race<M> {
         if now < self.hedges.not_before {
             return self.hedges.not_before;
         }
-        now + (now / 5).max(Duration::from_millis(1))
+        // The others have the share of a silent member, too, so they may have room for only moments.
+        let pause = if self.hedges.is_at_silent_member { now / 50 } else { now / 5 };
+        now + pause.max(Duration::from_millis(1))
     }
 
     /// Stops paying for the hedges that have ended. If the call `is_over`, all have.
