@@ -88,6 +88,11 @@ def containers() -> list[str]:
     return shell("docker compose ps -q app").split()
 
 
+def is_listening(container: str) -> bool:
+    connect = "import socket; print(socket.create_connection(('127.0.0.1', 50051)))"
+    return bool(shell(f'docker exec {container} python -c "{connect}"', check=False))
+
+
 @contextlib.contextmanager
 def load() -> Iterator[None]:
     """Reads the first note twenty times a second."""
@@ -137,6 +142,7 @@ def check() -> None:
     shell("docker compose up --build -d")
     follow("cp step-1.yml")
     until(lambda: "hello" in follow("acme.Notes/Add", check=False), complaint("the proxy"), 90)
+    until(lambda: all(map(is_listening, containers())), complaint("all containers"), 90)
     with trouble("step 1, a container paused"):
         shell(f"docker pause {(paused := containers()[0])}; sleep 5; docker unpause {paused}")
     follow("cp step-2.yml")
