@@ -92,8 +92,6 @@ pub(crate) struct Room {
     pub(crate) free: usize,
     /// It may have more, and refuses a hedge for which it has no room.
     pub(crate) is_node: bool,
-    /// See [`MemberHealth::is_silent`].
-    pub(crate) is_silent: bool,
 }
 
 /// Whether a member may get calls.

@@ -19,7 +19,7 @@
 //! | good | `Good` | | |
 //! | full | `Full` | when all its declared workers are busy | with the end of a call |
 //! | stale | `Probe` | after 5 s without a call, or sooner if it is passed over as slow ([`Recheck`]) | with the next call, which forgets its latency |
-//! | suspected | `Suspected` | when the directory says so, or it is idle and answers no health check | the same |
+//! | suspected | `Suspected` | when the directory says so, or it answers no health check and is idle or takes no new connection | the same |
 //! | on probation | `OnProbation` | after three failures in a row, or a failed connection | after a pause |
 //! | due for a probe | `Probe` | after that pause | with an answer, or else with a longer probation |
 //! | in slow start | `Good` | with that answer, or when its wards have restarted | after 5 s |

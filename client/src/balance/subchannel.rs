@@ -187,6 +187,16 @@ impl Subchannel {
         }
     }
 
+    /// Makes a healthy member suspected, until the directory says something new.
+    pub(crate) fn suspect(&self) {
+        let mut health = self.health.lock();
+        if health.reported == Condition::Healthy {
+            health.reported = Condition::Suspected;
+            drop(health);
+            self.wiring.suspicions.send_modify(|n| *n += 1);
+        }
+    }
+
     /// The member's condition, as the directory or its own record says.
     pub(crate) fn condition(&self, now: Instant) -> Condition {
         self.health.lock().condition(self.wiring.since_created(now))
@@ -235,11 +245,9 @@ impl Subchannel {
     }
 
     pub(crate) fn room(&self, now: Instant) -> Room {
-        let health = self.health.lock();
         Room {
-            free: health.free_workers(self.wiring.since_created(now)),
+            free: self.health.lock().free_workers(self.wiring.since_created(now)),
             is_node: self.is_node(),
-            is_silent: health.is_silent,
         }
     }
 

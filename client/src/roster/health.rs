@@ -50,18 +50,30 @@ async fn follow_whole(roster: &Arc<Roster>, link: &Weak<Subchannel>) {
         health = record(roster, &link, "", health, found, &why);
         if !is_silent && found != Health::Down {
             answered = Instant::now();
-        } else if is_silent && answered.elapsed() >= FROZEN_AFTER && !link.is_alive().await {
-            // Its calls get hedges now, even if those take the last free worker. Its next answer changes the list, which ends this.
-            link.set_reported(Condition::Unhealthy);
-            if let Some(frozen) = link.frozen.get() {
-                frozen.send_replace(answered.elapsed());
-            }
-        } else if is_silent && answered.elapsed() >= MAX_SILENCE && link.translator.is_some() {
-            // An HTTP server has no handshake that tells frozen from busy. So its calls get hedges later, and none is cut.
-            link.set_reported(Condition::Unhealthy);
+        } else if is_silent {
+            judge_silence(&link, answered).await;
         }
         drop(link);
         sleep(INTERVAL).await;
+    }
+}
+
+/// Tells a frozen member from a busy one: busy workers delay a check, but no handshake. The member's next answer changes the
+/// list, which ends the verdict.
+async fn judge_silence(link: &Subchannel, answered: Instant) {
+    if answered.elapsed() < FROZEN_AFTER {
+        if timeout(INTERVAL, link.is_alive()).await != Ok(true) {
+            link.suspect();
+        }
+    } else if !link.is_alive().await {
+        // Its calls get hedges now, even if those take the last free worker.
+        link.set_reported(Condition::Unhealthy);
+        if let Some(frozen) = link.frozen.get() {
+            frozen.send_replace(answered.elapsed());
+        }
+    } else if answered.elapsed() >= MAX_SILENCE && link.translator.is_some() {
+        // An HTTP server has no handshake. So its calls get hedges later, and none is cut.
+        link.set_reported(Condition::Unhealthy);
     }
 }
 

@@ -57,6 +57,19 @@ fn the_first_request_of_a_route_is_not_hedged_after_a_hedge_that_was_wasted() {
 }
 
 #[test]
+fn a_request_far_above_the_usual_cost_is_hedged_only_if_its_member_takes_no_connection() {
+    let flows = [flow(Route::Page, 20, [0, 500, 60]), flow(Route::Page, 1, [6_100, 0, 6_000])];
+    let mut day = day(4, Capacity::Workers(1), &flows);
+    assert_harmless(day.clone(), |it| it.extra_work < 0.05);
+
+    // From outside, this looks like a paused container.
+    day.habits.has_one_thread = true;
+    day.servers.protocol = Protocol::Grpc;
+    let score = compare(0, &day, Way::Proxy).unwrap();
+    assert!(score.extra_work > 0.3 && !score.does_harm(), "{score}");
+}
+
+#[test]
 fn pages_that_wait_behind_several_reports_are_no_alarm() {
     let flows = [flow(Route::Page, 50, [0, 1_000, 10]), flow(Route::Report, 2, [30_100, 1, 40_000])];
     assert_harmless(day(1, Capacity::Workers(1), &flows), |it| it.alarm.is_none());

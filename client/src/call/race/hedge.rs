@@ -28,7 +28,8 @@ pub(super) struct Hedges {
     payer: Option<CallInfo>,
     /// The budget allows none before this time.
     not_before: Duration,
-    is_at_silent_member: bool,
+    /// At the latest look, the call was at a suspected member, and its hedge lacked only room.
+    is_urgent: bool,
     /// Why the first one that was due has not been sent.
     withheld: Option<NotHedged>,
 }
@@ -73,6 +74,7 @@ impl<M: Clone + PartialEq> Race<M> {
         condition: impl Fn(&M) -> Condition,
         room: impl Fn(&M) -> Room,
     ) -> Result<(), NotHedged> {
+        self.hedges.is_urgent = false;
         let has_healthy = self.prefer_healthy(&condition);
         let Some(best) = self.log.running.iter().map(|attempt| condition(self.member(*attempt))).min() else {
             // The call only moves on from a member that was too busy, so there is no second copy.
@@ -104,17 +106,16 @@ impl<M: Clone + PartialEq> Race<M> {
         if best == Condition::Healthy && now < self.hedges.not_before {
             return Err(if now < delay { NotHedged::NotLate } else { NotHedged::NotHelping });
         }
-        // If its member is in trouble, the wait says nothing about what the request costs. A silent one may only be busy.
-        // Then the hedge loses, and its debt stops the next ones.
-        self.hedges.is_at_silent_member =
-            self.log.running.iter().all(|attempt| room(self.member(*attempt)).is_silent);
-        let is_well = best == Condition::Healthy && !self.hedges.is_at_silent_member;
-        let waited = if is_well { now } else { Duration::ZERO };
+        // If its member is in trouble, the wait says nothing about what the request costs.
+        let waited = if best == Condition::Healthy { now } else { Duration::ZERO };
         // Without real hedges, nobody knows what they would have cost or earned.
         if !self.rules.observes && !hedges.allows(call.began_at + now, delay, waited) {
             return Err(NotHedged::Budget);
         }
-        let needed = self.choose_member_with_room(condition, room).ok_or(NotHedged::NoRoom)?;
+        let Some(needed) = self.choose_member_with_room(condition, room) else {
+            self.hedges.is_urgent = best == Condition::Suspected;
+            return Err(NotHedged::NoRoom);
+        };
 
         if !self.rules.observes {
             hedges.hedge_sent(call.began_at + now, now);
@@ -179,8 +180,8 @@ impl<M: Clone + PartialEq> Race<M> {
         if now < self.hedges.not_before {
             return self.hedges.not_before;
         }
-        // The others have the share of a silent member, too, so they may have room for only moments.
-        let pause = if self.hedges.is_at_silent_member { now / 50 } else { now / 5 };
+        // The others have the share of a suspected member, too, so they may have room for only moments.
+        let pause = if self.hedges.is_urgent { now / 50 } else { now / 5 };
         now + pause.max(Duration::from_millis(1))
     }
 

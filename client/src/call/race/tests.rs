@@ -411,24 +411,6 @@ fn only_a_copy_that_replaces_one_at_an_unhealthy_member_needs_no_budget() {
 }
 
 #[test]
-fn a_call_at_a_silent_member_is_hedged_on_credit_if_there_is_room_and_no_debt() {
-    let decide = |members, is_silent, budget: &mut AttemptBudget| {
-        let mut race = race(Rules { is_adaptive: true, ..hedged(2) }, members);
-        race.begin();
-        let room = |member: &usize| match member {
-            0 => Room { is_silent, ..Room::default() },
-            _ => Room { free: 1, ..Room::default() },
-        };
-        race.step(STEP * 200, Event::Due, budget, &Stats::default(), |_| Condition::Healthy, room)
-    };
-    let mut budget = AttemptBudget::new(HedgingLimits::default(), None);
-    assert_eq!(decide(3, false, &mut budget), Wait);
-    assert_eq!(decide(2, true, &mut budget), Wait);
-    assert_eq!(decide(3, true, &mut budget), Start(1));
-    assert_eq!(decide(3, true, &mut budget), Wait, "the first hedge has not won yet");
-}
-
-#[test]
 fn a_copy_goes_to_a_healthy_member_first() {
     let mut race = race(hedged(2), 3);
     race.begin();
