@@ -1,7 +1,7 @@
 //! `status`: the whole fleet on one screen. Problems come first, then nodes and wards, then the latest
 //! events.
 
-use std::time::Duration;
+use std::{pin::pin, time::Duration};
 
 use serde_json::{Value as Json, json};
 use tokio::time::timeout;
@@ -30,7 +30,7 @@ use crate::cli::{deploy, documents, events, overview::overview};
 /// Number of latest events shown.
 const LAST_EVENTS: u32 = 5;
 
-/// How long to wait for those. They are on disk.
+/// How long to wait for those if something is wrong. They are on disk.
 const EVENTS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Maximum number of entries in each list above the table. `--all` lists all problems.
@@ -41,14 +41,20 @@ const MAX_PROBLEMS: usize = 8;
 /// # Errors
 /// Fails if the supervisor does not answer.
 pub(crate) async fn run(session: &Session, all: bool) -> Result<Exit, Failure> {
-    let (mut operator, fleet) = session.fleet().await.map_err(|f| not_running(f, &session.supervisor))?;
+    let (mut operator, mut fleet) = session.fleet().await.map_err(|f| not_running(f, &session.supervisor))?;
+    let request = WatchEventsRequest { limit: 2 * LAST_EVENTS, ..Default::default() };
+    let mut reading = pin!(session.all(operator.watch_events(session.request(request))));
+    let in_time = timeout(EVENTS_TIMEOUT, &mut reading).await;
+    if in_time.is_err() {
+        // The supervisor may have noticed the cause meanwhile.
+        (_, fleet) = session.fleet().await?;
+    }
     let Diagnosis { findings, alarms, .. } = Diagnosis::of(&fleet);
     let is_healthy = findings.problems.is_empty();
-    let request = WatchEventsRequest { limit: 2 * LAST_EVENTS, ..Default::default() };
-    let reading = session.all(operator.watch_events(session.request(request)));
-    let events = match timeout(EVENTS_TIMEOUT, reading).await {
+    let events = match in_time {
         Ok(Ok(events)) => latest(events),
         Ok(Err(failure)) if is_healthy => return Err(failure),
+        Err(_) if is_healthy => latest(reading.await?),
         // The state of the fleet is in memory, and matters most now.
         _ => {
             session.out.note("(without the latest events: the history cannot be read)");

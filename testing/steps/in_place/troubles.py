@@ -225,10 +225,18 @@ def disk_stalls(site):
         finally:
             stall.unlink()
 
+    def is_history_stalled():
+        status = site.status()
+        assert status["events"] or not status["healthy"], status
+        return not status["events"]
+
     site.link_release(1)
     with Load(site, ["get"]) as load, concurrent.futures.ThreadPoolExecutor() as threads:
         with stalled():
             deploy = threads.submit(site.run, "deploy web -y")
+            # Only there does the supervisor share the disk.
+            if isinstance(site, Up):
+                until(is_history_stalled, "a status without events")
             # Longer than a node may be silent in a deploy.
             concurrent.futures.wait([deploy], 20)
             assert not deploy.done(), deploy.result()
