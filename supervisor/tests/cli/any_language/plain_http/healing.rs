@@ -101,13 +101,7 @@ async fn restarts_and_deploys_lose_no_request_and_reports_have_no_contents() {
 #[tokio::test]
 async fn the_proxy_serves_servers_that_are_no_wards() {
     with_folder(async |folder| {
-        folder.site.write("web.py", include_str!("web.py"));
-        let addresses = [Site::empty().address, Site::empty().address];
-        let mut servers = Vec::from_iter(addresses.iter().map(|address| folder.web_server(address)));
-        let (_proxy, web) = folder.web_proxy("", &addresses).await;
-        for server in &servers {
-            while web.ask("POST /pid").await.body != server.pid().to_string() {}
-        }
+        let (mut servers, _proxy, web) = folder.two_web_members().await;
         servers.remove(0).killed().await;
         for _ in 0..10 {
             assert_eq!(web.ok("POST /pid").await, servers[0].pid().to_string());
@@ -147,13 +141,7 @@ async fn a_long_request_leaves_a_copy_that_freezes_also_if_no_other_request_come
 #[ignore = "slow; `.ci/run long` runs it"]
 async fn a_long_request_leaves_a_member_that_freezes_also_if_only_one_other_is_free() {
     with_folder(async |folder| {
-        folder.site.write("web.py", include_str!("web.py"));
-        let addresses = [Site::empty().address, Site::empty().address];
-        let servers = Vec::from_iter(addresses.iter().map(|address| folder.web_server(address)));
-        let (_proxy, web) = folder.web_proxy("", &addresses).await;
-        for server in &servers {
-            while web.ask("POST /pid").await.body != server.pid().to_string() {}
-        }
+        let (_servers, _proxy, web) = folder.two_web_members().await;
         assert_eq!(web.ok("GET /freeze?frozen").await, "second");
     })
     .await;

@@ -126,6 +126,18 @@ impl Folder {
         (proxy, web)
     }
 
+    /// Returns two servers and their proxy, when both get requests.
+    async fn two_web_members(&self) -> (Vec<Process>, Process, Web) {
+        self.site.write("web.py", include_str!("web.py"));
+        let addresses = [Site::empty().address, Site::empty().address];
+        let servers = Vec::from_iter(addresses.iter().map(|address| self.web_server(address)));
+        let (proxy, web) = self.web_proxy("", &addresses).await;
+        for server in &servers {
+            while web.ask("POST /pid").await.body != server.pid().to_string() {}
+        }
+        (servers, proxy, web)
+    }
+
     async fn ready_copies(&self, copies: u64) {
         let ready = |ward: &v1::Ward| u64::from(ward.copies.as_ref().map_or(0, |it| it.ready));
         self.site.until(|fleet| (fleet.wards.iter().map(ready).sum::<u64>() == copies).then_some(())).await;
