@@ -153,7 +153,7 @@ impl NodeBuilder {
 /// task and without threads. With simulated time, every run is the same.
 ///
 /// The node accepts connections from `listener`, and reaches its supervisor through its
-/// [connector](NodeBuilder::connector). Stack traces in its errors have no function names.
+/// [connector](NodeBuilder::connector). Stack traces in its errors have no function names, and its runtime counts as idle.
 ///
 /// # Errors
 /// Fails for the same reasons as [`NodeBuilder::bind`], and when the node is told to restart in place.
@@ -179,6 +179,7 @@ pub async fn run<L: Listener>(node: Node<L>, shutdown: impl Future<Output = ()>)
     let Node { mut setup, listener, router, limits, tls, .. } = node;
     setup.symbolizer.without_names = true;
     setup.hooks.is_simulated = true;
+    setup.host.home.utilisation.simulate();
     setup.host.hurries = setup.hooks.has(Flaw::HurriesStops);
     let stop = setup.shutdown.clone();
     let server = http2::serve(listener, router, limits, setup.ending.clone(), tls);

@@ -4,7 +4,7 @@
 use std::{
     sync::{
         LazyLock, Mutex,
-        atomic::{AtomicUsize, Ordering::Relaxed},
+        atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed},
     },
     time::Duration,
 };
@@ -21,11 +21,21 @@ pub(crate) struct Utilisation {
     /// When the last sample was taken, and the busy time of all workers up to then.
     last: Mutex<Option<(Instant, Duration)>>,
     percent: AtomicUsize,
+    is_simulated: AtomicBool,
 }
 
 impl Utilisation {
+    /// Makes the runtime count as idle. Work takes no simulated time, and tokio measures it by the real clock.
+    #[cfg(any(test, feature = "testing"))]
+    pub(crate) fn simulate(&self) {
+        self.is_simulated.store(true, Relaxed);
+    }
+
     /// Share of time, between the last two samples, in which the runtime's workers were busy.
     pub(crate) fn percent(&self, runtime: &Handle) -> usize {
+        if self.is_simulated.load(Relaxed) {
+            return 0;
+        }
         // If another thread is taking a sample right now, the previous result is good enough.
         if let Ok(mut last) = self.last.try_lock() {
             let now = Instant::now();
@@ -61,6 +71,18 @@ pub(crate) fn header(percent: usize) -> HeaderValue {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_machine_does_not_make_a_simulated_node_busy() {
+        let (real, simulated) = (Utilisation::default(), Utilisation::default());
+        simulated.simulate();
+        let sample = || [real.percent(&Handle::current()), simulated.percent(&Handle::current())];
+        assert_eq!(sample(), [0, 0]);
+
+        std::thread::sleep(SAMPLE_INTERVAL * 2);
+        tokio::time::sleep(SAMPLE_INTERVAL).await;
+        assert_eq!(sample(), [100, 0]);
+    }
 
     #[test]
     fn a_share_is_written_with_two_decimals() {
