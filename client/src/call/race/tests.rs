@@ -410,6 +410,35 @@ fn only_a_copy_that_replaces_one_at_an_unhealthy_member_needs_no_budget() {
     );
 }
 
+/// Looks at a call that has been at member 0 for 200 steps. Each other member has one free worker.
+fn late_call(first: Condition, members: usize, budget: &mut AttemptBudget) -> (Decision, Race<usize>) {
+    let mut race = race(Rules { is_adaptive: true, ..hedged(2) }, members);
+    race.begin();
+    let condition = |member: &usize| if *member == 0 { first } else { Condition::Healthy };
+    let room = |member: &usize| Room { free: usize::from(*member != 0), ..Room::default() };
+    (race.step(STEP * 200, Event::Due, budget, &Stats::default(), condition, room), race)
+}
+
+#[test]
+fn a_call_at_a_suspected_member_is_hedged_on_credit_if_there_is_room_and_no_debt() {
+    let mut budget = AttemptBudget::new(HedgingLimits::default(), None);
+    assert_eq!(late_call(Condition::Healthy, 3, &mut budget).0, Wait);
+    assert_eq!(late_call(Condition::Suspected, 2, &mut budget).0, Wait);
+    assert_eq!(late_call(Condition::Suspected, 3, &mut budget).0, Start(1));
+    assert_eq!(late_call(Condition::Suspected, 3, &mut budget).0, Wait, "the first hedge has not won yet");
+}
+
+#[test]
+fn a_call_at_a_suspected_member_looks_again_soon_if_it_lacks_only_room() {
+    let mut budget = AttemptBudget::new(HedgingLimits::default(), None);
+    assert_eq!(late_call(Condition::Healthy, 2, &mut budget).1.next, Some(STEP * 240));
+    assert_eq!(late_call(Condition::Suspected, 2, &mut budget).1.next, Some(STEP * 204));
+
+    // This hedge leaves a debt.
+    assert_eq!(late_call(Condition::Suspected, 3, &mut budget).0, Start(1));
+    assert_eq!(late_call(Condition::Suspected, 2, &mut budget).1.next, Some(STEP * 240));
+}
+
 #[test]
 fn a_copy_goes_to_a_healthy_member_first() {
     let mut race = race(hedged(2), 3);
