@@ -41,26 +41,9 @@ const MAX_PROBLEMS: usize = 8;
 /// # Errors
 /// Fails if the supervisor does not answer.
 pub(crate) async fn run(session: &Session, all: bool) -> Result<Exit, Failure> {
-    let (mut operator, mut fleet) = session.fleet().await.map_err(|f| not_running(f, &session.supervisor))?;
-    let request = WatchEventsRequest { limit: 2 * LAST_EVENTS, ..Default::default() };
-    let mut reading = pin!(session.all(operator.watch_events(session.request(request))));
-    let in_time = timeout(EVENTS_TIMEOUT, &mut reading).await;
-    if in_time.is_err() {
-        // The supervisor may have noticed the cause meanwhile.
-        (_, fleet) = session.fleet().await?;
-    }
+    let (fleet, events) = read_fleet_and_events(session).await?;
     let Diagnosis { findings, alarms, .. } = Diagnosis::of(&fleet);
     let is_healthy = findings.problems.is_empty();
-    let events = match in_time {
-        Ok(Ok(events)) => latest(events),
-        Ok(Err(failure)) if is_healthy => return Err(failure),
-        Err(_) if is_healthy => latest(reading.await?),
-        // The state of the fleet is in memory, and matters most now.
-        _ => {
-            session.out.note("(without the latest events: the history cannot be read)");
-            Vec::new()
-        }
-    };
     let out = &session.out;
     let document = json!({
         "schema": "wardkeep.status/v1",
@@ -88,6 +71,35 @@ pub(crate) async fn run(session: &Session, all: bool) -> Result<Exit, Failure> {
     let names = fleet.nodes.iter().map(|node| name_of(node).to_owned());
     out.result(&document, names.chain(fleet.wards.iter().map(names::path)), &text)?;
     Ok(if is_healthy { Exit::Ok } else { Exit::Failed })
+}
+
+/// If the fleet has a problem, it is returned even without events.
+async fn read_fleet_and_events(session: &Session) -> Result<(Fleet, Vec<Event>), Failure> {
+    let explain = |failure| not_running(failure, &session.supervisor);
+    let (mut operator, mut fleet) = session.fleet().await.map_err(explain)?;
+
+    let request = WatchEventsRequest { limit: 2 * LAST_EVENTS, ..Default::default() };
+    let mut reading = pin!(session.all(operator.watch_events(session.request(request))));
+    let failure = match timeout(EVENTS_TIMEOUT, &mut reading).await {
+        Ok(Ok(events)) => return Ok((fleet, latest(events))),
+        Ok(Err(failure)) => Some(failure),
+        Err(_) => {
+            // The supervisor may have noticed the cause meanwhile.
+            let (_, current) = session.fleet().await.map_err(explain)?;
+            fleet = current;
+            None
+        }
+    };
+
+    // The state of the fleet is in memory, and matters most now.
+    if !Diagnosis::of(&fleet).findings.problems.is_empty() {
+        session.out.note("(without the latest events: the history cannot be read)");
+        return Ok((fleet, Vec::new()));
+    }
+    match failure {
+        Some(failure) => Err(failure),
+        None => Ok((fleet, latest(reading.await?))),
+    }
 }
 
 /// The latest events. A crash causes two events, the end of the incarnation and the verdict on it. Only the
