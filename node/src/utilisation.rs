@@ -74,7 +74,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_slow_machine_does_not_make_a_simulated_node_busy() {
-        let (real, simulated) = (Utilisation::default(), Utilisation::default());
+        let real = Utilisation::default();
+        let simulated = Utilisation::default();
         simulated.simulate();
         let sample = || [real.percent(&Handle::current()), simulated.percent(&Handle::current())];
         assert_eq!(sample(), [0, 0]);
