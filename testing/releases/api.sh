@@ -32,10 +32,10 @@ for package in json.load(sys.stdin)["packages"]:
         print(package["name"], *package["features"])'
 }
 
-# Writes rustdoc JSON: document WORKSPACE DESTINATION [FLAG...]. It names the crates and features of the release, so cargo
+# Writes rustdoc JSON: document WORKSPACE DESTINATION. It names the crates and features of the release, so cargo
 # fails if one has gone.
 document() {
-  local flags=("${@:3}") crate features feature
+  local flags=() crate features feature
   while read -r crate features; do
     flags+=(--package "$crate")
     for feature in $features; do
@@ -65,11 +65,11 @@ document_release() {
   mv "$BASELINE/partial" "$BASELINE/json"
 }
 
-# Prints a line for each finding in a crate: CRATE LINT ITEM. The item ends with its file. findings CRATE [JSON]
+# Prints a line for each finding in a crate: CRATE LINT ITEM. The item ends with its file. findings CRATE
 findings() {
   local json=${1//-/_}.json log=$WORK/$1.log status=0
   "$TOOL" semver-checks --release-type minor --color never \
-    --baseline-rustdoc "$BASELINE/json/$json" --current-rustdoc "${2:-$WORK/current/$json}" >"$log" 2>&1 || status=$?
+    --baseline-rustdoc "$BASELINE/json/$json" --current-rustdoc "$WORK/current/$json" >"$log" 2>&1 || status=$?
   [[ $status != 0 ]] || return 0
   # 100 means that it has found something.
   [[ $status == 100 ]] || fail "cargo-semver-checks failed on $1: $(cat "$log")"
@@ -78,17 +78,6 @@ findings() {
     !/^  [^ ]/ { listing = lint != "" && $0 == "Failed in:"; next }
     listing { sub(/^  /, ""); sub(/:[0-9]+$/, ""); print crate, lint, $0; found = 1 }
     END { exit !found }' "$log" || fail "cannot read the findings in $log"
-}
-
-# cargo-semver-checks does not follow re-exports to other crates. So each module that has items of `wardkeep::supervisor` is
-# compared in its place, and an item is missing only if all of them lack it. The programs of the releases check the re-exports.
-findings_of_facade() {
-  local part parts=(wardkeep:supervisor wardkeep_daemon:supervisor wardkeep_config:launch wardkeep_config:file)
-  for part in "${parts[@]}"; do
-    python3 testing/releases/as_facade.py "$WORK/current/${part%:*}.json" "${part#*:}" >"$WORK/facade.json"
-    findings wardkeep "$WORK/facade.json" | sort -u
-  done | sort | uniq -c | awk -v all="${#parts[@]}" '
-    $1 == all || $3 !~ /^(struct|enum|trait|function|module|pub_module_level_const)_missing$/ { sub(/^ *[0-9]+ /, ""); print }'
 }
 
 # Generated messages and services grow by the rules of protobuf. With a new field, a message may lose `Copy` or `Eq`.
@@ -124,9 +113,9 @@ judge() {
 
 git cat-file -e "$RELEASE^{commit}" || fail "commit $RELEASE is missing; run \`git fetch --unshallow\`"
 [[ -d $BASELINE/json ]] || document_release
-document . "$WORK/current" --package wardkeep-daemon --package wardkeep-config
+document . "$WORK/current"
 while read -r crate _; do
-  if [[ $crate == wardkeep ]]; then findings_of_facade; else findings "$crate"; fi
+  findings "$crate"
 done <"$BASELINE/crates" >"$WORK/findings"
 judge
 echo "$(wc -l <"$BASELINE/crates") crates keep the API of $RELEASE, with $(wc -l <"$WORK/findings") allowed findings"

@@ -15,3 +15,6 @@ mod release_6eb8194d;
 
 #[path = "de588106/mod.rs"]
 mod release_de588106;
+
+#[path = "f203ae23/mod.rs"]
+mod release_f203ae23;
