@@ -15,8 +15,11 @@ use std::{
 
 use futures_util::{FutureExt as _, future::BoxFuture};
 use prost::Message as _;
-use tokio::{io::DuplexStream, sync::watch};
-use wardkeep_measure::days::PROTO;
+use tokio::{io::DuplexStream, sync::watch, time::sleep};
+use wardkeep_measure::days::{
+    PROTO,
+    server::{Condition, Site},
+};
 use wardkeep_node::{
     Describe,
     containers::{Change, Container, Engine, Service, State, Usage},
@@ -26,18 +29,19 @@ use wardkeep_proto::tls::Io;
 
 use crate::{
     network::Network,
-    processes::{Phase, Process},
+    processes::{Phase, Process, RESTART_PAUSE},
 };
 
 #[derive(Debug)]
 pub(crate) struct SimulatedEngine {
     network: Network,
+    site: Arc<Site>,
     service: watch::Sender<Arc<Service>>,
     pub(crate) restarts: AtomicUsize,
 }
 
 impl SimulatedEngine {
-    pub(crate) fn new(network: Network, copies: &[SocketAddr]) -> Arc<Self> {
+    pub(crate) fn new(network: Network, site: Arc<Site>, copies: &[SocketAddr]) -> Arc<Self> {
         let container = |address: &SocketAddr| Container {
             id: address.to_string(),
             name: format!("app-{}", address.port()),
@@ -45,7 +49,7 @@ impl SimulatedEngine {
             ..Container::default()
         };
         let service = Service { containers: copies.iter().map(container).collect(), ..Service::default() };
-        Arc::new(Self { network, service: watch::Sender::new(service.into()), restarts: 0.into() })
+        Arc::new(Self { network, site, service: watch::Sender::new(service.into()), restarts: 0.into() })
     }
 
     /// Shows the exits of a copy as Docker does with `restart: always`.
@@ -55,8 +59,9 @@ impl SimulatedEngine {
             self.service.send_modify(|service| {
                 let container = &mut Arc::make_mut(service).containers[copy];
                 container.state = State::Restarting;
-                container.crash = Some((container.started_at, "exit status 0".to_owned()));
-                container.is_exit_clean = true;
+                container.is_exit_clean = self.site.condition(copy) != Condition::Dead;
+                let status = if container.is_exit_clean { 0 } else { 137 };
+                container.crash = Some((container.started_at, format!("exit status {status}")));
             });
             process.until_not(Phase::Exited).await;
             self.service.send_modify(|service| {
@@ -75,12 +80,17 @@ impl Engine for SimulatedEngine {
 
     fn change(&self, id: &str, _: Change) -> BoxFuture<'static, Result<(), String>> {
         self.restarts.fetch_add(1, Relaxed);
-        self.service.send_modify(|service| {
-            for container in Arc::make_mut(service).containers.iter_mut().filter(|it| it.id == id) {
-                container.started_at += Duration::from_secs(1);
-            }
-        });
-        ready(Ok(())).boxed()
+        let copy = self.service.borrow().containers.iter().position(|it| it.id == id);
+        let site = self.site.clone();
+        let service = self.service.clone();
+        Box::pin(async move {
+            let copy = copy.ok_or("there is no such container")?;
+            site.set_condition(copy, Condition::Dead);
+            sleep(RESTART_PAUSE).await;
+            site.set_condition(copy, Condition::Healthy);
+            service.send_modify(|it| Arc::make_mut(it).containers[copy].started_at += Duration::from_secs(1));
+            Ok(())
+        })
     }
 
     fn start_candidate(&self, _: &str, _: &[String]) -> BoxFuture<'static, Result<String, String>> {

@@ -15,7 +15,7 @@ fn seconds(dice: &mut Dice, low: f64, high: f64) -> Duration {
 /// Each habit is on about one day in seven.
 pub(crate) fn add(day: &mut Day, seed: u64) {
     let dice = &mut Dice::new(seed ^ SALT);
-    let lasts = day.requests.last().map_or(0.0, |it| it.at.as_secs_f64());
+    let lasts = day.lasts().as_secs_f64();
     let mut habits = Habits::default();
 
     if day.servers.protocol == Protocol::Http && dice.chance(0.3) {
@@ -32,8 +32,8 @@ pub(crate) fn add(day: &mut Day, seed: u64) {
         day.traits.push(format!("recycling after {interval:.0?}"));
     }
     if dice.chance(0.15) {
-        habits.has_one_thread = day.servers.capacity == Capacity::Workers(1);
-        let order = Order { route: Route::Write, cost: seconds(dice, 12.0, 28.0) };
+        habits.has_one_thread = day.servers.capacity == Capacity::Workers(1) && !day.servers.has_free_checks;
+        let order = Order::new(Route::Write, seconds(dice, 12.0, 28.0));
         day.requests.push(Request { at: seconds(dice, 0.0, lasts), order, deadline: None });
         day.requests.sort_by_key(|request| request.at);
         day.traits.push(format!("a long write of {:.0?}", order.cost));

@@ -1,11 +1,17 @@
-//! `cargo days`: plays ordinary days through wardkeep and through a least-connections balancer, in simulated time.
+//! `cargo days`: scores the help and the harm of wardkeep on pairs of a calm and a troubled day, in simulated time.
 
 mod control;
 mod engine;
 mod habits;
+mod help;
 mod network;
+mod pair;
 mod processes;
+mod record;
+mod repeatable;
 mod score;
+mod stage;
+mod summary;
 #[cfg(test)]
 mod tests;
 mod visitors;
@@ -20,28 +26,29 @@ use std::{
 };
 
 use clap::Parser;
-use wardkeep_measure::days::{Day, Replay};
+use wardkeep_measure::days::Replay;
 
 use self::{
-    score::{Score, Summary},
+    pair::{Pair, Played},
+    summary::Summary,
     way::Way,
 };
 
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
-/// Plays ordinary days through wardkeep and through a least-connections balancer, in simulated time.
+/// Plays calm days and their troubled twins through wardkeep and through a least-connections balancer, in simulated time.
 ///
 /// Prints the days on which wardkeep is worse. Exits with 1 if it misses a goal.
 #[derive(Parser)]
 struct Args {
-    /// The number of days.
+    /// The number of pairs.
     #[arg(long, default_value_t = 100)]
     days: usize,
     /// The seed of the first day.
     #[arg(long, default_value_t = 0)]
     seed: u64,
     /// What is compared with the control.
-    #[arg(long, value_delimiter = ',', default_value = "up,proxy")]
+    #[arg(long, value_delimiter = ',', default_value = "up,proxy,client,hedged")]
     ways: Vec<Way>,
     /// Play only the days whose description has this text, such as "long polls".
     #[arg(long, default_value = "")]
@@ -49,6 +56,14 @@ struct Args {
     /// Print every day.
     #[arg(long)]
     all: bool,
+    /// Fail if a figure is worse than in this file, and not if it misses a goal.
+    #[arg(long, value_name = "FILE")]
+    check: Option<PathBuf>,
+    /// Write the figures to this file, for --check.
+    #[arg(long, value_name = "FILE", conflicts_with = "check")]
+    record: Option<PathBuf>,
+    #[arg(long, hide = true)]
+    child: bool,
     /// Take the days from a CSV file with the columns at_s and cost_ms.
     #[arg(long)]
     trace: Option<PathBuf>,
@@ -56,70 +71,73 @@ struct Args {
     replay: Replay,
 }
 
-fn generate(seed: u64) -> Result<Day> {
-    let mut day = Day::generate(seed);
-    habits::add(&mut day, seed);
-    with_deadlines(day, seed)
-}
-
-fn with_deadlines(mut day: Day, seed: u64) -> Result<Day> {
-    day.add_deadlines(seed, &Way::Yesterday.play(&day)?.replies);
-    Ok(day)
-}
-
-fn compare(number: u64, day: &Day, way: Way) -> Result<Score> {
-    Ok(Score::new(number, day, way.play(day)?, &Way::Control.play(day)?))
-}
-
-/// Plays the days on all cores.
-fn compare_all(days: &[(u64, Day)], way: Way) -> Result<Vec<Score>> {
+/// Plays the pairs on all cores.
+fn play_all(pairs: &[Pair], ways: &[Way]) -> Result<Vec<Played>> {
     let next = AtomicUsize::new(0);
     let work = || {
-        let mut scores = Vec::new();
-        while let Some((number, day)) = days.get(next.fetch_add(1, Relaxed)) {
+        let mut played = Vec::new();
+        while let Some(pair) = pairs.get(next.fetch_add(1, Relaxed)) {
             if stderr().is_terminal() {
-                eprint!("{way:?}: {} of {}\r", next.load(Relaxed).min(days.len()), days.len());
+                eprint!("{} of {}\r", next.load(Relaxed).min(pairs.len()), pairs.len());
             }
-            scores.push((number, compare(*number, day, way)));
+            played.push((pair.number, pair.play(ways)));
         }
-        scores
+        played
     };
     let cores = thread::available_parallelism()?.get();
+    let mut played = Vec::new();
     thread::scope(|scope| {
-        let mut scores = Vec::new();
         for thread in Vec::from_iter((0..cores).map(|_| scope.spawn(work))) {
-            scores.extend(thread.join().map_err(|_| "a day has panicked")?);
+            played.extend(thread.join().map_err(|_| "a day has panicked")?);
         }
-        scores.sort_by_key(|(number, _)| *number);
-        scores.into_iter().map(|(_, score)| score).collect()
-    })
+        Result::Ok(())
+    })?;
+
+    played.sort_by_key(|(number, _)| *number);
+    let mut all = Vec::new();
+    for (number, ways) in played {
+        all.extend(ways.map_err(|error| format!("day {number}: {error}"))?);
+    }
+    Ok(all)
 }
 
 /// Returns whether all goals are met.
 fn run(args: &Args) -> Result<bool> {
-    let mut days: Vec<(u64, Day)> = match &args.trace {
-        Some(file) => (0..).zip(args.replay.days(file)?).take(args.days).collect(),
-        None => {
-            (args.seed..).take(args.days).map(|seed| Ok((seed, generate(seed)?))).collect::<Result<_>>()?
+    if args.child {
+        return repeatable::run_child().map(|()| true);
+    }
+    let mut pairs: Vec<Pair> = match &args.trace {
+        Some(file) => {
+            (0..).zip(args.replay.days(file)?).take(args.days).map(|(n, day)| Pair::of(n, day)).collect()
         }
+        None => (args.seed..).take(args.days).map(Pair::generate).collect::<Result<_>>()?,
     };
-    days.retain(|(_, day)| day.to_string().contains(&args.only));
-    if days.is_empty() {
+    pairs.retain(|pair| pair.troubled.to_string().contains(&args.only));
+    let played = play_all(&pairs, &args.ways)?;
+    if played.is_empty() {
         return Err("there is no day to play; raise --days, or change --only".into());
     }
 
-    let mut meets_goals = true;
-    for way in &args.ways {
-        let scores = compare_all(&days, *way)?;
-        writeln!(stdout(), "{way:?}, {} days beside the control\n{}", scores.len(), Summary(&scores))?;
-        for score in
-            scores.iter().filter(|it| args.all || it.does_harm() || it.alarm.is_some() || it.is_worse())
-        {
-            writeln!(stdout(), "  {score}")?;
+    for Played { way, score, trouble, help, .. } in &played {
+        if args.all || score.does_harm() || score.is_worse() || !help.is_enough() {
+            writeln!(stdout(), "{way:?}, {score}")?;
+            trouble.iter().try_for_each(|trouble| writeln!(stdout(), "    with {trouble}: {help}"))?;
         }
-        meets_goals &= Summary(&scores).meets_goals();
     }
-    Ok(meets_goals)
+    let ways = args.ways.iter().filter(|way| played.iter().any(|day| day.way == **way));
+    let summaries = Vec::from_iter(ways.map(|way| Summary::new(*way, &played)));
+    for summary in &summaries {
+        writeln!(stdout(), "\n{summary}")?;
+    }
+    if let Some(file) = &args.record {
+        return record::write(file, &summaries).map(|()| true);
+    }
+    if let Some(file) = &args.check {
+        let regressions = record::regressions(file, &summaries)?;
+        regressions.iter().try_for_each(|line| writeln!(stdout(), "{line}"))?;
+        return Ok(regressions.is_empty());
+    }
+    Ok(summaries.iter().all(Summary::meets_goals))
 }
 
 fn main() -> ExitCode {

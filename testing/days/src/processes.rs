@@ -8,12 +8,15 @@ use tokio::{
     time::sleep,
 };
 use tokio_util::task::TaskTracker;
-use wardkeep_measure::days::{Day, Habits, server::Site};
+use wardkeep_measure::days::{
+    Day, Habits, Trouble,
+    server::{Condition, Site},
+};
 
 use crate::network::{Listener, Network};
 
 /// Docker's pause before it starts a container again.
-const RESTART_PAUSE: Duration = Duration::from_millis(100);
+pub(crate) const RESTART_PAUSE: Duration = Duration::from_millis(100);
 
 /// After so many turns, all other tasks have done what is due in this millisecond.
 const TURNS_TO_SETTLE: usize = 200;
@@ -103,7 +106,60 @@ pub(crate) fn start(
         processes.push(process);
     }
     tasks.spawn(follow_habits(processes.clone(), network.clone(), day.habits, lead));
+    if let Some(trouble) = day.trouble {
+        tasks.spawn(make_trouble(
+            trouble,
+            day.lasts(),
+            site.clone(),
+            processes.clone(),
+            network.clone(),
+            lead,
+        ));
+    }
     (processes, tasks)
+}
+
+async fn make_trouble(
+    trouble: Trouble,
+    day_lasts: Duration,
+    site: Arc<Site>,
+    processes: Vec<Arc<Process>>,
+    network: Network,
+    lead: Duration,
+) {
+    let after = async |time, copy, condition| {
+        sleep(time).await;
+        site.set_condition(copy, condition);
+    };
+    sleep(lead).await;
+    match trouble {
+        // These are in the requests.
+        Trouble::Hangs { .. } | Trouble::Overload { .. } => {}
+        Trouble::Pauses { lasts, every } => {
+            for copy in (0..processes.len()).cycle() {
+                after(every.saturating_sub(lasts), copy, Condition::Paused).await;
+                after(lasts, copy, Condition::Healthy).await;
+            }
+        }
+        Trouble::Slow { from, times } => after(from, 0, Condition::Slow(times)).await,
+        Trouble::Fails { from, one_in } => after(from, 0, Condition::Fails(one_in)).await,
+        Trouble::Deadlocks { from } => {
+            after(from, 0, Condition::Deadlocked).await;
+            // Otherwise the day would never end.
+            after(day_lasts - from + Duration::from_secs(60), 0, Condition::Dead).await;
+        }
+        Trouble::Dies { at, lasts } => {
+            let process = &processes[0];
+            process.until_not(Phase::Loading).await;
+            after(at, 0, Condition::Dead).await;
+            network.set_closed(process.address, true);
+            process.phase.send_replace(Phase::Exited);
+
+            after(lasts, 0, Condition::Healthy).await;
+            network.set_closed(process.address, false);
+            process.phase.send_replace(Phase::Serving);
+        }
+    }
 }
 
 async fn follow_habits(processes: Vec<Arc<Process>>, network: Network, habits: Habits, lead: Duration) {

@@ -1,14 +1,13 @@
-//! Compares a day with its control, and sums up many days.
+//! The harm that wardkeep does on a calm day, beside the control.
 
 use std::{fmt, time::Duration};
 
 use wardkeep_measure::days::{Day, Route, caller::latency};
 
-use crate::way::Outcome;
+use crate::stage::Outcome;
 
 /// A request without a deadline must not be lost if the control has served it within this time.
 const SERVED_WITHIN: Duration = Duration::from_secs(30);
-const MAX_EXTRA_WORK: f64 = 0.05;
 const HARMED_CALLERS: usize = 3;
 const MAX_MEAN: f64 = 1.1;
 
@@ -22,8 +21,6 @@ pub(crate) struct Score {
     pub(crate) missed_by_control: usize,
     /// As a share of the control's work.
     pub(crate) extra_work: f64,
-    /// It is more than [`MAX_EXTRA_WORK`], and more than the largest request of the day.
-    pub(crate) is_wasteful: bool,
     pub(crate) extra_attempts: u64,
     /// As multiples of the control's.
     pub(crate) mean: f64,
@@ -46,17 +43,21 @@ impl Score {
                 request.deadline.is_none() && !ours.is_served && control.took <= SERVED_WITHIN
             },
         );
-        let costs = day.requests.iter().filter(|it| it.order.route != Route::Poll).map(|it| it.order.cost);
-        let allowed = costs.fold(control.work.mul_f64(MAX_EXTRA_WORK), Duration::max);
+        // It is no extra work to serve a request that the control has failed.
+        let served = day
+            .requests
+            .iter()
+            .zip(&ours.replies)
+            .filter(|(it, reply)| reply.is_served && it.order.route != Route::Poll);
+        let needed = control.work.max(served.map(|(request, _)| request.order.cost).sum());
         let (mean, p99) = latency(day, &ours.replies);
         let (control_mean, control_p99) = latency(day, &control.replies);
         Self {
-            about: format!("day {number}: {day}"),
+            about: format!("day {number}: {day}, {:.0} % load", day.load() * 100.0),
             lost: lost.count(),
             missed: missed(&ours),
             missed_by_control: missed(control),
-            extra_work: ours.work.div_duration_f64(control.work) - 1.0,
-            is_wasteful: ours.work > control.work + allowed,
+            extra_work: ours.work.div_duration_f64(needed) - 1.0,
             extra_attempts: ours.attempts.saturating_sub(control.attempts),
             mean: mean.div_duration_f64(control_mean),
             p99: p99.div_duration_f64(control_p99),
@@ -73,13 +74,13 @@ impl Score {
     }
 
     /// If several callers are not served behind the control, too, an alarm is right.
-    fn has_false_alarm(&self) -> bool {
+    pub(crate) fn has_false_alarm(&self) -> bool {
         self.alarm.is_some() && self.failed_by_control < HARMED_CALLERS
     }
 
     /// This may happen on one day in a hundred.
     pub(crate) fn is_worse(&self) -> bool {
-        self.is_wasteful || self.mean > MAX_MEAN
+        self.mean > MAX_MEAN
     }
 }
 
@@ -94,47 +95,5 @@ impl fmt::Display for Score {
         write!(f, "lost {lost}, missed {missed} (control {missed_by_control}), restarts {restarts}")?;
         write!(f, ", logouts {}", self.logouts)?;
         self.alarm.iter().try_for_each(|alarm| write!(f, "\n    alarm: {alarm}"))
-    }
-}
-
-/// All days of one way.
-pub(crate) struct Summary<'a>(pub(crate) &'a [Score]);
-
-impl Summary<'_> {
-    fn sum(&self, of: impl Fn(&Score) -> usize) -> usize {
-        self.0.iter().map(of).sum()
-    }
-
-    /// The geometric mean and the maximum of a ratio.
-    fn ratio(&self, of: fn(&Score) -> f64) -> String {
-        let mean = (self.0.iter().map(|it| of(it).ln()).sum::<f64>() / self.0.len() as f64).exp();
-        format!("{mean:.3} of the control's, at worst {:.2}", self.0.iter().map(of).fold(0.0, f64::max))
-    }
-
-    pub(crate) fn meets_goals(&self) -> bool {
-        !self.0.iter().any(Score::does_harm)
-            && self.sum(|it| it.missed) <= self.sum(|it| it.missed_by_control)
-            && self.sum(|it| it.is_worse().into()) * 100 <= self.0.len()
-    }
-}
-
-impl fmt::Display for Summary<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "  lost requests     {}", self.sum(|it| it.lost))?;
-        writeln!(
-            f,
-            "  missed deadlines  {} (control {})",
-            self.sum(|it| it.missed),
-            self.sum(|it| it.missed_by_control)
-        )?;
-        writeln!(f, "  restarts          {}", self.sum(|it| it.restarts))?;
-        writeln!(f, "  logouts           {}", self.sum(|it| it.logouts))?;
-        let alarms = self.sum(|it| it.alarm.is_some().into());
-        writeln!(f, "  days with alarms  {alarms} ({} false)", self.sum(|it| it.has_false_alarm().into()))?;
-        writeln!(f, "  wasteful days     {}", self.sum(|it| it.is_wasteful.into()))?;
-        writeln!(f, "  slower days       {}", self.sum(|it| (it.mean > MAX_MEAN).into()))?;
-        writeln!(f, "  work              {}", self.ratio(|it| it.extra_work + 1.0))?;
-        writeln!(f, "  mean              {}", self.ratio(|it| it.mean))?;
-        write!(f, "  p99               {}", self.ratio(|it| it.p99))
     }
 }

@@ -2,35 +2,37 @@
 
 use std::time::Duration;
 
-use wardkeep_measure::days::{Capacity, Day, Habits, Order, Protocol, Request, Route, Servers};
+use wardkeep_measure::days::{Capacity, Day, Habits, Order, Protocol, Request, Route, Servers, Trouble};
 
-use crate::{compare, generate, score::Score, way::Way, with_deadlines};
+use crate::{control::Control, habits, score::Score, way::Way};
 
 const MS: Duration = Duration::from_millis(1);
 
 /// So many requests: the first at this millisecond, and one after each gap, each with this cost.
 fn flow(route: Route, count: u32, [first, gap, cost]: [u32; 3]) -> Vec<Request> {
-    let order = Order { route, cost: MS * cost };
+    let order = Order::new(route, MS * cost);
     (0..count).map(|n| Request { at: MS * (first + n * gap), order, deadline: None }).collect()
 }
 
 fn day(copies: usize, capacity: Capacity, flows: &[Vec<Request>]) -> Day {
     let servers =
-        Servers { protocol: Protocol::Http, copies, capacity, can_cancel: false, pause: Duration::ZERO };
+        Servers { protocol: Protocol::Http, copies, capacity, can_cancel: false, has_free_checks: false };
     let mut requests = flows.concat();
     requests.sort_by_key(|request| request.at);
-    Day {
-        servers,
-        habits: Habits::default(),
-        is_declared: false,
-        has_bursts: false,
-        requests,
-        traits: Vec::new(),
-    }
+    Day { requests, ..Day::new(servers) }
+}
+
+fn with_deadlines(mut day: Day, seed: u64) -> Day {
+    day.add_deadlines(seed, &Control::YESTERDAY.play(&day).unwrap().replies);
+    day
 }
 
 fn without_habits(seed: u64) -> Day {
-    with_deadlines(Day::generate(seed), seed).unwrap()
+    with_deadlines(Day::generate(seed), seed)
+}
+
+fn compare(number: u64, day: &Day, way: Way) -> crate::Result<Score> {
+    Ok(Score::new(number, day, way.play(day)?, &Control::PLAIN.play(day)?))
 }
 
 /// For both protocols, through `up` and the proxy.
@@ -110,7 +112,7 @@ fn with_declared_workers_no_request_waits_behind_a_long_one() {
 #[test]
 fn requests_at_a_copy_that_pauses_are_hedged() {
     let mut day = day(4, Capacity::Workers(1), &[flow(Route::Page, 100, [0, 120, 20])]);
-    day.servers.pause = MS * 2_000;
+    day.trouble = Some(Trouble::Pauses { lasts: MS * 2_000, every: MS * 6_000 });
     assert_harmless(day, |it| it.p99 < 0.2);
 }
 
@@ -165,7 +167,9 @@ fn a_long_write_at_a_copy_with_one_thread_is_finished() {
 #[test]
 fn a_page_that_leaves_a_copy_with_a_long_write_is_no_alarm() {
     let seed = 2_000_038;
-    let score = compare(seed, &generate(seed).unwrap(), Way::Up).unwrap();
+    let mut day = Day::generate(seed);
+    habits::add(&mut day, seed);
+    let score = compare(seed, &with_deadlines(day, seed), Way::Up).unwrap();
     assert!(!score.does_harm(), "{score}");
 }
 

@@ -33,6 +33,7 @@ impl Session {
 }
 
 /// One request of a user.
+#[derive(Clone)]
 pub(crate) struct Visit {
     user: usize,
     pub(crate) session: Option<Session>,

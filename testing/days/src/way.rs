@@ -1,4 +1,4 @@
-//! Plays a day through one balancer, in simulated time. For wardkeep, that is the real proxy, node and supervisor.
+//! Plays a day through the real proxy, node, supervisor or client.
 
 use std::{
     convert::Infallible,
@@ -8,9 +8,10 @@ use std::{
 };
 
 use http::header::{COOKIE, SET_COOKIE};
+use serde::{Deserialize, Serialize};
 use tokio::{
     sync::oneshot,
-    task::{JoinSet, LocalSet},
+    task::JoinSet,
     time::{Instant, sleep},
 };
 use tonic::transport::Endpoint;
@@ -18,87 +19,87 @@ use wardkeep::{
     supervisor::Supervisor,
     testing::{Disk, problems, simulated_proxy},
 };
+use wardkeep_client::{HedgeDelay, Member, Replicated, ReplicatedBuilder, ReplicationPolicy};
 use wardkeep_measure::days::{
     Day, Protocol, Request,
     caller::{self, Reply},
-    server::Site,
 };
-use wardkeep_node::{Node, Program, Serve, Ward};
+use wardkeep_node::{Describe as _, Node, Program, Serve, Ward};
 use wardkeep_proto::v1::{GetFleetRequest, NodeInfo, operator_client::OperatorClient};
 use wardkeep_server::boxed_service::BoxedService;
 
 use crate::{
-    Result, control,
+    Result,
+    control::Control,
     engine::{SimulatedEngine, WorkProto},
     network::Network,
-    processes::{self, Process},
-    visitors::Visitors,
+    processes::Process,
+    stage::{self, Outcome, START, Stage},
 };
 
-/// The time before the first request, in which everything starts.
-const START: Duration = Duration::from_secs(4);
 /// How often `status` is asked.
 const LOOK_INTERVAL: Duration = Duration::from_secs(2);
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum, Deserialize, Serialize)]
 pub(crate) enum Way {
-    #[value(skip)]
-    Control,
-    /// The control without turns. Deadlines come from its replies: if they fitted the luck of the control itself, an equally good
-    /// balancer would miss more of them.
-    #[value(skip)]
-    Yesterday,
     /// `wardkeep up`.
     Up,
     /// `wardkeep proxy --member`.
     Proxy,
+    /// The Rust client with its default policy, which sends each safe call twice while the servers are idle.
+    Client,
+    /// The Rust client with the adaptive delay.
+    Hedged,
     /// The control, with its turns in reverse. It shows how much two runs differ by chance.
     Chance,
 }
 
-/// How a day has gone.
-#[derive(Default)]
-pub(crate) struct Outcome {
-    pub(crate) replies: Vec<Reply>,
-    pub(crate) work: Duration,
-    pub(crate) attempts: u64,
-    pub(crate) restarts: usize,
-    pub(crate) logouts: usize,
-    /// The first problem in `status`.
-    pub(crate) alarm: Option<String>,
+impl Way {
+    /// The Rust client speaks only gRPC, and has no sessions.
+    pub(crate) fn can_play(self, day: &Day) -> bool {
+        day.servers.protocol == Protocol::Grpc || !matches!(self, Self::Client | Self::Hedged)
+    }
+
+    pub(crate) fn play(self, day: &Day) -> Result<Outcome> {
+        let call_with = |channel| stage::play(day, async |stage| client(day, stage, channel).await);
+        match self {
+            Self::Up => stage::play(day, async |stage| Box::pin(up(day, stage)).await),
+            Self::Proxy => stage::play(day, async |stage| {
+                Ok(proxy(day, stage, members(day, &stage.copies), None).await?.into())
+            }),
+            Self::Client => call_with(Replicated::builder()),
+            Self::Hedged => call_with(
+                Replicated::builder()
+                    .policy(ReplicationPolicy::Hedged { delay: HedgeDelay::Adaptive, max_attempts: 4 }),
+            ),
+            Self::Chance => Control { step: day.servers.copies - 1, hedge: None }.play(day),
+        }
+    }
 }
 
-impl Way {
-    pub(crate) fn play(self, day: &Day) -> Result<Outcome> {
-        let runtime =
-            tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build()?;
-        LocalSet::new().block_on(&runtime, async {
-            // `RUST_LOG` shows the log of a day.
-            let _log = wardkeep_node::telemetry::init_brief("days", "off")?;
-            let site = Site::new(day.servers);
-            let network = Network::default();
-            let (copies, _servers) = processes::start(day, &site, &network, START);
-            let visitors = Arc::new(if day.habits.has_sessions {
-                Visitors::with_sessions_at(&copies)
-            } else {
-                Visitors::default()
-            });
-            let least_connections = async |step| {
-                sleep(START).await;
-                control::play(day, site.clone(), copies.clone(), visitors.clone(), step).await
-            };
-            let mut outcome = Outcome::default();
-            outcome.replies = match self {
-                Self::Control => least_connections(1).await,
-                Self::Yesterday => least_connections(0).await,
-                Self::Chance => least_connections(copies.len() - 1).await,
-                Self::Up => Box::pin(up(day, &network, &copies, &visitors, &mut outcome)).await?,
-                Self::Proxy => proxy(day, &network, &visitors, members(day, &copies), None).await?,
-            };
-            let (work, attempts) = site.finish().await;
-            Ok(Outcome { work, attempts, logouts: visitors.logouts.load(Relaxed), ..outcome })
-        })
+async fn client(day: &Day, stage: &Stage, channel: ReplicatedBuilder) -> Result<Outcome> {
+    let mut members = Vec::new();
+    for copy in &stage.copies {
+        let member = Member::new(copy.address.to_string(), format!("http://{}", copy.address));
+        members.push(match day.declared_workers() {
+            Some(workers) => member.with_workers(u16::try_from(workers)?.try_into()?),
+            None => member,
+        });
     }
+    let (descriptors, _) = WorkProto.describe("".as_ref())?;
+    let channel =
+        channel.members(members).descriptors(&descriptors).connector(stage.network.clone()).build()?;
+
+    let send = |request: Request| {
+        let sent = request.message(Protocol::Grpc, "localhost").map(|message| channel.send(message));
+        async move {
+            let Some(sent) = sent else { return false };
+            let Ok(reply) = sent.await else { return false };
+            caller::is_success(Protocol::Grpc, reply).await
+        }
+    };
+    sleep(START).await;
+    Ok(caller::play(day, send).await.into())
 }
 
 /// The keys of a proxy in front of plain servers.
@@ -108,8 +109,7 @@ fn members(day: &Day, copies: &[Arc<Process>]) -> String {
 
 async fn proxy(
     day: &Day,
-    network: &Network,
-    visitors: &Arc<Visitors>,
+    Stage { network, visitors, .. }: &Stage,
     file: String,
     node: Option<(NodeInfo, BoxedService)>,
 ) -> Result<Vec<Reply>> {
@@ -140,20 +140,18 @@ async fn proxy(
     Ok(caller::play(day, send).await)
 }
 
-/// Notes restarts and alarms in `outcome`.
-async fn up(
-    day: &Day,
-    network: &Network,
-    copies: &[Arc<Process>],
-    visitors: &Arc<Visitors>,
-    outcome: &mut Outcome,
-) -> Result<Vec<Reply>> {
+async fn up(day: &Day, stage: &Stage) -> Result<Outcome> {
+    let Stage { site, network, copies, .. } = stage;
     let (listener, address) = network.listen();
     let directory = format!("http://{address}");
     let supervisor =
         Supervisor::builder().simulated(listener, address, &Disk::default(), || Duration::ZERO)?;
 
-    let engine = SimulatedEngine::new(network.clone(), &Vec::from_iter(copies.iter().map(|it| it.address)));
+    let engine = SimulatedEngine::new(
+        network.clone(),
+        site.clone(),
+        &Vec::from_iter(copies.iter().map(|it| it.address)),
+    );
     let _exits = JoinSet::from_iter(
         copies.iter().enumerate().map(|(copy, it)| engine.clone().follow(copy, it.clone())),
     );
@@ -175,23 +173,23 @@ async fn up(
     let (listener, address) = network.listen();
     let node = wardkeep_node::testing::bind(node, listener, address)?;
 
-    let playing =
-        proxy(day, network, visitors, format!("directory = '{directory}'\n{keys}"), Some(node.in_process()));
+    let playing = proxy(day, stage, format!("directory = '{directory}'\n{keys}"), Some(node.in_process()));
     let (stop_node, stopped) = oneshot::channel::<()>();
     let mut daemons = JoinSet::new();
     daemons.spawn_local(supervisor.run_until(pending()));
     daemons.spawn_local(wardkeep_node::testing::run(node, async { _ = stopped.await }));
+    let mut alarm = None;
     let replies = tokio::select! {
         biased;
         ended = daemons.join_next() => return Err(format!("a daemon has ended: {ended:?}").into()),
-        Err(error) = watch_status(network, directory, &mut outcome.alarm) => return Err(error),
+        Err(error) = watch_status(network, directory, &mut alarm) => return Err(error),
         replies = playing => replies,
     };
-    outcome.restarts = engine.restarts.load(Relaxed);
+    let restarts = engine.restarts.load(Relaxed);
     // Otherwise the node of the next day would report that this one has died.
     drop(stop_node);
     daemons.join_next().await;
-    replies
+    Ok(Outcome { replies: replies?, restarts, alarm, ..Outcome::default() })
 }
 
 async fn watch_status(network: &Network, address: String, alarm: &mut Option<String>) -> Result<Infallible> {

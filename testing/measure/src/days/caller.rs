@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use http::{Response, Version};
 use http_body_util::{BodyExt as _, Full};
+use serde::{Deserialize, Serialize};
 use tokio::{
     task::JoinSet,
     time::{Instant, sleep_until, timeout},
@@ -17,7 +18,7 @@ use super::{Day, Protocol, Request, Route, server::MESSAGE};
 const PATIENCE: Duration = Duration::from_secs(600);
 
 /// What has become of a request.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Deserialize, Serialize)]
 pub struct Reply {
     /// Its whole reply has arrived in time.
     pub is_served: bool,
@@ -61,7 +62,7 @@ impl Request {
         let route = self.order.route;
         let mut message = http::Request::builder().header("order", serde_json::to_string(&self.order).ok()?);
         if protocol == Protocol::Http {
-            let verb = if matches!(route, Route::Write | Route::Chat) { "POST" } else { "GET" };
+            let verb = if route.is_safe() { "GET" } else { "POST" };
             let uri = format!("http://{host}/{route:?}").to_lowercase();
             return message.method(verb).uri(uri).header("host", host).body(Body::empty()).ok();
         }

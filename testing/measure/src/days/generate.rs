@@ -1,24 +1,27 @@
 //! Makes a day from a seed.
 
-use std::time::Duration;
+use std::{ops::Range, time::Duration};
 
 use wardkeep_client::testing::Dice;
 
-use super::{Capacity, Day, Habits, Order, Protocol, Request, Route, Servers, caller::Reply};
+use super::{Capacity, Day, Order, Protocol, Request, Route, Servers, caller::Reply};
 
 /// A day has about this many requests, and lasts between these seconds.
 const REQUESTS: f64 = 1_200.0;
 const SHORTEST: f64 = 8.0;
 const LONGEST: f64 = 900.0;
+/// The same for a quiet day, in which most of the time to play it goes to heartbeats and checks.
+const QUIET_REQUESTS: f64 = 400.0;
+const LONGEST_QUIET: f64 = 240.0;
 /// No request costs more seconds. nginx gives up at 60.
 const MAX_COST: f64 = 45.0;
 
-fn between(dice: &mut Dice, low: f64, high: f64) -> f64 {
+pub(super) fn between(dice: &mut Dice, low: f64, high: f64) -> f64 {
     low + (high - low) * dice.unit()
 }
 
 /// Each order of magnitude is as likely as the others.
-fn magnitude(dice: &mut Dice, low: f64, high: f64) -> f64 {
+pub(super) fn magnitude(dice: &mut Dice, low: f64, high: f64) -> f64 {
     between(dice, low.ln(), high.ln()).exp()
 }
 
@@ -39,7 +42,7 @@ fn servers(dice: &mut Dice) -> Servers {
         copies: between(dice, 1.0, 9.0) as usize,
         capacity,
         can_cancel: dice.chance(0.4),
-        pause: Duration::ZERO,
+        has_free_checks: false,
     }
 }
 
@@ -64,16 +67,31 @@ impl Day {
     pub fn generate(seed: u64) -> Self {
         let dice = &mut Dice::new(seed);
         let servers = servers(dice);
-        let has_workers = matches!(servers.capacity, Capacity::Workers(_));
-        let slots = match servers.capacity {
-            Capacity::Workers(workers) => (workers * servers.copies) as f64,
-            Capacity::Unlimited => magnitude(dice, 1.0, 100.0),
-            Capacity::Database(connections) => connections as f64,
-        };
+        let slots = servers.slots().map_or_else(|| magnitude(dice, 1.0, 100.0), |slots| slots as f64);
         let busy = slots * between(dice, 0.3, 0.7);
         let rate = magnitude(dice, 0.1, 500.0).min(busy / 0.004);
         let mean = (busy / rate).min(magnitude(dice, 0.3, 3.0));
         let lasts = (REQUESTS / rate).clamp(SHORTEST, LONGEST);
+        Self::with_traffic(dice, servers, rate, mean, lasts)
+    }
+
+    /// A day with so many copies and requests a second, whose usual time is between 5 ms and 2 s. Its servers are mostly idle.
+    pub fn generate_quiet(seed: u64, copies: Range<usize>, rates: Range<f64>) -> Self {
+        let dice = &mut Dice::new(seed);
+        let mut servers = servers(dice);
+        servers.copies = copies.start + dice.number() as usize % copies.len();
+        servers.has_free_checks = matches!(servers.capacity, Capacity::Workers(_)) && dice.chance(0.3);
+
+        let busy = servers.slots().unwrap_or(100) as f64 * between(dice, 0.1, 0.5);
+        let rate = magnitude(dice, rates.start, rates.end).min(busy / 0.005);
+        let mean = magnitude(dice, 0.005, 2.0).min(busy / rate);
+        let lasts = (QUIET_REQUESTS / rate).clamp(SHORTEST.max(mean * 50.0), LONGEST_QUIET);
+        Self::with_traffic(dice, servers, rate, mean, lasts)
+    }
+
+    /// `mean` is the cost of a request, and the day `lasts` for so many seconds.
+    fn with_traffic(dice: &mut Dice, servers: Servers, rate: f64, mean: f64, lasts: f64) -> Self {
+        let has_workers = matches!(servers.capacity, Capacity::Workers(_));
         let sigma = between(dice, 0.2, 1.6);
         let peak = dice.chance(0.6).then(|| magnitude(dice, 2.0, 30.0));
         let mut traits = vec![format!("{rate:.1}/s"), format!("σ {sigma:.1}")];
@@ -108,12 +126,10 @@ impl Day {
         traits.push(format!("mean {:?}", millis(mean)));
 
         let mut day = Self {
-            servers,
-            habits: Habits::default(),
             is_declared: has_workers && dice.chance(0.25),
             has_bursts: peak.is_some(),
-            requests: Vec::new(),
             traits,
+            ..Self::new(servers)
         };
         weighted.into_iter().for_each(|(at, route, weight)| day.add(at, route, weight * scale));
         // There are about as many polls as other requests, at most.
@@ -125,7 +141,7 @@ impl Day {
     }
 
     pub(super) fn add(&mut self, at: f64, route: Route, cost: f64) {
-        let order = Order { route, cost: millis(cost.min(MAX_COST)) };
+        let order = Order::new(route, millis(cost.min(MAX_COST)));
         self.requests.push(Request { at: millis(at), order, deadline: None });
     }
 

@@ -1,4 +1,4 @@
-//! Ordinary days: healthy servers, and traffic in which the cost belongs to the request.
+//! Days of traffic in which the cost belongs to the request. The servers are healthy, unless the day has a [`Trouble`].
 //!
 //! A [`Day`] comes from a seed (`generate`) or from a `trace`. [`server`] does its work, and [`caller`] sends its requests. Both
 //! use tokio's clock, so they run in real and in simulated time.
@@ -7,12 +7,13 @@ pub mod caller;
 mod generate;
 pub mod server;
 mod trace;
+mod trouble;
 
 use std::{fmt, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
-pub use self::trace::Replay;
+pub use self::{trace::Replay, trouble::Trouble};
 
 /// The path of the `.proto` file of the gRPC servers.
 pub const PROTO: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/src/days/work.proto");
@@ -48,12 +49,23 @@ pub struct Servers {
     pub capacity: Capacity,
     /// Work stops when its caller has gone. Otherwise a copy finishes what it has accepted.
     pub can_cancel: bool,
-    /// Every 6 s one copy stops for this long, and they take turns. Zero on an ordinary day.
-    pub pause: Duration,
+    /// A health check needs no worker, as at a model server.
+    pub has_free_checks: bool,
+}
+
+impl Servers {
+    /// How many requests all copies together can work on. `None` if there is no limit.
+    pub fn slots(&self) -> Option<usize> {
+        match self.capacity {
+            Capacity::Workers(workers) => Some(workers * self.copies),
+            Capacity::Unlimited => None,
+            Capacity::Database(connections) => Some(connections),
+        }
+    }
 }
 
 /// What the application does beside its requests. Only simulated days have any.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, Deserialize, Serialize)]
 pub struct Habits {
     /// It keeps sessions in memory, so the balancers are sticky.
     pub has_sessions: bool,
@@ -80,6 +92,13 @@ pub enum Route {
     Chat,
 }
 
+impl Route {
+    /// Whether its requests may be sent twice.
+    pub fn is_safe(self) -> bool {
+        !matches!(self, Self::Write | Self::Chat)
+    }
+}
+
 /// What a request asks of any server that gets it.
 #[derive(Clone, Copy, Debug, Deserialize, Serialize)]
 pub struct Order {
@@ -87,10 +106,28 @@ pub struct Order {
     pub route: Route,
     /// How long it occupies a worker.
     pub cost: Duration,
+    /// Set if it hangs at the first server that gets it.
+    pub hang: Option<Hang>,
+}
+
+impl Order {
+    /// One that does not hang.
+    pub fn new(route: Route, cost: Duration) -> Self {
+        Self { route, cost, hang: None }
+    }
+}
+
+/// A wait during which a request keeps its worker.
+#[derive(Clone, Copy, Debug, Deserialize, Serialize)]
+pub struct Hang {
+    /// Tells it from the others of its day.
+    pub id: usize,
+    /// It comes on top of the request's cost.
+    pub lasts: Duration,
 }
 
 /// One request of a day.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Deserialize, Serialize)]
 pub struct Request {
     /// When it is sent.
     pub at: Duration,
@@ -101,10 +138,12 @@ pub struct Request {
 }
 
 /// Servers, and the requests that they get.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Deserialize, Serialize)]
 pub struct Day {
-    /// They are healthy.
+    /// They begin the day healthy.
     pub servers: Servers,
+    /// `None` on a calm day.
+    pub trouble: Option<Trouble>,
     /// None of them is a fault.
     pub habits: Habits,
     /// The balancers are told the number of workers.
@@ -118,6 +157,39 @@ pub struct Day {
 }
 
 impl Day {
+    /// A calm day without requests.
+    pub fn new(servers: Servers) -> Self {
+        Self {
+            servers,
+            trouble: None,
+            habits: Habits::default(),
+            is_declared: false,
+            has_bursts: false,
+            requests: Vec::new(),
+            traits: Vec::new(),
+        }
+    }
+
+    /// The time of its last request.
+    pub fn lasts(&self) -> Duration {
+        self.requests.last().map_or(Duration::ZERO, |request| request.at)
+    }
+
+    /// Requests a second, without long polls.
+    pub fn rate(&self) -> f64 {
+        let requests = self.requests.iter().filter(|it| it.order.route != Route::Poll);
+        requests.count() as f64 / self.lasts().as_secs_f64()
+    }
+
+    /// The mean share of the slots that its requests keep busy, if nothing goes wrong.
+    pub fn load(&self) -> f64 {
+        let Some(slots) = self.servers.slots() else { return 0.0 };
+        let has_workers = matches!(self.servers.capacity, Capacity::Workers(_));
+        let orders = self.requests.iter().map(|request| request.order);
+        let in_slots = orders.filter(|it| has_workers || !matches!(it.route, Route::Report | Route::Poll));
+        in_slots.map(|it| it.cost).sum::<Duration>().div_duration_f64(self.lasts()) / slots as f64
+    }
+
     /// What wardkeep is told about the servers, as keys of a proxy or of `serve`.
     pub fn keys(&self) -> String {
         let mut keys = match self.servers.protocol {
@@ -139,7 +211,7 @@ impl Day {
 
 impl fmt::Display for Day {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Servers { protocol, copies, capacity, can_cancel, .. } = self.servers;
+        let Servers { protocol, copies, capacity, can_cancel, has_free_checks } = self.servers;
         let protocol = if protocol == Protocol::Http { "HTTP" } else { "gRPC" };
         let declared = if self.is_declared { " declared" } else { "" };
         match capacity {
@@ -150,6 +222,8 @@ impl fmt::Display for Day {
             }
         }
         let cancels = if can_cancel { ", cancellable" } else { "" };
-        write!(f, "{cancels}; {} requests, {}", self.requests.len(), self.traits.join(", "))
+        let checks = if has_free_checks { ", free checks" } else { "" };
+        write!(f, "{checks}{cancels}; {} requests, {}", self.requests.len(), self.traits.join(", "))?;
+        self.trouble.iter().try_for_each(|trouble| write!(f, "; {trouble}"))
     }
 }

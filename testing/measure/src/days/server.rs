@@ -1,7 +1,11 @@
 //! The servers of a day. They only wait, for as long as the header `order` says.
 
 use std::{
+    collections::BTreeSet,
     convert::Infallible,
+    fs,
+    future::pending,
+    path::PathBuf,
     pin::pin,
     sync::{
         Arc,
@@ -12,7 +16,7 @@ use std::{
 
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt as _, stream};
-use http::{HeaderMap, HeaderValue, Request, Response, header::CONTENT_TYPE};
+use http::{HeaderMap, HeaderValue, Request, Response, StatusCode, header::CONTENT_TYPE};
 use http_body::Frame;
 use http_body_util::StreamBody;
 use hyper::{body::Incoming, service::service_fn};
@@ -22,21 +26,38 @@ use hyper_util::{
 };
 use tokio::{
     io::{AsyncRead, AsyncWrite},
-    sync::{Semaphore, mpsc},
+    sync::{Semaphore, mpsc, watch},
     time::{Instant, sleep},
 };
 use tokio_util::task::TaskTracker;
 use tonic::{Status, body::Body};
-use wardkeep_proto::headers::GRPC_STATUS;
+use wardkeep_client::testing::Dice;
+use wardkeep_proto::{headers::GRPC_STATUS, sync::Mutex};
 
-use super::{Capacity, Order, Protocol, Route, Servers};
+use super::{Capacity, Hang, Order, Protocol, Route, Servers};
 
 /// An empty gRPC message. HTTP replies have the same bytes.
 pub(super) const MESSAGE: Bytes = Bytes::from_static(&[0; 5]);
 /// The parts of a stream of tokens.
 const TOKENS: u32 = 4;
-/// See [`Servers::pause`].
-const PAUSE_EVERY: Duration = Duration::from_secs(6);
+
+/// How one copy is.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Condition {
+    /// Nothing is wrong.
+    #[default]
+    Healthy,
+    /// It answers nothing, not even a new connection.
+    Paused,
+    /// Requests take so many times as long.
+    Slow(u32),
+    /// One request in so many fails at once.
+    Fails(u64),
+    /// Requests take a worker, and never end.
+    Deadlocked,
+    /// Its work and its connections end.
+    Dead,
+}
 
 /// All copies of a service.
 #[derive(Debug)]
@@ -45,7 +66,10 @@ pub struct Site {
     /// By copy.
     workers: Vec<Semaphore>,
     database: Semaphore,
-    started: Instant,
+    conditions: Vec<watch::Sender<Condition>>,
+    /// The IDs of the hangs that have happened.
+    hangs: Mutex<BTreeSet<usize>>,
+    shared_folder: Option<PathBuf>,
     tasks: TaskTracker,
     worked_micros: AtomicU64,
     attempts: AtomicU64,
@@ -61,8 +85,8 @@ impl Drop for Working<'_> {
 }
 
 impl Site {
-    /// Nothing runs until a copy gets a connection or an order.
-    pub fn new(servers: Servers) -> Arc<Self> {
+    /// Nothing runs until a copy gets a connection or an order. Copies in several processes need a `shared_folder` for their hangs.
+    pub fn new(servers: Servers, shared_folder: Option<PathBuf>) -> Arc<Self> {
         let (workers, connections) = match servers.capacity {
             Capacity::Workers(workers) => (workers, Semaphore::MAX_PERMITS),
             Capacity::Unlimited => (Semaphore::MAX_PERMITS, Semaphore::MAX_PERMITS),
@@ -72,11 +96,34 @@ impl Site {
             servers,
             workers: (0..servers.copies).map(|_| Semaphore::new(workers)).collect(),
             database: Semaphore::new(connections),
-            started: Instant::now(),
+            conditions: (0..servers.copies).map(|_| watch::Sender::default()).collect(),
+            hangs: Mutex::default(),
+            shared_folder,
             tasks: TaskTracker::new(),
             worked_micros: 0.into(),
             attempts: 0.into(),
         })
+    }
+
+    /// Changes how a copy is.
+    pub fn set_condition(&self, copy: usize, condition: Condition) {
+        self.conditions[copy].send_replace(condition);
+    }
+
+    /// How a copy is.
+    pub fn condition(&self, copy: usize) -> Condition {
+        *self.conditions[copy].borrow()
+    }
+
+    /// How many workers of a copy are free.
+    pub fn free_workers(&self, copy: usize) -> usize {
+        if self.condition(copy) == Condition::Paused { 0 } else { self.workers[copy].available_permits() }
+    }
+
+    /// How many more requests all copies together could work on.
+    pub fn free_slots(&self) -> usize {
+        let workers = (0..self.servers.copies).map(|copy| self.free_workers(copy));
+        workers.fold(0, usize::saturating_add).min(self.database.available_permits())
     }
 
     /// Waits until all work has ended. Returns how much it was, and how many orders have arrived.
@@ -91,7 +138,7 @@ impl Site {
         Duration::from_micros(self.worked_micros.load(Relaxed))
     }
 
-    /// Gives an order to a copy. The stream has an item for each part of the reply.
+    /// Gives an order to a copy. The stream has an item for each part of the reply, and none if the request fails.
     pub fn order(self: &Arc<Self>, copy: usize, order: Order) -> impl Stream<Item = ()> + use<> {
         self.attempts.fetch_add(1, Relaxed);
         let (reply, mut parts) = mpsc::channel(TOKENS as usize);
@@ -99,6 +146,7 @@ impl Site {
         self.tasks.spawn(async move {
             tokio::select! {
                 biased;
+                () = site.until_dead(copy) => {}
                 () = site.work(copy, order, &reply) => {}
                 () = reply.closed(), if site.servers.can_cancel => {}
             }
@@ -106,9 +154,24 @@ impl Site {
         stream::poll_fn(move |cx| parts.poll_recv(cx))
     }
 
-    async fn work(&self, copy: usize, Order { route, cost }: Order, reply: &mpsc::Sender<()>) {
+    async fn work(&self, copy: usize, Order { route, cost, hang }: Order, reply: &mpsc::Sender<()>) {
+        let hang = hang.filter(|hang| self.is_first(hang));
         self.until_awake(copy).await;
         let _worker = self.workers[copy].acquire().await;
+        match self.condition(copy) {
+            Condition::Slow(times) if route != Route::Poll => sleep(cost * (times - 1)).await,
+            Condition::Fails(one_in)
+                if Dice::new(self.attempts.load(Relaxed)).number().is_multiple_of(one_in) =>
+            {
+                return;
+            }
+            Condition::Deadlocked => pending().await,
+            _ => {}
+        }
+        if let Some(hang) = hang {
+            sleep(hang.lasts).await;
+        }
+
         let _connection = match route {
             Route::Report | Route::Poll => None,
             _ => Some(self.database.acquire().await),
@@ -123,13 +186,20 @@ impl Site {
         }
     }
 
-    async fn until_awake(&self, copy: usize) {
-        let now = self.started.elapsed();
-        let turn = now.div_duration_f64(PAUSE_EVERY) as u32;
-        let left = (PAUSE_EVERY * turn + self.servers.pause).saturating_sub(now);
-        if turn as usize % self.servers.copies == copy && !left.is_zero() {
-            sleep(left).await;
+    /// Whether no copy has had the request with this hang before.
+    fn is_first(&self, hang: &Hang) -> bool {
+        match &self.shared_folder {
+            Some(folder) => fs::create_dir(folder.join(format!("hang-{}", hang.id))).is_ok(),
+            None => self.hangs.lock().insert(hang.id),
         }
+    }
+
+    async fn until_awake(&self, copy: usize) {
+        let _ = self.conditions[copy].subscribe().wait_for(|now| *now != Condition::Paused).await;
+    }
+
+    async fn until_dead(&self, copy: usize) {
+        let _ = self.conditions[copy].subscribe().wait_for(|now| *now == Condition::Dead).await;
     }
 
     /// Waits until a copy has a free worker.
@@ -146,7 +216,8 @@ impl Site {
         finish: impl Future<Output = ()>,
     ) {
         let protocol = self.servers.protocol;
-        let service = service_fn(move |request| self.clone().answer(copy, request));
+        self.until_awake(copy).await;
+        let service = service_fn(|request| self.clone().answer(copy, request));
         let io = TokioIo::new(io);
         let mut builder = auto::Builder::new(TokioExecutor::new());
         builder.http2().max_concurrent_streams(None);
@@ -155,10 +226,20 @@ impl Site {
         let mut connection = pin!(builder.serve_connection(io, service));
         tokio::select! {
             biased;
+            () = self.until_dead(copy) => return,
             _ = &mut connection => return,
             () = finish => connection.as_mut().graceful_shutdown(),
         }
         let _ = connection.await;
+    }
+
+    fn failure(&self) -> Response<Body> {
+        if self.servers.protocol == Protocol::Grpc {
+            return Status::internal("it fails on purpose").into_http();
+        }
+        let mut reply = Response::new(Body::empty());
+        *reply.status_mut() = StatusCode::INTERNAL_SERVER_ERROR;
+        reply
     }
 
     async fn answer(
@@ -169,12 +250,18 @@ impl Site {
         let order =
             request.headers().get("order").and_then(|it| serde_json::from_slice::<Order>(it.as_bytes()).ok());
         let Some(order) = order else {
-            // A health check needs a worker, too.
-            self.until_free(copy).await;
+            if self.servers.has_free_checks {
+                self.until_awake(copy).await;
+            } else {
+                self.until_free(copy).await;
+            }
             return Ok(Status::unimplemented("").into_http());
         };
         let mut parts = self.order(copy, order);
         let first = parts.next().await;
+        if first.is_none() {
+            return Ok(self.failure());
+        }
 
         let frames = stream::iter(first).chain(parts).map(|()| Frame::data(MESSAGE));
         let success = || HeaderMap::from_iter([(GRPC_STATUS, HeaderValue::from(0))]);

@@ -2,7 +2,7 @@
 
 use std::{fs, path::Path, time::Duration};
 
-use super::{Capacity, Day, Habits, Protocol, Route, Servers};
+use super::{Capacity, Day, Protocol, Route, Servers, Trouble};
 
 /// How a trace is fitted to servers that finish what they have accepted.
 #[derive(Clone, Debug, clap::Args)]
@@ -54,7 +54,7 @@ impl Replay {
             copies: self.copies.into(),
             capacity: Capacity::Workers(self.workers.into()),
             can_cancel: false,
-            pause: Duration::from_millis(self.pause_ms.into()),
+            has_free_checks: false,
         };
         let first = rows[0].0;
         let span = (rows[rows.len() - 1].0 - first).max(f64::EPSILON);
@@ -62,14 +62,11 @@ impl Replay {
         let mean = (rows.iter().map(|(_, cost)| cost).sum::<f64>() / count).max(f64::EPSILON);
 
         let traits = vec![format!("a trace at {} % load", self.load)];
-        let mut day = Day {
-            servers,
-            habits: Habits::default(),
-            is_declared: self.declare,
-            has_bursts: false,
-            requests: Vec::new(),
-            traits,
-        };
+        let mut day = Day { is_declared: self.declare, traits, ..Day::new(servers) };
+        if self.pause_ms > 0 {
+            let lasts = Duration::from_millis(self.pause_ms.into());
+            day.trouble = Some(Trouble::Pauses { lasts, every: Duration::from_secs(6) });
+        }
         for (at, cost) in rows {
             day.add(
                 (at - first) / span * count / self.rate(),

@@ -186,7 +186,7 @@ fn nginx(day: &Day, address: &str, members: &[String], file: &str) -> String {
 
 /// Runs one copy, until it is killed.
 pub(in crate::proxies) async fn serve(address: &str, servers: Servers) -> Result<()> {
-    let site = Site::new(servers);
+    let site = Site::new(servers, Some(env::current_dir()?));
     let listener = TcpListener::bind(address).await?;
     let mut file = fs::File::options().create(true).append(true).open(env::var(WORK_FILE)?)?;
     let mut noted = Duration::ZERO;

@@ -165,7 +165,7 @@ impl Caller {
     }
 
     async fn until_ready(&self) -> Result<()> {
-        let order = Order { route: Route::Page, cost: Duration::ZERO };
+        let order = Order::new(Route::Page, Duration::ZERO);
         let answers = async {
             while !self.send(Request { at: Duration::ZERO, order, deadline: None }).await {
                 sleep(Duration::from_millis(200)).await;
