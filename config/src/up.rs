@@ -28,6 +28,8 @@ pub const FILE: &str = "wardkeep.toml";
 #[derive(Clone, Debug, Default)]
 pub struct Source {
     pub file: Option<PathBuf>,
+    /// The same by the name of the working folder, which may be a link.
+    pub named_file: Option<PathBuf>,
     /// The keys of a ward that takes the place of those in the file.
     pub ward: Option<toml::Table>,
     /// Further wards, with `--docker`.
@@ -54,6 +56,17 @@ impl Source {
     /// Fails with one line: the file, the line number if there is one, and what is wrong.
     pub fn read(&self) -> Result<Settings, String> {
         let text = self.file.as_deref().map(input::file).transpose()?.unwrap_or_default();
+        // Relative paths would still lead to the old folder, so the new file cannot be applied.
+        if let Some((file, named)) = self.file.as_ref().zip(self.named_file.as_ref())
+            && named.canonicalize().ok() != file.canonicalize().ok()
+            && input::file(named).is_ok_and(|new| new != text)
+        {
+            return Err(format!(
+                "a link has moved, and {} differs from {}, with which `up` has started; restart `up` to use it",
+                named.display(),
+                file.display()
+            ));
+        }
         self.parse(&text, &text)
     }
 

@@ -1,18 +1,28 @@
 //! The folder `.wardkeep` of a project that `wardkeep up` runs: its data, and how other commands find it.
 
+mod links;
+
 use std::{
+    env,
     fs::{self, DirBuilder, File, TryLockError},
     io::{self, Write as _},
-    os::unix::fs::{DirBuilderExt as _, MetadataExt as _},
+    os::{
+        fd::AsRawFd as _,
+        unix::fs::{DirBuilderExt as _, MetadataExt as _},
+    },
     path::{Path, PathBuf},
     time::Duration,
 };
 
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
+use nix::{sys::statvfs::fstatvfs, unistd::geteuid};
 use sha2::{Digest as _, Sha256};
 use wardkeep_server::upgrade::files;
 
+pub use self::links::current_dir;
+
 const FOLDER: &str = ".wardkeep";
+const FILE: &str = "wardkeep.toml";
 
 /// Has the address of the supervisor. It counts only while it is locked, so a process that was killed leaves nothing behind.
 const ADDRESS: &str = "up";
@@ -32,15 +42,36 @@ const LOCK_PAUSE: Duration = Duration::from_millis(20);
 
 /// A project that is up, until this is dropped.
 pub struct Project {
+    /// Without links, which may move.
     dir: PathBuf,
     address: File,
+    /// What the user should know about the place of the data.
+    pub notices: Vec<String>,
 }
 
 impl Project {
     /// # Errors
     /// Says in one line why not, such as that the project is up already.
     pub async fn open(folder: &Path) -> Result<Self, String> {
-        let dir = folder.join(FOLDER);
+        let mut project = match files::take_named(ADDRESS) {
+            Some(inherited) => Self::of_lock(inherited.into())
+                .map_err(|error| format!("cannot find the data of {}: {error}", folder.display()))?,
+            None => Self::lock(folder).await?,
+        };
+        project.notices.extend(links::remember(folder, &project.dir));
+        Ok(project)
+    }
+
+    /// The data is where the locked file is, wherever the project's name leads by now.
+    fn of_lock(address: File) -> io::Result<Self> {
+        let mut dir = fs::canonicalize(format!("/proc/self/fd/{}", address.as_raw_fd()))?;
+        dir.pop();
+        files::keep(ADDRESS, &address)?;
+        Ok(Self { dir, address, notices: Vec::new() })
+    }
+
+    async fn lock(folder: &Path) -> Result<Self, String> {
+        let (dir, notice) = links::choose(folder)?;
         let cannot = |error: io::Error| {
             format!(
                 "cannot keep data in {}: {error}; run it in a folder to which you can write",
@@ -52,17 +83,16 @@ impl Project {
         if !ignore.metadata().is_ok_and(|file| file.len() > 0) {
             unless_full(fs::write(ignore, "*\n")).map_err(cannot)?;
         }
-        if let Some(inherited) = files::take_named(ADDRESS) {
-            files::keep(ADDRESS, &inherited).map_err(cannot)?;
-            return Ok(Self { dir, address: inherited.into() });
-        }
 
         let address = File::options().create(true).append(true).open(dir.join(ADDRESS)).map_err(cannot)?;
         for _ in 0..LOCK_TRIES {
             match address.try_lock() {
                 Ok(()) => {
-                    files::keep(ADDRESS, &address).map_err(cannot)?;
-                    return address.set_len(0).map_err(cannot).map(|()| Self { dir: dir.clone(), address });
+                    address.set_len(0).map_err(cannot)?;
+                    return Ok(Self {
+                        notices: Vec::from_iter(notice),
+                        ..Self::of_lock(address).map_err(cannot)?
+                    });
                 }
                 Err(TryLockError::WouldBlock) => tokio::time::sleep(LOCK_PAUSE).await,
                 Err(TryLockError::Error(error)) => return Err(cannot(error)),
@@ -77,8 +107,7 @@ impl Project {
 
     /// Where the node keeps its last good releases. Another command is another program, and must not start one of those.
     pub fn releases_of(&self, command: &[String]) -> PathBuf {
-        let hash = Sha256::digest(command.join("\0"));
-        self.dir.join("releases").join(BASE64_URL_SAFE_NO_PAD.encode(&hash[..9]))
+        self.dir.join("releases").join(short_hash(&command.join("\0")))
     }
 
     pub fn links(&self) -> PathBuf {
@@ -112,24 +141,70 @@ fn unless_full(written: io::Result<()>) -> io::Result<()> {
     }
 }
 
-/// Whether `wardkeep up` has run in the current folder.
-pub fn is_here() -> bool {
-    Path::new(FOLDER).is_dir()
+fn short_hash(text: &str) -> String {
+    BASE64_URL_SAFE_NO_PAD.encode(&Sha256::digest(text)[..9])
+}
+
+/// `$XDG_STATE_HOME/wardkeep`, or `~/.local/state/wardkeep`.
+pub fn state_dir() -> Option<PathBuf> {
+    let state = env::var_os("XDG_STATE_HOME").map(PathBuf::from).filter(|dir| dir.is_absolute());
+    Some(state.or_else(|| Some(env::home_dir()?.join(".local/state")))?.join("wardkeep"))
+}
+
+/// The project in which a command is typed.
+#[derive(Clone, Debug)]
+pub enum Found {
+    /// With the address of its supervisor.
+    Up(String),
+    /// `up` has run in this folder. Whatever answers at the default address belongs to somebody else.
+    Down(PathBuf),
+    /// This folder only has the file, which `serve node` may be using.
+    NeverUp(PathBuf),
+}
+
+/// The project of the current folder, or of the nearest one above it.
+pub fn find() -> Option<Found> {
+    let named = current_dir()?;
+    let real = env::current_dir().ok()?;
+    for folder in real.ancestors() {
+        let name =
+            named.ancestors().find(|it| it.canonicalize().is_ok_and(|it| it == folder)).unwrap_or(folder);
+        let places = [Some(folder.join(FOLDER)), links::remembered(name)];
+        let files = Vec::from_iter(places.iter().flatten().filter_map(|data| open_address(data, folder)));
+
+        if let Some(file) =
+            files.iter().find(|it| matches!(it.try_lock_shared(), Err(TryLockError::WouldBlock)))
+        {
+            return match io::read_to_string(file).unwrap_or_default().strip_suffix('\n') {
+                Some(address) => Some(Found::Up(address.to_owned())),
+                // It could not write its address, and `status` has to tell of the disk.
+                None if fstatvfs(file).is_ok_and(|disk| disk.blocks_available() == 0) => None,
+                None => Some(Found::Down(name.to_owned())),
+            };
+        }
+        if !files.is_empty() {
+            return Some(Found::Down(name.to_owned()));
+        }
+        // `up --docker` keeps its data apart from its file.
+        if folder.join(FILE).is_file() && !Path::new(IN_CONTAINER).join(FOLDER).is_dir() {
+            return Some(Found::NeverUp(name.to_owned()));
+        }
+    }
+    None
+}
+
+fn open_address(data: &Path, folder: &Path) -> Option<File> {
+    let path = data.join(ADDRESS);
+    path.metadata().ok().filter(|it| it.is_file() && is_trusted(it.uid(), folder))?;
+    File::open(path).ok()
 }
 
 /// The supervisor of the project that is up in the current folder, or in one above it.
 pub fn supervisor() -> Option<String> {
-    let of = |folder: &Path| {
-        let path = folder.join(FOLDER).join(ADDRESS);
-        // In a folder like /tmp, another user could lead our commands to a server of theirs.
-        let is_trusted =
-            |owner| owner == 0 || owner == nix::unistd::geteuid().as_raw() || owns(owner, folder);
-        path.metadata().ok().filter(|it| it.is_file() && is_trusted(it.uid()))?;
-        let file = File::open(path).ok()?;
-        let is_up = matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock));
-        io::read_to_string(file).ok().filter(|_| is_up)?.strip_suffix('\n').map(str::to_owned)
-    };
-    std::env::current_dir().ok()?.ancestors().find_map(of)
+    match find()? {
+        Found::Up(address) => Some(address),
+        Found::Down(_) | Found::NeverUp(_) => None,
+    }
 }
 
 /// In the container of `up --docker`: the address of its web UI, and the folder for links to that.
@@ -138,6 +213,7 @@ pub(crate) fn published_web() -> Option<(String, PathBuf)> {
     Some((fs::read_to_string(dir.join(WEB)).ok()?, dir.join(LINKS)))
 }
 
-fn owns(user: u32, folder: &Path) -> bool {
-    folder.metadata().is_ok_and(|it| it.uid() == user)
+/// In a folder like /tmp, another user could lead our commands to a server of theirs.
+fn is_trusted(owner: u32, folder: &Path) -> bool {
+    owner == 0 || owner == geteuid().as_raw() || folder.metadata().is_ok_and(|it| it.uid() == owner)
 }

@@ -242,6 +242,9 @@ pub enum NodeError {
     /// The check before a restart in place found that the new process could not run. The node keeps running.
     #[error("not restarted, because the new process could not run: {0}")]
     RestartRefused(String),
+    /// It would cut off work that has to run to its end.
+    #[error("not restarted: {0}")]
+    RestartTooEarly(String),
     /// The node could not restart itself in place.
     #[error("cannot execute {program} for a restart in place")]
     CannotReexecute {
@@ -337,7 +340,7 @@ impl NodeError {
             Self::NoSuchWard { .. } => ("NO_SUCH_WARD", Code::NotFound),
             Self::TooManyWards { .. } => ("TOO_MANY_WARDS", Code::ResourceExhausted),
             Self::Ended => ("NODE_ENDED", Code::FailedPrecondition),
-            Self::RestartRefused(_) | Self::RestartTooLate | Self::PartOfUp => {
+            Self::RestartRefused(_) | Self::RestartTooEarly(_) | Self::RestartTooLate | Self::PartOfUp => {
                 ("RESTART_REFUSED", Code::FailedPrecondition)
             }
             Self::CannotReexecute { .. } => ("CANNOT_REEXECUTE", Code::Unavailable),
@@ -379,7 +382,7 @@ impl Kind for NodeError {
             Self::OutcomeUnknown { .. } | Self::WaitedTooLong { .. } => OUTCOME_UNKNOWN_LINE,
             Self::DeadlineExceeded { .. } => "It took too long. Please try again.",
             Self::Unfit(_) => "The configuration was not applied.",
-            Self::RestartRefused(_) | Self::RestartTooLate | Self::PartOfUp => "The node was not restarted and keeps running.",
+            Self::RestartRefused(_) | Self::RestartTooEarly(_) | Self::RestartTooLate | Self::PartOfUp => "The node was not restarted and keeps running.",
             Self::Cancelled | Self::Withdrawn { .. } => "The request was cancelled.",
             Self::AlreadyDone { .. } => "That has been done already.",
             Self::StillRuns { .. } | Self::NothingToJoin { .. } => {

@@ -7,16 +7,13 @@ use wardkeep_tls::{authority::AuthorityFile, joined_supervisor};
 
 use crate::operator::{exit::Failure, options::DEFAULT_SUPERVISOR};
 
-/// The supervisor of the project in this folder, or the one that this machine has joined, or else the one on this machine.
+/// The supervisor that this machine has joined, or else the one on this machine.
 pub(crate) fn default_supervisor(tls_dir: &Path) -> String {
     let local = || {
         let authority = AuthorityFile::of(tls_dir).read().ok()?;
         Some(format!("http://127.0.0.1:{}", authority.address().rsplit_once(':')?.1))
     };
-    crate::project::supervisor()
-        .or_else(|| joined_supervisor(tls_dir))
-        .or_else(local)
-        .unwrap_or_else(|| DEFAULT_SUPERVISOR.to_owned())
+    joined_supervisor(tls_dir).or_else(local).unwrap_or_else(|| DEFAULT_SUPERVISOR.to_owned())
 }
 
 /// Completes and checks the addresses of supervisors, which are separated by commas.

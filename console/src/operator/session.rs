@@ -3,7 +3,7 @@
 
 use std::{
     collections::HashMap,
-    path::PathBuf,
+    path::{Path, PathBuf},
     sync::{Arc, OnceLock},
     time::Duration,
 };
@@ -20,14 +20,17 @@ use wardkeep_proto::{
     tls::{Server, boxed, connector},
     v1::{Fleet, GetFleetRequest, operator_client::OperatorClient},
 };
-use wardkeep_report::names::sort;
-use wardkeep_tls::{Credentials, TlsError, has_certificate};
+use wardkeep_report::{names::sort, upgrades::is_part_of_up};
+use wardkeep_tls::{Credentials, TlsError, has_certificate, joined_supervisor};
 
-use crate::operator::{
-    address::{address, addresses, default_supervisor},
-    exit::{Exit, Failure},
-    options::Global,
-    out::Out,
+use crate::{
+    operator::{
+        address::{address, addresses, default_supervisor},
+        exit::{Exit, Failure},
+        options::Global,
+        out::Out,
+    },
+    project::{self, Found},
 };
 
 /// If a connection is not open after this time, the server counts as unreachable.
@@ -54,6 +57,8 @@ pub struct Session {
     pub out: Out,
     /// Address of the supervisor.
     pub supervisor: String,
+    /// `None` if the user has named a supervisor.
+    project: Option<Found>,
     /// How long to wait for an answer, or for a change to take effect.
     pub timeout: Duration,
     /// The user has chosen it.
@@ -64,6 +69,14 @@ pub struct Session {
     pub node_names: OnceLock<HashMap<String, String>>,
 }
 
+fn not_up(folder: &Path) -> Failure {
+    let folder = folder.display();
+    let message = format!(
+        "the project in {folder} is not up; start it with `wardkeep up`, or name another with --supervisor"
+    );
+    Failure::new(Exit::Unreachable, message)
+}
+
 impl Session {
     /// Creates a session from the global options.
     ///
@@ -71,13 +84,15 @@ impl Session {
     /// Fails if the address of the supervisor is not valid.
     pub fn new(global: &Global) -> Result<Self, Failure> {
         let tls_dir = global.tls_dir.clone().unwrap_or_else(wardkeep_tls::default_dir);
-        let supervisor = addresses(
-            &global.supervisor.clone().unwrap_or_else(|| default_supervisor(&tls_dir)),
-            has_certificate(&tls_dir),
-        )?;
+        let project = if global.supervisor.is_none() { project::find() } else { None };
+        let supervisor = match &project {
+            Some(Found::Up(address)) => address.clone(),
+            _ => global.supervisor.clone().unwrap_or_else(|| default_supervisor(&tls_dir)),
+        };
         Ok(Self {
             out: Out::new(global.output),
-            supervisor,
+            supervisor: addresses(&supervisor, has_certificate(&tls_dir))?,
+            project,
             timeout: global.timeout,
             timeout_is_given: global.timeout_is_given,
             tls_dir,
@@ -133,6 +148,36 @@ impl Session {
     /// # Errors
     /// Fails if nothing answers at the address.
     pub async fn channel(&self, address: &str) -> Result<CheckedChannel, Failure> {
+        if address != self.supervisor {
+            return self.connect(address).await;
+        }
+        match &self.project {
+            Some(Found::Down(folder)) => Err(not_up(folder)),
+            // A machine that has joined a fleet means that one.
+            Some(Found::NeverUp(folder)) if joined_supervisor(&self.tls_dir).is_none() => {
+                let channel = self.connect(address).await?;
+                if Box::pin(self.leads_to_up(&channel)).await { Err(not_up(folder)) } else { Ok(channel) }
+            }
+            _ => self.connect(address).await,
+        }
+    }
+
+    /// What to say if no supervisor can be reached, if that is because the project of this folder is not up.
+    pub fn project_is_not_up(&self) -> Option<Failure> {
+        match &self.project {
+            Some(Found::Down(folder) | Found::NeverUp(folder)) => Some(not_up(folder)),
+            Some(Found::Up(_)) | None => None,
+        }
+    }
+
+    async fn leads_to_up(&self, channel: &CheckedChannel) -> bool {
+        let mut operator = OperatorClient::new(channel.clone()).max_decoding_message_size(MAX_REPLY_BYTES);
+        let fleet =
+            self.answer(&self.supervisor, operator.poll_fleet(self.request(GetFleetRequest {}))).await;
+        fleet.is_ok_and(|fleet| fleet.nodes.iter().flat_map(|node| &node.info).any(is_part_of_up))
+    }
+
+    async fn connect(&self, address: &str) -> Result<CheckedChannel, Failure> {
         let timeout = self.timeout.min(CONNECT_TIMEOUT);
         // Other servers close the connection of a client that checks it as often as ours allow.
         let is_ours = address == self.supervisor;

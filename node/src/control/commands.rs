@@ -140,6 +140,8 @@ impl ControlLoop {
             Some(last) if Utc::now() > last && tried.is_ok() => Err(NodeError::RestartTooLate),
             _ => tried.map_err(NodeError::RestartRefused),
         };
+        let outcome =
+            outcome.and_then(|()| self.check_no_release_command().map_err(NodeError::RestartTooEarly));
         let restart = outcome.is_ok().then_some(restart);
         self.answer_command(command, outcome.map_err(Error::from));
         restart

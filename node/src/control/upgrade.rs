@@ -62,6 +62,9 @@ impl ControlLoop {
         if !self.deploys.is_empty() {
             return Some(Obstacle::Lasting("a deploy is in progress; wait for it, or stop it".to_owned()));
         }
+        if let Err(why) = self.check_no_release_command() {
+            return passing(&why);
+        }
         if self.applying.is_some() || !self.config_reads.is_empty() || !self.restart_checks.is_empty() {
             return passing("another change is in progress; try again when that is done");
         }

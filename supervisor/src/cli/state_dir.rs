@@ -2,7 +2,6 @@
 //! `~/.local/state/wardkeep`. Commands work without them, so failures are not reported.
 
 use std::{
-    env,
     fs::{self, DirBuilder, File},
     os::unix::fs::DirBuilderExt as _,
     path::PathBuf,
@@ -17,8 +16,7 @@ const KEPT: Duration = Duration::from_secs(30 * 86_400);
 
 /// Opens the file of this kind for a key, or creates it.
 pub(crate) fn open(kind: &str, key: &str) -> Option<(PathBuf, File)> {
-    let state = env::var_os("XDG_STATE_HOME").map(PathBuf::from).filter(|dir| dir.is_absolute());
-    let dir = state.or_else(|| Some(env::home_dir()?.join(".local/state")))?.join("wardkeep");
+    let dir = wardkeep_console::project::state_dir()?;
     DirBuilder::new().recursive(true).mode(0o700).create(&dir).ok()?;
     for entry in fs::read_dir(&dir).ok()?.flatten() {
         if entry

@@ -5,14 +5,11 @@ use std::{pin::pin, time::Duration};
 
 use serde_json::{Value as Json, json};
 use tokio::time::timeout;
-use wardkeep_console::{
-    operator::{
-        exit::{Exit, Failure},
-        options::{DEFAULT_SUPERVISOR, Format},
-        out::Out,
-        session::Session,
-    },
-    project,
+use wardkeep_console::operator::{
+    exit::{Exit, Failure},
+    options::Format,
+    out::Out,
+    session::Session,
 };
 use wardkeep_proto::v1::{CallResults, Event, Fleet, Proxy, WatchEventsRequest};
 use wardkeep_report::{
@@ -75,7 +72,7 @@ pub(crate) async fn run(session: &Session, all: bool) -> Result<Exit, Failure> {
 
 /// If the fleet has a problem, it is returned even without events.
 async fn read_fleet_and_events(session: &Session) -> Result<(Fleet, Vec<Event>), Failure> {
-    let explain = |failure| not_running(failure, &session.supervisor);
+    let explain = |failure| not_running(failure, session);
     let (mut operator, mut fleet) = session.fleet().await.map_err(explain)?;
 
     let request = WatchEventsRequest { limit: 2 * LAST_EVENTS, ..Default::default() };
@@ -109,15 +106,17 @@ fn latest(mut events: Vec<Event>) -> Vec<Event> {
     events.split_off(events.len().saturating_sub(LAST_EVENTS as usize))
 }
 
-fn not_running(failure: Failure, address: &str) -> Failure {
+fn not_running(failure: Failure, session: &Session) -> Failure {
     if failure.exit != Exit::Unreachable || failure.is_handshake() {
         return failure;
     }
+    if let Some(not_up) = session.project_is_not_up() {
+        return Failure::new(Exit::NotRunning, format!("not running: {}", not_up.message));
+    }
+    let address = &session.supervisor;
     let place = if address.starts_with("https://") { " there" } else { "" };
-    let is_project = address == DEFAULT_SUPERVISOR && project::is_here();
-    let command = if is_project { "wardkeep up" } else { "wardkeep serve supervisor" };
     let message = format!(
-        "not running: nothing answers at {address}; start one{place} with `{command}`, or name another with --supervisor"
+        "not running: nothing answers at {address}; start one{place} with `wardkeep serve supervisor`, or name another with --supervisor"
     );
     let why = failure.message.trim_start_matches(&format!("cannot reach {address}: ")).to_owned();
     Failure { what: Some(why), ..Failure::new(Exit::NotRunning, message) }

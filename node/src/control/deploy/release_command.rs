@@ -27,6 +27,14 @@ fn is_running(state: &watch::Receiver<State>) -> bool {
 }
 
 impl ControlLoop {
+    /// Fails while any command runs. It would end with this process, also if its deploy has been stopped.
+    pub(crate) fn check_no_release_command(&self) -> Result<(), String> {
+        match self.release_commands.iter().find(|(_, (_, state))| is_running(state)) {
+            Some((ward, _)) => Err(format!("the release_command of {ward} still runs; wait for it")),
+            None => Ok(()),
+        }
+    }
+
     /// Fails while the command of another deploy runs.
     pub(super) fn check_release_command(&self, order: &v1::TrialOrder) -> Result<(), String> {
         match self.release_commands.get(&order.ward) {

@@ -18,10 +18,11 @@ use crate::{
 const WARD: &str = "app";
 
 /// The file, and the ward that the flags describe.
-pub(super) fn source(args: &UpArgs) -> Result<Source, String> {
+pub(super) fn source(args: &UpArgs, working_folder: &Path) -> Result<Source, String> {
     let MethodArgs { safe, idempotent, proto, proto_path } = args.methods.clone();
     let HttpArgs { protocol, once, probe, http2, .. } = *args.http.clone();
     let file = args.config.clone().or_else(|| Path::new(FILE).exists().then(|| FILE.into()));
+    let named_file = file.as_ref().map(|file| absolute(&working_folder.join(file)));
     let file = file.as_deref().map(absolute);
     let given = given(&[
         ("http_listen", args.http_listen.is_some()),
@@ -42,7 +43,17 @@ pub(super) fn source(args: &UpArgs) -> Result<Source, String> {
             _ if probe.is_some() || http2 => Err(format!(
                 "--probe and --http2 are for a command; in {FILE}, write probe = {{ http = \"/healthz\" }}, or `http2` in `serve`"
             )),
-            _ => Ok(Source { file, ward: None, services: None, safe, idempotent, once, protocol, given }),
+            _ => Ok(Source {
+                file,
+                named_file,
+                ward: None,
+                services: None,
+                safe,
+                idempotent,
+                once,
+                protocol,
+                given,
+            }),
         };
     }
     let texts = |paths: &[PathBuf]| Vec::from_iter(paths.iter().map(|path| path.display().to_string()));
@@ -73,7 +84,7 @@ pub(super) fn source(args: &UpArgs) -> Result<Source, String> {
     if let Some(path) = probe {
         ward.extend(toml::toml! { probe = { http = path } });
     }
-    Ok(Source { file, ward: Some(ward), services: None, safe, idempotent, once, protocol, given })
+    Ok(Source { file, named_file, ward: Some(ward), services: None, safe, idempotent, once, protocol, given })
 }
 
 pub(super) fn add_to_proxy(args: &UpArgs, file: &mut ProxyFile) {

@@ -47,7 +47,7 @@ use self::{
     handover::Handover,
 };
 use super::{
-    ServeError, absolute, all_addresses, bind_supervisor, credentials, log, node_builder, run_with_reload,
+    ServeError, all_addresses, bind_supervisor, credentials, log, node_builder, run_with_reload,
     shutdown_signal,
     upgrade::{Upgrades, give_up_if_failed, pass_check, until_adopted},
 };
@@ -73,9 +73,10 @@ pub fn up(args: UpArgs, global: Global, log_args: &LogArgs) -> LocalBoxFuture<'_
             (true, false) => Some(Compose::open().await.map_err(ServeError::Usage)?),
             (true, true) => Some(Compose::read().await.map_err(ServeError::Usage)?),
         };
-        let mut source = flags::source(&args).map_err(ServeError::Usage)?;
+        let working_folder = handover::working_folder();
+        let mut source = flags::source(&args, &working_folder).map_err(ServeError::Usage)?;
         source.services = compose.as_ref().map(docker::services);
-        let (handover, mut settings) = Handover::read(&source).map_err(ServeError::Usage)?;
+        let (handover, mut settings) = Handover::read(&source, &working_folder).map_err(ServeError::Usage)?;
         flags::add_to_proxy(&args, &mut settings.proxy);
         settings.proxy.observe |= args.observe || settings.node.0.observe;
         settings.node.0.observe = settings.proxy.observe;
@@ -93,10 +94,10 @@ pub fn up(args: UpArgs, global: Global, log_args: &LogArgs) -> LocalBoxFuture<'_
         let folder = if args.docker {
             Some(project::IN_CONTAINER.as_ref())
         } else {
-            source.file.as_deref().and_then(Path::parent)
+            source.named_file.as_deref().and_then(Path::parent)
         };
-        let project =
-            Project::open(&absolute(folder.unwrap_or(".".as_ref()))).await.map_err(ServeError::Usage)?;
+        let project = Project::open(folder.unwrap_or(&working_folder)).await.map_err(ServeError::Usage)?;
+        project.notices.iter().for_each(|notice| print::say(notice));
         let up = Up {
             args,
             global,
@@ -316,7 +317,9 @@ impl Up {
             flags.http_listen = Some(if self.args.docker { "off" } else { if_free(HTTP_ADDRESS) }.to_owned());
         }
 
+        let data_dir = file.data_dir.clone().or(flags.data_dir.clone());
         let bound = bind_supervisor(builder, flags, file, if_free(SUPERVISOR_ADDRESS), shutdown).await;
+        self.handover.note_data(data_dir.unwrap_or_else(|| self.project.path("")));
         bound.map_err(|error| with_remedy(error, "`listen` or `http_listen` under [supervisor]"))
     }
 
