@@ -103,7 +103,7 @@ impl Withdrawals {
     }
 
     pub fn withdraw(&self, call_id: Uuid, attempt: u32) -> impl Future<Output = Withdrawn> + Send + use<> {
-        let cost = self.0.withdraw(call_id, attempt);
+        let cost = self.0.withdraw(call_id, attempt, false);
         async move {
             match cost.await {
                 Some(Cost { fate, wall, busy }) => Withdrawn::Ended { fate, wall, busy },

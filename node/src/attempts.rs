@@ -36,7 +36,10 @@ use wardkeep_server::wire::to_duration;
 
 pub(crate) use self::records::{Arrival, Origin};
 use self::records::{Ended, Notes};
-use crate::error::NodeError;
+use crate::{
+    error::NodeError,
+    losers::{Losers, RunOn},
+};
 
 const SHARDS: usize = 16;
 
@@ -108,6 +111,15 @@ impl AttemptRegistry {
         attempt.withdraw()
     }
 
+    /// Like [`Self::withdraw`], but the attempt may run on.
+    fn withdraw_loser(&self, name: AttemptKey) -> v1::AttemptEnd {
+        let attempt = self.shard(&name).in_flight.get(&name).cloned();
+        match attempt {
+            Some(attempt) if attempt.lose() => attempt.end(),
+            _ => self.withdraw(name),
+        }
+    }
+
     fn leave(ticket: &mut Ticket, now: Instant) {
         let Ticket { calls, name, attempt, arrival, arrived } = ticket;
         let mut ended = Ended {
@@ -171,6 +183,10 @@ pub(crate) struct Attempt {
     /// A [`v1::AttemptOutcome`].
     outcome: AtomicU8,
     pub(crate) notes: Mutex<Notes>,
+    /// Those of the replica that works on it, until it has lost.
+    pub(crate) losers: Mutex<Option<Arc<Losers>>>,
+    /// Set if it has lost, and is not cancelled for that.
+    pub(crate) run_on: Mutex<Option<RunOn>>,
 }
 
 impl Attempt {
@@ -180,6 +196,16 @@ impl Attempt {
         // Set the time before the stage. Otherwise `end` could see a running attempt without a start time.
         let _ = self.began.set(now);
         self.stage.compare_exchange(QUEUED, RUNNING, SeqCst, SeqCst).is_ok()
+    }
+
+    /// Another attempt has won. Returns whether this one runs on.
+    pub(crate) fn lose(&self) -> bool {
+        let mut run_on = self.run_on.lock();
+        let is_in_handler = self.stage.load(SeqCst) == RUNNING && self.outcome.load(Relaxed) == 0;
+        if is_in_handler && let Some(losers) = self.losers.lock().take() {
+            *run_on = losers.lost(Instant::now());
+        }
+        run_on.is_some()
     }
 
     /// The handler has returned a reply, or an error.
@@ -263,6 +289,7 @@ impl Attempt {
     }
 
     fn finish(&self, now: Instant) -> v1::AttemptEnd {
+        self.run_on.lock().take();
         if let Some(began) = self.began.get() {
             self.wall.store(nanos(now - *began).max(1), Relaxed);
         }
@@ -283,6 +310,20 @@ pub(crate) struct Ticket {
     arrived: Instant,
     name: AttemptKey,
     pub(crate) attempt: Arc<Attempt>,
+}
+
+impl Ticket {
+    /// Whether this node has answered another attempt of its call. The entrance of `up` drops its losers, and does not withdraw them.
+    pub(crate) fn has_lost_here(&self) -> bool {
+        /// No call has nearly as many attempts at a time.
+        const NEAR: u32 = 8;
+        let (call, number) = self.name;
+        let shard = self.calls.shard(&self.name);
+        let near = number.saturating_sub(NEAR)..number.saturating_add(NEAR);
+        let running = near.filter_map(|other| Some(shard.in_flight.get(&(call, other))?.outcome()));
+        let ended = shard.ended.recent().iter().filter(|it| it.name.0 == call).map(|it| it.outcome);
+        running.chain(ended).any(|outcome| outcome == v1::AttemptOutcome::Answered)
+    }
 }
 
 impl Drop for Ticket {
@@ -315,7 +356,8 @@ impl replica_server::Replica for Replica {
             // An invalid ID becomes the nil ID, which no call has: the reply says that the attempt is
             // unknown.
             let id = Uuid::from_slice(&named.call_id).unwrap_or_default();
-            self.0.withdraw((id, named.attempt))
+            let name = (id, named.attempt);
+            if named.has_lost { self.0.withdraw_loser(name) } else { self.0.withdraw(name) }
         });
         Ok(Response::new(v1::WithdrawReply { attempts: attempts.collect() }))
     }

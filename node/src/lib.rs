@@ -35,6 +35,7 @@ mod deprecated;
 mod error;
 mod fatal_requests;
 mod handover;
+mod losers;
 mod node;
 #[doc(hidden)]
 pub mod outgoing;

@@ -432,6 +432,29 @@ impl Findings {
         }
     }
 
+    /// Names a ward or a copy that hides behind its replicas.
+    fn unanswered(&mut self, ward: &Ward) {
+        let Some(results) = ward.results.as_ref().filter(|_| ward.state() == WardState::Running) else {
+            return;
+        };
+        let Some(silent) = results.all.iter().chain(&results.copies).find(|it| it.unanswered_for.is_some())
+        else {
+            return;
+        };
+        let path = path(ward);
+        let who = if silent.name.is_empty() { path.clone() } else { format!("{path}: copy {}", silent.name) };
+        let long = short_duration(millis(silent.unanswered_for));
+        let text = format!("{who} has answered nothing for {long}, while other replicas answer its calls");
+
+        let it = About::Ward(path.clone());
+        if ward.spec.as_ref().is_some_and(|spec| spec.stall_timeout.is_some()) {
+            self.notices.push(it.is("unanswered", text));
+        } else {
+            let remedy = format!("give it a stall_timeout, or run: wardkeep ward restart {}", quoted(&path));
+            self.problems.push(it.is("unanswered", format!("{text}; {remedy}")));
+        }
+    }
+
     fn ward(&mut self, ward: &Ward, fleet: &Fleet) {
         let (spec, now) = (ward.spec.clone().unwrap_or_default(), now(fleet));
         let (path, status) = (path(ward), some(&ward.status));
@@ -481,6 +504,7 @@ impl Findings {
         if let Some(problem) = ward.copies.as_ref().and_then(|copies| some(&copies.problem)) {
             return self.problems.push(it.is("copies", format!("{path}: {problem}")));
         }
+        self.unanswered(ward);
         if let Some(notice) = ward.copies.as_ref().and_then(|copies| some(&copies.notice)) {
             self.notices.push(it.is("copies", format!("{path}: {notice}")));
         }

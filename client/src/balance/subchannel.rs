@@ -220,7 +220,12 @@ impl Subchannel {
     ///
     /// Returns `None` if this is not possible: the member is not known to be a wardkeep node, or the channel
     /// is the user's and may lead to another server.
-    pub(crate) fn withdraw(self: &Arc<Self>, call_id: Uuid, attempt: u32) -> Option<BoxFuture<Option<Cost>>> {
+    pub(crate) fn withdraw(
+        self: &Arc<Self>,
+        call_id: Uuid,
+        attempt: u32,
+        has_lost: bool,
+    ) -> Option<BoxFuture<Option<Cost>>> {
         let wiring = &self.wiring;
         if !wiring.hedging_limits.in_band || !self.is_node() || self.custom.is_some() {
             return None;
@@ -232,7 +237,7 @@ impl Subchannel {
                 let _ = self.withdrawals.set(withdrawals);
             }
         }
-        Some(self.withdrawals.get()?.withdraw(call_id, attempt))
+        Some(self.withdrawals.get()?.withdraw(call_id, attempt, has_lost))
     }
 
     /// Reads from the trailers of a reply how busy the member is, from 0 to 1 (`wardkeep-load`).

@@ -26,7 +26,7 @@ impl RunningAttempt {
         verdict: Verdict,
         room: bool,
     ) -> Option<BoxFuture<()>> {
-        if room && let Some(answer) = self.withdraw() {
+        if room && let Some(answer) = self.withdraw(verdict) {
             self.record_cancelled(verdict);
             return Some(Box::pin(self.clone().wait_until_withdrawn(running, answer, ending)));
         }
@@ -46,10 +46,10 @@ impl RunningAttempt {
 
     /// Starts to withdraw the attempt in band. The future returns what it has cost. `None` if that is not
     /// possible.
-    fn withdraw(&self) -> Option<BoxFuture<Option<Cost>>> {
+    fn withdraw(&self, verdict: Verdict) -> Option<BoxFuture<Option<Cost>>> {
         // The member cannot withdraw a request that it has not received.
         let id = self.call.id.filter(|_| self.progress.phase() > AttemptPhase::Connect)?;
-        self.link.withdraw(id, self.number)
+        self.link.withdraw(id, self.number, verdict.won_in.is_some())
     }
 
     /// Waits until the stream has ended and the member has answered the withdrawal, for at most

@@ -68,12 +68,12 @@ impl Withdrawals {
     }
 
     /// Withdraws one attempt of a call. `call_id` is the call's `wardkeep-call-id`, or its request ID if it
-    /// has none.
+    /// has none. `has_lost`: another attempt has been answered.
     ///
     /// Returns what the attempt had cost when the member ended it. Its stream then ends by itself. `None`
     /// means that you must reset the stream: the member could not be reached, or does not know the attempt.
-    pub(crate) fn withdraw(&self, call_id: Uuid, attempt: u32) -> BoxFuture<Option<Cost>> {
-        let attempt = AttemptRef { call_id: call_id.as_bytes().to_vec(), attempt };
+    pub(crate) fn withdraw(&self, call_id: Uuid, attempt: u32, has_lost: bool) -> BoxFuture<Option<Cost>> {
+        let attempt = AttemptRef { call_id: call_id.as_bytes().to_vec(), attempt, has_lost };
         let (answer, answered) = oneshot::channel();
         let queued = self.0.try_send(Pending { attempt, answer });
         Box::pin(async move {
@@ -197,13 +197,13 @@ mod tests {
     const QUEUED: Option<Cost> = Some(Cost { fate: Fate::Queued, wall: None, busy: None });
 
     fn ask(withdrawals: &Withdrawals, attempts: u32) -> Vec<BoxFuture<Option<Cost>>> {
-        (0..attempts).map(|attempt| withdrawals.withdraw(Uuid::nil(), attempt)).collect()
+        (0..attempts).map(|attempt| withdrawals.withdraw(Uuid::nil(), attempt, false)).collect()
     }
 
     #[tokio::test(start_paused = true)]
     async fn withdrawals_share_messages_only_while_there_are_many() {
         let (member, withdrawals, mut runs) = member(Behaviour::Answers);
-        assert_eq!(withdrawals.withdraw(Uuid::nil(), 0).await, QUEUED);
+        assert_eq!(withdrawals.withdraw(Uuid::nil(), 0, false).await, QUEUED);
         let answers = join_all(ask(&withdrawals, 3)).await;
         assert_eq!(answers, [QUEUED, None, QUEUED]);
         join_all(ask(&withdrawals, 2_000)).await;
@@ -220,7 +220,7 @@ mod tests {
     async fn a_silent_member_means_reset_and_a_full_queue_means_reset_at_once() {
         let (member, withdrawals, _runs) = member(Behaviour::Silent);
         let start = Instant::now();
-        assert_eq!(withdrawals.withdraw(Uuid::nil(), 0).await, None);
+        assert_eq!(withdrawals.withdraw(Uuid::nil(), 0, false).await, None);
         assert_eq!(start.elapsed(), ANSWER_TIMEOUT);
         let start = Instant::now();
         let mut waiting = ask(&withdrawals, 5_000);
@@ -236,11 +236,11 @@ mod tests {
     async fn a_member_without_the_service_gets_no_withdrawals_for_a_while() {
         let (member, withdrawals, _runs) = member(Behaviour::Unimplemented);
         for _ in 0..10 {
-            assert_eq!(withdrawals.withdraw(Uuid::nil(), 0).await, None);
+            assert_eq!(withdrawals.withdraw(Uuid::nil(), 0, false).await, None);
         }
         assert_eq!(member.came.lock().unwrap().len(), 1);
         *member.behaviour.lock().unwrap() = Behaviour::Answers;
         tokio::time::sleep(UNSUPPORTED_PAUSE).await;
-        assert_eq!(withdrawals.withdraw(Uuid::nil(), 0).await, QUEUED);
+        assert_eq!(withdrawals.withdraw(Uuid::nil(), 0, false).await, QUEUED);
     }
 }

@@ -16,6 +16,7 @@ use wardkeep_proto::{Error, context::RequestContext, sync::Mutex, v1};
 use wardkeep_server::wire::MOST_DEPENDENCIES;
 
 use super::{OutgoingCalls, RETRY_PAUSE, Registry, canary::Reply};
+use crate::losers::Losers;
 
 /// How many calls that went wrong are remembered. A copy fails within moments of the one that makes it fail.
 const MAX_SETBACKS: usize = 128;
@@ -33,6 +34,8 @@ pub struct CopyCalls {
     pub(crate) number: u64,
     /// Set by its first call.
     ward: OnceLock<Arc<OutgoingCalls>>,
+    /// Of the calls that it gets. They are judged together with what it waits for.
+    pub(crate) losers: Arc<Losers>,
     is_shadowed: AtomicBool,
     state: Mutex<CopyState>,
 }
@@ -160,6 +163,12 @@ impl CopyCalls {
             }
         }
         is_held_up
+    }
+
+    /// See [`Losers::unanswered_for`]. A copy that waits for a dependency is not named.
+    pub(crate) fn unanswered_for(&self, fair_time: Duration) -> Option<Duration> {
+        let now = Instant::now();
+        self.losers.unanswered_for(now, fair_time).filter(|silence| !self.had_trouble(now - *silence))
     }
 
     /// Whether a dependency has failed it or kept it waiting since then.

@@ -39,7 +39,7 @@ pub(crate) struct CallGuard {
     pub(crate) _end: EndOnDrop,
     pub(crate) progress: Arc<CallProgress>,
     pub(crate) permit: Option<Arc<CallPermit>>,
-    pub(crate) _registration: Registration,
+    pub(crate) registration: Registration,
 }
 
 /// A request body. While the handler waits for more of it, the unit of work does not age, and other calls may

@@ -60,7 +60,7 @@ pub(crate) struct Call {
 /// Held from the arrival of a call to its end, also while it waits for admission.
 pub(crate) struct Registration {
     pub(crate) _token: TaskTrackerToken,
-    pub(crate) _ticket: Option<Ticket>,
+    pub(crate) ticket: Option<Ticket>,
 }
 
 /// The span and the context of a call. It does not borrow the call, so code that it runs can change the call's owner.

@@ -244,7 +244,7 @@ impl RunningCall {
             Ok(permit) => {
                 self.run.stage.send_replace(Stage::Running);
                 let token = call.incarnation().work().token();
-                let registration = Registration { _token: token, _ticket: None };
+                let registration = Registration { _token: token, ticket: None };
                 call.handle(permit, registration, request).await
             }
             Err(rejection) => call.reject(rejection),

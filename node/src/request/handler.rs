@@ -1,6 +1,8 @@
 //! Runs the handler of a call until it answers, the caller disconnects, the deadline passes or the ward is
 //! stopped.
 
+mod run_on;
+
 use std::{
     pin::Pin,
     sync::{Arc, atomic::Ordering::Relaxed},
@@ -51,7 +53,7 @@ impl Call {
             _end: EndOnDrop(self.parts.clone()),
             progress: progress.clone(),
             permit,
-            _registration: registration,
+            registration,
         };
         let inbound = |inner| Inbound {
             inner,
@@ -65,6 +67,8 @@ impl Call {
         request.extensions_mut().insert(WardContext::of_call(incarnation.clone(), self.parts.clone()));
         if self.live.forwards() {
             request.extensions_mut().insert(guard.progress.clone());
+        } else if let Some(attempt) = self.attempt() {
+            *attempt.losers.lock() = Some(incarnation.calls().losers.clone());
         }
         let serving = Some(Contained::new(match self.live.record.interceptor() {
             Some(interceptor) => interceptor.serve(&self.live, request),
@@ -185,17 +189,23 @@ impl Future for Handler {
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Response<Body>> {
         let answered = ready!(self.call.scope().run(|| {
             let answered = ready!(self.poll_answer(cx));
+            if answered.is_none() && self.run_on() {
+                return Poll::Ready(Err(NodeError::Cancelled.into()));
+            }
             self.serving = None;
             Poll::Ready(answered.unwrap_or_else(|| Err(self.call.error_after_start())))
         }));
-        self.guard.take().map_or(Poll::Pending, |guard| Poll::Ready(self.call.respond(answered, guard)))
+        Poll::Ready(match self.guard.take() {
+            Some(guard) => self.call.respond(answered, guard),
+            None => answered.unwrap_or_else(refuse),
+        })
     }
 }
 
 impl Drop for Handler {
     /// The ward's code may make errors or panic while it is dropped.
     fn drop(&mut self) {
-        if self.serving.is_some() {
+        if self.serving.is_some() && !self.run_on() {
             self.call.scope().run(|| self.serving = None);
         }
     }

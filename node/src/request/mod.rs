@@ -326,7 +326,7 @@ fn register(
         calls.enter((id, context.attempt), arrival, now)
     });
     let attempt = ticket.as_ref().map(|ticket| ticket.attempt.clone());
-    let registration = Registration { _token: incarnation.work().token(), _ticket: ticket };
+    let registration = Registration { _token: incarnation.work().token(), ticket };
     let caller = if is_http(&context.method) {
         Affinity::read(headers).and_then(Affinity::session).map(Caller::Session)
     } else if context.identified {

@@ -59,7 +59,7 @@ impl Timing {
         self.began.load(Relaxed) > 0 && !self.is_counted.load(Relaxed)
     }
 
-    fn worked(&self) -> Duration {
+    pub(super) fn worked(&self) -> Duration {
         self.arrived.elapsed().saturating_sub(Duration::from_nanos(self.began.load(Relaxed)))
     }
 }
@@ -90,7 +90,7 @@ impl Call {
     }
 
     /// Looks at the outgoing calls of the process or incarnation that works on this call.
-    fn with_copy<T>(&self, look: impl FnOnce(&CopyCalls) -> T) -> Option<T> {
+    pub(super) fn with_copy<T>(&self, look: impl FnOnce(&CopyCalls) -> T) -> Option<T> {
         if !self.live.forwards() {
             return Some(look(self.incarnation().calls()));
         }
@@ -124,7 +124,7 @@ impl Call {
         self.count(Outcome::of(error.code(), error.what(), self.timing.worked()), Some(error));
     }
 
-    fn count(&self, outcome: Option<Outcome>, error: Option<&Error>) {
+    pub(super) fn count(&self, outcome: Option<Outcome>, error: Option<&Error>) {
         let timing = &self.timing;
         if !timing.is_open() || timing.is_counted.swap(true, Relaxed) {
             return;
@@ -143,7 +143,10 @@ impl Call {
             Some(outcome) => outcome,
         };
         if matches!(outcome, Outcome::Answered | Outcome::Failed) {
-            self.with_copy(|copy| copy.call_ended(outcome == Outcome::Failed));
+            self.with_copy(|copy| {
+                copy.losers.answered(Instant::now);
+                copy.call_ended(outcome == Outcome::Failed);
+            });
         }
         let took = answered.unwrap_or_else(|| timing.arrived.elapsed());
         let mut results = self.live.record.results.lock();

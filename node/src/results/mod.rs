@@ -385,6 +385,11 @@ impl Results {
         }
     }
 
+    /// See [`Window::fair_time`].
+    pub(crate) fn fair_time(&self) -> Duration {
+        self.all.fair_time()
+    }
+
     /// The time that its rates are of.
     pub(crate) fn span(&self, now: Duration) -> Duration {
         self.all.span(now)

@@ -25,6 +25,7 @@ use tokio::{
 use uuid::Uuid;
 use wardkeep_proto::{
     affinity::{self, Affinity, BadSessions},
+    duration,
     load::Occupancy,
     sync::Mutex,
     v1,
@@ -433,9 +434,23 @@ impl Copies {
         let describe = |worker: &Arc<Worker>| {
             let mut state = worker.state();
             let (name, avoided) = (worker.name(), state.avoidance.is_some());
-            v1::CallResults { name, avoided, ..state.results.close_part(now, today, max_rate, span) }
+            let unanswered_for = worker.outgoing.unanswered_for(state.results.fair_time()).map(duration);
+            v1::CallResults {
+                name,
+                avoided,
+                unanswered_for,
+                ..state.results.close_part(now, today, max_rate, span)
+            }
         };
         self.ready.borrow().iter().filter(|ready| ready.len() > 1).flatten().map(describe).collect()
+    }
+
+    /// The outgoing calls and the losers of its copy, if there is only one.
+    pub(crate) fn only_copy(&self) -> Option<Arc<CopyCalls>> {
+        match self.ready.borrow().as_deref()? {
+            [only] => Some(only.outgoing.clone()),
+            _ => None,
+        }
     }
 
     /// How each copy was started, the oldest first.

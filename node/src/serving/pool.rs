@@ -295,6 +295,9 @@ impl Pool {
                     let (heart, worker) = (&self.run.incarnation.heart, &self.members[index].worker);
                     if stuck.is_some_and(|slice| {
                         worker.state().calls.values().any(|call| call.progress.work.is_in(heart, slice))
+                            || heart
+                                .stall_timeout()
+                                .is_some_and(|limit| worker.outgoing.losers.have_used_up(limit))
                     }) {
                         self.retire(index, grace, grace, true);
                     }

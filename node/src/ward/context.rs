@@ -133,6 +133,9 @@ impl WardContext {
     /// Notes which copy of a program works on the call.
     pub(crate) fn set_copy(&self, copy: Arc<CopyCalls>) {
         if let Some(call) = &self.call {
+            if let Some(attempt) = &call.attempt {
+                *attempt.losers.lock() = Some(copy.losers.clone());
+            }
             *call.copy.lock() = Some(copy);
         }
     }

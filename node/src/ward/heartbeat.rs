@@ -8,6 +8,7 @@
 //! age, to within one slice.
 
 use std::{
+    num::NonZeroU32,
     sync::{
         Arc, OnceLock,
         atomic::{AtomicU32, AtomicU64, AtomicUsize, Ordering::Relaxed},
@@ -37,8 +38,7 @@ pub(crate) struct Heartbeat {
     /// Number of futures that wait and are not being polled now. While it is above 0, the ward counts as
     /// pulsing.
     waits: AtomicU32,
-    /// Length of a slice.
-    slice_ms: u32,
+    stall_timeout_ms: Option<NonZeroU32>,
     /// Created at the first unit of work: many wards never do any.
     work: OnceLock<Arc<Ring>>,
 }
@@ -54,13 +54,21 @@ struct Ring {
 
 impl Heartbeat {
     pub(crate) fn new(stall_timeout: Option<Duration>) -> Self {
-        let slice = stall_timeout.map_or(DEFAULT_SLICE, |timeout| SHORTEST_SLICE.max(timeout / 8));
+        let millis = |time: Duration| NonZeroU32::new(time.as_millis().max(1).try_into().unwrap_or(u32::MAX));
         Self {
             pulses: AtomicU32::new(0),
             waits: AtomicU32::new(0),
-            slice_ms: u32::try_from(slice.as_millis()).unwrap_or(u32::MAX),
+            stall_timeout_ms: stall_timeout.and_then(millis),
             work: OnceLock::new(),
         }
+    }
+
+    pub(crate) fn stall_timeout(&self) -> Option<Duration> {
+        self.stall_timeout_ms.map(|millis| Duration::from_millis(millis.get().into()))
+    }
+
+    fn slice(&self) -> Duration {
+        self.stall_timeout().map_or(DEFAULT_SLICE, |timeout| SHORTEST_SLICE.max(timeout / 8))
     }
 
     /// Counts a pulse. A load and a store are several times cheaper than an atomic add. If two threads pulse
@@ -219,7 +227,7 @@ impl Sweep {
         });
         times.swept_at = now;
         // The first slice is closed at once, so that the units in it have an age from now on.
-        if !first && now.saturating_sub(times.opened_at) < Duration::from_millis(heart.slice_ms.into()) {
+        if !first && now.saturating_sub(times.opened_at) < heart.slice() {
             return;
         }
         let current = ring.current.load(Relaxed) % SLICES;

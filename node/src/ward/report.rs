@@ -82,7 +82,11 @@ impl WardTable {
             let copies = || {
                 more.pool.as_ref().map(|pool| pool.copies.results(now, today, rate, span)).unwrap_or_default()
             };
-            let results = results.map(|results| v1::Results { copies: copies(), ..results });
+            let mut results = results.map(|results| v1::Results { copies: copies(), ..results });
+            if let Some(all) = results.as_mut().and_then(|results| results.all.as_mut()) {
+                let unanswered_for = route.current.load_full().and_then(|live| live.unanswered_for());
+                all.unanswered_for = unanswered_for.map(wardkeep_proto::duration);
+            }
             let is_new = results.is_some() && results != more.results;
             more.results = results.or(more.results.take());
             let Some(mut results) = more.results.clone().filter(|_| is_new || everything) else { continue };

@@ -317,6 +317,15 @@ impl Live {
         self.copies.is_some()
     }
 
+    /// For how long the ward has answered nothing, not even its losers. Several copies each speak for themselves.
+    pub(crate) fn unanswered_for(&self) -> Option<Duration> {
+        let fair_time = self.record.results.lock().fair_time();
+        match &self.copies {
+            Some(copies) => copies.only_copy()?.unanswered_for(fair_time),
+            None => self.incarnation.calls().unanswered_for(fair_time),
+        }
+    }
+
     /// The priority of calls to this path that do not ask for one.
     pub(crate) fn priority(&self, path: &str) -> Priority {
         if self.priorities.is_empty() {
