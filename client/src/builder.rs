@@ -101,6 +101,13 @@ impl ReplicatedBuilder {
         self
     }
 
+    /// For a proxy: a caller that repeats a call itself gets one attempt, and hears how many servers have lost it.
+    #[doc(hidden)]
+    pub fn share_allowance(mut self) -> Self {
+        self.settings.shares_allowance = true;
+        self
+    }
+
     /// Whether each call runs only once, and its record says what would have been sent. A quorum cannot work then.
     #[doc(hidden)]
     pub fn only_observe(mut self, observes: bool) -> Self {

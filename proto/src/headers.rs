@@ -91,6 +91,13 @@ pub const RETRY: HeaderName = HeaderName::from_static("wardkeep-retry");
 /// In a request: this is a hedge, and only worth its load if the ward has this many free workers. In the head of a refusal: it has not.
 pub const HEDGE: HeaderName = HeaderName::from_static("wardkeep-hedge");
 
+/// In a request, `1` says that its sender keeps the rest of the call's attempts for itself. A node or a proxy lets only one server
+/// begin it. Only trusted callers can set it.
+pub const ALLOWANCE: HeaderName = HeaderName::from_static("wardkeep-allowance");
+
+/// In the head of a failed reply: how many servers have begun the call and lost it. They count towards the attempts of its sender.
+pub const LOST: HeaderName = HeaderName::from_static("wardkeep-lost");
+
 /// How many attempts a proxy has made for a call. Sent in the head.
 pub const ATTEMPTS: HeaderName = HeaderName::from_static("wardkeep-attempts");
 

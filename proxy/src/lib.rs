@@ -140,7 +140,7 @@ impl Parts {
     ) -> Result<Self, Error> {
         let channel = given.connect(channel, tls.clone()).members(given.members.clone());
         let channel = with(channel, own_node, entrance::hand_over);
-        let channel = channel.connections_for_each_runtime().keep_statuses().build()?;
+        let channel = channel.connections_for_each_runtime().keep_statuses().share_allowance().build()?;
         let health = Health::default();
         health.set_problem(Some(learn::NO_NODE));
         let known = watch::Sender::new(learn::Known::before(&given.members));

@@ -15,7 +15,9 @@ use wardkeep_proto::{
     Error, call_span,
     causes::find,
     context::{self, RequestContext},
-    headers::{AFFINITY, GRPC_ACCEPT_ENCODING, HEDGE, RECORDED, RETRY, SERVED_BY, TIED, find_header},
+    headers::{
+        AFFINITY, ALLOWANCE, GRPC_ACCEPT_ENCODING, HEDGE, RECORDED, RETRY, SERVED_BY, TIED, find_header,
+    },
     load::Departure,
     trace,
 };
@@ -40,6 +42,8 @@ pub(crate) struct RunningAttempt {
     pub(super) is_alone: bool,
     /// See [`HEDGE`].
     room_needed: Option<usize>,
+    /// See [`ALLOWANCE`].
+    keeps_allowance: bool,
     pub(super) started: Instant,
     pub(super) progress: Arc<Progress>,
 }
@@ -51,10 +55,11 @@ impl RunningAttempt {
         number: u32,
         is_alone: bool,
         room_needed: Option<usize>,
+        keeps_allowance: bool,
     ) -> Self {
         let started = Instant::now();
         link.asked(started, number as usize <= call.rules.first);
-        Self { call, link, number, is_alone, room_needed, started, progress: Arc::default() }
+        Self { call, link, number, is_alone, room_needed, keeps_allowance, started, progress: Arc::default() }
     }
 
     /// Sends the request and judges the reply. Dropping the future resets the stream.
@@ -99,6 +104,18 @@ impl RunningAttempt {
     pub(super) fn has_found_no_room(&self, outcome: &AttemptOutcome) -> bool {
         self.room_needed.is_some()
             && matches!(outcome, AttemptOutcome::Refused(_, reply, _) if reply.headers().contains_key(HEDGE))
+    }
+
+    /// The outcome as the race sees it. Equal answers have the same number.
+    pub(super) fn for_race(&self, outcome: &AttemptOutcome, answer: u32) -> Outcome {
+        match outcome.for_race(answer) {
+            Outcome::Cut { .. } => Outcome::Cut { is_node: self.link.is_node() },
+            // The member is well, and has left the repeat to us.
+            Outcome::Refused { .. } if self.keeps_allowance && outcome.losses() > 0 => {
+                Outcome::Cut { is_node: false }
+            }
+            other => other,
+        }
     }
 
     /// What becomes of the work if the attempt is cancelled.
@@ -158,7 +175,7 @@ impl RunningAttempt {
     /// Records how the attempt has ended.
     pub(super) fn record_end(&self, outcome: &AttemptOutcome, now: Instant) {
         let (rules, limit) = (&self.call.rules, self.call.shared.settings.attempt_timeout);
-        self.record(now, |took| Record::ended(rules, self.number, took, outcome.for_race(0), limit));
+        self.record(now, |took| Record::ended(rules, self.number, took, self.for_race(outcome, 0), limit));
     }
 
     /// Records that the attempt is cancelled.
@@ -203,6 +220,9 @@ impl RunningAttempt {
                 headers.insert(HEDGE, workers.into());
             } else if find_header(headers, &HEDGE).is_some() {
                 headers.remove(HEDGE);
+            }
+            if self.keeps_allowance {
+                headers.insert(ALLOWANCE, HeaderValue::from_static("1"));
             }
             // A node chooses among its copies by the same value.
             if let Some(name) = &call.shared.settings.affinity

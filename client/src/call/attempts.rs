@@ -11,10 +11,12 @@ use std::{
 
 use bytes::Bytes;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
-use http::Response;
+use http::{HeaderMap, Response};
 use tokio::time::{Instant, sleep_until};
 use tonic::body::Body;
-use wardkeep_proto::{Error, error::Code, protocol::http::status_in, requests, v1::AttemptReason};
+use wardkeep_proto::{
+    Error, error::Code, headers::LOST, protocol::http::status_in, requests, v1::AttemptReason,
+};
 
 use crate::{
     Attempt, AttemptList, AttemptPhase, Ending, Report, Winner,
@@ -203,8 +205,14 @@ impl RunningAttempts {
         let number = self.begun.len() as u32 + 1;
         let is_alone = self.begun.iter().all(|begun| begun.running.is_none());
         let link = self.race.member(number).clone();
-        let attempt =
-            RunningAttempt::new(self.call.clone(), link, number, is_alone, self.race.room_needed(number));
+        let attempt = RunningAttempt::new(
+            self.call.clone(),
+            link,
+            number,
+            is_alone,
+            self.race.room_needed(number),
+            self.race.keeps_allowance(),
+        );
         let running: BoxFuture<_> = Box::pin(attempt.clone().run());
         self.begun.push(Started { attempt, running: Some(running), end: None, found_no_room: false });
 
@@ -265,9 +273,9 @@ impl RunningAttempts {
             }
             _ => (Ending::Failed(outcome.code()), 0),
         };
-        let mut seen = outcome.for_race(answer);
-        if let Outcome::Cut { is_node } = &mut seen {
-            *is_node = begun.attempt.link.is_node();
+        let mut seen = begun.attempt.for_race(&outcome, answer);
+        if matches!(seen, Outcome::Refused { .. }) {
+            self.race.count_losses(outcome.losses());
         }
         // A `retryPolicy` goes by the code, which is not UNAVAILABLE for a reply that is not gRPC, for example.
         if self.call.rules.retry.is_some()
@@ -328,6 +336,9 @@ impl RunningAttempts {
             Some(noted) => noted.is_delivered = true,
             None => _ = reply.extensions_mut().insert(AttemptList(self.summaries())),
         }
+        if self.delivered != Code::Ok {
+            self.add_losses(reply.headers_mut());
+        }
         Some(reply)
     }
 
@@ -370,6 +381,13 @@ impl RunningAttempts {
         };
         let failed = || self.begun.iter().rfind(|begun| has_page(begun)).map(|begun| begun.attempt.number);
         self.declined.map(|(number, _)| number).or_else(failed)
+    }
+
+    /// Tells the caller in the `head` of a failed reply how many servers have lost the call.
+    pub(crate) fn add_losses(&self, head: &mut HeaderMap) {
+        if self.race.losses() > 0 && self.call.shared.settings.shares_allowance {
+            head.insert(LOST, self.race.losses().into());
+        }
     }
 
     /// Whether the call is not sent again because it may have killed nodes.

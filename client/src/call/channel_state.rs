@@ -42,6 +42,7 @@ pub(crate) struct Settings {
     pub(crate) hedging_limits: HedgingLimits,
     pub(crate) observer: Option<Arc<dyn CallObserver>>,
     pub(crate) keeps_statuses: bool,
+    pub(crate) shares_allowance: bool,
     pub(crate) observes: bool,
 }
 
@@ -59,6 +60,7 @@ impl Default for Settings {
             observer: None,
             find_records: None,
             keeps_statuses: false,
+            shares_allowance: false,
             observes: false,
         }
     }

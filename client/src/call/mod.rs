@@ -34,6 +34,7 @@ use wardkeep_proto::{
     Kind,
     affinity::Affinity,
     context::{self, RequestContext},
+    headers::{ALLOWANCE, find_header},
 };
 
 use crate::{
@@ -55,7 +56,10 @@ pub(crate) fn call(
     started: Instant,
     record: Option<Arc<dyn RecordCall>>,
 ) -> impl Future<Output = Result<Response<Body>, Status>> + Send {
-    let (parts, body) = request.into_parts();
+    let (mut parts, body) = request.into_parts();
+    // A handler may pass on the headers of its own call.
+    let has_allowance =
+        find_header(&parts.headers, &ALLOWANCE).is_some() && parts.headers.remove(ALLOWANCE).is_some();
     async move {
         shared.stats.calls.fetch_add(1, Relaxed);
         let deadline = context.limit(started).map(|_| context.deadline);
@@ -108,7 +112,7 @@ pub(crate) fn call(
         let latencies = || timings.lock();
         let info = CallInfo { method: method.key, began_at };
         let level = shared.budget.lock().begin_call(info, targets.utilisation, plan.policy.width().0);
-        let rules = Rules {
+        let mut rules = Rules {
             rounds: settings.hedging_limits.rounds,
             spread: spread(context.request_id),
             until: allowed,
@@ -117,6 +121,9 @@ pub(crate) fn call(
             observes: settings.observes,
             ..rules::of(plan, level, settings.fatal, |percent| latencies().percentile(started, percent))
         };
+        if has_allowance && settings.shares_allowance && rules.equal == 1 && rules.retry.is_none() {
+            rules.most = 1;
+        }
         let call = Call {
             shared: shared.clone(),
             template: Template { parts, payload },
@@ -129,7 +136,12 @@ pub(crate) fn call(
             began: Notify::new(),
             is_recorded: record.is_some(),
         };
-        race(&mut Box::new(RunningAttempts::new(call, targets, record))).await.map_err(fail)
+        let mut running = Box::new(RunningAttempts::new(call, targets, record));
+        race(&mut running).await.map_err(|error| {
+            let mut status = fail(error);
+            running.add_losses(status.metadata_mut().as_mut());
+            status
+        })
     }
 }
 

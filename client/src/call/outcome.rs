@@ -15,7 +15,7 @@ use wardkeep_proto::{
     Error,
     context::{RequestContext, sync_scope},
     framing::messages,
-    headers::{GRPC_STATUS, REFUSED},
+    headers::{GRPC_STATUS, LOST, REFUSED, find_header},
 };
 use wardkeep_proto::{causes::find, error::Code};
 
@@ -109,6 +109,13 @@ impl AttemptOutcome {
             }
             Self::Failed(_, how) => *how,
         }
+    }
+
+    /// How many servers behind a node or a proxy have lost the call.
+    pub(crate) fn losses(&self) -> usize {
+        let Self::Refused(_, reply, _) = self else { return 0 };
+        let count = find_header(reply.headers(), &LOST).and_then(|it| it.to_str().ok()?.parse::<u8>().ok());
+        count.unwrap_or_default().into()
     }
 
     pub(crate) fn code(&self) -> Code {

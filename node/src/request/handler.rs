@@ -115,6 +115,7 @@ impl Call {
                     // other call.
                     if !self.live.forwards() {
                         head.headers.remove(headers::REFUSED);
+                        head.headers.remove(headers::LOST);
                     }
                 }
                 incarnation.sign(&mut head.headers);

@@ -127,6 +127,7 @@ impl Service<Request<Body>> for Router {
                 // is, and for whom it is made.
                 request.headers_mut().remove(headers::HOPS);
                 request.headers_mut().remove(headers::PRIORITY);
+                request.headers_mut().remove(headers::ALLOWANCE);
                 // Those who ask for an earlier call must not begin a new one instead.
                 if Detached::of(request.headers()) == Some(Detached::Run) {
                     request.headers_mut().remove(headers::DETACHED);

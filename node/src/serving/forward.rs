@@ -61,7 +61,7 @@ const MAX_HELD: usize = 64 << 20;
 /// A program keeps the deadline with its own timer, which may run out a little before ours.
 const TIMER_SKEW: Duration = Duration::from_millis(50);
 
-/// An extension of a failed reply: the request was at fault, so it does not count for the ward's results.
+/// An extension of a failed reply: it does not count for the ward's results, mostly because the request was at fault.
 #[derive(Clone, Copy)]
 pub(crate) struct CallersFault;
 
@@ -100,11 +100,13 @@ impl Serve for Forward {
                 return ask_newest(&copies, Request::from_parts(head, body)).await;
             };
             let affinity = Affinity::read(&head.headers);
+            let sender_repeats = find_header(&head.headers, &headers::ALLOWANCE).is_some();
             prepare(&mut head.headers, &context);
             let call = Arc::new(Call {
                 head,
                 method,
                 may_repeat,
+                sender_repeats,
                 streams: method.is_some_and(|method| method.streams()),
                 affinity,
                 context,
@@ -155,6 +157,8 @@ struct Call {
     /// `None` if no descriptors have it.
     method: Option<Method>,
     may_repeat: bool,
+    /// See [`headers::ALLOWANCE`].
+    sender_repeats: bool,
     /// See [`CallInProgress`].
     streams: bool,
     affinity: Option<Affinity>,
@@ -204,7 +208,8 @@ impl Call {
         mut payload: Payload,
         mut tried: Vec<u64>,
     ) -> Response<Body> {
-        let (mut is_lost, mut refusals) = (false, 0);
+        let mut losses = 0;
+        let mut refusals = 0;
         let (path, mut repeat) = (self.head.uri.path(), None);
         let (mut last, mut request_id) = (None, None);
         loop {
@@ -278,8 +283,8 @@ impl Call {
                 }
             }
             last = Some(no_answer(worker.number, &fault));
-            is_lost |= has_begun;
-            if !payload.can_be_sent() || has_begun && !self.may_repeat {
+            losses += u32::from(has_begun);
+            if !payload.can_be_sent() || has_begun && (!self.may_repeat || self.sender_repeats) {
                 break;
             }
             if !has_begun {
@@ -303,14 +308,24 @@ impl Call {
         }
         let ward = self.context.ward().to_owned();
         let error = last.unwrap_or(NodeError::WardNotRunning { ward, state: "not ready" });
-        if !is_lost {
+        if losses == 0 {
             let mut reply = unbegun(refuse(error.into()));
             if copies.are_stopped.load(Relaxed) {
                 reply.extensions_mut().insert(CallersFault);
             }
             return reply;
         }
+        self.lost(error, losses)
+    }
+
+    /// The reply to a call that so many copies have begun and lost.
+    fn lost(&self, error: NodeError, losses: u32) -> Response<Body> {
         let mut reply = refuse(self.interrupted(error));
+        reply.headers_mut().insert(headers::LOST, losses.into());
+        // Only the next attempt shows whether the ward has failed its caller.
+        if self.sender_repeats && self.context.request().is_some_and(|it| it.attempt == 1) {
+            reply.extensions_mut().insert(CallersFault);
+        }
         if !self.may_repeat {
             // gRFC A6: clients must not try again on their own.
             reply.headers_mut().insert(headers::RETRY_PUSHBACK, (-1).into());
@@ -338,6 +353,7 @@ impl Call {
         // A program may pass on the headers of a call that it has made itself.
         reply.headers_mut().remove(headers::REFUSED);
         reply.headers_mut().remove(headers::CANARY);
+        reply.headers_mut().remove(headers::LOST);
         if find_header(reply.headers(), &GRPC_STATUS).is_some() {
             // The gRPC status counts, whatever HTTP's says.
             *reply.status_mut() = StatusCode::OK;

@@ -27,6 +27,7 @@ pub(crate) fn prepare(sent: &mut HeaderMap, context: &WardContext) {
         headers::DETACHED,
         headers::TIED,
         headers::HEDGE,
+        headers::ALLOWANCE,
         headers::RECORDED,
         headers::AFFINITY,
         headers::SESSION,

@@ -7,9 +7,6 @@ use wardkeep_proto::error::Code;
 use super::{Decision, MAX_RESENDS, Outcome, Pushback, Race};
 use crate::UNANIMOUS;
 
-/// How often a call is sent again to a member whose connection was lost, if there is no other member to ask.
-const MAX_RESENDS_AFTER_LOSS: u32 = 2;
-
 fn is_turned_away(outcome: Outcome) -> bool {
     matches!(outcome, Outcome::Refused { code: Code::ResourceExhausted, unbegun: true, .. })
 }
@@ -80,7 +77,7 @@ impl<M: Clone + PartialEq> Race<M> {
         }
         let is_cut = matches!(outcome, Outcome::Cut { .. });
         let chance = is_cut && self.rules.repeatable && !throttled && !self.no_more_copies;
-        if chance && self.log.running.is_empty() && self.log.resends < MAX_RESENDS_AFTER_LOSS {
+        if chance && self.log.running.is_empty() && self.has_allowance() {
             self.log.resends += 1;
             self.rounds.transient_failures.retain(|other| *other != attempt);
             return self.again(attempt);
@@ -107,7 +104,10 @@ impl<M: Clone + PartialEq> Race<M> {
             Outcome::Good { .. } | Outcome::Refused { .. } => Some(Decision::Deliver(attempt)),
             // A second try shows whether the member has died.
             Outcome::Lost { .. } | Outcome::Broken { .. } | Outcome::Cut { .. }
-                if self.rules.repeatable && self.log.resends == 0 && !self.no_more_copies =>
+                if self.rules.repeatable
+                    && self.log.resends == 0
+                    && !self.no_more_copies
+                    && self.has_allowance() =>
             {
                 self.log.resends += 1;
                 Some(self.again(attempt))
@@ -139,7 +139,7 @@ impl<M: Clone + PartialEq> Race<M> {
 
     /// Whether another member may be asked at once instead of the one that failed.
     fn may_replace(&self, outcome: Outcome, throttled: bool) -> bool {
-        let repeatable = self.rules.repeatable && !throttled && !self.no_more_copies && !self.is_suspect();
+        let repeatable = self.rules.repeatable && !throttled && !self.no_more_copies && self.has_allowance();
         match outcome {
             _ if self.is_fatal() => false,
             _ if outcome.is_denial() => !self.no_more_copies,

@@ -16,6 +16,8 @@ pub(super) struct AttemptLog {
     pub(super) ended: Vec<(u32, Outcome)>,
     /// Attempts at the member of an earlier one, whose connection has ended.
     pub(super) resends: u32,
+    /// The servers that have begun the call and lost it, also those behind a member.
+    pub(super) losses: usize,
     /// Attempts that a resend or a transparent retry has taken the place of.
     superseded: Vec<u32>,
 }
@@ -37,10 +39,11 @@ impl AttemptLog {
         self.ended.push((attempt, outcome));
     }
 
-    /// Number of attempts that count towards the policy's maximum. Those that were withdrawn, or that no member has got, do not.
+    /// Number of attempts that count towards the policy's maximum. Those that were withdrawn, or that no member has begun, do not.
     pub(super) fn counted(&self) -> usize {
-        let counts =
-            |(attempt, outcome): &&(u32, Outcome)| !outcome.is_unsent() && !self.superseded.contains(attempt);
+        let counts = |(attempt, outcome): &&(u32, Outcome)| {
+            !outcome.is_unbegun() && !self.superseded.contains(attempt)
+        };
         self.running.len() + self.ended.iter().filter(counts).count()
     }
 

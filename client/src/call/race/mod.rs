@@ -6,9 +6,10 @@
 //!
 //! This file starts attempts when their time has come. [`failure`] says what follows one that has ended, [`verdict`] when the
 //! race is over, [`hedge`] whether a late call gets another attempt, and [`accounting`] what the channel's budget is asked and told.
-//! [`observe`] leaves out hedges and retries.
+//! [`allowance`] shares the attempts with nodes and proxies, and [`observe`] leaves out hedges and retries.
 
 mod accounting;
+mod allowance;
 mod failure;
 mod hedge;
 mod log;
@@ -196,6 +197,7 @@ impl<M: Clone + PartialEq> Race<M> {
     ) -> Decision {
         let decision = match event {
             Event::Ended(attempt, outcome) => {
+                self.count_losses(matches!(outcome, Outcome::Cut { .. }).into());
                 self.account_for_end(now, attempt, outcome, budget, condition);
                 let decision = match self.rules.retry {
                     Some(retry) => self.retry(now, attempt, outcome, retry, budget.is_throttled()),
@@ -253,8 +255,11 @@ impl<M: Clone + PartialEq> Race<M> {
         if let Some(Pushback::After(wanted)) = pushback {
             pause = pause.max(wanted);
         }
-        let may =
-            self.rounds.count < rounds && self.log.counted() < most && equal == 1 && !self.no_more_copies;
+        let may = self.rounds.count < rounds
+            && self.log.counted() < most
+            && equal == 1
+            && !self.no_more_copies
+            && self.has_allowance();
         let soon = now.checked_add(pause).is_some_and(|at| at < until);
         // A failure that would happen again makes further rounds useless.
         let permanent = |(_, outcome): &(u32, Outcome)| {
@@ -307,13 +312,6 @@ impl<M: Clone + PartialEq> Race<M> {
         self.log.deaths() >= MAX_DEATHS
     }
 
-    /// Whether a node has died, and enough copies still run to show whether the call is the cause. A quorum
-    /// cannot wait for that.
-    fn is_suspect(&self) -> bool {
-        let deaths = self.log.deaths();
-        deaths > 0 && deaths + self.log.running.len() > MAX_DEATHS && self.rules.equal == 1
-    }
-
     /// The pause before the next copy. It is longer once a member has begun the work.
     fn pause(&self, delay: Duration) -> Duration {
         let begun = self.log.running.iter().any(|attempt| self.log.begun.contains(attempt));
@@ -326,7 +324,7 @@ impl<M: Clone + PartialEq> Race<M> {
         let equal = self.log.running.is_empty() || asked < self.equals || self.log.withdrawn() > 0;
         self.rules.repeatable
             && !self.no_more_copies
-            && !self.is_suspect()
+            && self.has_allowance()
             && self.free() > 0
             && self.log.counted() < self.rules.most
             && equal

@@ -14,7 +14,7 @@ use http_body_util::StreamBody;
 use tonic::{Status, body::Body};
 use wardkeep_proto::{
     affinity::Affinity,
-    headers::{COPY, GRPC_STATUS, SHADOW, find_header},
+    headers::{ALLOWANCE, COPY, GRPC_STATUS, SHADOW, find_header},
     protocol::http::{assets, envelope::Part, is_excepted, status_in, visit::Visit},
 };
 use wardkeep_server::{
@@ -43,6 +43,7 @@ impl Forward {
         let parts: Option<(WardContext, _)> = extensions.remove().zip(extensions.remove());
         let excluded = extensions.remove().map(|OneCopy(turn)| copies.all_but(turn)).unwrap_or_default();
         let affinity = Affinity::read(&head.headers);
+        let sender_repeats = find_header(&head.headers, &ALLOWANCE).is_some();
         if let Some((context, _)) = &parts {
             prepare(&mut head.headers, context);
         }
@@ -72,6 +73,7 @@ impl Forward {
             let call = Arc::new(Call {
                 method: None,
                 may_repeat: request.is_safe,
+                sender_repeats,
                 streams: request.is_upgrade(),
                 affinity,
                 head,

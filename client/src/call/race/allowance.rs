@@ -1,0 +1,31 @@
+//! One allowance of attempts for a call, shared by client, proxy and node.
+//!
+//! A call that servers lose may be what kills them, so at most two get the chance. Only one layer repeats it: the first that has
+//! attempts of its own to send. The layers below say how many of their servers have lost it.
+
+use super::{Race, log::MAX_DEATHS};
+
+impl<M: Clone + PartialEq> Race<M> {
+    /// Whether a node or a proxy that gets the next attempt has to leave all repeats to this race.
+    pub(crate) fn keeps_allowance(&self) -> bool {
+        let rules = &self.rules;
+        let has_other_attempts = (rules.first > 1 || rules.delay.is_some()) && self.equals > 1;
+        let is_last = self.log.counted() >= rules.most || self.log.losses > 0;
+        rules.repeatable && rules.equal == 1 && !rules.observes && (has_other_attempts || is_last)
+    }
+
+    /// So many servers have begun the attempt that is about to end, and have lost it.
+    pub(crate) fn count_losses(&mut self, servers: usize) {
+        self.log.losses += servers;
+    }
+
+    pub(crate) fn losses(&self) -> usize {
+        self.log.losses
+    }
+
+    /// Whether another server may begin the call. Each attempt that still runs may be lost, too. A quorum cannot wait for that.
+    pub(super) fn has_allowance(&self) -> bool {
+        let at_risk = self.log.losses + self.log.running.len();
+        self.log.losses == 0 || self.rules.equal > 1 || at_risk < MAX_DEATHS.min(self.rules.most)
+    }
+}
