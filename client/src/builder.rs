@@ -43,6 +43,7 @@ pub struct ReplicatedBuilder {
     tls: Option<Arc<dyn Tls>>,
     member_tls: Option<Arc<dyn ClientTls>>,
     translate: Option<Translate>,
+    starts_in_order: bool,
     keeps_members: bool,
     checks_health: bool,
     connects_each_runtime: bool,
@@ -98,6 +99,12 @@ impl ReplicatedBuilder {
     #[doc(hidden)]
     pub fn keep_statuses(mut self) -> Self {
         self.settings.keeps_statuses = true;
+        self
+    }
+
+    /// Lets the first call go to the first member, as tests may want. Otherwise the turns begin at a random one.
+    pub fn start_in_order(mut self) -> Self {
+        self.starts_in_order = true;
         self
     }
 
@@ -462,6 +469,10 @@ impl ReplicatedBuilder {
         };
         let _stop = Arc::new(tasks.stop.clone().drop_guard());
         let members = Arc::new(Members::new(wiring, self.diversity, self.members));
+        if !self.starts_in_order {
+            // Otherwise all programs that make one call would ask the same member.
+            members.turn.store(fastrand::u32(..).into(), std::sync::atomic::Ordering::Relaxed);
+        }
         let roster = Roster::new(list, members.clone(), self.checks_health);
         let shared = Shared {
             members,

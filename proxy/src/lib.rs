@@ -138,7 +138,7 @@ impl Parts {
         own_node: Option<(Member, BoxedService)>,
         stop: CancellationToken,
     ) -> Result<Self, Error> {
-        let channel = given.connect(channel, tls.clone()).members(given.members.clone());
+        let channel = given.connect(channel, tls.clone()).members(given.members.clone()).start_in_order();
         let channel = with(channel, own_node, entrance::hand_over);
         let channel = channel.connections_for_each_runtime().keep_statuses().share_allowance().build()?;
         let health = Health::default();

@@ -12,11 +12,12 @@ use wardkeep_proto::{
 };
 
 /// The headers and trailers that every failed reply keeps. The redacted error is added to them.
-const ALLOWED: [HeaderName; 4] = [
+const ALLOWED: [HeaderName; 5] = [
     header::CONTENT_TYPE,
     HeaderName::from_static("grpc-status"),
     HeaderName::from_static("grpc-encoding"),
     headers::RETRY_PUSHBACK,
+    headers::LOST,
 ];
 
 /// Removed from every reply to an untrusted caller: they tell how busy the ward is.

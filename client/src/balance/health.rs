@@ -16,6 +16,8 @@ const FAILURE_LIMIT: u32 = 3;
 /// Length of the first probation. It doubles each time the member fails again without a success in between.
 pub(crate) const PROBATION: Duration = Duration::from_secs(2);
 const MAX_PROBATION: Duration = Duration::from_secs(10);
+/// The first probation of a member that has refused a connection. It may only be restarting, and a refused probe costs its call nothing.
+const RECONNECT_AFTER: Duration = Duration::from_millis(100);
 /// A member on probation gets one probe at a time. If a probe has no answer after this time, the next one may
 /// start.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -159,8 +161,9 @@ impl MemberHealth {
         Self { occupancy: Occupancy::new(workers), ..Self::default() }
     }
 
-    pub(crate) fn free_workers(&self, now: Duration) -> usize {
-        if self.is_silent { 0 } else { self.occupancy.free(now) }
+    /// The workers that a hedge could have.
+    pub(crate) fn room(&self, now: Duration) -> usize {
+        if self.is_silent { 0 } else { self.occupancy.room(now) }
     }
 
     pub(crate) fn set_silent(&mut self, now: Duration, is_silent: bool) {
@@ -250,7 +253,9 @@ impl MemberHealth {
             // With calls, it may only be busy. Then its load says how long it has been.
             _ if self.is_silent && !self.occupancy.may_delay_checks(at) => Class::Suspected,
             Standing::Good if self.occupancy.is_full() => Class::Full,
-            Standing::Good if repeatable && is_stale && self.free_workers(at) > 0 => Class::Probe,
+            Standing::Good if repeatable && is_stale && !self.is_silent && self.occupancy.free(at) > 0 => {
+                Class::Probe
+            }
             Standing::Good => Class::Good,
             Standing::ProbeDue if repeatable || self.may_be_probed_by_sent_once(at) => Class::Probe,
             Standing::ProbeDue => Class::Suspected,
@@ -398,7 +403,8 @@ impl MemberHealth {
         let times = self.probation.map_or(0, |probation| probation.times + 1);
         let long = match fault {
             Fault::Slow => self.recheck.pause(now),
-            Fault::Failed | Fault::Unreachable => PROBATION.saturating_mul(1 << times.min(4)),
+            Fault::Unreachable => RECONNECT_AFTER.saturating_mul(1 << times.min(8)),
+            Fault::Failed => PROBATION.saturating_mul(1 << times.min(4)),
         };
         self.probation =
             Some(Probation { until: now + long.min(MAX_PROBATION), times, fault, probe_until: None });
@@ -496,10 +502,10 @@ mod tests {
     fn each_probe_that_fails_doubles_the_probation_up_to_a_limit() {
         let mut member = track([Sample::Unreachable]);
         let mut now = NOW;
-        for long in [2, 4, 8, 10, 10] {
-            assert_eq!(member.standing(now + Duration::from_millis(long * 1_000 - 1)), Standing::Probation);
-            now += Duration::from_secs(long);
-            assert_eq!(member.standing(now), Standing::ProbeDue, "after {long} s");
+        for long in [100, 200, 400, 800, 1_600, 3_200, 6_400, 10_000, 10_000] {
+            assert_eq!(member.standing(now + Duration::from_millis(long - 1)), Standing::Probation);
+            now += Duration::from_millis(long);
+            assert_eq!(member.standing(now), Standing::ProbeDue, "after {long} ms");
             member.asked(now, true);
             member.record(now, 0, Sample::Unreachable);
         }

@@ -47,7 +47,7 @@ pub(crate) struct Members {
     channels: HashMap<(String, String), AnyChannel>,
     view: ArcSwap<Vec<Peer>>,
     pub(crate) published: watch::Sender<Arc<[Member]>>,
-    turn: AtomicU64,
+    pub(crate) turn: AtomicU64,
     /// Grows whenever [`Self::is_declared`] may have changed.
     pub(crate) declarations: AtomicU64,
 }

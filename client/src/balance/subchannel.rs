@@ -1,6 +1,8 @@
 //! The subchannel to one member: its connections, its health and its calls in flight.
 
 use std::{
+    convert::Infallible,
+    future::pending,
     net::SocketAddr,
     sync::{
         Arc, OnceLock,
@@ -10,12 +12,18 @@ use std::{
 };
 
 use http::HeaderMap;
-use tokio::{sync::watch, time::Instant};
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep},
+};
+use tonic::Status;
+use tower::{ServiceExt as _, util::BoxService};
 use uuid::Uuid;
 use wardkeep_proto::{
     causes::chain,
+    checked::Checked,
     headers::{LOAD, find_header},
-    load::Departure,
+    load::{Departure, check},
     sync::Mutex,
 };
 
@@ -205,8 +213,9 @@ impl Subchannel {
     /// The headers of a reply have arrived. `ours`: they are from a wardkeep node.
     pub(crate) fn answered(&self, ours: bool) {
         self.replies_begun.fetch_add(1, Relaxed);
-        if ours {
-            self.is_node.store(true, Relaxed);
+        if ours && !self.is_node.swap(true, Relaxed) {
+            // It has answered any checks itself, and not with a worker of its program.
+            self.health.lock().occupancy.forget_workers();
         }
     }
 
@@ -250,10 +259,39 @@ impl Subchannel {
     }
 
     pub(crate) fn room(&self, now: Instant) -> Room {
-        Room {
-            free: self.health.lock().free_workers(self.wiring.since_created(now)),
-            is_node: self.is_node(),
+        Room { free: self.health.lock().room(self.wiring.since_created(now)), is_node: self.is_node() }
+    }
+
+    /// Runs beside an attempt. If that has taken the member's last known worker, a check looks for another.
+    pub(crate) async fn look_for_worker(self: &Arc<Self>) -> Infallible {
+        // A node counts its workers itself, and a channel of the user may lead to any number of servers.
+        if self.is_node() || self.custom.is_some() {
+            return pending().await;
         }
+        let now = || self.wiring.since_created(Instant::now());
+        let check_after = || self.health.lock().occupancy.check_after(now());
+        let mut pause = Duration::ZERO;
+        while let Some(age) = check_after() {
+            // Another check may hang for long.
+            pause = age.max(pause * 2);
+            Box::pin(sleep(pause)).await;
+            if self.health.lock().occupancy.begin_check(now()) {
+                self.wiring.tasks.run(Box::pin(self.clone().check_for_worker(now())));
+                break;
+            }
+        }
+        pending().await
+    }
+
+    async fn check_for_worker(self: Arc<Self>, sent: Duration) {
+        let asked = match &self.translator {
+            Some(translator) => translator.ping(),
+            None => Box::pin(check::ask_grpc(BoxService::new(
+                Checked(self.channel()).map_err(Status::from_error),
+            ))),
+        };
+        let is_answered = check::is_answered(asked).await;
+        self.health.lock().occupancy.end_check(sent, is_answered && !self.is_node());
     }
 
     pub(crate) fn enter(self: &Arc<Self>, now: Instant, departure: Departure) -> InFlight {

@@ -79,6 +79,13 @@ impl RunningAttempt {
         };
         // Pinned here because every wrapper that owned the future would add its whole size again.
         let running = pin!(self.exchange(&context, &span).instrument(span.clone()));
+        let running = pin!(async {
+            tokio::select! {
+                biased;
+                outcome = running => outcome,
+                never = self.link.look_for_worker(), if self.call.rules.is_adaptive => match never {},
+            }
+        });
         let limited = pin!(async {
             match limit {
                 None => running.await,
@@ -111,7 +118,7 @@ impl RunningAttempt {
         match outcome.for_race(answer) {
             Outcome::Cut { .. } => Outcome::Cut { is_node: self.link.is_node() },
             // The member is well, and has left the repeat to us.
-            Outcome::Refused { .. } if self.keeps_allowance && outcome.losses() > 0 => {
+            Outcome::Refused { .. } if self.keeps_allowance && outcome.losses() == 1 => {
                 Outcome::Cut { is_node: false }
             }
             other => other,

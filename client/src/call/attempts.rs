@@ -274,9 +274,7 @@ impl RunningAttempts {
             _ => (Ending::Failed(outcome.code()), 0),
         };
         let mut seen = begun.attempt.for_race(&outcome, answer);
-        if matches!(seen, Outcome::Refused { .. }) {
-            self.race.count_losses(outcome.losses());
-        }
+        self.race.count_losses(seen, outcome.losses());
         // A `retryPolicy` goes by the code, which is not UNAVAILABLE for a reply that is not gRPC, for example.
         if self.call.rules.retry.is_some()
             && seen == (Outcome::Lost { never_sent: false })

@@ -7,7 +7,7 @@ use hdrhistogram::Histogram;
 use tokio::time::Instant;
 use wardkeep_proto::sync::Mutex;
 
-/// Length of a window.
+/// A window lasts this long, and until it has [`MIN_SAMPLES`]. Otherwise a quiet method would never have percentiles.
 const WINDOW_LENGTH: Duration = Duration::from_secs(10);
 /// There are no percentiles with fewer samples.
 const MIN_SAMPLES: u64 = 50;
@@ -83,14 +83,11 @@ impl Window {
     /// Starts a new window if the current one is over.
     fn rotate(&mut self, now: Instant) {
         let passed = now.saturating_duration_since(self.began);
-        if passed < WINDOW_LENGTH {
+        if passed < WINDOW_LENGTH || self.current.len() < MIN_SAMPLES {
             return;
         }
         std::mem::swap(&mut self.current, &mut self.previous);
         self.current.reset();
-        if passed >= WINDOW_LENGTH * 2 {
-            self.previous.reset();
-        }
         self.began = now;
         self.cached.clear();
     }
@@ -122,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn samples_are_forgotten_after_two_windows() {
+    fn samples_are_forgotten_after_two_windows_unless_no_others_follow() {
         let start = Instant::now();
         let mut window = Window::new(start);
         (0..100).for_each(|_| window.record(start, MS));
@@ -130,7 +127,7 @@ mod tests {
         assert!(near(window.percentile(start + WINDOW_LENGTH, 95.0), MS * 50));
         assert!(near(window.percentile(start + WINDOW_LENGTH, 50.0), MS));
         assert!(near(window.percentile(start + WINDOW_LENGTH * 2, 50.0), MS * 50));
-        assert_eq!(window.percentile(start + WINDOW_LENGTH * 4, 50.0), None);
+        assert!(near(window.percentile(start + WINDOW_LENGTH * 40, 50.0), MS * 50));
     }
 
     #[test]

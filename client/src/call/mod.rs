@@ -114,7 +114,7 @@ pub(crate) fn call(
         let level = shared.budget.lock().begin_call(info, targets.utilisation, plan.policy.width().0);
         let mut rules = Rules {
             rounds: settings.hedging_limits.rounds,
-            spread: spread(context.request_id),
+            spread: fastrand::f64(),
             until: allowed,
             call: info,
             session,
@@ -206,10 +206,4 @@ async fn by<F: Future>(deadline: Option<Instant>, future: Pin<&mut F>) -> Option
         Some(deadline) => tokio::time::timeout_at(deadline, future).await.ok(),
         None => Some(future.await),
     }
-}
-
-/// A number from 0 to 1 that is different for each call. It gives the pauses between rounds their jitter.
-fn spread(id: Uuid) -> f64 {
-    let [.., low, high] = *id.as_bytes();
-    f64::from(u16::from_be_bytes([low, high])) / f64::from(u16::MAX)
 }

@@ -15,4 +15,7 @@ pub trait Translator: Send + Sync {
         body: Body,
         on_resend: &'a (dyn Fn() + Sync),
     ) -> BoxFuture<'a, Result<Response<Body>, BoxError>>;
+
+    /// Sends a request that needs a worker and does nothing. Returns whether the member has reacted.
+    fn ping(&self) -> BoxFuture<'_, bool>;
 }

@@ -3,9 +3,9 @@
 //! | another attempt | needs |
 //! |---|---|
 //! | for work that nobody has begun | nothing |
-//! | after a failure | the method's [`RetryBudget`]. If the failure was slow, also its [`HedgeBudget`] |
-//! | beside one that is late | the method's [`HedgeBudget`]. If the user has set the delay or a count, the channel's [`HedgeLimit`] |
-//! | at the same time as the first | idle members ([`LoadLevel`], [`HedgeBudget`]), and a [`RetryBudget`] that is open |
+//! | after a failure | the method's [`RetryBudget`] |
+//! | beside one that is late | the method's [`HedgeWait`]. If the user has set the delay or a count, the channel's [`HedgeLimit`] |
+//! | at the same time as the first | idle members ([`LoadLevel`], [`ParallelPause`]), and a [`RetryBudget`] that is open |
 //!
 //! The [`Throttle`] of a service config stops all but the first kind.
 
@@ -16,15 +16,19 @@ use wardkeep_proto::{
     retry_budget::{Repeat, RetryBudget},
 };
 
-use crate::policy::{HedgeBudget, HedgeLimit, HedgingLimits, LoadLevel, Throttle};
+use crate::policy::{HedgeLimit, HedgeWait, HedgingLimits, LoadLevel, ParallelPause, Throttle};
 
 /// Parallel attempts pause when calls take this many times as long as usual. They double the load, so they cannot wait for a
 /// clear queue. If many clients start together, the queue is in their usual time already, so at first less of a rise counts.
 const BEGINNING_QUEUE: f64 = 1.5;
 const EARLY_QUEUE: f64 = 1.1;
 const EARLY_ANSWERS: u32 = 100;
-/// A method is new until it has had so many answers.
-const NEW_METHOD: u32 = 6;
+/// The share of overlapping calls is that of about so many.
+const OVERLAP_CALLS: u32 = 16;
+/// The wait for a hedge of a method without answers, while others have some. Such a rare method is often a long one.
+const NEW_METHOD_WAIT: Duration = Duration::from_secs(10);
+/// With fewer answers, the wait is a guess, and leaves half of the deadline to the hedge.
+const FEW_ANSWERS: u32 = 10;
 /// Methods that have a record of their own. Callers can make up names, so all further ones share one.
 const MAX_METHODS: usize = 1_024;
 
@@ -48,9 +52,25 @@ pub(crate) struct Failure {
 #[derive(Debug, Default)]
 struct MethodRecord {
     retries: RetryBudget,
-    hedges: HedgeBudget,
+    hedges: HedgeWait,
+    /// For hedges, and for retries after a slow failure. That is mostly a timeout further down, so both leave the first work running.
+    slow_repeats: RetryBudget,
     queueing: Queueing,
+    parallel: ParallelPause,
     answers: u32,
+    /// When a call has last begun, and ended.
+    began_at: Duration,
+    ended_at: Duration,
+    /// The share of the latest calls during which another has ended. Only those can have waited for another.
+    overlapping: f64,
+}
+
+impl MethodRecord {
+    fn call_ended(&mut self, call: CallInfo, now: Duration) {
+        let overlaps = f64::from(u8::from(self.ended_at > call.began_at));
+        self.overlapping += (overlaps - self.overlapping) / f64::from(self.answers.clamp(1, OVERLAP_CALLS));
+        self.ended_at = now;
+    }
 }
 
 #[derive(Debug)]
@@ -63,7 +83,7 @@ pub(crate) struct AttemptBudget {
     levels: [LoadLevel; 4],
     /// By method, so that the outage of one service leaves the others of a proxy as they are.
     methods: BTreeMap<u64, MethodRecord>,
-    of_new_methods: HedgeBudget,
+    has_answers: bool,
 }
 
 impl AttemptBudget {
@@ -74,7 +94,7 @@ impl AttemptBudget {
             throttle,
             levels: [LoadLevel::Full; 4],
             methods: BTreeMap::new(),
-            of_new_methods: HedgeBudget::default(),
+            has_answers: false,
         }
     }
 
@@ -88,14 +108,15 @@ impl AttemptBudget {
         let level = &mut self.levels[at_once.clamp(1, 4) - 1];
         *level = level.at(load, at_once);
         let level = *level;
+        let record = self.record(call);
+        record.began_at = call.began_at;
         if at_once <= 1 {
             return level;
         }
-        let record = self.record(call);
         let do_repeats_fail = !record.retries.is_open();
         let rise = if record.answers < EARLY_ANSWERS { EARLY_QUEUE } else { BEGINNING_QUEUE };
-        let has_queue = record.queueing.has_slowed_by(rise);
-        let is_paused = !record.hedges.allows_parallel(call.began_at, has_queue);
+        let has_queue = record.overlapping > 0.5 && record.queueing.has_slowed_by(rise);
+        let is_paused = !record.parallel.allows_parallel(call.began_at, has_queue);
         if is_paused || do_repeats_fail { level.max(LoadLevel::Hedge) } else { level }
     }
 
@@ -105,15 +126,22 @@ impl AttemptBudget {
             return true;
         }
         let record = self.record(call);
-        // A slow failure is mostly a timeout further down, where the work goes on. A repeat is then like a hedge.
-        let is_worth_it = !record.queueing.is_slow(failure.took)
-            || record.hedges.allows(call.began_at + failure.took, failure.took, Duration::ZERO);
-        is_worth_it && record.retries.allows(failure.repeat)
+        let is_slow = record.queueing.is_slow(failure.took);
+        let is_worth_it = match failure.repeat {
+            Repeat::Retry => record.slow_repeats.is_open(),
+            Repeat::Failover => record.slow_repeats.allows(Repeat::Retry),
+        };
+        record.retries.allows(failure.repeat) && (!is_slow || is_worth_it)
     }
 
     /// Pays for a repeat that [`Self::allows_repeat`] has allowed.
     pub(crate) fn repeat_sent(&mut self, call: CallInfo, failure: Failure) {
-        self.record(call).retries.take(failure.repeat);
+        let record = self.record(call);
+        record.retries.take(failure.repeat);
+        // Its outcome takes long, and many others would follow meanwhile. So it counts as failed until it succeeds.
+        if failure.repeat == Repeat::Retry && record.queueing.is_slow(failure.took) {
+            record.slow_repeats.repeat_failed(call.began_at + failure.took, Repeat::Retry);
+        }
     }
 
     /// A repeat has ended. `answered_in` is how long it took, unless it or its call has failed.
@@ -131,36 +159,53 @@ impl AttemptBudget {
         }
         if record.queueing.is_slow(failure.took) {
             match answered_in {
-                Some(took) if took * 2 < failure.took => record.hedges.earn(failure.took),
-                _ => record.hedges.pay(failure.took),
+                Some(took) if took * 2 < failure.took => record.slow_repeats.repeat_succeeded(),
+                _ => record.slow_repeats.repeat_failed(now, failure.repeat),
             }
         }
     }
 
-    /// Whether hedges with the adaptive delay need room and a [`HedgeBudget`]. Otherwise the user's count limits them.
+    /// Whether hedges with the adaptive delay need room and a [`HedgeWait`]. Otherwise the user's count limits them.
     pub(crate) fn adapts(&self) -> bool {
         self.limits.step_down && !self.limits.is_budget_fixed
     }
 
-    /// The budget of a call's method. Nobody knows what the calls of a new method cost, so all of those share one: `None`.
-    pub(crate) fn hedges_of(&mut self, call: Option<CallInfo>) -> &mut HedgeBudget {
-        match call {
-            Some(call) => &mut self.record(call).hedges,
-            None => &mut self.of_new_methods,
+    pub(crate) fn hedges_of(&mut self, call: CallInfo) -> &mut HedgeWait {
+        &mut self.record(call).hedges
+    }
+
+    /// How long a call waits for a hedge, if it may take this long in all.
+    pub(crate) fn hedge_wait(&mut self, call: CallInfo, allowed: Duration) -> Duration {
+        let first_wait = if self.has_answers { NEW_METHOD_WAIT } else { Duration::ZERO };
+        let record = self.record(call);
+        let wait = record.hedges.wait().unwrap_or(first_wait);
+        if record.answers < FEW_ANSWERS { wait.min(allowed / 2) } else { wait }
+    }
+
+    pub(crate) fn would_hedge_add_to_queue(&mut self, call: CallInfo) -> bool {
+        let MethodRecord { hedges, slow_repeats, .. } = self.record(call);
+        hedges.are_most_late() || !slow_repeats.allows(Repeat::Retry)
+    }
+
+    pub(crate) fn hedge_sent(&mut self, call: CallInfo) {
+        let probes = &mut self.record(call).slow_repeats;
+        if !probes.is_open() {
+            probes.take(Repeat::Retry);
         }
     }
 
-    pub(crate) fn is_new(&mut self, call: CallInfo) -> bool {
-        self.record(call).answers < NEW_METHOD
+    pub(crate) fn hedge_helped(&mut self, call: CallInfo) {
+        self.record(call).slow_repeats.repeat_succeeded();
     }
 
-    pub(crate) fn has_queue(&mut self, call: CallInfo) -> bool {
-        self.record(call).queueing.has_queue()
+    pub(crate) fn hedge_failed(&mut self, call: CallInfo, now: Duration) {
+        self.record(call).slow_repeats.repeat_failed(call.began_at + now, Repeat::Retry);
     }
 
-    /// The time from which a call is late, for a method with too few calls for percentiles.
-    pub(crate) fn slow_after(&mut self, call: CallInfo) -> Option<Duration> {
-        self.record(call).queueing.slow_after()
+    /// A call has had no answer within the adaptive delay. If it is alone, it is in no queue of ours.
+    pub(crate) fn call_is_late(&mut self, call: CallInfo) {
+        let record = self.record(call);
+        record.hedges.count(record.began_at.max(record.ended_at) > call.began_at);
     }
 
     pub(crate) fn is_longer_than_usual(&mut self, call: CallInfo, took: Duration) -> bool {
@@ -168,18 +213,25 @@ impl AttemptBudget {
     }
 
     pub(crate) fn call_answered(&mut self, call: CallInfo, took: Duration) {
+        self.has_answers = true;
         let (record, now) = (self.record(call), call.began_at + took);
         record.answers = record.answers.saturating_add(1);
         record.retries.call_succeeded(now);
+        // Answers from a cache go on during an outage, and must not pay for probes.
+        if record.queueing.is_longer_than_usual(took * 2) {
+            record.slow_repeats.call_succeeded(now);
+        }
         record.queueing.answered(now, took);
-        // The rest of a slow call's time may have passed in a queue, and is no work.
-        record.hedges.answered(took.min(record.queueing.slow_after().unwrap_or(took)));
+        record.hedges.answered(took);
+        record.call_ended(call, now);
     }
 
     pub(crate) fn call_failed(&mut self, call: CallInfo, took: Duration) {
         let record = self.record(call);
         record.retries.call_failed(call.began_at + took);
+        record.slow_repeats.call_failed(call.began_at + took);
         record.queueing.failed(took);
+        record.call_ended(call, call.began_at + took);
     }
 
     fn record(&mut self, call: CallInfo) -> &mut MethodRecord {
@@ -196,23 +248,5 @@ impl AttemptBudget {
     pub(crate) fn count_for_throttle(&mut self, is_success: bool) {
         let Some(throttle) = &mut self.throttle else { return };
         if is_success { throttle.succeeded() } else { throttle.failed() }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn slow_answers_earn_hedges_but_not_for_their_time_in_a_queue() {
-        let (call, usual) = (CallInfo::default(), Duration::from_millis(100));
-        let mut budget = AttemptBudget::new(HedgingLimits::default(), None);
-        for took in [[usual; 50], [usual * 10; 50]].concat() {
-            budget.call_answered(call, took);
-        }
-        assert!(budget.has_queue(call));
-        let hedges = budget.hedges_of(Some(call));
-        assert!(hedges.allows(usual * 10, usual, usual * 4));
-        assert!(!hedges.allows(usual * 10, usual, usual * 7));
     }
 }

@@ -14,8 +14,8 @@ use crate::connection::{ACCEPTED_AFTER, CancelLimits};
 ///   a burst of 10. The last three of the burst are kept for calls that have waited for more than one delay.
 ///   Some copies do not count here: those that replace a failed attempt, or one whose member is
 ///   known to be dead or stuck, and tied copies that were withdrawn before their work began.
-///   With [`HedgeDelay::Adaptive`](crate::HedgeDelay::Adaptive), the default budget counts time instead: hedges that do not
-///   help may take about 2 % of the time of a method's calls.
+///   With [`HedgeDelay::Adaptive`](crate::HedgeDelay::Adaptive), there is no such count unless you set one. Each hedge that
+///   does not help makes the next one wait longer.
 /// * **Stepping down.** When the members are three quarters busy,
 ///   [`ReplicationPolicy::All`](crate::ReplicationPolicy::All) becomes hedging. At nine tenths, every call is
 ///   sent once. Only quorums stay as they are. A member reports how busy it is (`wardkeep-load`, or that it

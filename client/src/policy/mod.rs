@@ -2,25 +2,26 @@
 //!
 //! [`methods`] knows which methods may be repeated, and their policies. [`rules`] turns a policy into the
 //! rules of one race, with a delay from the [`shape`] of the latencies.
-//! [`attempt_budget`] limits replication so that it does no harm: by the time that hedges take ([`hedge_budget`]), by the counts
-//! that the user has set ([`hedging`], [`budget`]), and while the members are busy ([`load_level`]).
+//! [`attempt_budget`] limits replication so that it does no harm: by how hedges have fared ([`hedge_wait`]), by the counts
+//! that the user has set ([`hedging`], [`budget`]), and while the members are busy ([`load_level`], [`parallel`]).
 //! [`service_config`] reads gRPC's own way to
 //! write policies, which includes a [`retry`] after a pause.
 
 pub(crate) mod attempt_budget;
 pub(crate) mod budget;
-mod hedge_budget;
+mod hedge_wait;
 pub(crate) mod hedging;
 pub(crate) mod load_level;
 pub(crate) mod methods;
+mod parallel;
 pub(crate) mod retry;
 pub(crate) mod rules;
 pub(crate) mod service_config;
 pub(crate) mod shape;
 
 pub(crate) use self::{
-    attempt_budget::*, budget::*, hedge_budget::HedgeBudget, hedging::*, load_level::*, methods::*, retry::*,
-    rules::*, service_config::*,
+    attempt_budget::*, budget::*, hedge_wait::HedgeWait, hedging::*, load_level::*, methods::*,
+    parallel::ParallelPause, retry::*, rules::*, service_config::*,
 };
 
 use std::time::Duration;
@@ -100,9 +101,9 @@ pub enum HedgeDelay {
     Percentile(f64),
     /// The time at which the method's usual attempts have been answered, however many slow ones there are. This needs no tuning.
     ///
-    /// A hedge needs a free worker, and leaves another one free. It is sent later, or not at all, while the
-    /// [budget](crate::HedgingLimits) is low. A call gets more than two attempts only while more than 3 % of the attempts are
-    /// slow. Until 50 attempts are known, the delay is three times their mean, and at least [`HedgeDelay::COLD`].
+    /// A hedge needs a free worker, and leaves another one free. It is sent later after hedges that have not
+    /// helped. A call gets more than two attempts only while more than 3 % of the attempts are
+    /// slow. Until 50 attempts are known, the delay is at least [`HedgeDelay::COLD`].
     Adaptive,
 }
 

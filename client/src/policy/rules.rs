@@ -64,7 +64,7 @@ pub(crate) fn of(
         }
         _ => delay(after),
     };
-    let adaptive = || Rules { is_adaptive: true, is_delay_guessed: percentile(50.0).is_none(), ..repeatable };
+    let adaptive = || Rules { is_adaptive: true, ..repeatable };
     match plan.policy {
         ReplicationPolicy::Single => repeatable,
         ReplicationPolicy::All(_) if level == LoadLevel::Full => repeatable,
@@ -137,8 +137,6 @@ pub(crate) struct Rules {
     pub(crate) delay: Option<Duration>,
     /// The delay is adaptive, so the call is hedged only while that helps.
     pub(crate) is_adaptive: bool,
-    /// With the adaptive delay: too few attempts are known for it.
-    pub(crate) is_delay_guessed: bool,
     /// The members are idle, so a third or later copy may go to a member that has one already.
     pub(crate) spends_idle_time: bool,
     /// For tied copies: replaces `delay` once a node has begun the work.

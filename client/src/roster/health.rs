@@ -25,6 +25,8 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const UNREADY_TIMEOUT: Duration = Duration::from_secs(4);
 /// A member is frozen if it answers no check for this long, and then no new connection.
 const FROZEN_AFTER: Duration = Duration::from_secs(8);
+/// For so long, a member that cannot be reached is checked more often.
+const RESTARTS_WITHIN: Duration = Duration::from_secs(5);
 /// Values of `HealthCheckResponse.ServingStatus`.
 const SERVING: i32 = 1;
 const SERVICE_UNKNOWN: i32 = 3;
@@ -54,7 +56,9 @@ async fn follow_whole(roster: &Arc<Roster>, link: &Weak<Subchannel>) {
             judge_silence(&link, answered).await;
         }
         drop(link);
-        sleep(INTERVAL).await;
+        // A process that has exited is mostly back in a moment, and a closed port is cheap to ask.
+        let is_restarting = found == Health::Down && answered.elapsed() < RESTARTS_WITHIN;
+        sleep(if is_restarting { INTERVAL / 10 } else { INTERVAL }).await;
     }
 }
 

@@ -188,7 +188,7 @@ impl Pilot {
     /// Lets the race decide what follows from an event.
     pub(super) fn step(&mut self, now: Duration, flight: &mut Flight, event: Event) {
         let condition = |member: &usize| self.members[*member].condition(now);
-        let room = |member: &usize| Room { free: self.members[*member].free_workers(now), is_node: false };
+        let room = |member: &usize| Room { free: self.members[*member].room(now), is_node: false };
         let decision =
             flight.race.step(now - flight.started, event, &mut self.budget, &self.stats, condition, room);
         self.apply(now, flight, decision);

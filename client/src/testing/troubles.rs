@@ -59,17 +59,17 @@ impl Figures {
 }
 
 fn play(trouble: Trouble, policy: ReplicationPolicy) -> Figures {
-    play_with(trouble, policy, HedgingLimits::default())
+    play_with(trouble, policy, HedgingLimits::default(), 7)
 }
 
-fn play_with(trouble: Trouble, policy: ReplicationPolicy, limits: HedgingLimits) -> Figures {
+fn play_with(trouble: Trouble, policy: ReplicationPolicy, limits: HedgingLimits, seed: u64) -> Figures {
     let (slots, median, rate, clients) = match trouble {
         Trouble::Unlike(busy) => (vec![1, 2, 4], 8, 837.0 * busy, 1),
         Trouble::Crowd(busy) => (vec![2; 12], 40, 574.0 * busy, 24),
         Trouble::InformedCrowd => (vec![2; 12], 40, 574.0 * 0.85, 24),
         _ => (vec![64; 3], 4, 500.0, 1),
     };
-    let mut dice = Dice::new(7);
+    let mut dice = Dice::new(seed);
     let service = move |server| {
         let took = dice.lognormal(MS * median, if trouble == Trouble::Wide { 1.0 } else { 0.3 });
         match trouble {
@@ -124,7 +124,7 @@ fn the_adaptive_delay_is_near_the_best_setting_in_every_trouble() {
             play(trouble, SINGLE),
             play(trouble, hedged(HedgeDelay::Percentile(95.0), 2)),
             // The 95th percentile of calm servers.
-            play_with(trouble, hedged(HedgeDelay::Fixed(MS * 7), 3), unlimited),
+            play_with(trouble, hedged(HedgeDelay::Fixed(MS * 7), 3), unlimited, 7),
         ];
         let without_losses = others.iter().filter(|other| other.failed == 0);
         let best = without_losses.min_by(|a, b| a.tail[1].total_cmp(&b.tail[1])).unwrap();
@@ -136,11 +136,18 @@ fn the_adaptive_delay_is_near_the_best_setting_in_every_trouble() {
 
 #[test]
 fn all_is_near_single_at_busy_servers_that_do_not_report_their_load() {
-    for (trouble, times) in
-        [(Trouble::Unlike(0.5), 1.1), (Trouble::Unlike(0.8), 1.1), (Trouble::Crowd(0.6), 1.15)]
-    {
+    for (trouble, times) in [(Trouble::Unlike(0.5), 1.1), (Trouble::Crowd(0.6), 1.15)] {
         assert!(play(trouble, ALL).is_within(times, &play(trouble, SINGLE)), "{trouble:?}");
     }
+
+    // At this load, the tails of two runs differ by a fifth by chance.
+    let [all, single] = [ALL, SINGLE].map(|policy| {
+        let runs = [3, 4, 5, 6, 7]
+            .map(|seed| play_with(Trouble::Unlike(0.8), policy, HedgingLimits::default(), seed));
+        assert!(runs.iter().all(|run| run.failed == 0));
+        [0, 1].map(|at| runs.iter().map(|run| run.tail[at]).sum::<f64>())
+    });
+    assert!(all[0] <= single[0] * 1.1 && all[1] <= single[1] * 1.1, "{all:?} beside {single:?}");
 }
 
 #[test]

@@ -444,7 +444,7 @@ async fn methods_that_may_not_be_repeated_are_sent_once() {
 async fn a_call_that_may_not_be_repeated_moves_on_from_an_unreachable_member() {
     let good = Puppet::good("good").await;
     for _ in 0..2 {
-        let channel = Replicated::from_static_members([nobody("gone").await, good.member("good")]);
+        let channel = builder(vec![nobody("gone").await, good.member("good")]).build().unwrap();
         let reply = within(operator(&channel).restart_ward(WardRequest::default())).await.unwrap();
         let winner = reply.winner().unwrap();
         assert_eq!((winner.node.as_str(), winner.attempts), ("good", 2));

@@ -74,7 +74,7 @@ impl World {
         let mut names: Vec<_> = self.0.keys().collect();
         names.sort();
         let members = names.into_iter().map(|name| Member::new(*name, format!("http://{name}:1")));
-        Replicated::builder().members(members).connector(connector)
+        Replicated::builder().start_in_order().members(members).connector(connector)
     }
 }
 

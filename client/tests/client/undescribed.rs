@@ -15,6 +15,7 @@ use crate::common::*;
 
 fn channel(members: impl IntoIterator<Item = Member>) -> Replicated {
     Replicated::builder()
+        .start_in_order()
         .members(members)
         .assume_idempotent()
         .policy(ReplicationPolicy::All(2))

@@ -5,6 +5,7 @@
 mod assets;
 mod choice;
 mod lease;
+mod workers;
 
 use std::{
     collections::{BTreeMap, HashMap, VecDeque},
@@ -22,6 +23,7 @@ use tokio::{
     sync::{Notify, watch},
     time::{Instant, timeout},
 };
+use tokio_util::task::AbortOnDropHandle;
 use uuid::Uuid;
 use wardkeep_proto::{
     affinity::{self, Affinity, BadSessions},
@@ -99,6 +101,8 @@ pub(super) struct State {
     pub(super) lost: Vec<v1::RequestId>,
     pub(super) calls: HashMap<u64, CallInProgress>,
     occupancy: Occupancy,
+    /// The latest that has looked for another worker.
+    check: Option<AbortOnDropHandle<()>>,
     /// The latest requests that may be repeated, and whose calls have ended.
     ended: VecDeque<Uuid>,
     pub(super) total_calls: u64,

@@ -250,6 +250,7 @@ impl Call {
                 answer = self.attempt(lease, &mut payload) => answer,
                 () = copies.until_stopped(&worker, &tried), if can_move => Err(Fault::Silent),
                 () = until_stream_is_lost(worker.clone(), self.may_repeat), if streams => Err(Fault::Closed),
+                never = copies.look_for_worker(&worker), if self.may_repeat && !is_session => match never {},
             };
             let fault = match answer {
                 Ok(reply) => {
@@ -284,7 +285,7 @@ impl Call {
             }
             last = Some(no_answer(worker.number, &fault));
             losses += u32::from(has_begun);
-            if !payload.can_be_sent() || has_begun && (!self.may_repeat || self.sender_repeats) {
+            if !payload.can_be_sent() || has_begun && !self.may_repeat {
                 break;
             }
             if !has_begun {
@@ -296,7 +297,7 @@ impl Call {
                 break;
             }
             repeat = retries.lost(copies.now(), path, worker.number);
-            if repeat.is_none() {
+            if repeat.is_none() || self.sender_repeats {
                 break;
             }
             if retries.are_only_noted {
@@ -315,15 +316,15 @@ impl Call {
             }
             return reply;
         }
-        self.lost(error, losses)
+        self.lost(error, losses, repeat.is_some())
     }
 
     /// The reply to a call that so many copies have begun and lost.
-    fn lost(&self, error: NodeError, losses: u32) -> Response<Body> {
+    fn lost(&self, error: NodeError, losses: u32, has_budget: bool) -> Response<Body> {
         let mut reply = refuse(self.interrupted(error));
         reply.headers_mut().insert(headers::LOST, losses.into());
-        // Only the next attempt shows whether the ward has failed its caller.
-        if self.sender_repeats && self.context.request().is_some_and(|it| it.attempt == 1) {
+        // Only the next attempt shows whether the ward has failed its caller. Beyond the retry budget, there is none.
+        if self.sender_repeats && has_budget && self.context.request().is_some_and(|it| it.attempt == 1) {
             reply.extensions_mut().insert(CallersFault);
         }
         if !self.may_repeat {

@@ -137,12 +137,10 @@ pub(super) async fn ask_http(
     }
 }
 
-/// Checks the health of a process, and returns its services. `known` is the result of the last time.
-pub(super) async fn ask(
-    upstream: &Upstream,
-    settings: &Settings,
-    known: Option<Arc<Offer>>,
-) -> Result<Arc<Offer>, Fault> {
+type Channel = Checked<BoxCloneSyncService<Request<Body>, Response<Body>, Status>>;
+
+/// For calls of our own to a process.
+pub(super) async fn channel(upstream: &Upstream) -> Result<Channel, Fault> {
     let connection = upstream.connection().await?;
     let send = move |request: Request<Body>| {
         let reply = connection.clone().send(request);
@@ -152,7 +150,16 @@ pub(super) async fn ask(
                 .map_err(|fault| Status::unavailable(format!("it {fault}")))
         })
     };
-    let channel = Checked(BoxCloneSyncService::<_, Response<Body>, Status>::new(service_fn(send)));
+    Ok(Checked(BoxCloneSyncService::new(service_fn(send))))
+}
+
+/// Checks the health of a process, and returns its services. `known` is the result of the last time.
+pub(super) async fn ask(
+    upstream: &Upstream,
+    settings: &Settings,
+    known: Option<Arc<Offer>>,
+) -> Result<Arc<Offer>, Fault> {
+    let channel = channel(upstream).await?;
     let (health, grpc) = (
         accepting_compressed!(HealthClient::new(channel.clone())),
         accepting_compressed!(Grpc::new(channel)),

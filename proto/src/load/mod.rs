@@ -1,7 +1,9 @@
-//! What clients and nodes can tell from calls about the load of a server. Pure: callers pass the time.
+//! What clients and nodes can tell from calls about the load of a server. All but [`check`] is pure: callers pass the time.
 
+pub mod check;
 mod occupancy;
 mod queueing;
+mod workers;
 
 pub use self::{
     occupancy::{Departure, Occupancy},

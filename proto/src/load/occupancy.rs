@@ -1,15 +1,17 @@
 //! How many workers a server has, and how many of them are taken.
 //!
-//! A server has one worker, until the user says otherwise or its answers prove more. If it answers a request while `n` earlier
-//! ones stay open, it has at least `n + 1`.
+//! A server has one worker, until the user says otherwise or it [shows more](super::workers).
 //!
 //! Closing a connection does not stop a worker of gunicorn, Puma or PHP. So a cancelled request keeps its worker for a while.
 
-use std::{collections::VecDeque, time::Duration};
+use std::{collections::VecDeque, ops::RangeInclusive, time::Duration};
+
+use super::workers::Workers;
+use crate::backoff::doubling;
 
 /// Events that are closer together may have been seen in the wrong order.
 const CLEARLY_APART: Duration = Duration::from_millis(1);
-/// A proof can be wrong all the same, so it ends after this time. No cancelled request counts for longer, either.
+/// No cancelled request counts for longer.
 const MEMORY: Duration = Duration::from_secs(60);
 /// A server with so many cancelled requests and no answer is avoided anyway.
 const MAX_CANCELLED: usize = 64;
@@ -22,6 +24,9 @@ const STALL_OF_AN_ANSWER: f64 = 0.1;
 const MAX_STALL: f64 = 4.0;
 /// A check that has waited behind a request is answered within this time after it.
 const CHECK_FOLLOWS: Duration = Duration::from_secs(1);
+/// The age of a request at which a check looks for another worker. It doubles with each check that finds none, so a server with
+/// one worker gets few checks.
+const CHECK_AGES: RangeInclusive<Duration> = Duration::from_millis(2)..=Duration::from_secs(1);
 
 /// How a request has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,17 +45,25 @@ struct Span {
     end: Duration,
 }
 
+#[derive(Clone, Copy, Debug)]
+struct Open {
+    sent: Duration,
+    /// Those that were open then.
+    others: usize,
+}
+
 /// The requests that one server has from us.
 #[derive(Clone, Debug, Default)]
 pub struct Occupancy {
     /// The number of workers, if the user has given it.
     pub declared: Option<usize>,
-    /// When each open request was sent, the earliest first.
-    open: VecDeque<Duration>,
+    /// The earliest first.
+    open: VecDeque<Open>,
     cancelled: Vec<Span>,
-    /// The most requests that an answer has overtaken, and when.
-    overtaken: usize,
-    overtaken_at: Duration,
+    workers: Workers,
+    is_checking: bool,
+    /// Since one has last found a worker.
+    fruitless_checks: u32,
     /// An answer that has overtaken others, if those stay open for a moment.
     proof: Option<Span>,
     answered_at: Duration,
@@ -68,17 +81,17 @@ impl Occupancy {
     /// Counts a request.
     pub fn begin(&mut self, now: Duration) {
         self.check_proof(now);
-        self.open.insert(self.open.partition_point(|sent| *sent <= now), now);
+        let request = Open { sent: now, others: self.open.len() };
+        self.open.insert(self.open.partition_point(|it| it.sent <= now), request);
     }
 
     /// The request that was `sent` at this time has ended.
     pub fn end(&mut self, now: Duration, sent: Duration, departure: Departure) {
         self.check_proof(now);
-        if let Ok(index) = self.open.binary_search(&sent) {
-            self.open.remove(index);
-        }
+        let index = self.open.partition_point(|it| it.sent < sent);
+        let Some(Open { others, .. }) = self.open.remove(index) else { return };
         match departure {
-            Departure::Answered => self.answered(Span { sent, end: now }),
+            Departure::Answered => self.answered(Span { sent, end: now }, others),
             Departure::Ended => {}
             Departure::Abandoned => self.abandoned(now, sent),
         }
@@ -91,34 +104,57 @@ impl Occupancy {
         }
     }
 
-    fn answered(&mut self, answer: Span) {
+    fn answered(&mut self, answer: Span, others: usize) {
         // They are done, or are in nobody's way.
         self.cancelled.retain(|request| request.sent > answer.sent);
-        if self.open_before(answer.sent) >= self.overtaken.max(1) {
+        if self.open_before(answer.sent) >= (self.workers.proven() - 1).max(1) {
             self.proof.get_or_insert(answer);
         }
 
         let gap = answer.end.saturating_sub(answer.sent.max(self.answered_at));
+        self.workers.answered(others, answer.end.saturating_sub(answer.sent), gap);
         self.gaps = GAPS.min(self.gaps + 1);
         self.gap = (self.gap * (self.gaps - 1) + gap) / self.gaps;
         self.answered_at = answer.end;
     }
 
     fn open_before(&self, time: Duration) -> usize {
-        self.open.partition_point(|sent| *sent + CLEARLY_APART <= time)
+        self.open.partition_point(|it| it.sent + CLEARLY_APART <= time)
     }
 
     fn check_proof(&mut self, now: Duration) {
-        if now > self.overtaken_at + MEMORY {
-            self.overtaken /= 2;
-            self.overtaken_at = now;
+        self.workers.advance(now);
+        if let Some(answer) = self.proof.take_if(|answer| answer.end + CLEARLY_APART <= now) {
+            self.workers.request_overtook(now, self.open_before(answer.sent));
         }
-        let Some(answer) = self.proof.take_if(|answer| answer.end + CLEARLY_APART <= now) else { return };
-        let overtaken = self.open_before(answer.sent);
-        if overtaken >= self.overtaken {
-            self.overtaken = overtaken;
-            self.overtaken_at = now;
+    }
+
+    /// If the requests have taken all known workers, and the server may have more: the time after which to look for one.
+    pub fn check_after(&self, now: Duration) -> Option<Duration> {
+        let may_have_more = self.declared.is_none() && !self.workers.is_contradicted();
+        (may_have_more && self.room(now) == 0).then(|| doubling(CHECK_AGES, self.fruitless_checks))
+    }
+
+    /// Returns whether to send a check now. [`Self::end_check`] has to follow it.
+    pub fn begin_check(&mut self, now: Duration) -> bool {
+        self.check_after(now).is_some() && !std::mem::replace(&mut self.is_checking, true)
+    }
+
+    /// The check that was `sent` at this time has ended: see [`is_answered`](super::check::is_answered).
+    pub fn end_check(&mut self, sent: Duration, is_answered: bool) {
+        self.is_checking = false;
+        let overtaken = if is_answered { self.open_before(sent) } else { 0 };
+        let has_found_worker = overtaken >= self.workers.remembered();
+        self.fruitless_checks = if has_found_worker { 0 } else { self.fruitless_checks.saturating_add(1) };
+        self.workers.check_overtook(overtaken);
+        if overtaken > 0 {
+            self.cancelled.retain(|request| request.sent > sent);
         }
+    }
+
+    /// Forgets the workers that it has shown.
+    pub fn forget_workers(&mut self) {
+        self.workers = Workers::default();
     }
 
     /// The requests that somebody waits for.
@@ -140,9 +176,14 @@ impl Occupancy {
         self.open.len() + self.cancelled.iter().filter(|request| request.end > now).count()
     }
 
-    /// The workers that are known to be free.
+    /// The free workers among those that are declared, or that requests have lately proven.
     pub fn free(&self, now: Duration) -> usize {
-        self.declared.unwrap_or(self.overtaken + 1).saturating_sub(self.busy(now))
+        self.declared.unwrap_or(self.workers.proven()).saturating_sub(self.busy(now))
+    }
+
+    /// The same with all that it has ever shown. Hedges go by this, because they are rare where proofs are.
+    pub fn room(&self, now: Duration) -> usize {
+        self.declared.unwrap_or(self.workers.remembered()).saturating_sub(self.busy(now))
     }
 
     /// How many usual requests a new one would find in front of it. `is_silent`: its latest health check has had no answer.
@@ -152,7 +193,7 @@ impl Occupancy {
         if !is_silent && (self.gaps == 0 || self.free(now) > 0) {
             return busy;
         }
-        let silence = now.saturating_sub(self.answered_at.max(*oldest));
+        let silence = now.saturating_sub(self.answered_at.max(oldest.sent));
         let missed = silence.div_duration_f64(self.gap.max(CLEARLY_APART));
         let stall = (missed - 2.0).max(0.0) * STALL_OF_AN_ANSWER;
         busy + if is_silent { stall } else { stall.min(MAX_STALL) }

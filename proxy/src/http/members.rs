@@ -63,6 +63,10 @@ struct HttpMember {
 }
 
 impl Translator for HttpMember {
+    fn ping(&self) -> BoxFuture<'_, bool> {
+        Box::pin(async { self.upstream.ping().await.is_ok() })
+    }
+
     fn send<'a>(
         &'a self,
         head: &'a Parts,

@@ -86,10 +86,11 @@ impl LeastConnections {
         let mut first = pin!(self.attempt(copy, order, &visit));
 
         let Some(hedge) = self.control.hedge else { return first.await };
-        if home.is_some() || !order.route.is_safe() || order.route == Route::Poll {
+        if home.is_some() || !order.route.is_safe() {
             return first.await;
         }
-        match (timeout(hedge.delay, &mut first).await, self.choose(turn, None, Some(copy))) {
+        let delay = if order.route == Route::Poll { Duration::MAX } else { hedge.delay };
+        match (timeout(delay, &mut first).await, self.choose(turn, None, Some(copy))) {
             (Ok(false), Some(other)) => self.attempt(other, order, &visit).await,
             (Ok(is_served), _) => is_served,
             (Err(_), Some(other)) if !hedge.needs_room || self.has_room(other) => tokio::select! {

@@ -56,13 +56,17 @@ impl Controls {
             return Help::Rescue(Victims { plain, with_room, unlimited, ours });
         };
 
-        let settled = from + deadline * SETTLES_IN;
+        // When the load stops, requests that are still waiting are served late instead of refused. That is the end of a burst.
+        let lasting = from + deadline * SETTLES_IN..day.lasts() - deadline;
         let served = |replies: &[Reply]| {
-            let late =
-                day.requests.iter().zip(replies).filter(|(it, reply)| it.at >= settled && reply.is_served);
+            let late = day
+                .requests
+                .iter()
+                .zip(replies)
+                .filter(|(it, reply)| lasting.contains(&it.at) && reply.is_served);
             Vec::from_iter(late.map(|(_, reply)| reply.took))
         };
-        let possible = capacity * (day.lasts() - settled).as_secs_f64();
+        let possible = capacity * (lasting.end - lasting.start).as_secs_f64();
         let best = served(&self.with_room).len().max(served(&self.unlimited).len());
         let mut times = served(ours);
         times.sort_unstable();

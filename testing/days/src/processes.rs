@@ -2,6 +2,7 @@
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
+use futures_util::future::join_all;
 use tokio::{
     sync::watch,
     task::{JoinSet, yield_now},
@@ -133,6 +134,10 @@ async fn make_trouble(
     };
     sleep(lead).await;
     match trouble {
+        // Callers are timing out before the first copy answers.
+        Trouble::Overload { from: Duration::ZERO, deadline, .. } => {
+            join_all(processes.iter().map(|process| process.load(deadline))).await;
+        }
         // These are in the requests.
         Trouble::Hangs { .. } | Trouble::Overload { .. } => {}
         Trouble::Pauses { lasts, every } => {

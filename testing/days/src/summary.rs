@@ -52,6 +52,10 @@ impl Figure {
     }
 }
 
+fn with_goals_if(goals_apply: bool, figures: Vec<Figure>) -> Vec<Figure> {
+    figures.into_iter().map(|it| Figure { goal: it.goal.filter(|_| goals_apply), ..it }).collect()
+}
+
 fn mean_percent(shares: impl Iterator<Item = f64> + Clone) -> f64 {
     shares.clone().sum::<f64>() * 100.0 / shares.count() as f64
 }
@@ -59,7 +63,6 @@ fn mean_percent(shares: impl Iterator<Item = f64> + Clone) -> f64 {
 fn harm(days: &[&Played]) -> Vec<Figure> {
     let scores = || days.iter().map(|day| &day.score);
     let sum = |of: fn(&Score) -> usize| scores().map(of).sum::<usize>() as f64;
-    let mean = |of: fn(&Score) -> f64| mean_percent(scores().map(of));
     let lower = |name, value| Figure::new(name, Better::Lower, value);
     vec![
         Figure::new("pairs of days", Better::Neither, days.len() as f64),
@@ -69,6 +72,14 @@ fn harm(days: &[&Played]) -> Vec<Figure> {
         lower("calm: false alarms", sum(|it| it.has_false_alarm().into())).goal(0.0),
         lower("calm: missed deadlines", sum(|it| it.missed)),
         Figure::new("calm: the control's missed deadlines", Better::Neither, sum(|it| it.missed_by_control)),
+    ]
+}
+
+/// The goals are for hedging. The Rust client's default policy pays with twice the work on purpose.
+fn costs(days: &[&Played]) -> Vec<Figure> {
+    let mean = |of: fn(&Score) -> f64| mean_percent(days.iter().map(|day| of(&day.score)));
+    let lower = |name, value| Figure::new(name, Better::Lower, value);
+    vec![
         lower("calm: slower days, %", mean(|it| u8::from(it.is_worse()).into())).goal(1.0),
         lower("calm: extra work, %", mean(|it| it.extra_work)).goal(10.0),
         lower("calm: mean, % of the control's", mean(|it| it.mean)),
@@ -100,6 +111,7 @@ fn rescues(days: &[&Played]) -> Vec<Figure> {
     figures
 }
 
+/// The goals need a queue, which a node and a proxy have. The Rust client leaves that to its servers.
 fn overload(days: &[&Played]) -> Vec<Figure> {
     let overloaded = days.iter().filter_map(|day| match day.help {
         Help::Overload(goodput) => Some(goodput),
@@ -127,7 +139,9 @@ impl Summary {
     pub(crate) fn new(way: Way, days: &[Played]) -> Self {
         let figures = |counts: fn(&Played) -> bool| {
             let days = Vec::from_iter(days.iter().filter(|day| day.way == way && counts(day)));
-            [harm(&days), rescues(&days), overload(&days)].into_iter().flatten().collect()
+            let calm = with_goals_if(way != Way::Client, costs(&days));
+            let overload = with_goals_if(matches!(way, Way::Up | Way::Proxy), overload(&days));
+            [harm(&days), calm, rescues(&days), overload].into_iter().flatten().collect()
         };
         Self {
             way,

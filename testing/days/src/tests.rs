@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use wardkeep_measure::days::{Capacity, Day, Habits, Order, Protocol, Request, Route, Servers, Trouble};
+use wardkeep_measure::days::{
+    Capacity, Day, Habits, Hang, Order, Protocol, Request, Route, Servers, Trouble,
+};
 
 use crate::{control::Control, habits, score::Score, way::Way};
 
@@ -53,22 +55,19 @@ fn a_long_report_is_not_hedged_onto_the_last_worker_and_is_no_alarm() {
 }
 
 #[test]
-fn the_first_request_of_a_route_is_not_hedged_after_a_hedge_that_was_wasted() {
-    let flows = [flow(Route::Page, 10, [0, 500, 60]), flow(Route::Report, 1, [3_100, 0, 5_000])];
-    assert_harmless(day(4, Capacity::Workers(1), &flows), |it| it.extra_work < 0.05);
+fn a_route_of_long_reports_wastes_at_most_its_first_hedge() {
+    let flows = [flow(Route::Page, 100, [0, 500, 20]), flow(Route::Report, 5, [3_100, 9_000, 5_000])];
+    assert_harmless(day(4, Capacity::Workers(1), &flows), |it| it.extra_attempts <= 1 && it.mean < 1.01);
 }
 
 #[test]
-fn a_request_far_above_the_usual_cost_is_hedged_only_if_its_member_takes_no_connection() {
-    let flows = [flow(Route::Page, 20, [0, 500, 60]), flow(Route::Page, 1, [6_100, 0, 6_000])];
-    let mut day = day(4, Capacity::Workers(1), &flows);
-    assert_harmless(day.clone(), |it| it.extra_work < 0.05);
-
-    // From outside, this looks like a paused container.
-    day.habits.has_one_thread = true;
-    day.servers.protocol = Protocol::Grpc;
-    let score = compare(0, &day, Way::Proxy).unwrap();
-    assert!(score.extra_work > 0.3 && !score.does_harm(), "{score}");
+fn two_quiet_copies_with_several_workers_hedge_the_attempts_that_hang() {
+    let mut day = day(2, Capacity::Unlimited, &[flow(Route::Page, 120, [0, 500, 150])]);
+    assert_harmless(day.clone(), |it| it.extra_work < 0.02);
+    for (id, request) in (0..).zip(day.requests.iter_mut().skip(11).step_by(12)) {
+        request.order.hang = Some(Hang { id, lasts: MS * 10_000 });
+    }
+    assert_harmless(day, |it| it.mean < 0.5);
 }
 
 #[test]

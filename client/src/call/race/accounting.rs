@@ -43,7 +43,7 @@ impl<M: Clone + PartialEq> Race<M> {
         }
     }
 
-    fn started_at(&self, attempt: u32) -> Duration {
+    pub(super) fn started_at(&self, attempt: u32) -> Duration {
         let start = self.account.starts.iter().rfind(|(first, _)| *first <= attempt);
         start.map_or(Duration::ZERO, |(_, at)| *at)
     }
@@ -98,7 +98,6 @@ impl<M: Clone + PartialEq> Race<M> {
         decision: &Decision,
         budget: &mut AttemptBudget,
     ) {
-        self.settle_hedges(now, false, budget);
         match decision {
             Decision::Start(attempts) => self.account_for_start(now, *attempts, budget),
             Decision::Again(_) => self.account_for_start(now, 1, budget),
@@ -127,12 +126,13 @@ impl<M: Clone + PartialEq> Race<M> {
             return;
         }
         self.account.is_closed = true;
-        self.settle_hedges(now, true, budget);
         let call = self.rules.call;
         let has_answered = |winner: &u32| {
             self.log.ended.iter().any(|(it, outcome)| it == winner && self.is_answer(*outcome))
         };
-        let Some(winner) = winner.filter(has_answered) else {
+        let winner = winner.filter(has_answered);
+        self.judge_hedges(now, winner, budget);
+        if winner.is_none() {
             budget.call_failed(call, now);
             // Copies that have all taken too long have failed like a retry. Many callers keep their timeouts by going away.
             let has_copies = self.rules.first > 1 && self.log.running.len() > 1;
@@ -142,8 +142,7 @@ impl<M: Clone + PartialEq> Race<M> {
                 budget.repeat_ended(call, now, failure, None);
             }
             return;
-        };
-        self.judge_hedges(now, winner, self.started_at(winner), budget);
+        }
         budget.call_answered(call, now);
     }
 

@@ -3,7 +3,7 @@
 //! A call that servers lose may be what kills them, so at most two get the chance. Only one layer repeats it: the first that has
 //! attempts of its own to send. The layers below say how many of their servers have lost it.
 
-use super::{Race, log::MAX_DEATHS};
+use super::{Outcome, Race, log::MAX_DEATHS};
 
 impl<M: Clone + PartialEq> Race<M> {
     /// Whether a node or a proxy that gets the next attempt has to leave all repeats to this race.
@@ -14,9 +14,19 @@ impl<M: Clone + PartialEq> Race<M> {
         rules.repeatable && rules.equal == 1 && !rules.observes && (has_other_attempts || is_last)
     }
 
-    /// So many servers have begun the attempt that is about to end, and have lost it.
-    pub(crate) fn count_losses(&mut self, servers: usize) {
-        self.log.losses += servers;
+    /// The member of the attempt that is about to end with this outcome says that so many of its servers have lost it.
+    pub(crate) fn count_losses(&mut self, outcome: Outcome, servers: usize) {
+        self.log.has_losses_below |= servers > 0;
+        // The log counts that outcome itself.
+        if !matches!(outcome, Outcome::Cut { .. }) {
+            self.log.losses += servers;
+        }
+    }
+
+    /// Whether the last member may be asked once more. Perhaps only the connections have ended, and the call cannot spread any further.
+    pub(super) fn has_last_chance(&self) -> bool {
+        let log = &self.log;
+        self.free() == 0 && log.resends == 0 && !log.has_losses_below && log.losses < self.rules.most
     }
 
     pub(crate) fn losses(&self) -> usize {

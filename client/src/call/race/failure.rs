@@ -77,7 +77,7 @@ impl<M: Clone + PartialEq> Race<M> {
         }
         let is_cut = matches!(outcome, Outcome::Cut { .. });
         let chance = is_cut && self.rules.repeatable && !throttled && !self.no_more_copies;
-        if chance && self.log.running.is_empty() && self.has_allowance() {
+        if chance && self.log.running.is_empty() && (self.has_allowance() || self.has_last_chance()) {
             self.log.resends += 1;
             self.rounds.transient_failures.retain(|other| *other != attempt);
             return self.again(attempt);

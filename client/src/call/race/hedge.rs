@@ -1,6 +1,6 @@
-//! Whether a late call gets a hedge, which member gets it, and what it costs.
+//! Whether a late call gets a hedge, and which member gets it.
 //!
-//! With the adaptive delay, a hedge needs time in its method's budget, and room: a free worker for itself, and another one for
+//! With the adaptive delay, a hedge is due after its method's wait, and needs room: a free worker for itself, and another one for
 //! the next first attempt. A node knows its workers better than a client does, so it is told how many have to be free.
 
 use std::time::Duration;
@@ -10,7 +10,7 @@ use wardkeep_proto::v1::NotHedged;
 use super::{Decision, Race};
 use crate::{
     balance::{Condition, Room},
-    policy::{AttemptBudget, CallInfo},
+    policy::AttemptBudget,
 };
 
 /// The hedges of one call.
@@ -20,13 +20,11 @@ pub(super) struct Hedges {
     counted: usize,
     /// One was due, but that limit did not allow it.
     refused: bool,
-    /// The running ones that the budget pays for, each with the free workers that it needs at its member.
-    timed: Vec<(u32, usize)>,
-    /// What the budget has paid for those that have ended.
-    cost: Duration,
-    /// Whose budget that is. See [`AttemptBudget::hedges_of`].
-    payer: Option<CallInfo>,
-    /// The budget allows none before this time.
+    /// The adaptive ones, each with the free workers that it needs at its member.
+    adaptive: Vec<(u32, usize)>,
+    /// The call has outlasted the adaptive delay.
+    is_late: bool,
+    /// The wait of its method, at the latest look.
     not_before: Duration,
     /// At the latest look, the call was at a suspected member, and its hedge lacked only room.
     is_urgent: bool,
@@ -35,7 +33,6 @@ pub(super) struct Hedges {
 }
 
 impl Hedges {
-    /// A call that is kept waiting soon costs more than the budget has, so later reasons would hide the cause.
     pub(super) fn withhold(&mut self, reason: NotHedged) {
         if reason != NotHedged::NotLate {
             self.withheld.get_or_insert(reason);
@@ -46,7 +43,7 @@ impl Hedges {
 impl<M: Clone + PartialEq> Race<M> {
     /// If this attempt is a hedge that needs room: how many workers of its member have to be free.
     pub(crate) fn room_needed(&self, attempt: u32) -> Option<usize> {
-        self.hedges.timed.iter().find(|(hedge, _)| *hedge == attempt).map(|(_, workers)| *workers)
+        self.hedges.adaptive.iter().find(|(hedge, _)| *hedge == attempt).map(|(_, workers)| *workers)
     }
 
     /// For a call that has got no hedge.
@@ -66,7 +63,7 @@ impl<M: Clone + PartialEq> Race<M> {
         }
     }
 
-    /// Pays for the hedge that is due, or says why it may not be sent.
+    /// Counts the hedge that is due, or says why it may not be sent.
     pub(super) fn take_hedge(
         &mut self,
         now: Duration,
@@ -93,24 +90,18 @@ impl<M: Clone + PartialEq> Race<M> {
         }
 
         let call = self.rules.call;
-        if self.log.started == 1 {
-            self.hedges.payer = (!budget.is_new(call)).then_some(call);
+        let delay = self.rules.delay.max(budget.hedges_of(call).late_after()).unwrap_or_default();
+        if now >= delay && !self.hedges.is_late {
+            self.hedges.is_late = true;
+            budget.call_is_late(call);
         }
-        let delay = self.adaptive_delay(budget);
+        self.hedges.not_before = budget.hedge_wait(call, self.rules.until).max(delay);
         // A hedge that only jumps a queue leaves its work in it.
-        if best != Condition::Suspected && budget.has_queue(call) {
+        if best != Condition::Suspected && budget.would_hedge_add_to_queue(call) {
             return Err(NotHedged::Busy);
         }
-        let hedges = budget.hedges_of(self.hedges.payer);
-        self.hedges.not_before = hedges.wait(delay);
         if best == Condition::Healthy && now < self.hedges.not_before {
             return Err(if now < delay { NotHedged::NotLate } else { NotHedged::NotHelping });
-        }
-        // If its member is in trouble, the wait says nothing about what the request costs.
-        let waited = if best == Condition::Healthy { now } else { Duration::ZERO };
-        // Without real hedges, nobody knows what they would have cost or earned.
-        if !self.rules.observes && !hedges.allows(call.began_at + now, delay, waited) {
-            return Err(NotHedged::Budget);
         }
         let Some(needed) = self.choose_member_with_room(condition, room) else {
             self.hedges.is_urgent = best == Condition::Suspected;
@@ -118,15 +109,10 @@ impl<M: Clone + PartialEq> Race<M> {
         };
 
         if !self.rules.observes {
-            hedges.hedge_sent(call.began_at + now, now);
-            self.hedges.timed.push((self.log.started + 1, needed));
+            budget.hedge_sent(call);
+            self.hedges.adaptive.push((self.log.started + 1, needed));
         }
         Ok(())
-    }
-
-    fn adaptive_delay(&self, budget: &mut AttemptBudget) -> Duration {
-        let guess = if self.rules.is_delay_guessed { budget.slow_after(self.rules.call) } else { None };
-        self.rules.delay.max(guess).unwrap_or_default()
     }
 
     /// Gives the next attempt to a member that has room for a hedge, or may have. Returns the free workers that it needs there.
@@ -155,14 +141,11 @@ impl<M: Clone + PartialEq> Race<M> {
     }
 
     /// A node has had no room for this hedge. It has cost nothing, and the node may be asked again.
-    pub(super) fn no_room(&mut self, now: Duration, attempt: u32, budget: &mut AttemptBudget) -> Decision {
+    pub(super) fn no_room(&mut self, now: Duration, attempt: u32) -> Decision {
         self.log.running.retain(|other| *other != attempt);
-        self.hedges.timed.retain(|(hedge, _)| *hedge != attempt);
+        self.hedges.adaptive.retain(|(hedge, _)| *hedge != attempt);
         self.release(&[attempt]);
         self.hedges.withhold(NotHedged::NoRoom);
-        let hedges = budget.hedges_of(self.hedges.payer);
-        hedges.hedge_ended(self.rules.call.began_at + now);
-        hedges.earn(now);
 
         if !self.log.running.is_empty() {
             self.next = Some(self.next_look(now));
@@ -177,40 +160,36 @@ impl<M: Clone + PartialEq> Race<M> {
 
     /// When a call that has got no adaptive hedge asks again. A long poll then asks only a few dozen times.
     pub(super) fn next_look(&self, now: Duration) -> Duration {
-        if now < self.hedges.not_before {
-            return self.hedges.not_before;
-        }
         // The others have the share of a suspected member, too, so they may have room for only moments.
         let pause = if self.hedges.is_urgent { now / 50 } else { now / 5 };
-        now + pause.max(Duration::from_millis(1))
+        let next = now + pause.max(Duration::from_millis(1));
+        if now < self.hedges.not_before { next.min(self.hedges.not_before) } else { next }
     }
 
-    /// Stops paying for the hedges that have ended. If the call `is_over`, all have.
-    pub(super) fn settle_hedges(&mut self, now: Duration, is_over: bool, budget: &mut AttemptBudget) {
-        for _ in self.hedges.timed.extract_if(.., |(hedge, _)| is_over || !self.log.running.contains(hedge)) {
-            budget.hedges_of(self.hedges.payer).hedge_ended(self.rules.call.began_at + now);
-            self.hedges.cost += now;
+    /// Tells the method what its hedges have done for a call that has ended, with or without a `winner`.
+    pub(super) fn judge_hedges(&self, now: Duration, winner: Option<u32>, budget: &mut AttemptBudget) {
+        let hedges = budget.hedges_of(self.rules.call);
+        let has_overtaken = self.log.running.iter().any(|other| Some(*other) < winner);
+        if winner.is_some() && (!self.hedges.is_late || has_overtaken) {
+            hedges.count(false);
         }
-    }
 
-    /// Tells the budget whether the hedges of an answered call have helped. The `winner` was sent after it had `waited` for so long.
-    pub(super) fn judge_hedges(
-        &self,
-        now: Duration,
-        winner: u32,
-        waited: Duration,
-        budget: &mut AttemptBudget,
-    ) {
-        if self.hedges.cost.is_zero() {
-            return;
-        }
-        let delay = self.adaptive_delay(budget);
-        let has_helped = self.log.running.iter().any(|other| *other < winner);
-        let hedges = budget.hedges_of(self.hedges.payer);
-        if has_helped {
-            hedges.helped(self.hedges.cost, waited);
+        if self.hedges.adaptive.is_empty() {
+            // A wait beyond the patience of callers would never be corrected.
+            if winner.is_none() && self.hedges.is_late && now < self.hedges.not_before {
+                hedges.shorten();
+            }
+        } else if has_overtaken {
+            // If the hedge itself took most of the time, the request is a long one, and the win was luck.
+            if winner.is_some_and(|hedge| self.started_at(hedge) >= now / 2) {
+                hedges.shorten();
+                budget.hedge_helped(self.rules.call);
+            }
         } else {
-            hedges.did_not_help(delay, now);
+            hedges.lengthen(self.hedges.not_before.min(now), now);
+            if winner.is_none() {
+                budget.hedge_failed(self.rules.call, now);
+            }
         }
     }
 

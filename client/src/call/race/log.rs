@@ -18,6 +18,8 @@ pub(super) struct AttemptLog {
     pub(super) resends: u32,
     /// The servers that have begun the call and lost it, also those behind a member.
     pub(super) losses: usize,
+    /// A node or a proxy has reported some of them.
+    pub(super) has_losses_below: bool,
     /// Attempts that a resend or a transparent retry has taken the place of.
     superseded: Vec<u32>,
 }
@@ -37,6 +39,7 @@ impl AttemptLog {
     pub(super) fn end(&mut self, attempt: u32, outcome: Outcome) {
         self.running.retain(|other| *other != attempt);
         self.ended.push((attempt, outcome));
+        self.losses += usize::from(matches!(outcome, Outcome::Cut { .. }));
     }
 
     /// Number of attempts that count towards the policy's maximum. Those that were withdrawn, or that no member has begun, do not.

@@ -197,7 +197,6 @@ impl<M: Clone + PartialEq> Race<M> {
     ) -> Decision {
         let decision = match event {
             Event::Ended(attempt, outcome) => {
-                self.count_losses(matches!(outcome, Outcome::Cut { .. }).into());
                 self.account_for_end(now, attempt, outcome, budget, condition);
                 let decision = match self.rules.retry {
                     Some(retry) => self.retry(now, attempt, outcome, retry, budget.is_throttled()),
@@ -217,7 +216,7 @@ impl<M: Clone + PartialEq> Race<M> {
                 }
                 decision
             }
-            Event::NoRoom(attempt) => self.no_room(now, attempt, budget),
+            Event::NoRoom(attempt) => self.no_room(now, attempt),
             Event::Suspicion => self.suspicion(now, condition),
         };
         self.account_for_decision(now, &decision, budget);

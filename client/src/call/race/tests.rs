@@ -296,9 +296,8 @@ fn after_a_lost_connection_another_member_is_asked_or_else_the_same_one() {
     race.begin();
     assert_eq!(ended(&mut race, 1, CUT), Start(1));
     assert_eq!(ended(&mut race, 2, CUT), Again(2));
-    assert_eq!(ended(&mut race, 3, CUT), Again(3));
-    assert_eq!(members(&race, [1, 2, 3, 4]), [0, 1, 1, 1]);
-    assert_eq!(ended(&mut race, 4, CUT), GiveUp);
+    assert_eq!(members(&race, [1, 2, 3]), [0, 1, 1]);
+    assert_eq!(ended(&mut race, 3, CUT), GiveUp);
     let mut once = self::race(Rules::once(FATAL), 2);
     once.begin();
     assert_eq!(ended(&mut once, 1, CUT), GiveUp);
@@ -420,12 +419,12 @@ fn late_call(first: Condition, members: usize, budget: &mut AttemptBudget) -> (D
 }
 
 #[test]
-fn a_call_at_a_suspected_member_is_hedged_on_credit_if_there_is_room_and_no_debt() {
+fn a_call_at_a_suspected_member_needs_room_but_no_wait() {
     let mut budget = AttemptBudget::new(HedgingLimits::default(), None);
+    budget.call_answered(hedged(2).call, STEP * 100);
     assert_eq!(late_call(Condition::Healthy, 3, &mut budget).0, Wait);
     assert_eq!(late_call(Condition::Suspected, 2, &mut budget).0, Wait);
     assert_eq!(late_call(Condition::Suspected, 3, &mut budget).0, Start(1));
-    assert_eq!(late_call(Condition::Suspected, 3, &mut budget).0, Wait, "the first hedge has not won yet");
 }
 
 #[test]
@@ -433,10 +432,6 @@ fn a_call_at_a_suspected_member_looks_again_soon_if_it_lacks_only_room() {
     let mut budget = AttemptBudget::new(HedgingLimits::default(), None);
     assert_eq!(late_call(Condition::Healthy, 2, &mut budget).1.next, Some(STEP * 240));
     assert_eq!(late_call(Condition::Suspected, 2, &mut budget).1.next, Some(STEP * 204));
-
-    // This hedge leaves a debt.
-    assert_eq!(late_call(Condition::Suspected, 3, &mut budget).0, Start(1));
-    assert_eq!(late_call(Condition::Suspected, 2, &mut budget).1.next, Some(STEP * 240));
 }
 
 #[test]
@@ -553,8 +548,8 @@ fn one_node_that_denies_a_call_does_not_end_it_but_two_do() {
 }
 
 #[test]
-fn a_call_that_breaks_every_connection_is_sent_at_most_five_times() {
-    for broken in [BROKEN, CUT] {
+fn a_call_that_breaks_every_connection_is_sent_five_times_or_twice_if_servers_may_have_died() {
+    for (broken, times) in [(BROKEN, 5), (CUT, 2)] {
         let mut race = race(Rules { rounds: 4, ..all(1) }, 3);
         let (mut decision, mut sent, mut now) = (race.begin(), 0, Duration::ZERO);
         while decision != GiveUp {
@@ -567,7 +562,7 @@ fn a_call_that_breaks_every_connection_is_sent_at_most_five_times() {
             sent += 1;
             decision = race.ended(now, sent, broken, false);
         }
-        assert_eq!(sent, 5, "{broken:?}");
+        assert_eq!(sent, times, "{broken:?}");
     }
 }
 
@@ -582,18 +577,17 @@ fn at_most_three_nodes_die_of_a_call_that_is_sent_to_three() {
     assert!(fatal.is_fatal());
     // Not even if an attempt has certainly not begun.
     for unbegun in [UNSENT, Broken { unprocessed: true }] {
-        let mut fatal = race(all(2), 5);
+        let mut fatal = race(all(3), 5);
         fatal.begin();
-        assert_eq!([ended(&mut fatal, 1, DIED), ended(&mut fatal, 2, DIED)], [Start(1), Wait]);
+        assert_eq!([ended(&mut fatal, 1, DIED), ended(&mut fatal, 2, DIED)], [Wait, Wait]);
         assert_eq!(ended(&mut fatal, 3, unbegun), GiveUp);
     }
-    // With fewer copies, a node that has died is replaced once.
+    // After a death, only one attempt runs at a time.
     let mut innocent = race(all(2), 5);
     innocent.begin();
-    assert_eq!(ended(&mut innocent, 1, DIED), Start(1));
+    assert_eq!(ended(&mut innocent, 1, DIED), Wait);
     assert_eq!(ended(&mut innocent, 2, refused(Code::Unavailable)), Start(1));
-    assert_eq!(ended(&mut innocent, 3, DIED), Wait);
-    assert_eq!(ended(&mut innocent, 4, GOOD), Deliver(4));
+    assert_eq!(ended(&mut innocent, 3, GOOD), Deliver(3));
 }
 
 fn any_rules() -> impl Strategy<Value = Rules> {
@@ -710,7 +704,7 @@ proptest! {
                 Move::End(i, outcome, throttled) if !running.is_empty() => {
                     let attempt = running.remove(i.index(running.len()));
                     ends.push((attempt, outcome));
-                    if matches!(outcome, Lost { never_sent: true } | Broken { unprocessed: true }) { counted = counted.saturating_sub(1); }
+                    if outcome.is_unbegun() { counted = counted.saturating_sub(1); }
                     race.ended(now, attempt, outcome, throttled)
                 }
                 Move::Begin(i) if !running.is_empty() => race.began(now, running[i.index(running.len())]),

@@ -248,7 +248,7 @@ pub fn whole(message: &impl Message) -> Response<Body> {
 
 /// A builder that knows the methods of wardkeep.v1.
 pub fn builder(members: impl IntoIterator<Item = Member>) -> ReplicatedBuilder {
-    Replicated::builder().members(members).descriptors(wardkeep_proto::FILE_DESCRIPTOR_SET)
+    Replicated::builder().start_in_order().members(members).descriptors(wardkeep_proto::FILE_DESCRIPTOR_SET)
 }
 
 pub fn all(members: Vec<Member>) -> Replicated {

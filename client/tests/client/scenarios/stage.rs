@@ -65,7 +65,7 @@ pub struct Stage {
 
 impl Stage {
     pub fn new() -> Self {
-        let builder = Replicated::builder().descriptors(wardkeep_proto::FILE_DESCRIPTOR_SET);
+        let builder = Replicated::builder().start_in_order().descriptors(wardkeep_proto::FILE_DESCRIPTOR_SET);
         Self { born: Instant::now(), log: Log::default(), builder }
     }
 

@@ -59,6 +59,7 @@ async fn race(channel: &Replicated, times: usize, at_a_time: usize) -> usize {
 async fn channel(servers: &mut JoinSet<()>, limits: HedgingLimits) -> Replicated {
     let (a, b) = (plain(servers).await, plain(servers).await);
     Replicated::builder()
+        .start_in_order()
         .members([Member::new("a", a), Member::new("b", b)])
         .idempotent(CHECK)
         .policy_for(CHECK, ReplicationPolicy::All(2))

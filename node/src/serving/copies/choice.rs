@@ -94,9 +94,16 @@ impl State {
         }
     }
 
+    fn is_well(&self, now: Duration) -> bool {
+        self.condition(now, None, false) == Condition::Well && !self.is_silent()
+    }
+
     fn free_workers(&self, now: Duration) -> usize {
-        let is_well = self.condition(now, None, false) == Condition::Well && !self.is_silent();
-        if is_well { self.occupancy.free(now) } else { 0 }
+        if self.is_well(now) { self.occupancy.free(now) } else { 0 }
+    }
+
+    fn room(&self, now: Duration) -> usize {
+        if self.is_well(now) { self.occupancy.room(now) } else { 0 }
     }
 }
 
@@ -118,8 +125,7 @@ impl Copies {
         let now = self.now();
         let ready = self.ready.borrow().clone().unwrap_or_default();
         let (own, others): (Vec<_>, Vec<_>) = ready.iter().partition(|it| it.state().works_on(request));
-        let free =
-            |copies: &[&Arc<Worker>]| copies.iter().map(|it| it.state().free_workers(now)).sum::<usize>();
+        let free = |copies: &[&Arc<Worker>]| copies.iter().map(|it| it.state().room(now)).sum::<usize>();
         if free(&others) > 0 && free(&others) + free(&own) >= workers {
             return true;
         }

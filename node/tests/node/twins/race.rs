@@ -15,6 +15,7 @@ use crate::support::{Insides, LocalNode, make, node, trouble, within};
 async fn channel(slow: &LocalNode, fast: &LocalNode, policy: ReplicationPolicy) -> Replicated {
     let members = [Member::new("slow", slow.uri()), Member::new("fast", fast.uri())];
     let channel = Replicated::builder()
+        .start_in_order()
         .members(members)
         .idempotent(WATCH)
         .policy_for(WATCH, ReplicationPolicy::Quorum { equal: 2, of: 2 })
@@ -72,6 +73,7 @@ async fn a_call_that_a_draining_node_refuses_goes_to_another_even_if_it_is_not_i
         stays.running("trouble", 1).await;
         gone.handle.drain(true).await;
         let builder: ReplicatedBuilder = Replicated::builder()
+            .start_in_order()
             .members([Member::new("gone", gone.uri()), Member::new("stays", stays.uri())])
             .descriptors(wardkeep_proto::FILE_DESCRIPTOR_SET);
         let channel = builder.build().unwrap();
@@ -117,6 +119,32 @@ async fn of_tied_copies_the_one_that_waits_is_withdrawn_and_never_begun() {
         assert_eq!(busy_insides.started.get(), 3);
         busy.stop().await;
         free.stop().await;
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_ward_that_finishes_nothing_is_restarted_although_each_attempt_loses() {
+    within(async {
+        let (stuck_insides, insides) = (Insides::default(), Insides::default());
+        let stuck = node([trouble(&stuck_insides).stall_timeout(Duration::from_secs(1))]).await;
+        let healthy = node([trouble(&insides)]).await;
+        stuck.running("trouble", 1).await;
+        healthy.running("trouble", 1).await;
+        insides.gate.open();
+        let mut client = OperatorClient::new(channel(&stuck, &healthy, ReplicationPolicy::All(2)).await);
+        let calls = async {
+            while client.start_ward(make("gate")).await.is_ok() {
+                tokio::time::sleep(Duration::from_millis(100)).await;
+            }
+        };
+        tokio::select! {
+            () = calls => panic!("a call has failed"),
+            _ = stuck.running("trouble", 2) => {}
+        }
+        stuck_insides.gate.open();
+        stuck.stop().await;
+        healthy.stop().await;
     })
     .await;
 }

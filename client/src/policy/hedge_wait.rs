@@ -1,0 +1,151 @@
+//! How long the calls of one method wait for a hedge. Pure.
+//!
+//! Times alone cannot tell a long request from one that hangs, but hedges can. The wait is `usual × exp(patience × spread)`, where
+//! `spread` is the standard deviation of the logarithms of the times. It begins far out in the tail. Each hedge that wins shortens it
+//! a lot, and each answer a little. One that loses lengthens it by the work that it has wasted.
+//!
+//! So hedges come early where they help, and are rare where requests just differ in cost. There is no debt: a call that hangs outlasts any wait.
+
+use std::time::Duration;
+
+// `cargo days` shows what a change to any of these does to help and harm.
+
+/// The patience before any hedge has ended. One in 4,000 log-normal times is longer.
+const FIRST_PATIENCE: f64 = 3.5;
+/// One in ten log-normal times is longer.
+const LEAST_PATIENCE: f64 = 1.3;
+/// Even times that are all alike have some jitter. And cached replies must not stretch the wait without end.
+const MIN_SPREAD: f64 = 0.25;
+const MAX_SPREAD: f64 = 1.5;
+/// The usual time is that of about so many answers.
+const USUAL_ANSWERS: f64 = 100.0;
+/// The share of late calls is that of about so many.
+const LATEST_CALLS: f64 = 12.0;
+/// Each answer shortens the wait by this share.
+const SHORTER_PER_ANSWER: f64 = 0.001;
+/// A lost hedge lengthens the wait by this share for each usual time that its call took. So fifty answers make up for one.
+const LONGER_PER_WASTE: f64 = 0.05;
+/// One lost hedge multiplies the wait by at most this.
+const MAX_STEP: f64 = 3.0;
+
+#[derive(Clone, Debug)]
+pub(crate) struct HedgeWait {
+    /// The mean logarithm of the seconds, its variance, and of how many answers.
+    usual: f64,
+    variance: f64,
+    answers: f64,
+    patience: f64,
+    /// The share of the latest calls that were late beside others.
+    late_share: f64,
+}
+
+impl Default for HedgeWait {
+    fn default() -> Self {
+        Self { usual: 0.0, variance: 1.0, answers: 0.0, patience: FIRST_PATIENCE, late_share: 0.0 }
+    }
+}
+
+fn log(time: Duration) -> f64 {
+    time.as_secs_f64().max(1e-6).ln()
+}
+
+impl HedgeWait {
+    fn spread(&self) -> f64 {
+        self.variance.sqrt().clamp(MIN_SPREAD, MAX_SPREAD)
+    }
+
+    fn time_at(&self, patience: f64) -> Option<Duration> {
+        if self.answers == 0.0 {
+            return None;
+        }
+        Duration::try_from_secs_f64((self.usual + patience * self.spread()).exp()).ok()
+    }
+
+    /// The time from which a call is late. `None` before the first answer.
+    pub(crate) fn late_after(&self) -> Option<Duration> {
+        self.time_at(LEAST_PATIENCE)
+    }
+
+    /// The time from which a call gets a hedge. `None` before the first answer.
+    pub(crate) fn wait(&self) -> Option<Duration> {
+        self.time_at(self.patience.max(LEAST_PATIENCE))
+    }
+
+    /// Whether most calls are late. That is a queue or an outage, and hedges would add to it.
+    pub(crate) fn are_most_late(&self) -> bool {
+        self.late_share > 0.5
+    }
+
+    pub(crate) fn count(&mut self, is_late: bool) {
+        self.late_share += (f64::from(u8::from(is_late)) - self.late_share) / LATEST_CALLS;
+    }
+
+    /// Calls that hang must not make others wait longer. So a slow answer counts only in part, and the spread is that of the quick ones.
+    pub(crate) fn answered(&mut self, took: Duration) {
+        self.answers = USUAL_ANSWERS.min(self.answers + 1.0);
+        if self.answers == 1.0 {
+            self.usual = log(took);
+            return;
+        }
+        let deviation = (log(took) - self.usual).min(self.spread() * 2.0);
+        self.usual += deviation / self.answers;
+        self.variance += (2.0 * deviation.min(0.0).powi(2) - self.variance) / self.answers;
+        if self.patience > LEAST_PATIENCE {
+            self.patience -= SHORTER_PER_ANSWER / self.spread();
+        }
+    }
+
+    /// A hedge has won, or a call has failed while it waited for one.
+    pub(crate) fn shorten(&mut self) {
+        self.patience /= 2.0;
+    }
+
+    /// A hedge that was due after this `wait` has lost, and its call `took` so long. Hedges that were sent together count as one.
+    pub(crate) fn lengthen(&mut self, wait: Duration, took: Duration) {
+        let Some(usual) = self.time_at(0.0) else { return };
+        let step = (1.0 + took.div_duration_f64(usual) * LONGER_PER_WASTE).min(MAX_STEP);
+        let when_sent = self.patience.min((log(wait) - self.usual) / self.spread());
+        self.patience = self.patience.max(when_sent + step.ln() / self.spread());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const USUAL: Duration = Duration::from_millis(150);
+
+    fn after_usual_answers() -> HedgeWait {
+        let mut hedges = HedgeWait::default();
+        (0..50).for_each(|_| hedges.answered(USUAL));
+        hedges
+    }
+
+    #[test]
+    fn calls_that_hang_do_not_delay_the_hedge_of_the_next() {
+        let mut hedges = after_usual_answers();
+        (1..=240).for_each(|call| hedges.answered(if call % 12 == 0 { USUAL * 100 } else { USUAL }));
+        assert!((USUAL..USUAL * 3).contains(&hedges.wait().unwrap()), "{hedges:?}");
+    }
+
+    #[test]
+    fn long_reports_that_were_hedged_together_triple_the_wait_and_wins_undo_that() {
+        let mut hedges = after_usual_answers();
+        let before = hedges.wait().unwrap();
+        (0..5).for_each(|_| hedges.lengthen(before, USUAL * 1_000));
+        assert!((hedges.wait().unwrap().div_duration_f64(before) - 3.0).abs() < 0.01, "{hedges:?}");
+        (0..3).for_each(|_| hedges.shorten());
+        assert_eq!(hedges.wait(), hedges.late_after());
+    }
+
+    #[test]
+    fn only_most_calls_being_late_is_a_queue() {
+        let mut hedges = HedgeWait::default();
+        for call in 0..100 {
+            hedges.count(call % 4 == 0);
+            assert!(!hedges.are_most_late());
+        }
+        (0..8).for_each(|_| hedges.count(true));
+        assert!(hedges.are_most_late());
+    }
+}

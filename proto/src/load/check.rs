@@ -1,0 +1,49 @@
+//! Asks a server whether it has a free worker, while it has requests. See [`Occupancy::check_after`](super::Occupancy::check_after).
+
+use std::time::Duration;
+
+use http::uri::PathAndQuery;
+use tokio::time::{Instant, sleep, timeout};
+use tonic::{
+    Code, Request, Status,
+    body::Body,
+    client::{Grpc, GrpcService},
+};
+use tonic_prost::ProstCodec;
+
+use crate::reflection::Reflection;
+
+/// Many servers log an error if a caller leaves, so a check waits far longer than its answer counts.
+const TIMEOUT: Duration = Duration::from_secs(30);
+/// A check that takes longer has waited for something. Round trips around the world are shorter.
+const PROMPT: Duration = Duration::from_secs(1);
+/// The reply to a request may be this much behind that to a check which has waited for it.
+const MARGIN: Duration = Duration::from_millis(2);
+
+/// Whether `check` is answered promptly. If so, the requests that are still open when this returns have not held it up.
+pub async fn is_answered(check: impl Future<Output = bool>) -> bool {
+    let sent = Instant::now();
+    if timeout(TIMEOUT, check).await != Ok(true) || sent.elapsed() > PROMPT {
+        return false;
+    }
+    sleep(sent.elapsed().max(MARGIN)).await;
+    true
+}
+
+/// Whether a gRPC server answers. It can say `UNIMPLEMENTED` without a worker, so its reflection is asked if it has no health service.
+pub async fn ask_grpc<S: GrpcService<Body, ResponseBody = Body, Error = Status>>(channel: S) -> bool {
+    let mut grpc = Grpc::new(channel);
+    let path = PathAndQuery::from_static("/grpc.health.v1.Health/Check");
+    let health = async {
+        grpc.ready().await?;
+        grpc.unary(Request::new(()), path, ProstCodec::<(), ()>::default()).await
+    };
+    let mut error = health.await.err().map(|status| status.code());
+    if error == Some(Code::Unimplemented) {
+        error = Reflection::new(grpc).services().await.err().map(|status| status.code());
+    }
+    matches!(
+        error,
+        None | Some(Code::Unimplemented | Code::NotFound | Code::Unauthenticated | Code::PermissionDenied)
+    )
+}

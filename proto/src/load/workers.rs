@@ -1,0 +1,113 @@
+//! How many workers a server has shown.
+//!
+//! If it answers a request or a check while `n` earlier requests stay open, it has `n + 1`. That is remembered until results
+//! contradict it: a model server answers checks, and still has one slot. Results do so if requests take clearly longer whenever
+//! they need one of the workers that are only remembered.
+
+use std::time::Duration;
+
+/// What requests have proven halves in this time, so that a wrong proof is tested.
+const PROOF_HALF_LIFE: Duration = Duration::from_secs(60);
+/// A contradiction may be chance, and a quiet server has no overlapping requests that could end it.
+const DOUBT_HALF_LIFE: Duration = Duration::from_secs(600);
+/// The moving averages are of about so many answers.
+const USUAL_ANSWERS: f64 = 32.0;
+const DOUBT_ANSWERS: f64 = 8.0;
+/// As logarithms: a slowdown of 30 % contradicts, and one answer counts as at most four times slower. So it takes at least two.
+const CONTRADICTS: f64 = 0.26;
+const MAX_SLOWDOWN: f64 = 1.4;
+
+/// The numbers are of workers besides the first.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Workers {
+    proven: usize,
+    proven_at: Duration,
+    remembered: usize,
+    /// The mean logarithm of the seconds that requests take at a proven worker, and of how many.
+    usual: f64,
+    usual_answers: f64,
+    /// By how much it is higher for the other requests.
+    doubt: f64,
+}
+
+impl Workers {
+    /// Those that requests have lately shown.
+    pub(super) fn proven(&self) -> usize {
+        self.proven + 1
+    }
+
+    pub(super) fn remembered(&self) -> usize {
+        if self.is_contradicted() { self.proven() } else { self.remembered + 1 }
+    }
+
+    pub(super) fn is_contradicted(&self) -> bool {
+        self.doubt > CONTRADICTS
+    }
+
+    pub(super) fn advance(&mut self, now: Duration) {
+        let passed = now.saturating_sub(self.proven_at);
+        if passed <= PROOF_HALF_LIFE {
+            return;
+        }
+        self.proven /= 2;
+        self.proven_at = now;
+        if self.is_contradicted() {
+            self.remembered = self.proven;
+        }
+        self.doubt /= passed.div_duration_f64(DOUBT_HALF_LIFE).exp2();
+    }
+
+    /// The answer to a request has overtaken so many.
+    pub(super) fn request_overtook(&mut self, now: Duration, requests: usize) {
+        if requests > self.proven {
+            self.remembered = (self.remembered() - 1).max(requests);
+            self.doubt = 0.0;
+        }
+        if requests >= self.proven.max(1) {
+            self.proven = requests;
+            self.proven_at = now;
+        }
+    }
+
+    pub(super) fn check_overtook(&mut self, requests: usize) {
+        self.remembered = self.remembered.max(requests);
+    }
+
+    /// A request that had found so many `others` was answered. It `took` so long, of which the `last_part` followed the answer before it.
+    pub(super) fn answered(&mut self, others: usize, took: Duration, last_part: Duration) {
+        let log = |time: Duration| time.as_secs_f64().max(1e-6).ln();
+        if others <= self.proven {
+            self.usual_answers = USUAL_ANSWERS.min(self.usual_answers + 1.0);
+            self.usual += (log(took) - self.usual) / self.usual_answers;
+            return;
+        }
+        // If it was slow in its last part, too, a wait does not explain that.
+        let slowdown = (log(took) - self.usual).min(log(took) - log(last_part));
+        self.doubt += (slowdown.clamp(-MAX_SLOWDOWN, MAX_SLOWDOWN) - self.doubt) / DOUBT_ANSWERS;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const USUAL: Duration = Duration::from_millis(100);
+
+    /// The workers of a server that has answered a check during a request, and whose overlapping requests `take` so long.
+    fn remembered(take: Duration) -> usize {
+        let mut workers = Workers::default();
+        workers.check_overtook(1);
+        for _ in 0..5 {
+            workers.answered(0, USUAL, USUAL);
+            workers.answered(1, take, take / 2);
+        }
+        workers.advance(Duration::from_secs(3_600));
+        workers.remembered()
+    }
+
+    #[test]
+    fn a_worker_that_a_check_has_found_is_remembered_unless_overlapping_requests_wait() {
+        assert_eq!(remembered(USUAL), 2);
+        assert_eq!(remembered(USUAL * 2), 1);
+    }
+}
