@@ -1,4 +1,4 @@
-//! With `--workers`: one queue in front of the members of each service, as with HAProxy's `maxconn`.
+//! One queue in front of the members of each service. Calls wait in it for `--workers`, as with HAProxy's `maxconn`, or under overload.
 
 use std::collections::BTreeMap;
 
@@ -16,20 +16,18 @@ use wardkeep_server::well_formed::service_of;
 use crate::requests::Recording;
 
 /// By service. That of the members that name no service has the key `None`.
-#[derive(Default)]
 pub(super) struct Queues(BTreeMap<Option<String>, WorkerQueue>);
 
 impl Queues {
     /// Services that have the same members share a queue.
     pub(super) fn new(file: &ProxyFile, members: &[Member]) -> Self {
-        let Some(workers) = file.workers else { return Self::default() };
         let named = members.iter().flat_map(|member| &member.offers).map(|offer| Some(offer.service.clone()));
         let others = members.iter().any(Member::takes_any_service).then_some(None);
 
         let mut by_members = BTreeMap::new();
         let with_queue = |service: Option<String>| {
             let names = members.iter().filter(|it| serves(it, service.as_deref())).map(|it| &it.name);
-            let new = || WorkerQueue::new(workers, file.max_wait, file.default_deadline, file.observe);
+            let new = || WorkerQueue::new(file.workers, file.max_wait, file.default_deadline, file.observe);
             let queue = by_members.entry(Vec::from_iter(names)).or_insert_with(new).clone();
             (service, queue)
         };
@@ -61,10 +59,12 @@ impl Queues {
         let named = members.iter().any(|member| serves(member, Some(service))).then_some(service);
         let queue = self.0.get(&named.map(str::to_owned))?;
 
-        let own = members.iter().filter(|member| serves(member, named));
-        // If none is ready, the channel tries all.
-        let ready = own.clone().filter(|member| member.is_ready_for(service)).count();
-        queue.set_servers(if ready > 0 { ready } else { own.count() });
+        if queue.has_workers() {
+            let own = members.iter().filter(|member| serves(member, named));
+            // If none is ready, the channel tries all.
+            let ready = own.clone().filter(|member| member.is_ready_for(service)).count();
+            queue.set_servers(if ready > 0 { ready } else { own.count() });
+        }
         Some(queue.clone())
     }
 }

@@ -21,6 +21,11 @@ use super::{
 /// Most calls that may wait, unless the user has set a number. It bounds their memory.
 const LONGEST_QUEUE: usize = 10_000;
 
+/// An overload is lasting when its queue has stood for so many of the times after which calls are lost.
+const LASTING_AFTER: u32 = 3;
+/// A queue that stands for less is a burst, however short the deadlines are.
+const SHORT_BURST: Duration = Duration::from_secs(2);
+
 /// Weight of the latest call in the mean duration: one part in this many.
 const MEAN_WEIGHT: f64 = 8.0;
 
@@ -120,8 +125,8 @@ struct Overload {
     limit: AdaptiveLimit,
     /// When a call last had to wait, or was lost.
     seen_at: Duration,
-    /// The calls that were refused since the ward last had room.
-    refused: usize,
+    /// From this time on, it is no burst.
+    lasting_from: Duration,
     requests: Requests,
 }
 
@@ -232,10 +237,10 @@ impl<T> Admission<T> {
     /// Whether a call that is admitted after so many seconds is likely to take longer than `timeout`. It needs twice the mean,
     /// because calls differ. But one that has most of its time left always gets its chance.
     ///
-    /// Once more calls have been refused than wait, this is no burst that a long queue could absorb. Then only such calls wait.
+    /// A long queue absorbs a burst, but in a lasting overload it only delays all answers. Then only such calls wait.
     fn is_too_late(&self, waited: f64, timeout: Duration) -> bool {
         let timeout = timeout.as_secs_f64();
-        let is_lasting = self.overload.as_ref().is_some_and(|it| it.refused > self.waiting.len());
+        let is_lasting = self.overload.as_ref().is_some_and(|it| self.now >= it.lasting_from);
         waited > timeout / 8.0 && (is_lasting || waited + self.mean_duration * 2.0 > timeout)
     }
 
@@ -264,6 +269,9 @@ impl<T> Admission<T> {
             places: 0,
             would_be_limited: false,
         };
+        if route.calls == 0 {
+            route.quick_at = self.now;
+        }
         route.calls += 1;
         if !is_overloaded && self.configured_limit().is_none() || self.has_room() {
             return Arrival::Admitted(self.admit(ticket));
@@ -313,9 +321,6 @@ impl<T> Admission<T> {
 
     fn refuse(&mut self, ticket: &Ticket) {
         self.totals.refused += 1;
-        if let Some(overload) = &mut self.overload {
-            overload.refused += 1;
-        }
         self.record(ticket, End::Other);
     }
 
@@ -449,11 +454,14 @@ impl<T> Admission<T> {
             End::Abandoned | End::Other => return,
         };
         route.judge(is_lost, self.overload.is_some());
-        if is_lost && route.is_overloaded {
+        if end == End::Abandoned {
+            route.judge_start(self.now, took, self.totals.ended);
+        }
+        if (is_lost || end == End::Abandoned && self.overload.is_none()) && route.is_overloaded {
             let overload = self.overload.get_or_insert_with(|| Overload {
                 limit: AdaptiveLimit::new(took, self.totals.ended - ticket.answers),
                 seen_at: self.now,
-                refused: 0,
+                lasting_from: route.quick_at + SHORT_BURST.max(took * LASTING_AFTER),
                 requests: Requests::default(),
             });
             overload.seen_at = self.now;
@@ -469,11 +477,7 @@ impl<T> Admission<T> {
         self.totals.inside += self.inside as f64 * (now - self.now).as_secs_f64();
         self.now = now;
 
-        let has_room = self.has_room();
         let Some(overload) = &mut self.overload else { return };
-        if has_room {
-            overload.refused = 0;
-        }
         overload.limit.release_long_calls(now);
         if !self.waiting.is_empty() {
             overload.seen_at = now;

@@ -6,8 +6,11 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-/// The smallest limit. A round has at least twice as many calls, because the mean of fewer says little.
 const MIN_LIMIT: f64 = 4.0;
+/// The mean of fewer calls says little.
+const MIN_ROUND: f64 = 8.0;
+/// While the mean falls below this share from round to round, the ward is working off what it had accepted without a limit.
+const STEADY: f64 = 0.8;
 /// The target, as a share of the time after which calls were lost. It leaves room for calls that take longer than most.
 const TARGET: f64 = 0.125;
 /// The target is at least this many times what calls take without a queue, so that the ward always has the next one.
@@ -25,6 +28,7 @@ struct Round {
     answered: f64,
     /// In seconds.
     took: f64,
+    squares: f64,
     /// The sum of the places that were taken when each was admitted.
     places: f64,
 }
@@ -36,6 +40,7 @@ pub(super) struct AdaptiveLimit {
     too_long: Duration,
     /// The lowest mean time of a round, in seconds.
     quickest: f64,
+    last_mean: f64,
     round: Round,
     /// The calls that count towards the limit.
     pub(super) places: BTreeSet<Place>,
@@ -45,7 +50,14 @@ impl AdaptiveLimit {
     /// The ward has given so many `answers` while a call took `too_long`.
     pub(super) fn new(too_long: Duration, answers: u64) -> Self {
         let limit = MIN_LIMIT.max(answers as f64 * TARGET * START);
-        Self { limit, too_long, quickest: f64::INFINITY, round: Round::default(), places: BTreeSet::new() }
+        Self {
+            limit,
+            too_long,
+            quickest: f64::INFINITY,
+            last_mean: f64::INFINITY,
+            round: Round::default(),
+            places: BTreeSet::new(),
+        }
     }
 
     pub(super) fn get(&self) -> usize {
@@ -73,18 +85,22 @@ impl AdaptiveLimit {
         }
         self.round.ended += 1.0;
         self.round.answered += f64::from(u8::from(is_answered));
-        self.round.took += if is_answered { took } else { self.too_long }.as_secs_f64();
+        let seconds = if is_answered { took } else { self.too_long }.as_secs_f64();
+        self.round.took += seconds;
+        self.round.squares += seconds * seconds;
         self.round.places += places as f64;
-        if self.round.ended < self.limit.max(MIN_LIMIT * 2.0) {
+        if self.round.ended < self.limit.max(MIN_ROUND) {
             return;
         }
 
-        let Round { ended, answered, took, places } = std::mem::take(&mut self.round);
+        let Round { ended, answered, took, squares, places } = std::mem::take(&mut self.round);
         let mean = took / ended;
         // The mean may be too low by two standard errors. At the smallest limit, calls are as quick as they can be.
-        let at_most = mean * (1.0 + 2.0 / ended.sqrt());
+        let at_most = mean + 2.0 * ((squares / ended - mean * mean).max(0.0) / ended).sqrt();
         self.quickest = if self.limit > MIN_LIMIT { self.quickest.min(at_most) } else { at_most };
-        let target = (self.too_long.as_secs_f64() * TARGET).max(self.quickest * HEADROOM);
+        let is_steady = mean >= std::mem::replace(&mut self.last_mean, mean) * STEADY;
+        let needed = if is_steady { self.quickest * HEADROOM } else { self.quickest };
+        let target = (self.too_long.as_secs_f64() * TARGET).max(needed);
         // These times are those of earlier places. To multiply the latest limit would overshoot.
         let fitting = places / ended * target / mean;
         let limit = if answered * 4.0 < ended {

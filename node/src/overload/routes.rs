@@ -2,6 +2,8 @@
 //!
 //! Long calls alone are no overload: they may be long polls, or wait for an outside API. A route is overloaded if its calls
 //! take longer than they did, pile up, and are lost because callers give up or deadlines pass.
+//!
+//! A route that starts under overload has no better past. If its answers have come ever later until callers gave up, a limit is tried once.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -15,6 +17,37 @@ const MEMORY: f64 = 16.0;
 const LOST_SHARE: f64 = 0.25;
 /// Calls pile up if there are this many times as many as usual. Callers that poll in a loop never do.
 const PILE_UP: f64 = 3.0;
+/// A limit is tried after so many timeouts of about the same length, with so many calls open. Visitors who leave long polls do that
+/// at any time, and the timeouts of long polls are longer than this.
+const TIMEOUTS_FOR_TRIAL: u64 = 16;
+const CALLS_FOR_TRIAL: usize = 8;
+const LONGEST_TIMEOUT: Duration = Duration::from_secs(20);
+/// The trial lasts for so many timeouts. At ten times its capacity, a program needs ten to work off what it has accepted.
+const TRIAL_TIMEOUTS: u32 = 15;
+/// So many answers show that the limit helps. Long polls that time out make fewer calls than that in a trial.
+const ANSWERS_TO_PASS: u32 = 64;
+
+/// Whether a route has started under overload.
+#[derive(Clone, Copy, Debug)]
+enum Start {
+    /// So many callers have given up, each after about as long as the one before. The latest `took` so long.
+    Unknown {
+        timeouts: u64,
+        took: Duration,
+    },
+    /// It has a limit. If that has brought few `answers` by this time, its calls are long by nature.
+    OnTrial {
+        until: Duration,
+        answers: u32,
+    },
+    Settled,
+}
+
+impl Default for Start {
+    fn default() -> Self {
+        Self::Unknown { timeouts: 0, took: Duration::ZERO }
+    }
+}
 
 /// The calls of one HTTP route or gRPC method.
 #[derive(Debug, Default)]
@@ -24,6 +57,11 @@ pub(super) struct Route {
     pub(super) calls: usize,
     usual_calls: f64,
     lost_share: f64,
+    start: Start,
+    /// How long the latest answers took.
+    latest: [Duration; 4],
+    /// When it has last been idle, or a call has taken no longer than usual.
+    pub(super) quick_at: Duration,
     /// How long those callers have waited who gave up without a deadline.
     pub(super) patience: Option<Duration>,
     pub(super) is_overloaded: bool,
@@ -33,7 +71,13 @@ impl Route {
     /// Counts an answer. The call had found `others` at its arrival. Returns whether it was slow.
     pub(super) fn answered(&mut self, now: Duration, took: Duration, others: usize) -> bool {
         self.queueing.answered(now, took);
+        self.latest.rotate_right(1);
+        self.latest[0] = took;
+        if let Start::OnTrial { answers, .. } = &mut self.start {
+            *answers = answers.saturating_add(1);
+        }
         if !self.queueing.is_longer_than_usual(took) && !self.is_overloaded {
+            self.quick_at = now;
             self.usual_calls += (others as f64 - self.usual_calls) / MEMORY;
         }
         self.queueing.is_slow(took)
@@ -47,6 +91,36 @@ impl Route {
             self.patience = Some(self.patience.map_or(took, |known| (known * 3 + took) / 4));
         }
         is_lost
+    }
+
+    /// A caller has gone after a call `took` so long. All routes of the ward have had so many `answers`.
+    pub(super) fn judge_start(&mut self, now: Duration, took: Duration, answers: u64) {
+        match self.start {
+            // It has had a past to be compared with.
+            Start::Unknown { .. } if self.is_overloaded => self.start = Start::Settled,
+            Start::Unknown { timeouts, took: before } => {
+                let is_timeout = took.abs_diff(before) < took / 10 && took <= LONGEST_TIMEOUT;
+                let timeouts = if is_timeout { timeouts + 1 } else { timeouts / 2 };
+                self.start = Start::Unknown { timeouts, took };
+
+                let is_often =
+                    timeouts >= TIMEOUTS_FOR_TRIAL && timeouts as f64 > answers as f64 * LOST_SHARE;
+                // The events of long polls come at any time, or never.
+                let has_queue = self.latest.iter().all(|answer| *answer > took / 2);
+                if is_often && has_queue && self.calls >= CALLS_FOR_TRIAL {
+                    self.start = Start::OnTrial { until: now + took * TRIAL_TIMEOUTS, answers: 0 };
+                    self.queueing = Queueing::default();
+                    self.usual_calls = 0.0;
+                    self.patience = Some(took);
+                    self.is_overloaded = true;
+                }
+            }
+            Start::OnTrial { until, answers } if now > until => {
+                self.start = Start::Settled;
+                self.is_overloaded &= answers >= ANSWERS_TO_PASS;
+            }
+            Start::OnTrial { .. } | Start::Settled => {}
+        }
     }
 
     /// Counts the end of a call. Once a ward `is_known` to be overloaded, one loss shows that this route is affected.
@@ -113,6 +187,33 @@ mod tests {
         assert!(!is_overloaded(100, 10, 2, false), "long polls in a loop, whose events have become rare");
         assert!(!is_overloaded(2, 10, 20, false), "a burst that a few callers leave");
         assert!(!is_overloaded(2, 1, 2, false), "a burst of impatient callers at a server with room");
+    }
+
+    /// A new route gives answers that take so many usual times. Then its callers give up after ten.
+    fn new_route(answers: &[u32]) -> Route {
+        let mut route = Route { calls: 50, ..Route::default() };
+        for times in answers {
+            route.answered(Duration::ZERO, USUAL * *times, 50);
+        }
+        (0..20).for_each(|_| route.judge_start(Duration::ZERO, USUAL * 10, answers.len() as u64));
+        route
+    }
+
+    #[test]
+    fn a_new_route_gets_a_limit_if_its_answers_came_ever_later_and_not_for_long_polls() {
+        assert!(new_route(&[2, 4, 6, 7, 8, 9]).is_overloaded);
+        assert!(!new_route(&[7, 2, 9, 4, 1, 8]).is_overloaded);
+        assert!(!new_route(&[]).is_overloaded);
+    }
+
+    #[test]
+    fn the_limit_of_a_new_route_stays_only_if_it_brings_many_answers() {
+        for (answers, stays) in [(3, false), (200, true)] {
+            let mut route = new_route(&[6, 7, 8, 9]);
+            (0..answers).for_each(|_| _ = route.answered(USUAL, USUAL, 4));
+            route.judge_start(USUAL * 200, USUAL * 10, answers);
+            assert_eq!(route.is_overloaded, stays);
+        }
     }
 
     #[test]

@@ -1,14 +1,21 @@
-//! The queue of a ward, for a proxy in front of plain servers whose workers are known.
+//! The queue of a ward, for a proxy in front of plain servers.
 
-use std::{num::NonZeroU16, sync::Arc, time::Duration};
+use std::{
+    num::NonZeroU16,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    time::Duration,
+};
 
 use http::{Request, Response};
 use http_body_util::BodyExt as _;
 use tokio::time::{Instant, timeout};
-use tonic::{Status, body::Body};
+use tonic::{Code, Status, body::Body};
 use wardkeep_proto::{
     context::{NEVER, RequestContext, format_timeout},
-    headers::{GRPC_TIMEOUT, RETRY_PUSHBACK},
+    headers::{GRPC_STATUS, GRPC_TIMEOUT, RETRY_PUSHBACK, SERVED_BY, find_header},
     load::hash,
     outgoing::Reply,
 };
@@ -17,24 +24,30 @@ use wardkeep_server::well_formed::{refuse, unbegun};
 use super::{CallInfo, CallQueue, Limit, QueueSettings};
 use crate::error::NodeError;
 
-/// Lets as many calls through as its servers have workers. Clones share the queue.
+/// Lets as many calls through as its servers have workers, or else all until they are overloaded. Clones share the queue.
 #[derive(Clone, Debug)]
 pub struct WorkerQueue {
     queue: Arc<CallQueue>,
     default_deadline: Option<Duration>,
+    /// A node has answered.
+    has_nodes: Arc<AtomicBool>,
 }
 
 impl WorkerQueue {
-    /// Each server has so many `workers`.
+    /// Each server has so many `workers`, if the user has said so.
     pub fn new(
-        workers: NonZeroU16,
+        workers: impl Into<Option<NonZeroU16>>,
         max_wait: Option<Duration>,
         default_deadline: Option<Duration>,
         observes: bool,
     ) -> Self {
-        let settings =
-            QueueSettings { limit: Limit::Adaptive, workers: Some(workers.get().into()), max_wait, observes };
-        Self { queue: CallQueue::new(settings), default_deadline }
+        let settings = QueueSettings {
+            limit: Limit::Adaptive,
+            workers: workers.into().map(|it| it.get().into()),
+            max_wait,
+            observes,
+        };
+        Self { queue: CallQueue::new(settings), default_deadline, has_nodes: Arc::default() }
     }
 
     /// Sets how many servers take calls.
@@ -42,7 +55,12 @@ impl WorkerQueue {
         self.queue.set_copies(servers);
     }
 
-    /// Sends a call when a worker is free. The worker is taken until the reply is dropped. `send` is also told whether the
+    /// Whether the workers are declared. Only then does the number of servers matter.
+    pub fn has_workers(&self) -> bool {
+        self.queue.settings.workers.is_some()
+    }
+
+    /// Sends a call when a worker is free. A declared worker is taken until the reply is dropped. `send` is also told whether the
     /// call would have been refused without `--observe`.
     ///
     /// # Errors
@@ -52,6 +70,10 @@ impl WorkerQueue {
         mut request: Request<Body>,
         send: impl FnOnce(Request<Body>, bool) -> Reply,
     ) -> Result<Response<Body>, Status> {
+        // Nodes shed load themselves, and know priorities and tenants.
+        if self.has_nodes.load(Relaxed) {
+            return send(request, false).await;
+        }
         let arrived = Instant::now();
         let context = RequestContext::from_headers(request.uri().path(), request.headers(), arrived);
         let call = CallInfo {
@@ -76,13 +98,24 @@ impl WorkerQueue {
                 }
             };
 
-        if let Some(timeout) = call.timeout {
+        if permit.has_waited
+            && let Some(timeout) = call.timeout
+        {
             request
                 .headers_mut()
                 .insert(GRPC_TIMEOUT, format_timeout(timeout.saturating_sub(arrived.elapsed())));
         }
         let reply = send(request, permit.would_be_limited()).await?;
-        permit.answered();
+        let code = find_header(reply.headers(), &GRPC_STATUS).map(|it| Code::from_bytes(it.as_bytes()));
+        if code != Some(Code::DeadlineExceeded) {
+            permit.answered();
+        }
+        if !self.has_workers() {
+            if find_header(reply.headers(), &SERVED_BY).is_some() {
+                self.has_nodes.store(true, Relaxed);
+            }
+            return Ok(reply);
+        }
         Ok(reply.map(|body| {
             Body::new(body.map_frame(move |frame| {
                 let _until_the_end = &permit;
