@@ -91,6 +91,8 @@ enum Group {
     Programs,
     /// The proxy beside Envoy, HAProxy and nginx, and the client beside tower, in many kinds of trouble
     Proxies,
+    /// Two copies at two requests a second, some of which hang, beside our earlier releases
+    Small,
     /// What retries and hedges do to three tiers whose database fails or is slow, beside plain gRPC and Envoy
     Tiers,
     /// Handshakes and calls with mutual TLS, beside plaintext and tonic's own TLS
@@ -170,6 +172,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
                 }
                 measured
             }
+            Group::Small => proxies::ordinary::small::measure(&rig)?,
             Group::Tail => tail::measure(args.rounds)?,
             Group::Tiers => proxies::tiers::measure(&rig)?,
             Group::Tls => tls::measure(args.rounds)?,

@@ -3,6 +3,7 @@
 import os
 import shutil
 import subprocess
+import sys
 import tempfile
 from pathlib import Path
 
@@ -39,3 +40,7 @@ def binary_of(commit: str) -> Path:
         subprocess.run(cargo, cwd=source, env=env, check=True)
         shutil.move(TARGET / "debug/wardkeep", binary)
     return binary
+
+
+if __name__ == "__main__":
+    print(binary_of(sys.argv[1]))

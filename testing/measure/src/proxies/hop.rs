@@ -12,7 +12,7 @@ use super::{
 };
 use crate::report::{Goal, Report, Row, Spread, Table};
 
-const WAYS: [Way; 6] = [Way::Proxy, Way::Node, Way::Relay, Way::HaProxy, Way::Nginx, Way::Envoy];
+const WAYS: [Way; 7] = [Way::Proxy, Way::Up, Way::Node, Way::Relay, Way::HaProxy, Way::Nginx, Way::Envoy];
 const TURN: Duration = Duration::from_secs(1);
 
 /// A kind of load, and its goal: at most `times` the CPU of the best of `peers`.
@@ -69,8 +69,10 @@ pub(super) async fn table(rig: &Rig, all: &[Way]) -> Result<Table> {
     for member in &members {
         all[0].direct(member).await?;
     }
-    let (setup, mut ways) =
-        (Setup { members: &members, clients: 1, has_health: true, dir: dir.path() }, Vec::new());
+    let conducts = vec![conduct; servers.len()];
+    let setup =
+        Setup { members: &members, conducts: &conducts, clients: 1, has_health: true, dir: dir.path() };
+    let mut ways = Vec::new();
     for way in rig.chosen(all, |way| way.name()).into_iter().filter(|way| way.version().is_some()) {
         ways.push((way, way.open(rig, &setup).await?, vec![Vec::new(); LOADS.len() + 1]));
     }

@@ -14,6 +14,7 @@ mod tail;
 mod tier;
 pub mod tiers;
 mod trouble;
+mod up;
 mod way;
 
 use std::{
@@ -81,6 +82,7 @@ pub fn job(args: &[String]) -> Result<()> {
         [kind, address, servers] if kind == "day" => {
             runtime.block_on(ordinary::fronts::serve(address, serde_json::from_str(servers)?))
         }
+        [kind, address] if kind == "copy" => runtime.block_on(server::run(address, up::take_conduct()?)),
         [address, conduct] => runtime.block_on(server::run(address, serde_json::from_str(conduct)?)),
         _ => Err(format!("unknown job: {args:?}").into()),
     }

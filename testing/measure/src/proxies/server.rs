@@ -6,7 +6,7 @@ use std::{
     convert::Infallible,
     fs,
     ops::Range,
-    path::Path,
+    path::{Path, PathBuf},
     process::Command,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     task::{Context, Poll},
@@ -115,12 +115,16 @@ pub(super) fn node_command(rig: &Rig, file: &str, address: &str) -> Command {
     (rig.job)(&format!("wardkeep wardkeep serve node --config {file} --listen {address}"))
 }
 
-/// The file of a node with three copies of a plain server. Their descriptors go into `dir`.
-pub(super) fn node(dir: &Path) -> Result<String> {
+/// Writes those of the servers into `dir`, and returns their file.
+pub(super) fn descriptors(dir: &Path) -> Result<PathBuf> {
     let text = |it: &str| Some(it.to_owned());
-    let (input_type, output_type) = (text(".test.Text"), text(".test.Text"));
-    let method =
-        vec![MethodDescriptorProto { name: text("Do"), input_type, output_type, ..Default::default() }];
+    let method = |name| MethodDescriptorProto {
+        name: text(name),
+        input_type: text(".test.Text"),
+        output_type: text(".test.Text"),
+        ..Default::default()
+    };
+    let method = vec![method("Do"), method("Think")];
     let file = vec![FileDescriptorProto {
         name: text("work.proto"),
         package: text("test"),
@@ -128,8 +132,15 @@ pub(super) fn node(dir: &Path) -> Result<String> {
         service: vec![ServiceDescriptorProto { name: text("Work"), method, options: None }],
         ..Default::default()
     }];
-    let (descriptors, us) = (dir.join("work.bin"), std::env::current_exe()?);
-    fs::write(&descriptors, FileDescriptorSet { file }.encode_to_vec())?;
+    let path = dir.join("work.bin");
+    fs::write(&path, FileDescriptorSet { file }.encode_to_vec())?;
+    Ok(path)
+}
+
+/// The file of a node with three copies of a plain server.
+pub(super) fn node(dir: &Path) -> Result<String> {
+    let descriptors = descriptors(dir)?;
+    let us = std::env::current_exe()?;
     let job = format!("proxies {{socket}} {}", serde_json::to_string(&Conduct::default())?);
     Ok(format!(
         "[[ward]]\nname = 'work'\ncommand = [{us:?}]\nenv = {{ WARDKEEP_BENCH_JOB = '{job}' }}\ncopies = 3\n\

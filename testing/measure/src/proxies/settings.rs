@@ -9,6 +9,7 @@ use super::{
     Process, Result, Rig,
     plain_http::{settings, wire},
     server::{node, node_command},
+    up,
     way::{ATTEMPTS, Caller, METHOD, SLOW_METHOD, Setup, Way, answering, client, direct},
 };
 
@@ -43,6 +44,9 @@ impl Way {
     fn command(self, rig: &Rig, setup: &Setup<'_>, address: &str) -> Result<Command> {
         let file = setup.dir.join(port(address)?.to_string());
         let path = file.to_str().ok_or("the temporary folder has no plain name")?;
+        if self.is_up() {
+            return up::command(rig, setup, address);
+        }
         if self.is_http() {
             return settings::command(self, rig, setup, address, path);
         }

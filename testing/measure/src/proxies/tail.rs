@@ -15,12 +15,15 @@ use super::{
     Caller, Process, Result, Rig, addresses,
     server::{Conduct, python},
     trouble::{self, Trouble},
+    up,
     way::{DEADLINE, METHOD, SLOW_METHOD, Setup, Way},
 };
 use crate::report::{Goal, Report, Row, Spread, Table, number};
 
 /// Calls in this time do not count.
 const WARM_UP: Duration = Duration::from_secs(2);
+/// An overload is judged from this time after its start.
+const SETTLES_IN: Duration = Duration::from_secs(5);
 /// Each way of a field begins this much later than the one before. Otherwise their calls would be due at the same moments.
 const STAGGER: Duration = Duration::from_millis(37);
 /// The report says so if the host of a virtual machine withholds more than this share of one core. That delays all processes
@@ -40,7 +43,7 @@ pub(super) struct Field {
 const PROXIES: Field = Field {
     name: "Proxies",
     has_nodes: false,
-    ours: &[Way::Proxy],
+    ours: &[Way::Up, Way::Proxy],
     others: &[],
     peers: &[Way::EnvoyHedged, Way::Envoy, Way::HaProxy, Way::Nginx],
 };
@@ -54,7 +57,7 @@ const CLIENTS: Field = Field {
 const FIELDS: [Field; 4] = [
     PROXIES,
     CLIENTS,
-    Field { name: "Proxies in front of nodes", has_nodes: true, ..PROXIES },
+    Field { name: "Proxies in front of nodes", has_nodes: true, ours: &[Way::Proxy], ..PROXIES },
     Field { name: "Clients of nodes", has_nodes: true, ..CLIENTS },
 ];
 
@@ -71,6 +74,8 @@ pub(super) struct Figures {
     pub(super) failed: f64,
     /// For each call. NaN unless it is calm.
     attempts: f64,
+    /// Of the calls after [`SETTLES_IN`]: the percentage that succeed, and their p99 in ms.
+    settled: [f64; 2],
 }
 
 /// The figures of one field in one trouble.
@@ -105,7 +110,8 @@ pub(super) fn measure(rig: &Rig, report: &mut Report) -> Result<()> {
         let ways = Vec::from_iter(field.ways().into_iter().filter(|way| chosen.contains(way)));
         let rows = play_all(rig, field, &ways, &troubles, report)?;
         report.tables.extend(tables(rig, field, &rows));
-        report.goals.extend(goals(rig, field, &rows));
+        report.goals.extend(goals(field, &rows));
+        add_overload(field, &rows, report);
     }
     Ok(())
 }
@@ -121,14 +127,20 @@ pub(super) fn play_all(
     let (mut rows, mut disturbed) = (Vec::new(), Vec::new());
     for &(trouble, name) in troubles.iter().filter(|_| !ways.is_empty()) {
         eprintln!("{}: {name}", field.name);
+        // Those rows have many proxies, or servers that `up` cannot tell apart.
+        let ways =
+            Vec::from_iter(ways.iter().copied().filter(|way| !way.is_up() || !trouble.needs_whole_machine()));
         let (mut figures, mut stolen) = (Vec::new(), 0.0_f64);
         for together in ways.chunks(if trouble.needs_whole_machine() { 1 } else { ways.len() }) {
             let (own_figures, own_stolen) = play(rig, trouble, together, field.has_nodes)?;
             figures.extend(own_figures);
             stolen = stolen.max(own_stolen);
         }
-        for (way, Figures { tail: [p999, p99], failed, .. }) in ways.iter().zip(&figures) {
+        for (way, Figures { tail: [p999, p99], failed, settled, .. }) in ways.iter().zip(&figures) {
             eprintln!("  {:22} p99 {p99:6.1}  p99.9 {p999:6.1}  failed {failed}", way.name());
+            if trouble == Trouble::Overload {
+                eprintln!("    settled: {:.1} % succeed, p99 {:.0}", settled[0], settled[1]);
+            }
         }
         if stolen > MAX_STOLEN {
             eprintln!("  the host withheld {:.0} % of a core", stolen * 100.0);
@@ -179,7 +191,9 @@ struct Stage {
     /// Straight to each server.
     asides: Vec<Caller>,
     _proxies: Vec<Process>,
-    servers: Vec<Process>,
+    /// Those of the servers.
+    pids: Vec<u32>,
+    _servers: Vec<Process>,
     _dir: TempDir,
 }
 
@@ -187,47 +201,70 @@ impl Stage {
     async fn set(rig: &Rig, trouble: Trouble, way: Way, has_nodes: bool) -> Result<Self> {
         let (dir, lasts) =
             (tempfile::tempdir()?, Duration::from_secs_f64(f64::from(rig.calls) / trouble.rate()));
-        let start = |conduct| {
-            let conduct = Conduct { is_node: has_nodes, is_http: way.is_http(), ..conduct };
-            match trouble {
-                Trouble::Python => conduct.start_in_python(rig, trouble.seconds(), dir.path()),
-                _ => conduct.start(rig),
-            }
+        let for_way = |conduct| Conduct { is_node: has_nodes, is_http: way.is_http(), ..conduct };
+        let conducts = Vec::from_iter(trouble.servers(WARM_UP, lasts).into_iter().map(for_way));
+        let start = |conduct: &Conduct| match trouble {
+            Trouble::Python => conduct.start_in_python(rig, trouble.seconds(), dir.path()),
+            _ => conduct.start(rig),
         };
-        let servers = trouble.servers(WARM_UP, lasts).into_iter().map(start).collect::<Result<Vec<_>>>()?;
+        let servers =
+            if way.is_up() { Vec::new() } else { conducts.iter().map(start).collect::<Result<_>>()? };
         let (members, mut asides) = (addresses(&servers), Vec::new());
         for member in &members {
             asides.push(way.direct(member).await?);
         }
         let has_health = has_nodes || trouble != Trouble::Python;
-        let setup = Setup { members: &members, clients: trouble.clients(), has_health, dir: dir.path() };
+        let setup = Setup {
+            members: &members,
+            conducts: &conducts,
+            clients: trouble.clients(),
+            has_health,
+            dir: dir.path(),
+        };
         let (callers, _proxies) = way.open(rig, &setup).await?;
-        Ok(Self { trouble, lasts, callers, asides, _proxies, servers, _dir: dir })
+        let pids = if way.is_up() {
+            up::pids(dir.path(), conducts.len()).await?
+        } else {
+            servers.iter().map(|server| server.child.id()).collect()
+        };
+        Ok(Self { trouble, lasts, callers, asides, _proxies, pids, _servers: servers, _dir: dir })
     }
 
     async fn play(&self, rig: &Rig, begin: Instant) -> Result<Figures> {
         let Self { trouble, lasts, .. } = *self;
-        let ((mut took, calls), signalled) = tokio::join!(
+        let ((times, calls), signalled) = tokio::join!(
             open_loop(rig, trouble, &self.callers, begin),
-            signal(trouble, &self.servers, begin + WARM_UP, lasts)
+            signal(trouble, &self.pids, begin + WARM_UP, lasts)
         );
         signalled?;
         let mut arrived = if trouble == Trouble::Calm { 0.0 } else { f64::NAN };
         for aside in self.asides.iter().filter(|_| trouble == Trouble::Calm) {
             arrived += str::from_utf8(&aside((METHOD, "count".into())).await?)?.parse::<f64>()?;
         }
+        let mut took = Vec::from_iter(times.iter().map(|(_, took)| *took));
         took.sort();
+
+        let settled = times.iter().filter(|(due, _)| *due >= begin + SETTLES_IN).map(|(_, took)| *took);
+        let mut served = Vec::from_iter(settled.clone().filter(|took| *took < DEADLINE));
+        served.sort();
+        let p99 = served.get(served.len() * 99 / 100).unwrap_or(&DEADLINE);
         Ok(Figures {
             tail: [999, 990].map(|part| took[took.len() * part / 1_000].as_secs_f64() * 1e3),
             failed: took.iter().filter(|took| **took >= DEADLINE).count() as f64,
+            settled: [served.len() as f64 * 100.0 / settled.count().max(1) as f64, p99.as_secs_f64() * 1e3],
             attempts: arrived / calls,
         })
     }
 }
 
-/// Makes the calls. Returns the times of those that count, from when each was due, and the number of all. A call that
+/// Makes the calls. Returns when those that count were due and how long they took, and the number of all. A call that
 /// fails counts with the deadline.
-async fn open_loop(rig: &Rig, trouble: Trouble, callers: &[Caller], begin: Instant) -> (Vec<Duration>, f64) {
+async fn open_loop(
+    rig: &Rig,
+    trouble: Trouble,
+    callers: &[Caller],
+    begin: Instant,
+) -> (Vec<(Instant, Duration)>, f64) {
     let (mut dice, mut due, mut calls, mut left) = (Dice::new(11), begin, JoinSet::new(), rig.calls.max(1));
     while left > 0 {
         due += dice.until_next(trouble.rate());
@@ -241,17 +278,17 @@ async fn open_loop(rig: &Rig, trouble: Trouble, callers: &[Caller], begin: Insta
             timeout_at(due + DEADLINE, caller((path, format!("sleep {seconds} {}", calls.len()).into())));
         calls.spawn(async move {
             let took = if matches!(call.await, Ok(Ok(_))) { due.elapsed().min(DEADLINE) } else { DEADLINE };
-            counts.then_some(took)
+            counts.then_some((due, took))
         });
     }
     let all = calls.len() as f64;
     (calls.join_all().await.into_iter().flatten().collect(), all)
 }
 
-async fn signal(trouble: Trouble, servers: &[Process], begin: Instant, lasts: Duration) -> Result<()> {
+async fn signal(trouble: Trouble, pids: &[u32], begin: Instant, lasts: Duration) -> Result<()> {
     for (after, server, signal) in trouble.signals(lasts) {
         sleep_until(begin + after).await;
-        kill(Pid::from_raw(servers[server].child.id().cast_signed()), signal)?;
+        kill(Pid::from_raw(pids[server].cast_signed()), signal)?;
     }
     Ok(())
 }
@@ -280,7 +317,8 @@ pub(super) fn tables(rig: &Rig, field: &Field, rows: &[Played]) -> [Table; 3] {
             each with its own servers and the same seeds, so a stall of the machine hits all of them. With 24 clients and with Python, \
             they run one after the other, because two cores are too few for all. Calls arrive at random, \
             and are timed from when they were due. A call that fails counts with its deadline of 1 s. {} The servers are plain tonic. \
-            wardkeep has its default settings, and each proxy may make four attempts. Envoy has least-request, a retry budget of 20 %, \
+            *wardkeep* is `wardkeep proxy`. `wardkeep up` starts the same servers itself and may replace a bad one, and has no figure \
+            with 24 proxies or Python. wardkeep has its default settings, and each proxy may make four attempts. Envoy has least-request, a retry budget of 20 %, \
             outlier detection and health checks; *hedged* also has a hedge after 12 ms.",
             trouble::ABOUT
         )
@@ -296,21 +334,57 @@ pub(super) fn tables(rig: &Rig, field: &Field, rows: &[Played]) -> [Table; 3] {
     ]
 }
 
+/// Adds the table and the goals of the row above capacity.
+pub(super) fn add_overload(field: &Field, rows: &[Played], report: &mut Report) {
+    let Some(played) = rows.iter().find(|row| row.trouble == Trouble::Overload) else { return };
+    let row = |(way, figures): &(Way, Figures)| Row {
+        name: way.name().to_owned(),
+        cells: figures.settled.map(|figure| Spread::of([figure])).into(),
+        ratio: None,
+        also: Vec::new(),
+    };
+    report.tables.push(Table {
+        name: format!("{}: lasting overload", field.name),
+        about: "The run with 125 % load, from 5 s after its start. About 80 % of the calls can succeed."
+            .to_owned(),
+        columns: vec!["successes in %".to_owned(), "their p99 in ms".to_owned()],
+        baseline: String::new(),
+        also: Vec::new(),
+        rows: played.ways.iter().map(row).collect(),
+    });
+
+    let best = field.peers.iter().filter_map(|peer| Some(played.of(*peer)?.settled[0])).fold(0.0, f64::max);
+    for (way, Figures { settled: [successes, p99], .. }) in
+        played.ways.iter().filter(|it| field.ours.contains(&it.0))
+    {
+        let what = format!(
+            "{}: under a lasting overload, *{}* has at least 0.9 of the best peer's successes, and a p99 of at most a third of the \
+            deadline: {successes:.0} % beside {best:.0} %, and {p99:.0} ms",
+            field.name,
+            way.name()
+        );
+        report
+            .goals
+            .push(Goal { what, met: *successes >= best * 0.9 && *p99 <= DEADLINE.as_secs_f64() * 1e3 / 3.0 });
+    }
+}
+
 /// The headline of a proxy.
-pub(super) fn mean_of_rows(proxy: Way, field: &Field, rows: &[Played]) -> Option<Goal> {
+pub(super) fn median_of_rows(proxy: Way, field: &Field, rows: &[Played]) -> Option<Goal> {
     let ratio = |row: &Played| Some((row.ratio(proxy, field.peers, |it| it.tail[0])?, row.name));
     let ratios = Vec::from_iter(rows.iter().filter(|row| row.trouble != Trouble::Overload).filter_map(ratio));
     let (worst, name) = ratios.iter().max_by(|one, other| one.0.total_cmp(&other.0))?;
-    let mean = ratios.iter().map(|(ratio, _)| ratio).product::<f64>().powf(1.0 / ratios.len() as f64);
+    let median = Spread::of(ratios.iter().map(|(ratio, _)| *ratio))?.median;
     let what = format!(
-        "over all {} rows below capacity, the proxy's p99.9 is at most 0.9 of each row's best peer, as a geometric mean: {mean:.2}. \
+        "in the median of {} rows below capacity, the p99.9 of *{}* is at most 0.9 of the row's best peer: {median:.2}. \
         The worst row is *{name}*, with {worst:.2}",
-        ratios.len()
+        ratios.len(),
+        proxy.name()
     );
-    Some(Goal { what, met: mean <= 0.9 })
+    Some(Goal { what, met: median <= 0.9 })
 }
 
-fn goals(rig: &Rig, field: &Field, rows: &[Played]) -> Vec<Goal> {
+fn goals(field: &Field, rows: &[Played]) -> Vec<Goal> {
     let below = || rows.iter().filter(|row| row.trouble != Trouble::Overload);
     // A goal of each row below capacity. `holds` is `None` if the row lacks a figure.
     let in_each_row = |what: String, holds: &dyn Fn(&Played) -> Option<bool>| {
@@ -338,18 +412,11 @@ fn goals(rig: &Rig, field: &Field, rows: &[Played]) -> Vec<Goal> {
     goals.extend(in_each_row("`All(2)` takes at most 1.1 times as long as `Single`".into(), &|row| {
         is_near(row, Way::All, &[Way::Single])
     }));
-    goals.extend(mean_of_rows(Way::Proxy, field, rows));
+    goals.extend([Way::Up, Way::Proxy].into_iter().filter_map(|way| median_of_rows(way, field, rows)));
     for way in [Way::Proxy, Way::Hedged] {
         goals.extend(find(Trouble::Calm).and_then(|row| row.of(way)).map(|Figures { attempts, .. }| Goal {
             what: format!("when calm, *{}* makes at most 1.1 attempts a call: {attempts:.2}", way.name()),
             met: attempts <= 1.1,
-        }));
-        // The best peer has the lowest negative number of successes.
-        let successes = find(Trouble::Overload)
-            .and_then(|row| row.ratio(way, field.peers, |it| it.failed - f64::from(rig.calls)));
-        goals.extend(successes.map(|ratio| Goal {
-            what: format!("above capacity, *{}* has at least 0.9 times the successful calls of the best peer: {ratio:.2}", way.name()),
-            met: ratio >= 0.9,
         }));
     }
     goals

@@ -16,7 +16,7 @@ use tonic::{
 use tonic_prost::ProstCodec;
 use wardkeep_client::{Member, Replicated, ReplicationPolicy};
 
-use super::Result;
+use super::{Result, server::Conduct};
 
 pub(super) const DEADLINE: Duration = Duration::from_secs(1);
 /// The most attempts of wardkeep's proxy by default. Each other proxy gets as many.
@@ -63,6 +63,8 @@ pub(super) async fn answering(caller: Caller, address: &str) -> Result<Caller> {
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Way {
     Proxy,
+    /// `wardkeep up`, which starts servers of its own.
+    Up,
     /// A node that starts three servers of its own.
     Node,
     EnvoyHedged,
@@ -75,7 +77,6 @@ pub(super) enum Way {
     Single,
     Tower,
     HttpProxy,
-    /// `wardkeep up`, which starts three servers of its own.
     HttpUp,
     HttpHaProxy,
     HaProxyWithTimeout,
@@ -98,11 +99,15 @@ impl Way {
             Self::Hedged => "Hedged",
             Self::Single => "Single",
             Self::Tower => "tower",
-            Self::HttpUp => "wardkeep up",
+            Self::Up | Self::HttpUp => "wardkeep up",
             Self::HaProxyWithTimeout => "HAProxy with a timeout",
             Self::Caddy => "Caddy",
             Self::Traefik => "Traefik",
         }
+    }
+
+    pub(super) fn is_up(self) -> bool {
+        matches!(self, Self::Up | Self::HttpUp)
     }
 
     pub(super) fn is_http(self) -> bool {
@@ -143,6 +148,8 @@ pub(super) fn versions(ways: &[Way], file: &str) -> String {
 /// What a way is set up for.
 pub(super) struct Setup<'a> {
     pub(super) members: &'a [String],
+    /// Those of the servers, for a way that starts its own.
+    pub(super) conducts: &'a [Conduct],
     pub(super) clients: usize,
     /// Whether the servers have a health service.
     pub(super) has_health: bool,

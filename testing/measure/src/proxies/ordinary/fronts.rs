@@ -1,6 +1,12 @@
 //! Starts the servers of a day, and what stands in front of them.
 
-use std::{env, fs, io::Write as _, path::Path, process::Command, time::Duration};
+use std::{
+    env, fs,
+    io::Write as _,
+    path::Path,
+    process::{Command, Stdio},
+    time::Duration,
+};
 
 use nix::{
     sys::signal::{Signal, kill},
@@ -18,7 +24,7 @@ use crate::{
 /// Names the file to which servers add the seconds that they have worked, line by line.
 const WORK_FILE: &str = "WORK_FILE";
 
-#[derive(Clone, Copy, PartialEq)]
+#[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Front {
     Up,
     Proxy,
@@ -26,6 +32,8 @@ pub(super) enum Front {
     Nginx,
     /// One gunicorn with a worker for each copy, and no proxy.
     Gunicorn,
+    /// `wardkeep up` of the release with this commit.
+    Released(&'static str),
 }
 
 pub(super) const FRONTS: [(Front, &str); 5] = [
@@ -104,7 +112,11 @@ impl Front {
             command.current_dir(&dir).env("HOME", dir.path()).env(WORK_FILE, dir.path().join("work"));
             command
         };
-        let copies = if matches!(self, Self::Up | Self::Gunicorn) { 0 } else { day.servers.copies };
+        let copies = if matches!(self, Self::Up | Self::Released(_) | Self::Gunicorn) {
+            0
+        } else {
+            day.servers.copies
+        };
         let start_copy = |_| Process::start(|address| copy(rig, day.servers, address).map(in_dir));
         let mut processes = (0..copies).map(start_copy).collect::<Result<Vec<_>>>()?;
 
@@ -126,6 +138,9 @@ impl Front {
         let ours = |verb: &str| (rig.job)(&format!("wardkeep wardkeep {verb} --config {file}"));
         let (config, command) = match self {
             Self::Up => (up(rig, day, address)?, ours("up")),
+            Self::Released(commit) => {
+                (up(rig, day, address)?, program(&released(commit)?, &["up", "--config", file]))
+            }
             Self::Proxy => {
                 (format!("listen = '{address}'\nmembers = {members:?}\n{}", day.keys()), ours("proxy"))
             }
@@ -136,6 +151,17 @@ impl Front {
         fs::write(file, config)?;
         Ok(command)
     }
+}
+
+/// The path of a release's program. The first call builds it from the git history.
+fn released(commit: &str) -> Result<String> {
+    let mut build = python();
+    build.args(["-B", "build.py", commit]).current_dir(report::path("testing/releases"));
+    let output = build.stderr(Stdio::inherit()).output()?;
+    if !output.status.success() {
+        return Err(format!("cannot build release {commit}").into());
+    }
+    Ok(String::from_utf8(output.stdout)?.lines().last().unwrap_or_default().to_owned())
 }
 
 fn up(rig: &Rig, day: &Day, address: &str) -> Result<String> {

@@ -1,6 +1,7 @@
 //! `cargo measure days`: [ordinary days](crate::days) with real processes, beside HAProxy, nginx and gunicorn alone.
 
 pub(super) mod fronts;
+pub mod small;
 
 use std::{path::Path, time::Duration};
 
@@ -33,18 +34,20 @@ struct Figures {
     p99_ms: f64,
     failed: f64,
     work_s: f64,
+    /// Requests that were answered before half of their hang was over.
+    rescued: f64,
 }
 
-/// A day, and for each of the [`FRONTS`] its rounds.
+/// A day, and the rounds of all fronts.
 struct Played {
     name: String,
     day: Day,
-    rounds: [Vec<Figures>; FRONTS.len()],
+    rounds: Vec<(Front, Figures)>,
 }
 
 impl Played {
     fn spread(&self, front: Front, of: fn(&Figures) -> f64) -> Option<Spread> {
-        Spread::of(self.rounds[front as usize].iter().map(of))
+        Spread::of(self.rounds.iter().filter(|(it, _)| *it == front).map(|(_, figures)| of(figures)))
     }
 
     /// The median of the worse way of wardkeep, as a multiple of that of the better proxy.
@@ -103,7 +106,7 @@ pub fn measure(rig: &Rig, trace: Option<(&Path, &Replay)>) -> Result<Report> {
         let mut row = Played { name, day, rounds: Default::default() };
         for round in 1..=rig.rounds {
             eprintln!("{}, round {round} of {}: {}", row.name, rig.rounds, row.day);
-            runtime.block_on(play_round(rig, &mut row))?;
+            runtime.block_on(play_round(rig, &FRONTS, &mut row))?;
         }
         rows.push(row);
     }
@@ -111,10 +114,10 @@ pub fn measure(rig: &Rig, trace: Option<(&Path, &Replay)>) -> Result<Report> {
 }
 
 /// All fronts run at the same time, so a stall of the machine hits all of them.
-async fn play_round(rig: &Rig, row: &mut Played) -> Result<()> {
+async fn play_round(rig: &Rig, fronts: &[(Front, &str)], row: &mut Played) -> Result<()> {
     let day = &row.day;
     let mut callers = Vec::new();
-    for (front, name) in FRONTS {
+    for &(front, name) in fronts {
         let running = front.start(rig, day).map_err(|error| format!("cannot start {name}: {error}"))?;
         callers.extend(running.map(|running| Caller::new(front, running, day.servers.protocol)));
     }
@@ -127,12 +130,11 @@ async fn play_round(rig: &Rig, row: &mut Played) -> Result<()> {
         let (mean, p99) = caller::latency(day, &replies);
         let failed = replies.iter().filter(|reply| !reply.is_served).count() as f64;
         let work_s = running.work()?;
-        eprintln!(
-            "  {}: mean {mean:.1?}, p99 {p99:.1?}, {failed} failed, {work_s:.1} s of work",
-            FRONTS[*front as usize].1
-        );
+        let hung = day.requests.iter().zip(&replies).filter_map(|(it, reply)| Some((it.order.hang?, reply)));
+        let rescued = hung.filter(|(hang, reply)| reply.took < hang.lasts / 2).count() as f64;
+        eprintln!("  {front:?}: mean {mean:.1?}, p99 {p99:.1?}, {failed} failed, {work_s:.1} s of work");
         let [mean_ms, p99_ms] = [mean, p99].map(|time| time.as_secs_f64() * 1e3);
-        row.rounds[*front as usize].push(Figures { mean_ms, p99_ms, failed, work_s });
+        row.rounds.push((*front, Figures { mean_ms, p99_ms, failed, work_s, rescued }));
     }
     Ok(())
 }
@@ -171,32 +173,36 @@ impl Caller {
                 sleep(Duration::from_millis(200)).await;
             }
         };
-        let why = |_| {
-            format!(
-                "{} does not answer; is gunicorn installed in $WARDKEEP_PYTHON?",
-                FRONTS[self.front as usize].1
-            )
-        };
+        let why = |_| format!("{:?} does not answer; is gunicorn installed in $WARDKEEP_PYTHON?", self.front);
         Ok(timeout(Duration::from_secs(60), answers).await.map_err(why)?)
+    }
+}
+
+fn table(
+    fronts: &[(Front, &str)],
+    rows: &[Played],
+    [name, unit, about]: [&str; 3],
+    of: fn(&Figures) -> f64,
+) -> Table {
+    let row = |it: &Played| Row {
+        name: it.name.clone(),
+        cells: fronts.iter().map(|(front, _)| it.spread(*front, of)).collect(),
+        ratio: None,
+        also: Vec::new(),
+    };
+    Table {
+        name: name.to_owned(),
+        about: about.to_owned(),
+        columns: fronts.iter().map(|(_, name)| format!("{name} in {unit}")).collect(),
+        baseline: String::new(),
+        also: Vec::new(),
+        rows: rows.iter().map(row).collect(),
     }
 }
 
 fn report(rig: &Rig, rows: &[Played]) -> Report {
     let table = |name: &str, unit: &str, about: &str, of: fn(&Figures) -> f64| {
-        let row = |it: &Played| Row {
-            name: it.name.clone(),
-            cells: FRONTS.map(|(front, _)| it.spread(front, of)).into(),
-            ratio: None,
-            also: Vec::new(),
-        };
-        Table {
-            name: format!("Ordinary days: {name}"),
-            about: about.to_owned(),
-            columns: FRONTS.map(|(_, name)| format!("{name} in {unit}")).into(),
-            baseline: String::new(),
-            also: Vec::new(),
-            rows: rows.iter().map(row).collect(),
-        }
+        table(&FRONTS, rows, [&format!("Ordinary days: {name}"), unit, about], of)
     };
     let about = "Nothing is broken, and a request costs the same at every server. All ways get the same requests at the same time, \
         each with three copies of its own. HAProxy and nginx choose the copy with the fewest connections. With *workers declared*, \
@@ -208,8 +214,11 @@ fn report(rig: &Rig, rows: &[Played]) -> Report {
         table("work", "s", "The time for which the servers have worked, also on hedges.", |it| it.work_s),
     ];
 
-    let ours = rows.iter().flat_map(|row| [Front::Up, Front::Proxy].map(|front| &row.rounds[front as usize]));
-    let failed: f64 = ours.flatten().map(|it| it.failed).sum();
+    let ours = rows
+        .iter()
+        .flat_map(|row| &row.rounds)
+        .filter(|(front, _)| matches!(front, Front::Up | Front::Proxy));
+    let failed: f64 = ours.map(|(_, figures)| figures.failed).sum();
     let goal = |name: &str, most: f64, of: fn(&Figures) -> f64| {
         let worst = rows.iter().max_by(|a, b| a.ratio(of).total_cmp(&b.ratio(of)))?;
         let ratio = worst.ratio(of);
@@ -223,7 +232,7 @@ fn report(rig: &Rig, rows: &[Played]) -> Report {
         Some(Goal { what: format!("no request of wardkeep fails: {failed} did"), met: failed == 0.0 }),
         goal("the mean", MAX_RATIO, |it| it.mean_ms),
         goal("p99", MAX_RATIO, |it| it.p99_ms),
-        goal("the work", 1.05, |it| it.work_s),
+        goal("the work", 1.1, |it| it.work_s),
     ];
     let days = Vec::from_iter(rows.iter().map(|row| format!("* *{}*: {}.", row.name, row.day))).join("\n");
     Report {

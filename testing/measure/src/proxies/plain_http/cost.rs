@@ -68,7 +68,13 @@ async fn websockets(rig: &Rig, many: u64) -> Result<Table> {
     for way in rig.chosen(&WAYS, |way| way.name()).into_iter().filter(|way| way.version().is_some()) {
         let (dir, conduct) = (tempfile::tempdir()?, Conduct { is_http: true, ..Conduct::default() });
         let servers = (0..3).map(|_| conduct.start(rig)).collect::<Result<Vec<_>>>()?;
-        let setup = Setup { members: &addresses(&servers), clients: 1, has_health: true, dir: dir.path() };
+        let setup = Setup {
+            conducts: &[Conduct { is_http: true, ..Conduct::default() }],
+            members: &addresses(&servers),
+            clients: 1,
+            has_health: true,
+            dir: dir.path(),
+        };
         let (_, proxies) = way.open(rig, &setup).await?;
         let (before, mut open) = (resident_mib(&proxies[0])?, Vec::new());
         for number in 0..many {

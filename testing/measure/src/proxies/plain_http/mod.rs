@@ -20,9 +20,9 @@ const PEERS: [Way; 4] = [Way::HttpHaProxy, Way::HttpNginx, Way::Caddy, Way::Trae
 const FIELD: Field = Field {
     name: "HTTP",
     has_nodes: false,
-    ours: &[Way::HttpProxy],
-    others: &[Way::HaProxyWithTimeout],
-    peers: &PEERS,
+    ours: &[Way::HttpUp, Way::HttpProxy],
+    others: &[],
+    peers: &[Way::HaProxyWithTimeout, Way::HttpHaProxy, Way::HttpNginx, Way::Caddy, Way::Traefik],
 };
 
 /// Two cores cannot run 24 of each proxy, and the Python servers speak gRPC.
@@ -51,6 +51,7 @@ pub fn measure(rig: &Rig) -> Result<Report> {
         tables[0].about = about(rig);
         report.tables.extend(tables);
         report.goals.extend(goals(&rows));
+        tail::add_overload(&FIELD, &rows, &mut report);
     }
     if names_hop || rig.only.is_empty() {
         cost::measure(rig, &mut report)?;
@@ -71,12 +72,13 @@ fn about(rig: &Rig) -> String {
 
 fn goals(rows: &[Played]) -> Vec<Goal> {
     let below = || rows.iter().filter(|row| row.trouble != Trouble::Overload);
-    let failed: f64 = below().filter_map(|row| row.of(Way::HttpProxy)).map(|it| it.failed).sum();
+    let failed: f64 =
+        below().flat_map(|row| FIELD.ours.iter().filter_map(|way| row.of(*way))).map(|it| it.failed).sum();
     let mut goals = vec![Goal {
         what: format!("below capacity, no request of wardkeep fails: {failed} did"),
         met: failed == 0.0,
     }];
-    goals.extend(tail::mean_of_rows(Way::HttpProxy, &FIELD, rows));
+    goals.extend(FIELD.ours.iter().filter_map(|way| tail::median_of_rows(*way, &FIELD, rows)));
     let worst = |rows: &mut dyn Iterator<Item = &Played>, peers: &[Way]| {
         let ratios =
             rows.filter_map(|row| Some((row.ratio(Way::HttpProxy, peers, |it| it.tail[0])?, row.name)));
@@ -84,8 +86,18 @@ fn goals(rows: &[Played]) -> Vec<Goal> {
     };
     let hiccups = || below().filter(|row| HICCUPS.contains(&row.trouble));
     for (found, which, whose, most) in [
-        (worst(&mut hiccups(), FIELD.peers), "the rows with hiccups or pauses", "the best peer's", 0.5),
-        (worst(&mut hiccups(), FIELD.others), "those rows", "that of HAProxy with a timeout", 0.5),
+        (
+            worst(&mut hiccups(), &PEERS),
+            "the rows with hiccups or pauses",
+            "that of the best peer without a timeout",
+            0.5,
+        ),
+        (
+            worst(&mut hiccups(), &[Way::HaProxyWithTimeout]),
+            "those rows",
+            "that of HAProxy with a timeout",
+            0.5,
+        ),
         (worst(&mut below(), FIELD.peers), "all rows below capacity", "the best peer's", 1.25),
     ] {
         goals.extend(found.map(|(ratio, row)| Goal {

@@ -6,7 +6,6 @@ use serde_json::json;
 
 use crate::proxies::{
     Result, Rig,
-    server::Conduct,
     way::{ATTEMPTS, Setup, Way},
 };
 
@@ -43,7 +42,6 @@ pub(in crate::proxies) fn command(
             ];
             (traefik(setup), program("traefik", &flags))
         }
-        Way::HttpUp => (up(address)?, (rig.job)(&format!("wardkeep wardkeep up --config {file}"))),
         _ => (
             format!("protocol = 'http'\nlisten = '{address}'\nmembers = {:?}", setup.members),
             (rig.job)(&format!("wardkeep wardkeep proxy --config {file}")),
@@ -52,16 +50,6 @@ pub(in crate::proxies) fn command(
     fs::write(file, config)?;
     command.current_dir(setup.dir);
     Ok(command)
-}
-
-/// It starts three servers of its own.
-fn up(address: &str) -> Result<String> {
-    let (us, conduct) = (std::env::current_exe()?, Conduct { is_http: true, ..Conduct::default() });
-    let job = format!("proxies 127.0.0.1:{{port}} {}", serde_json::to_string(&conduct)?);
-    Ok(format!(
-        "[[ward]]\nname = 'work'\ncommand = [{us:?}]\nenv = {{ WARDKEEP_BENCH_JOB = '{job}' }}\ncopies = 3\n\
-        serve = {{ protocol = 'http' }}\n[proxy]\nlisten = '{address}'"
-    ))
 }
 
 fn haproxy(setup: &Setup<'_>, address: &str, timeout: &str) -> String {
