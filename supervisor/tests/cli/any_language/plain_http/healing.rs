@@ -167,3 +167,17 @@ async fn requests_wait_for_a_declared_worker_also_through_a_restart() {
     })
     .await;
 }
+
+#[tokio::test]
+async fn a_request_that_ends_its_process_ends_two_copies_with_any_policy() {
+    for keys in ["", "attempts = 2", "policy = 'single'"] {
+        with_folder(async |folder| {
+            folder.write(&folder.web_ward("app", &format!("copies = 4\n[proxy]\n{keys}")));
+            let (_up, web) = folder.up_web("", 4).await;
+            web.ok("POST /pid").await;
+            assert!(web.ask("GET /die?deaths").await.status >= 500);
+            assert_eq!(folder.site.lines("deaths").len(), 2, "{keys}");
+        })
+        .await;
+    }
+}

@@ -102,3 +102,15 @@ async fn callers_wait_in_the_socket_of_systemd_through_a_crash_and_a_slow_start(
     })
     .await;
 }
+
+#[tokio::test]
+async fn a_command_in_the_folder_of_a_stopped_project_reaches_no_other() {
+    with_folder(async |folder| {
+        folder.write(&folder.web_ward("app", ""));
+        folder.up_web("", 1).await.0.killed().await;
+        folder.shows("ward ls", "is not up; start it with `wardkeep up`").await;
+        let (code, text) = folder.run("ward stop app -y").await;
+        assert!(code != 0 && text.contains("is not up"), "{text}");
+    })
+    .await;
+}

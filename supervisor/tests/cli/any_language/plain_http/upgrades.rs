@@ -238,3 +238,57 @@ async fn a_proxy_hands_over_at_sigusr2_and_systemd_still_hears_from_it() {
     })
     .await;
 }
+
+#[tokio::test]
+async fn an_upgrade_is_refused_until_the_migration_of_a_stopped_deploy_has_ended() {
+    with_folder(async |folder| {
+        let script = "echo begun >>steps; until [ -e go ]; do sleep 0.05; done; echo ended >>steps";
+        folder.write(&folder.web_ward("app", &format!("release_command = ['sh', '-c', '{script}']")));
+        let _up = folder.up_web("", 1).await;
+        folder.ok("deploy app -y --detach").await;
+        until(|| fs::exists(folder.site.path("steps")).unwrap()).await;
+        folder.run("deploy app --undo -y").await;
+
+        folder.shows("upgrade", "the release_command of app still runs").await;
+        folder.site.write("go", "");
+        folder.shows("upgrade", "continues with wardkeep").await;
+        assert_eq!(folder.site.lines("steps"), ["begun", "ended"]);
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn the_data_stays_the_same_when_the_link_to_the_project_moves() {
+    with_folder(async |folder| {
+        let path = |name: &str| folder.site.path(name);
+        folder.write(&script_ward("app", "exec sleep 600", ""));
+        for release in ["r1", "r2"] {
+            fs::create_dir(path(release)).unwrap();
+            fs::copy(path("wardkeep.toml"), path(&format!("{release}/wardkeep.toml"))).unwrap();
+        }
+        let start = async || {
+            let mut command = folder.command("up --config current/wardkeep.toml");
+            let up = Process::start(command.stdout(Stdio::null()).stderr(Stdio::null()));
+            folder
+                .shows(
+                    &format!("ward ls --state running -o name --supervisor {}", folder.site.uri()),
+                    "main/app",
+                )
+                .await;
+            up
+        };
+        symlink("r1", path("current")).unwrap();
+        let mut up = start().await;
+        fs::remove_file(path("current")).unwrap();
+        symlink("r2", path("current")).unwrap();
+
+        let upgrade = format!("upgrade --supervisor {}", folder.site.uri());
+        folder.ok(&upgrade).await;
+
+        up.signal(Signal::SIGTERM);
+        assert!(up.ended().await.success());
+        let _up = start().await;
+        assert!(fs::exists(path("r1/.wardkeep")).unwrap() && !fs::exists(path("r2/.wardkeep")).unwrap());
+    })
+    .await;
+}
