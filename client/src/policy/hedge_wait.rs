@@ -95,7 +95,13 @@ impl HedgeWait {
         }
     }
 
-    /// A hedge has won, or a call has failed while it waited for one.
+    /// A call that `took` so long has failed while it waited for a hedge. The next such call gets one just in time, which shows whether they help.
+    pub(crate) fn came_too_late(&mut self, took: Duration) {
+        let just_in_time = (log(took * 3 / 4) - self.usual) / self.spread();
+        self.patience = self.patience.min(just_in_time.max(LEAST_PATIENCE));
+    }
+
+    /// A hedge has won.
     pub(crate) fn shorten(&mut self) {
         self.patience /= 2.0;
     }

@@ -177,7 +177,7 @@ impl<M: Clone + PartialEq> Race<M> {
         if self.hedges.adaptive.is_empty() {
             // A wait beyond the patience of callers would never be corrected.
             if winner.is_none() && self.hedges.is_late && now < self.hedges.not_before {
-                hedges.shorten();
+                hedges.came_too_late(now);
             }
         } else if has_overtaken {
             // If the hedge itself took most of the time, the request is a long one, and the win was luck.
