@@ -10,6 +10,7 @@ readonly LANES=(
   "properties: explore"
   "clusters: faults polyglot deploys trees up etcd"
   "sites: http requests applications"
+  "days: more_days"
   "everyday: everyday"
   "compilers: docs package macos lean oldest bench api"
   "upgrade: upgrade"
