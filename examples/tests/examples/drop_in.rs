@@ -78,7 +78,8 @@ async fn pair(ward: impl Fn() -> Ward) -> [LocalNode; 2] {
 async fn both(nodes: &[LocalNode; 2]) -> (Application<Channel>, Application<Replicated>) {
     let channel = Channel::from_shared(nodes[0].uri()).unwrap().connect().await.unwrap();
     let members = nodes.iter().zip(["a", "b"]).map(|(node, name)| Member::new(name, node.uri()));
-    let replicated = Replicated::builder().members(members).descriptors(pb::FILE_DESCRIPTOR_SET);
+    let replicated =
+        Replicated::builder().start_in_order().members(members).descriptors(pb::FILE_DESCRIPTOR_SET);
     (Application(channel), Application(replicated.policy(ReplicationPolicy::All(2)).build().unwrap()))
 }
 

@@ -85,6 +85,7 @@ async fn a_python_server_with_default_limits_loses_no_racing_call_and_no_connect
         let uri = format!("http://{address}");
         // The server is listed twice, so both attempts of a call go to it.
         let channel = Replicated::builder()
+            .start_in_order()
             .members([Member::new("a", &uri).untrusted(), Member::new("b", &uri).untrusted()])
             .idempotent(FIND)
             .policy_for(FIND, policy)

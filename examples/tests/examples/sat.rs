@@ -69,8 +69,11 @@ fn script(dir: &TempDir, name: &str, text: &str) -> PathBuf {
 fn client<'a>(nodes: impl IntoIterator<Item = (&'a str, &'a str)>) -> SolverClient<Replicated> {
     let members: Vec<_> = nodes.into_iter().map(|(name, uri)| Member::new(name, uri)).collect();
     let policy = ReplicationPolicy::All(u32::try_from(members.len()).unwrap());
-    let replicated =
-        Replicated::builder().members(members).descriptors(pb::FILE_DESCRIPTOR_SET).policy(policy);
+    let replicated = Replicated::builder()
+        .start_in_order()
+        .members(members)
+        .descriptors(pb::FILE_DESCRIPTOR_SET)
+        .policy(policy);
     SolverClient::new(replicated.build().unwrap())
 }
 
@@ -291,7 +294,8 @@ async fn a_large_formula_is_sent_and_its_model_comes_back() {
     let dimacs = formula.to_dimacs();
     assert!(dimacs.len() > 16 << 20);
     let members = [Member::new("cadical", node.uri())];
-    let replicated = Replicated::builder().members(members).descriptors(pb::FILE_DESCRIPTOR_SET);
+    let replicated =
+        Replicated::builder().start_in_order().members(members).descriptors(pb::FILE_DESCRIPTOR_SET);
     let replicated = replicated.max_request_bytes(sat_node::MAX_REQUEST_BYTES).build().unwrap();
     let client = SolverClient::new(replicated).max_decoding_message_size(sat_node::MAX_REPLY_BYTES);
     let reply = { client }.solve(request(dimacs, 240)).await.unwrap().into_inner();

@@ -94,6 +94,7 @@ async fn be_traced() {
     }
     let member = |i: usize, name: &str| Member::new(name, nodes[i].0.uri());
     let both = Replicated::builder()
+        .start_in_order()
         .members([member(0, "a"), member(1, "b")])
         .policy(ReplicationPolicy::All(2))
         .assume_idempotent()

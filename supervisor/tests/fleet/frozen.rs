@@ -133,6 +133,7 @@ async fn calls_move_away_from_a_suspected_node_and_new_ones_avoid_it() {
         let client = || {
             let delay = HedgeDelay::Fixed(Duration::from_secs(60));
             Replicated::builder()
+                .start_in_order()
                 .directory(&sup.uri, "")
                 .idempotent(CHECK)
                 .policy_for(CHECK, ReplicationPolicy::Hedged { delay, max_attempts: 2 })
@@ -227,6 +228,7 @@ async fn calls_move_away_from_a_suspected_ward_and_new_ones_avoid_it() {
         let client = || {
             let delay = HedgeDelay::Fixed(Duration::from_secs(60));
             Replicated::builder()
+                .start_in_order()
                 .directory(&sup.uri, "wardkeep.v1.Directory")
                 .descriptors(wardkeep_proto::FILE_DESCRIPTOR_SET)
                 .policy(ReplicationPolicy::Hedged { delay, max_attempts: 2 })

@@ -32,8 +32,12 @@ async fn node(supervisor: &str) -> Running {
 
 fn client(supervisor: &str) -> AnswerClient<Replicated> {
     let descriptors = pb::FILE_DESCRIPTOR_SET;
-    let channel =
-        Replicated::builder().directory(supervisor, SERVICE).descriptors(descriptors).build().unwrap();
+    let channel = Replicated::builder()
+        .start_in_order()
+        .directory(supervisor, SERVICE)
+        .descriptors(descriptors)
+        .build()
+        .unwrap();
     AnswerClient::new(channel)
 }
 
