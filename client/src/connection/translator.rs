@@ -17,5 +17,7 @@ pub trait Translator: Send + Sync {
     ) -> BoxFuture<'a, Result<Response<Body>, BoxError>>;
 
     /// Sends a request that needs a worker and does nothing. Returns whether the member has reacted.
-    fn ping(&self) -> BoxFuture<'_, bool>;
+    fn ping(&self) -> BoxFuture<'_, bool> {
+        Box::pin(std::future::ready(false))
+    }
 }

@@ -23,7 +23,7 @@ use crate::policy::{HedgeLimit, HedgeWait, HedgingLimits, LoadLevel, ParallelPau
 const BEGINNING_QUEUE: f64 = 1.5;
 const EARLY_QUEUE: f64 = 1.1;
 const EARLY_ANSWERS: u32 = 100;
-/// The share of overlapping calls is that of about so many.
+/// The number of calls in the moving average of the overlapping share.
 const OVERLAP_CALLS: u32 = 16;
 /// The wait for a hedge of a method without answers, while others have some. Such a rare method is often a long one.
 const NEW_METHOD_WAIT: Duration = Duration::from_secs(10);

@@ -17,9 +17,9 @@ const LEAST_PATIENCE: f64 = 1.3;
 /// Even times that are all alike have some jitter. And cached replies must not stretch the wait without end.
 const MIN_SPREAD: f64 = 0.25;
 const MAX_SPREAD: f64 = 1.5;
-/// The usual time is that of about so many answers.
+/// The number of answers in the moving average of the usual time.
 const USUAL_ANSWERS: f64 = 100.0;
-/// The share of late calls is that of about so many.
+/// The number of calls in the moving average of the late share.
 const LATEST_CALLS: f64 = 12.0;
 /// Each answer shortens the wait by this share.
 const SHORTER_PER_ANSWER: f64 = 0.001;
