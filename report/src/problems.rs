@@ -434,9 +434,10 @@ impl Findings {
 
     /// Names a ward or a copy that hides behind its replicas.
     fn unanswered(&mut self, ward: &Ward) {
-        let Some(results) = ward.results.as_ref().filter(|_| ward.state() == WardState::Running) else {
+        if ward.state() != WardState::Running {
             return;
-        };
+        }
+        let Some(results) = &ward.results else { return };
         let Some(silent) = results.all.iter().chain(&results.copies).find(|it| it.unanswered_for.is_some())
         else {
             return;

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use wardkeep_proto::{
     affinity::{BadSessions, MAX_SILENCE},
+    backoff::doubling,
     load::Occupancy,
 };
 
@@ -403,8 +404,8 @@ impl MemberHealth {
         let times = self.probation.map_or(0, |probation| probation.times + 1);
         let long = match fault {
             Fault::Slow => self.recheck.pause(now),
-            Fault::Unreachable => RECONNECT_AFTER.saturating_mul(1 << times.min(8)),
-            Fault::Failed => PROBATION.saturating_mul(1 << times.min(4)),
+            Fault::Unreachable => doubling(RECONNECT_AFTER..=MAX_PROBATION, times),
+            Fault::Failed => doubling(PROBATION..=MAX_PROBATION, times),
         };
         self.probation =
             Some(Probation { until: now + long.min(MAX_PROBATION), times, fault, probe_until: None });

@@ -12,10 +12,7 @@ use std::{
 };
 
 use http::HeaderMap;
-use tokio::{
-    sync::watch,
-    time::{Instant, sleep},
-};
+use tokio::{sync::watch, time::Instant};
 use tonic::Status;
 use tower::{ServiceExt as _, util::BoxService};
 use uuid::Uuid;
@@ -270,27 +267,19 @@ impl Subchannel {
         }
         let now = || self.wiring.since_created(Instant::now());
         let check_after = || self.health.lock().occupancy.check_after(now());
-        let mut pause = Duration::ZERO;
-        while let Some(age) = check_after() {
-            // Another check may hang for long.
-            pause = age.max(pause * 2);
-            Box::pin(sleep(pause)).await;
-            if self.health.lock().occupancy.begin_check(now()) {
-                self.wiring.tasks.run(Box::pin(self.clone().check_for_worker(now())));
-                break;
-            }
-        }
+        check::until_due(check_after, || self.health.lock().occupancy.begin_check(now())).await;
+        self.wiring.tasks.run(Box::pin(self.clone().check_for_worker(now())));
         pending().await
     }
 
     async fn check_for_worker(self: Arc<Self>, sent: Duration) {
-        let asked = match &self.translator {
+        let ask = || match &self.translator {
             Some(translator) => translator.ping(),
             None => Box::pin(check::ask_grpc(BoxService::new(
                 Checked(self.channel()).map_err(Status::from_error),
             ))),
         };
-        let is_answered = check::is_answered(asked).await;
+        let is_answered = check::is_answered(ask).await;
         self.health.lock().occupancy.end_check(sent, is_answered && !self.is_node());
     }
 

@@ -1,6 +1,6 @@
 //! Asks a server whether it has a free worker, while it has requests. See [`Occupancy::check_after`](super::Occupancy::check_after).
 
-use std::time::Duration;
+use std::{future::pending, time::Duration};
 
 use http::uri::PathAndQuery;
 use tokio::time::{Instant, sleep, timeout};
@@ -19,14 +19,32 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 const PROMPT: Duration = Duration::from_secs(1);
 /// The reply to a request may be this much behind that to a check which has waited for it.
 const MARGIN: Duration = Duration::from_millis(2);
+/// On a busy machine, one check may reach the server before an earlier request does, and show a worker that does not exist.
+const CHECKS_IN_A_ROW: usize = 2;
 
-/// Whether `check` is answered promptly. If so, the requests that are still open when this returns have not held it up.
-pub async fn is_answered(check: impl Future<Output = bool>) -> bool {
-    let sent = Instant::now();
-    if timeout(TIMEOUT, check).await != Ok(true) || sent.elapsed() > PROMPT {
-        return false;
+/// Runs beside a request. Completes when it is old enough for a check, and `begin_check` has agreed to one.
+pub async fn until_due(check_after: impl Fn() -> Option<Duration>, begin_check: impl Fn() -> bool) {
+    let mut pause = Duration::ZERO;
+    while let Some(age) = check_after() {
+        // Another check may hang for long.
+        pause = age.max(pause * 2);
+        Box::pin(sleep(pause)).await;
+        if begin_check() {
+            return;
+        }
     }
-    sleep(sent.elapsed().max(MARGIN)).await;
+    pending().await
+}
+
+/// Whether checks are answered promptly. If so, the requests that are still open when this returns have not held them up.
+pub async fn is_answered<F: Future<Output = bool>>(check: impl Fn() -> F) -> bool {
+    for _ in 0..CHECKS_IN_A_ROW {
+        let sent = Instant::now();
+        if timeout(TIMEOUT, check()).await != Ok(true) || sent.elapsed() > PROMPT {
+            return false;
+        }
+        sleep(sent.elapsed().max(MARGIN)).await;
+    }
     true
 }
 

@@ -53,7 +53,10 @@ impl Figure {
 }
 
 fn with_goals_if(goals_apply: bool, figures: Vec<Figure>) -> Vec<Figure> {
-    figures.into_iter().map(|it| Figure { goal: it.goal.filter(|_| goals_apply), ..it }).collect()
+    if goals_apply {
+        return figures;
+    }
+    figures.into_iter().map(|it| Figure { goal: None, ..it }).collect()
 }
 
 fn mean_percent(shares: impl Iterator<Item = f64> + Clone) -> f64 {

@@ -17,9 +17,10 @@ impl Handler {
     /// Moves the call to a task of its own, if it is a loser that is to run on. That task ends with the incarnation.
     pub(super) fn run_on(&mut self) -> bool {
         let Some(guard) = &self.guard else { return false };
-        let Some(ticket) = guard.registration.ticket.as_ref().filter(|_| !self.call.is_cancelled()) else {
+        let Some(ticket) = &guard.registration.ticket else { return false };
+        if self.call.is_cancelled() {
             return false;
-        };
+        }
         if ticket.has_lost_here() {
             ticket.attempt.lose();
         }
