@@ -65,3 +65,25 @@ pub async fn ask_grpc<S: GrpcService<Body, ResponseBody = Body, Error = Status>>
         None | Some(Code::Unimplemented | Code::NotFound | Code::Unauthenticated | Code::PermissionDenied)
     )
 }
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn one_check_that_overtakes_a_request_shows_no_worker() {
+        for (prompt_checks, shows_worker) in [(1, false), (2, true)] {
+            let checks = Cell::new(0);
+            let check = async || {
+                checks.set(checks.get() + 1);
+                if checks.get() > prompt_checks {
+                    sleep(PROMPT * 3).await;
+                }
+                true
+            };
+            assert_eq!(is_answered(check).await, shows_worker);
+        }
+    }
+}
