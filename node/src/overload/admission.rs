@@ -13,7 +13,7 @@ use uuid::Uuid;
 use super::{
     limit::{AdaptiveLimit, Place},
     requests::Requests,
-    routes::Routes,
+    routes::{LatestAnswers, Routes},
     tenants::Tenant,
     waiting::{Position, Priority, WaitingCalls},
 };
@@ -26,8 +26,18 @@ const LASTING_AFTER: u32 = 3;
 /// A queue that stands for less is a burst, however short the deadlines are.
 const SHORT_BURST: Duration = Duration::from_secs(2);
 
+/// The number of calls in the moving average of the waiting share.
+const LATEST_ARRIVALS: f64 = 64.0;
+/// The share of its deadline for which any call may wait. With an eighth, servers with few workers answer later than a third of it.
+const SHORT_WAIT: f64 = 1.0 / 12.0;
+
 /// Weight of the latest call in the mean duration: one part in this many.
 const MEAN_WEIGHT: f64 = 8.0;
+
+fn add_to_mean(mean: &mut f64, duration: Duration) {
+    let weight = if *mean == 0.0 { 1.0 } else { MEAN_WEIGHT };
+    *mean += (duration.as_secs_f64() - *mean) / weight;
+}
 
 /// How many calls a ward works on at a time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -127,7 +137,16 @@ struct Overload {
     seen_at: Duration,
     /// From this time on, it is no burst.
     lasting_from: Duration,
+    /// The share of the latest calls that have found no place.
+    waiting_share: f64,
     requests: Requests,
+}
+
+impl Overload {
+    /// After a burst, some calls wait now and then, which keeps the overload from ending. But most find a place.
+    fn is_lasting(&self, now: Duration) -> bool {
+        now >= self.lasting_from && self.waiting_share > 0.5
+    }
 }
 
 /// See the [module](self).
@@ -142,6 +161,7 @@ pub(crate) struct Admission<T> {
     inside: usize,
     waiting: WaitingCalls<(T, Ticket)>,
     routes: Routes,
+    latest_answers: LatestAnswers,
     overload: Option<Overload>,
     /// The user has set tenants or priorities. Those only work in our queue, so a slow answer counts like a lost one.
     has_order: bool,
@@ -161,6 +181,7 @@ impl<T> Admission<T> {
             inside: 0,
             waiting: WaitingCalls::new(),
             routes: Routes::default(),
+            latest_answers: LatestAnswers::default(),
             overload: None,
             has_order: false,
             arrivals: 0,
@@ -234,14 +255,15 @@ impl<T> Admission<T> {
         self.mean_duration * (self.waiting.len() + 1) as f64 / self.limit().unwrap_or(usize::MAX) as f64
     }
 
-    /// Whether a call that is admitted after so many seconds is likely to take longer than `timeout`. It needs twice the mean,
+    /// Whether a call that is admitted after so many seconds is likely to take longer than `timeout`. It needs twice its route's mean,
     /// because calls differ. But one that has most of its time left always gets its chance.
     ///
     /// A long queue absorbs a burst, but in a lasting overload it only delays all answers. Then only such calls wait.
-    fn is_too_late(&self, waited: f64, timeout: Duration) -> bool {
+    fn is_too_late(&mut self, route: u64, waited: f64, timeout: Duration) -> bool {
+        let mean = self.routes.get(route).mean_duration;
         let timeout = timeout.as_secs_f64();
-        let is_lasting = self.overload.as_ref().is_some_and(|it| self.now >= it.lasting_from);
-        waited > timeout / 8.0 && (is_lasting || waited + self.mean_duration * 2.0 > timeout)
+        let is_lasting = self.overload.as_ref().is_some_and(|it| it.is_lasting(self.now));
+        waited > timeout * SHORT_WAIT && (is_lasting || waited + mean * 2.0 > timeout)
     }
 
     /// A call has arrived. If it waits, others may have to leave: see [`Self::next`].
@@ -273,7 +295,12 @@ impl<T> Admission<T> {
             route.quick_at = self.now;
         }
         route.calls += 1;
-        if !is_overloaded && self.configured_limit().is_none() || self.has_room() {
+        let has_room = self.has_room();
+        if is_overloaded && let Some(overload) = &mut self.overload {
+            overload.waiting_share +=
+                (f64::from(u8::from(!has_room)) - overload.waiting_share) / LATEST_ARRIVALS;
+        }
+        if !is_overloaded && self.configured_limit().is_none() || has_room {
             return Arrival::Admitted(self.admit(ticket));
         }
 
@@ -292,7 +319,9 @@ impl<T> Admission<T> {
         let is_hopeless = is_overloaded
             && under_way.is_none()
             && Some(self.waiting.len()) >= self.limit()
-            && call.timeout.is_some_and(|timeout| self.is_too_late(self.expected_wait(), timeout));
+            && call
+                .timeout
+                .is_some_and(|timeout| self.is_too_late(call.route, self.expected_wait(), timeout));
         let is_last = self.waiting.is_last(position);
         ticket.would_be_limited = is_last && is_hopeless;
         if is_last && (is_hopeless && !self.observes || self.waiting.len() >= self.longest_queue()) {
@@ -357,7 +386,7 @@ impl<T> Admission<T> {
         let request = self.overload.as_mut().and_then(|it| it.requests.get(ticket.call.request));
         request.is_none_or(|it| !it.has_begun)
             && self.routes.get(ticket.call.route).is_overloaded
-            && self.is_too_late((self.now - ticket.arrived).as_secs_f64(), timeout)
+            && self.is_too_late(ticket.call.route, (self.now - ticket.arrived).as_secs_f64(), timeout)
     }
 
     /// Lets newer calls pass those whose callers are about to give up. A caller who stays gets its place back.
@@ -420,6 +449,7 @@ impl<T> Admission<T> {
         }
         let worked = self.now - ticket.admitted;
         if end == End::Answered {
+            self.latest_answers.add(self.now - ticket.arrived);
             self.totals.ended += 1;
             self.totals.worked += worked.as_secs_f64();
         }
@@ -432,8 +462,8 @@ impl<T> Admission<T> {
         if let Some(duration) = duration
             && (ticket.is_limited || self.configured_limit().is_some())
         {
-            let weight = if self.mean_duration == 0.0 { 1.0 } else { MEAN_WEIGHT };
-            self.mean_duration += (duration.as_secs_f64() - self.mean_duration) / weight;
+            add_to_mean(&mut self.mean_duration, duration);
+            add_to_mean(&mut self.routes.get(ticket.call.route).mean_duration, duration);
         }
         self.record(ticket, end);
     }
@@ -455,13 +485,14 @@ impl<T> Admission<T> {
         };
         route.judge(is_lost, self.overload.is_some());
         if end == End::Abandoned {
-            route.judge_start(self.now, took, self.totals.ended);
+            route.judge_start(self.now, took, self.totals.ended, self.latest_answers);
         }
         if (is_lost || end == End::Abandoned && self.overload.is_none()) && route.is_overloaded {
             let overload = self.overload.get_or_insert_with(|| Overload {
                 limit: AdaptiveLimit::new(took, self.totals.ended - ticket.answers),
                 seen_at: self.now,
                 lasting_from: route.quick_at + SHORT_BURST.max(took * LASTING_AFTER),
+                waiting_share: 1.0,
                 requests: Requests::default(),
             });
             overload.seen_at = self.now;

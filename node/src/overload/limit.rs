@@ -6,7 +6,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-const MIN_LIMIT: f64 = 4.0;
+const MIN_LIMIT: f64 = 2.0;
 /// The mean of fewer calls says little.
 const MIN_ROUND: f64 = 8.0;
 /// While the mean falls below this share from round to round, the ward is working off what it had accepted without a limit.

@@ -3,7 +3,7 @@
 //! Long calls alone are no overload: they may be long polls, or wait for an outside API. A route is overloaded if its calls
 //! take longer than they did, pile up, and are lost because callers give up or deadlines pass.
 //!
-//! A route that starts under overload has no better past. If its answers have come ever later until callers gave up, a limit is tried once.
+//! A route that starts under overload has no better past. If callers give up and no answer comes much sooner, a limit is tried once.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -49,6 +49,25 @@ impl Default for Start {
     }
 }
 
+/// How long the latest answers of a route or a ward took.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct LatestAnswers([Option<Duration>; 4]);
+
+impl LatestAnswers {
+    pub(super) fn add(&mut self, took: Duration) {
+        self.0.rotate_right(1);
+        self.0[0] = Some(took);
+    }
+
+    fn is_full(&self) -> bool {
+        self.0.iter().all(Option::is_some)
+    }
+
+    fn has_any_within(&self, time: Duration) -> bool {
+        self.0.iter().flatten().any(|took| *took <= time)
+    }
+}
+
 /// The calls of one HTTP route or gRPC method.
 #[derive(Debug, Default)]
 pub(super) struct Route {
@@ -58,8 +77,9 @@ pub(super) struct Route {
     usual_calls: f64,
     lost_share: f64,
     start: Start,
-    /// How long the latest answers took.
-    latest: [Duration; 4],
+    latest: LatestAnswers,
+    /// Its part of [`Admission::mean_duration`](super::admission::Admission::mean_duration).
+    pub(super) mean_duration: f64,
     /// When it has last been idle, or a call has taken no longer than usual.
     pub(super) quick_at: Duration,
     /// How long those callers have waited who gave up without a deadline.
@@ -71,8 +91,7 @@ impl Route {
     /// Counts an answer. The call had found `others` at its arrival. Returns whether it was slow.
     pub(super) fn answered(&mut self, now: Duration, took: Duration, others: usize) -> bool {
         self.queueing.answered(now, took);
-        self.latest.rotate_right(1);
-        self.latest[0] = took;
+        self.latest.add(took);
         if let Start::OnTrial { answers, .. } = &mut self.start {
             *answers = answers.saturating_add(1);
         }
@@ -93,8 +112,14 @@ impl Route {
         is_lost
     }
 
-    /// A caller has gone after a call `took` so long. All routes of the ward have had so many `answers`.
-    pub(super) fn judge_start(&mut self, now: Duration, took: Duration, answers: u64) {
+    /// A caller has gone after a call `took` so long. All routes of the ward have had so many `answers`, and these `of_ward` last.
+    pub(super) fn judge_start(
+        &mut self,
+        now: Duration,
+        took: Duration,
+        answers: u64,
+        of_ward: LatestAnswers,
+    ) {
         match self.start {
             // It has had a past to be compared with.
             Start::Unknown { .. } if self.is_overloaded => self.start = Start::Settled,
@@ -105,8 +130,9 @@ impl Route {
 
                 let is_often =
                     timeouts >= TIMEOUTS_FOR_TRIAL && timeouts as f64 > answers as f64 * LOST_SHARE;
-                // The events of long polls come at any time, or never.
-                let has_queue = self.latest.iter().all(|answer| *answer > took / 2);
+                // The events of long polls come at any time, and their ward answers other calls.
+                let latest = if self.latest.is_full() { self.latest } else { of_ward };
+                let has_queue = !latest.has_any_within(took / 2);
                 if is_often && has_queue && self.calls >= CALLS_FOR_TRIAL {
                     self.start = Start::OnTrial { until: now + took * TRIAL_TIMEOUTS, answers: 0 };
                     self.queueing = Queueing::default();
@@ -189,29 +215,40 @@ mod tests {
         assert!(!is_overloaded(2, 1, 2, false), "a burst of impatient callers at a server with room");
     }
 
-    /// A new route gives answers that take so many usual times. Then its callers give up after ten.
-    fn new_route(answers: &[u32]) -> Route {
+    /// A new route gives answers that take so many usual times, and then the `others` of its ward do. Then its callers give up after ten.
+    fn new_route(answers: &[u32], others: &[u32]) -> Route {
         let mut route = Route { calls: 50, ..Route::default() };
         for times in answers {
             route.answered(Duration::ZERO, USUAL * *times, 50);
         }
-        (0..20).for_each(|_| route.judge_start(Duration::ZERO, USUAL * 10, answers.len() as u64));
+
+        let mut of_ward = LatestAnswers::default();
+        answers.iter().chain(others).for_each(|times| of_ward.add(USUAL * *times));
+        let count = (answers.len() + others.len()) as u64;
+        (0..20).for_each(|_| route.judge_start(Duration::ZERO, USUAL * 10, count, of_ward));
         route
     }
 
     #[test]
     fn a_new_route_gets_a_limit_if_its_answers_came_ever_later_and_not_for_long_polls() {
-        assert!(new_route(&[2, 4, 6, 7, 8, 9]).is_overloaded);
-        assert!(!new_route(&[7, 2, 9, 4, 1, 8]).is_overloaded);
-        assert!(!new_route(&[]).is_overloaded);
+        assert!(new_route(&[2, 4, 6, 7, 8, 9], &[1]).is_overloaded);
+        assert!(!new_route(&[7, 2, 9, 4, 1, 8], &[]).is_overloaded);
+    }
+
+    #[test]
+    fn a_route_with_few_answers_gets_a_limit_unless_its_ward_answers_others_in_time() {
+        assert!(new_route(&[], &[]).is_overloaded);
+        assert!(new_route(&[9], &[8, 9]).is_overloaded);
+        assert!(!new_route(&[], &[1]).is_overloaded);
+        assert!(!new_route(&[9], &[1]).is_overloaded);
     }
 
     #[test]
     fn the_limit_of_a_new_route_stays_only_if_it_brings_many_answers() {
         for (answers, stays) in [(3, false), (200, true)] {
-            let mut route = new_route(&[6, 7, 8, 9]);
+            let mut route = new_route(&[6, 7, 8, 9], &[]);
             (0..answers).for_each(|_| _ = route.answered(USUAL, USUAL, 4));
-            route.judge_start(USUAL * 200, USUAL * 10, answers);
+            route.judge_start(USUAL * 200, USUAL * 10, answers, LatestAnswers::default());
             assert_eq!(route.is_overloaded, stays);
         }
     }

@@ -280,7 +280,35 @@ fn under_overload_the_calls_of_a_request_that_is_under_way_go_first() {
         let call = CallInfo { request: Some(uuid::Uuid::from_u128(request)), ..CallInfo::default() };
         admission.arrive(seconds(2.0), call, None, || request);
     }
-    assert_eq!(admitted_after(&mut admission, 2.01, &inside), [1, 1, 2, 2]);
+    assert_eq!(admitted_after(&mut admission, 2.01, &inside), [1, 1]);
+}
+
+#[test]
+fn an_overload_is_not_lasting_while_most_calls_find_a_place() {
+    for (calls_with_place, admitted) in [(0, 2), (100, 1)] {
+        let (mut admission, inside) = overloaded();
+        inside.iter().for_each(|ticket| admission.end(seconds(2.0), ticket, End::Other));
+        let call = CallInfo { timeout: Some(seconds(1.0)), ..CallInfo::default() };
+        let admit = |admission: &mut Admission<u128>| match admission.arrive(seconds(3.9), call, None, || 0) {
+            Arrival::Admitted(ticket) => ticket,
+            other => panic!("{other:?}"),
+        };
+        for _ in 0..calls_with_place {
+            let ticket = admit(&mut admission);
+            admission.end(seconds(3.9), &ticket, End::Other);
+        }
+
+        let inside = [admit(&mut admission), admit(&mut admission)];
+        for waiter in [1, 2] {
+            admission.arrive(seconds(3.9), call, None, || waiter);
+        }
+        admission.end(seconds(4.1), &inside[0], End::Other);
+        let next = std::iter::from_fn(|| admission.next()).find_map(|decision| match decision {
+            Decision::Admit(waiter, _) => Some(waiter),
+            Decision::Refuse(_) => None,
+        });
+        assert_eq!(next, Some(admitted));
+    }
 }
 
 #[test]
@@ -304,7 +332,7 @@ fn under_overload_a_thousand_calls_that_never_end_all_begin_before_their_wait_is
         admission.advance(seconds(f64::from(halves) / 2.0));
         while admission.next().is_some() {}
     }
-    assert_eq!(admission.inside(), 1_004);
+    assert_eq!(admission.inside(), 1_002);
 }
 
 #[test]

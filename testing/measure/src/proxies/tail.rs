@@ -244,7 +244,10 @@ impl Stage {
         let mut took = Vec::from_iter(times.iter().map(|(_, took)| *took));
         took.sort();
 
-        let settled = times.iter().filter(|(due, _)| *due >= begin + SETTLES_IN).map(|(_, took)| *took);
+        // When the load stops, calls that are still waiting are served late instead of refused. That is the end of a burst.
+        let last = times.iter().map(|(due, _)| *due).max().unwrap_or(begin);
+        let is_settled = |due: Instant| due >= begin + SETTLES_IN && due + DEADLINE < last;
+        let settled = times.iter().filter(|(due, _)| is_settled(*due)).map(|(_, took)| *took);
         let mut served = Vec::from_iter(settled.clone().filter(|took| *took < DEADLINE));
         served.sort();
         let p99 = served.get(served.len() * 99 / 100).unwrap_or(&DEADLINE);
@@ -345,7 +348,7 @@ pub(super) fn add_overload(field: &Field, rows: &[Played], report: &mut Report) 
     };
     report.tables.push(Table {
         name: format!("{}: lasting overload", field.name),
-        about: "The run with 125 % load, from 5 s after its start. About 80 % of the calls can succeed."
+        about: "The run with 125 % load, from 5 s after its start until 1 s before its end. About 80 % of the calls can succeed."
             .to_owned(),
         columns: vec!["successes in %".to_owned(), "their p99 in ms".to_owned()],
         baseline: String::new(),
