@@ -382,7 +382,8 @@ mod tests {
         let members = members(["a", "b", "c"].map(member));
         let links = order(&members, "/a.B/C");
         links[0].record(Instant::now(), 0, Sample::Unreachable);
-        let _busy = links[1].enter(Instant::now(), wardkeep_proto::load::Departure::Ended);
+        let _busy =
+            links[1].enter(Instant::now(), Duration::ZERO, wardkeep_proto::load::Departure::Ended, false);
         let last = links[0].peer.name.clone();
         for _ in 0..6 {
             let names = names(&members);

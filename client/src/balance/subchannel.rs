@@ -283,9 +283,19 @@ impl Subchannel {
         self.health.lock().occupancy.end_check(sent, is_answered && !self.is_node());
     }
 
-    pub(crate) fn enter(self: &Arc<Self>, now: Instant, departure: Departure) -> InFlight {
+    /// Counts an attempt. Another one of its call has been running for this `delay`.
+    pub(crate) fn enter(
+        self: &Arc<Self>,
+        now: Instant,
+        delay: Duration,
+        departure: Departure,
+        is_session: bool,
+    ) -> InFlight {
         let sent = self.wiring.since_created(now);
-        self.health.lock().occupancy.begin(sent);
+        let mut health = self.health.lock();
+        health.occupancy.begin_after(sent, delay);
+        health.occupancy.has_sessions |= is_session;
+        drop(health);
         InFlight { link: self.clone(), sent, departure }
     }
 }

@@ -209,7 +209,9 @@ impl RunningAttempt {
 
     async fn exchange(&self, context: &RequestContext, span: &Span) -> AttemptOutcome {
         let Self { call, link, progress, .. } = self;
-        let mut in_flight = link.enter(self.started, self.departure_of_loser());
+        let delay = if self.is_alone { Duration::ZERO } else { self.started - call.started };
+        let mut in_flight =
+            link.enter(self.started, delay, self.departure_of_loser(), call.rules.session.is_some());
         let request = || {
             let mut request = call.template.request(progress.clone());
             let headers = request.headers_mut();

@@ -25,6 +25,8 @@ const EARLY_QUEUE: f64 = 1.1;
 const EARLY_ANSWERS: u32 = 100;
 /// The number of calls in the moving average of the overlapping share.
 const OVERLAP_CALLS: u32 = 16;
+/// A method is idle if a smaller share of its calls overlap. At a half, a pool of two database connections is half busy.
+const IDLE_OVERLAP: f64 = 0.25;
 /// The wait for a hedge of a method without answers, while others have some. Such a rare method is often a long one.
 const NEW_METHOD_WAIT: Duration = Duration::from_secs(10);
 /// With fewer answers, the wait is a guess, and leaves half of the deadline to the hedge.
@@ -185,6 +187,11 @@ impl AttemptBudget {
     pub(crate) fn would_hedge_add_to_queue(&mut self, call: CallInfo) -> bool {
         let MethodRecord { hedges, slow_repeats, .. } = self.record(call);
         hedges.are_most_late() || !slow_repeats.allows(Repeat::Retry)
+    }
+
+    pub(crate) fn answered_unhedged(&mut self, call: CallInfo, took: Duration) {
+        let record = self.record(call);
+        record.hedges.answered_unhedged(took, record.overlapping < IDLE_OVERLAP);
     }
 
     pub(crate) fn hedge_sent(&mut self, call: CallInfo) {

@@ -1,8 +1,8 @@
 //! How long the calls of one method wait for a hedge. Pure.
 //!
 //! Times alone cannot tell a long request from one that hangs, but hedges can. The wait is `usual × exp(patience × spread)`, where
-//! `spread` is the standard deviation of the logarithms of the times. It begins far out in the tail. Each hedge that wins shortens it
-//! a lot, and each answer a little. One that loses lengthens it by the work that it has wasted.
+//! `spread` is the standard deviation of the logarithms of the times. It begins in the tail. Each hedge that wins shortens it a lot.
+//! One that loses lengthens it by the work that it has wasted, and a call that needed none shortens it by a small part of its work.
 //!
 //! So hedges come early where they help, and are rare where requests just differ in cost. There is no debt: a call that hangs outlasts any wait.
 
@@ -10,8 +10,8 @@ use std::time::Duration;
 
 // `cargo days` shows what a change to any of these does to help and harm.
 
-/// The patience before any hedge has ended. One in 4,000 log-normal times is longer.
-const FIRST_PATIENCE: f64 = 3.5;
+/// The patience before any hedge has ended. One in 1,000 log-normal times is longer.
+const FIRST_PATIENCE: f64 = 3.1;
 /// One in ten log-normal times is longer.
 const LEAST_PATIENCE: f64 = 1.3;
 /// Even times that are all alike have some jitter. And cached replies must not stretch the wait without end.
@@ -21,11 +21,13 @@ const MAX_SPREAD: f64 = 1.5;
 const USUAL_ANSWERS: f64 = 100.0;
 /// The number of calls in the moving average of the late share.
 const LATEST_CALLS: f64 = 12.0;
-/// Each answer shortens the wait by this share.
-const SHORTER_PER_ANSWER: f64 = 0.001;
-/// A lost hedge lengthens the wait by this share for each usual time that its call took. So fifty answers make up for one.
+/// A lost hedge lengthens the wait by this share for each usual time that its call took.
 const LONGER_PER_WASTE: f64 = 0.05;
-/// One lost hedge multiplies the wait by at most this.
+/// A call without a hedge shortens it by this share. So lost hedges waste about a hundredth of the work.
+const SHORTER_PER_WORK: f64 = 0.0005;
+/// A tenth, while calls hardly overlap. A lost hedge then delays no other call, and there are few calls to learn from.
+const SHORTER_PER_WORK_IF_IDLE: f64 = 0.005;
+/// One call changes the wait by at most this factor.
 const MAX_STEP: f64 = 3.0;
 
 #[derive(Clone, Debug)]
@@ -90,15 +92,26 @@ impl HedgeWait {
         let deviation = (log(took) - self.usual).min(self.spread() * 2.0);
         self.usual += deviation / self.answers;
         self.variance += (2.0 * deviation.min(0.0).powi(2) - self.variance) / self.answers;
-        if self.patience > LEAST_PATIENCE {
-            self.patience -= SHORTER_PER_ANSWER / self.spread();
+    }
+
+    /// The change of the patience for a call that `took` so long.
+    fn step(&self, took: Duration, share_per_usual_time: f64) -> f64 {
+        let usual_times = (log(took) - self.usual).exp();
+        (1.0 + usual_times * share_per_usual_time).min(MAX_STEP).ln() / self.spread()
+    }
+
+    /// A call was answered without a hedge. Long ones count more, so calls that hang for less than the wait soon get hedges.
+    pub(crate) fn answered_unhedged(&mut self, took: Duration, is_idle: bool) {
+        let share = if is_idle { SHORTER_PER_WORK_IF_IDLE } else { SHORTER_PER_WORK };
+        if self.patience > LEAST_PATIENCE && Some(took) < self.wait() && !self.are_most_late() {
+            self.patience -= self.step(took, share);
         }
     }
 
-    /// A call that `took` so long has failed while it waited for a hedge. The next such call gets one just in time, which shows whether they help.
+    /// A call that `took` so long has failed before a hedge could answer. The next such call gets one in time, which shows whether they help.
     pub(crate) fn came_too_late(&mut self, took: Duration) {
-        let just_in_time = (log(took * 3 / 4) - self.usual) / self.spread();
-        self.patience = self.patience.min(just_in_time.max(LEAST_PATIENCE));
+        let in_time = (log(took / 2) - self.usual) / self.spread();
+        self.patience = self.patience.min(in_time.max(LEAST_PATIENCE));
     }
 
     /// A hedge has won.
@@ -108,10 +121,11 @@ impl HedgeWait {
 
     /// A hedge that was due after this `wait` has lost, and its call `took` so long. Hedges that were sent together count as one.
     pub(crate) fn lengthen(&mut self, wait: Duration, took: Duration) {
-        let Some(usual) = self.time_at(0.0) else { return };
-        let step = (1.0 + took.div_duration_f64(usual) * LONGER_PER_WASTE).min(MAX_STEP);
+        if self.answers == 0.0 {
+            return;
+        }
         let when_sent = self.patience.min((log(wait) - self.usual) / self.spread());
-        self.patience = self.patience.max(when_sent + step.ln() / self.spread());
+        self.patience = self.patience.max(when_sent + self.step(took, LONGER_PER_WASTE));
     }
 }
 
@@ -142,6 +156,19 @@ mod tests {
         assert!((hedges.wait().unwrap().div_duration_f64(before) - 3.0).abs() < 0.01, "{hedges:?}");
         (0..3).for_each(|_| hedges.shorten());
         assert_eq!(hedges.wait(), hedges.late_after());
+    }
+
+    #[test]
+    fn calls_that_hang_for_less_than_the_wait_soon_outlast_it_unless_they_are_in_a_queue() {
+        for has_queue in [false, true] {
+            let mut hedges = after_usual_answers();
+            (0..5).for_each(|_| hedges.lengthen(hedges.wait().unwrap(), USUAL * 1_000));
+            (0..12).for_each(|_| hedges.count(has_queue));
+            let hang = hedges.wait().unwrap() / 2;
+
+            (0..2).for_each(|_| hedges.answered_unhedged(hang, true));
+            assert_eq!(hedges.wait().unwrap() > hang, has_queue, "{hedges:?}");
+        }
     }
 
     #[test]

@@ -374,7 +374,8 @@ impl Call {
         lease.ended(false);
         lease.count(|worked| match self.other_cause(fault) {
             Some(status) if status.code() == tonic::Code::DeadlineExceeded => Some(Outcome::Late(worked)),
-            None if *fault != Fault::Refused => Some(Outcome::Failed),
+            // A copy closes its port to finish its last calls. Its checks decide whether that lasts too long.
+            None if !matches!(fault, Fault::Refused | Fault::NotListening(_)) => Some(Outcome::Failed),
             _ => None,
         });
     }

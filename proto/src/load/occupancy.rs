@@ -35,7 +35,7 @@ pub enum Departure {
     Answered,
     /// It has failed or has been stopped, perhaps without a worker.
     Ended,
-    /// It was cancelled, and is likely to need as long again as it has had.
+    /// It was cancelled, and is likely to need twice the time that it has had, and as long as the attempt that it has followed.
     Abandoned,
 }
 
@@ -50,6 +50,8 @@ struct Open {
     sent: Duration,
     /// Those that were open then.
     others: usize,
+    /// For how long another attempt of the request had been running.
+    delay: Duration,
 }
 
 /// The requests that one server has from us.
@@ -57,6 +59,8 @@ struct Open {
 pub struct Occupancy {
     /// The number of workers, if the user has given it.
     pub declared: Option<usize>,
+    /// It has had a request of a sticky session.
+    pub has_sessions: bool,
     /// The earliest first.
     open: VecDeque<Open>,
     cancelled: Vec<Span>,
@@ -80,8 +84,13 @@ impl Occupancy {
 
     /// Counts a request.
     pub fn begin(&mut self, now: Duration) {
+        self.begin_after(now, Duration::ZERO);
+    }
+
+    /// Counts a request that another server has been working on for this `delay`. If that answers first, this one ends as much later.
+    pub fn begin_after(&mut self, now: Duration, delay: Duration) {
         self.check_proof(now);
-        let request = Open { sent: now, others: self.open.len() };
+        let request = Open { sent: now, others: self.open.len(), delay };
         self.open.insert(self.open.partition_point(|it| it.sent <= now), request);
     }
 
@@ -89,18 +98,19 @@ impl Occupancy {
     pub fn end(&mut self, now: Duration, sent: Duration, departure: Departure) {
         self.check_proof(now);
         let index = self.open.partition_point(|it| it.sent < sent);
-        let Some(Open { others, .. }) = self.open.remove(index) else { return };
+        let Some(Open { others, delay, .. }) = self.open.remove(index) else { return };
         match departure {
             Departure::Answered => self.answered(Span { sent, end: now }, others),
             Departure::Ended => {}
-            Departure::Abandoned => self.abandoned(now, sent),
+            Departure::Abandoned => self.abandoned(now, sent, delay),
         }
     }
 
-    fn abandoned(&mut self, now: Duration, sent: Duration) {
+    fn abandoned(&mut self, now: Duration, sent: Duration, delay: Duration) {
         self.cancelled.retain(|request| request.end > now);
         if self.cancelled.len() < MAX_CANCELLED {
-            self.cancelled.push(Span { sent, end: now + now.saturating_sub(sent).min(MEMORY) });
+            let left = now.saturating_sub(sent).max(delay);
+            self.cancelled.push(Span { sent, end: now + left.min(MEMORY) });
         }
     }
 
@@ -132,7 +142,8 @@ impl Occupancy {
     /// If the requests have taken all known workers, and the server may have more: the time after which to look for one.
     pub fn check_after(&self, now: Duration) -> Option<Duration> {
         let may_have_more = self.declared.is_none() && !self.workers.is_contradicted();
-        (may_have_more && self.room(now) == 0).then(|| doubling(CHECK_AGES, self.fruitless_checks))
+        (may_have_more && self.free_as_remembered(now) == 0)
+            .then(|| doubling(CHECK_AGES, self.fruitless_checks))
     }
 
     /// Returns whether to send a check now. [`Self::end_check`] has to follow it.
@@ -181,9 +192,17 @@ impl Occupancy {
         self.declared.unwrap_or(self.workers.proven()).saturating_sub(self.busy(now))
     }
 
-    /// The same with all that it has ever shown. Hedges go by this, because they are rare where proofs are.
-    pub fn room(&self, now: Duration) -> usize {
+    fn free_as_remembered(&self, now: Duration) -> usize {
         self.declared.unwrap_or(self.workers.remembered()).saturating_sub(self.busy(now))
+    }
+
+    /// The free workers for hedges. Those go by all that it has ever shown, because they are rare where proofs are.
+    pub fn room(&self, now: Duration) -> usize {
+        match self.free_as_remembered(now) {
+            // Its sessions cannot use a worker that stays free at another server.
+            1 if self.has_sessions => 0,
+            free => free,
+        }
     }
 
     /// How many usual requests a new one would find in front of it. `is_silent`: its latest health check has had no answer.
@@ -233,6 +252,21 @@ mod tests {
         server.begin(MS * 210);
         server.end(MS * 220, MS * 210, Departure::Answered);
         assert_eq!(server.free(MS * 220), 1);
+    }
+
+    #[test]
+    fn a_hedge_that_loses_at_once_keeps_its_worker_for_as_long_as_the_winner_has_needed() {
+        let mut server = Occupancy::default();
+        server.begin_after(MS * 900, MS * 900);
+        server.end(MS * 1_000, MS * 900, Departure::Abandoned);
+        assert_eq!([1_890, 1_910].map(|at| server.free(MS * at)), [0, 1]);
+    }
+
+    #[test]
+    fn a_hedge_does_not_take_the_last_worker_of_a_server_with_sessions() {
+        let room =
+            |workers, has_sessions| Occupancy { has_sessions, ..Occupancy::new(Some(workers)) }.room(MS);
+        assert_eq!([room(1, false), room(1, true), room(2, true)], [1, 0, 2]);
     }
 
     #[test]

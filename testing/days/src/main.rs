@@ -44,9 +44,9 @@ struct Args {
     /// The number of pairs.
     #[arg(long, default_value_t = 100)]
     days: usize,
-    /// The seed of the first day.
-    #[arg(long, default_value_t = 0)]
-    seed: u64,
+    /// The seed of the first day. With several, each is followed by so many days.
+    #[arg(long, value_delimiter = ',', default_value = "0")]
+    seed: Vec<u64>,
     /// What is compared with the control.
     #[arg(long, value_delimiter = ',', default_value = "up,proxy,client,hedged")]
     ways: Vec<Way>,
@@ -110,7 +110,10 @@ fn run(args: &Args) -> Result<bool> {
         Some(file) => {
             (0..).zip(args.replay.days(file)?).take(args.days).map(|(n, day)| Pair::of(n, day)).collect()
         }
-        None => (args.seed..).take(args.days).map(Pair::generate).collect::<Result<_>>()?,
+        None => {
+            let seeds = args.seed.iter().flat_map(|first| (*first..).take(args.days));
+            seeds.map(Pair::generate).collect::<Result<_>>()?
+        }
     };
     pairs.retain(|pair| pair.troubled.to_string().contains(&args.only));
     let played = play_all(&pairs, &args.ways)?;

@@ -71,6 +71,27 @@ fn two_quiet_copies_with_several_workers_hedge_the_attempts_that_hang() {
 }
 
 #[test]
+fn a_long_request_among_unlike_ones_gets_one_hedge_and_not_one_at_each_copy() {
+    let flows = [
+        flow(Route::Page, 90, [0, 300, 5]),
+        flow(Route::Page, 10, [100, 3_000, 12]),
+        flow(Route::Page, 1, [31_000, 0, 2_000]),
+        flow(Route::Page, 1, [34_000, 0, 5]),
+    ];
+    assert_harmless(day(4, Capacity::Unlimited, &flows), |it| it.extra_work < 1.0);
+}
+
+#[test]
+fn after_two_missed_deadlines_hedges_come_in_time() {
+    let mut day = day(2, Capacity::Unlimited, &[flow(Route::Page, 120, [0, 500, 100])]);
+    day.requests.iter_mut().for_each(|request| request.deadline = Some(MS * 300));
+    for (id, request) in (0..).zip(day.requests.iter_mut().skip(11).step_by(12)) {
+        request.order.hang = Some(Hang { id, lasts: MS * 10_000 });
+    }
+    assert_harmless(day, |it| it.missed <= 2 && it.missed_by_control == 10);
+}
+
+#[test]
 fn pages_that_wait_behind_several_reports_are_no_alarm() {
     let flows = [flow(Route::Page, 50, [0, 1_000, 10]), flow(Route::Report, 2, [30_100, 1, 40_000])];
     assert_harmless(day(1, Capacity::Workers(1), &flows), |it| it.alarm.is_none());
@@ -154,6 +175,15 @@ fn copies_that_exit_after_good_work_and_load_slowly_lose_nothing_and_are_no_alar
     let flows = [flow(Route::Page, 100, [0, 400, 10]), flow(Route::Write, 10, [50, 3_000, 4_000])];
     let habits = Habits { loads_for: MS * 6_000, recycles_after: Some(MS * 4_000), ..Habits::default() };
     assert_harmless(Day { habits, ..day(3, Capacity::Unlimited, &flows) }, |it| !it.is_worse());
+}
+
+#[test]
+fn a_copy_that_has_closed_its_port_to_finish_a_long_write_is_not_replaced() {
+    let seed = 626;
+    let mut day = Day::generate_quiet(seed, 2..4, 0.5..5.0);
+    habits::add(&mut day, seed);
+    let score = compare(seed, &with_deadlines(day, seed), Way::Up).unwrap();
+    assert!(!score.does_harm(), "{score}");
 }
 
 #[test]

@@ -103,6 +103,10 @@ impl<M: Clone + PartialEq> Race<M> {
         if best == Condition::Healthy && now < self.hedges.not_before {
             return Err(if now < delay { NotHedged::NotLate } else { NotHedged::NotHelping });
         }
+        // A long request must not take a worker at each member. Only hedges that keep winning earn a third attempt.
+        if best == Condition::Healthy && self.log.running.len() > 1 && self.hedges.not_before > delay {
+            return Err(NotHedged::NotHelping);
+        }
         let Some(needed) = self.choose_member_with_room(condition, room) else {
             self.hedges.is_urgent = best == Condition::Suspected;
             return Err(NotHedged::NoRoom);
@@ -174,10 +178,15 @@ impl<M: Clone + PartialEq> Race<M> {
             hedges.count(false);
         }
 
-        if self.hedges.adaptive.is_empty() {
-            // A wait beyond the patience of callers would never be corrected.
-            if winner.is_none() && self.hedges.is_late && now < self.hedges.not_before {
-                hedges.came_too_late(now);
+        // A wait beyond the patience of callers would never be corrected.
+        let late_after = hedges.late_after().max(self.rules.delay).unwrap_or_default();
+        let was_due_too_late =
+            self.hedges.not_before > late_after && now < self.hedges.not_before + late_after;
+        if winner.is_none() && was_due_too_late && self.hedges.is_late {
+            hedges.came_too_late(now);
+        } else if self.hedges.adaptive.is_empty() {
+            if winner.is_some() {
+                budget.answered_unhedged(self.rules.call, now);
             }
         } else if has_overtaken {
             // If the hedge itself took most of the time, the request is a long one, and the win was luck.

@@ -114,7 +114,11 @@ struct Rounds {
 impl<M: Clone + PartialEq> Race<M> {
     /// Creates the race for a call that may ask these members, in this order. Copies may go to the first
     /// `equals` of them.
-    pub(crate) fn new(rules: Rules, members: Vec<M>, equals: usize) -> Self {
+    pub(crate) fn new(mut rules: Rules, members: Vec<M>, equals: usize) -> Self {
+        // The adaptive delay of a new method is a guess, and may be longer than the deadline.
+        if rules.is_adaptive {
+            rules.delay = rules.delay.map(|delay| delay.min(rules.until / 2));
+        }
         Self {
             equals: equals.min(rules.targets).clamp(1, members.len().max(1)),
             rules,

@@ -34,8 +34,12 @@ enum Condition {
 }
 
 impl State {
+    fn attempt_of(&self, request: Uuid) -> Option<&CallInProgress> {
+        self.calls.values().find(|call| call.request.is_some_and(|(id, _)| id == request))
+    }
+
     fn works_on(&self, request: Uuid) -> bool {
-        self.calls.values().any(|call| call.request.is_some_and(|(id, _)| id == request))
+        self.attempt_of(request).is_some()
     }
 
     fn has_had(&self, request: Uuid) -> bool {
@@ -204,6 +208,9 @@ impl Copies {
             })?,
         };
         let method = (ready.len() > 1).then(|| path.into());
-        Some(Lease::new(self.clone(), worker.clone(), call, method, left, are_all_busy))
+        let first_sent = repeats
+            .and_then(|request| ready.iter().find_map(|it| Some(it.state().attempt_of(request)?.sent)));
+        let delay = call.sent.saturating_sub(first_sent.unwrap_or(call.sent));
+        Some(Lease::new(self.clone(), worker.clone(), call, method, left, are_all_busy, delay))
     }
 }

@@ -41,6 +41,7 @@ struct Trial {
 
 impl Lease {
     /// With a `method`, the call is compared with those of the other copies. `are_all_busy`: no copy that is well has a free worker.
+    /// Another copy has been working on its request for this `delay`.
     pub(super) fn new(
         copies: Arc<Copies>,
         worker: Arc<Worker>,
@@ -48,9 +49,11 @@ impl Lease {
         method: Option<Arc<str>>,
         left: Option<Duration>,
         are_all_busy: bool,
+        delay: Duration,
     ) -> Self {
         let begun = copies.origin + call.sent;
         let deadline = left.map(|left| begun + left);
+        let session = call.affinity.and_then(Affinity::session);
         let mut state = worker.state();
         let is_timed = !are_all_busy && state.occupancy.free(call.sent) > 0;
         let trial = method.map(|method| Trial {
@@ -60,12 +63,13 @@ impl Lease {
             answered: None,
             streams: call.streams,
             is_timed,
-            session: call.affinity.and_then(Affinity::session),
+            session,
         });
 
         state.total_calls += 1;
         state.last_call = Some(begun);
-        state.occupancy.begin(call.sent);
+        state.occupancy.begin_after(call.sent, delay);
+        state.occupancy.has_sessions |= session.is_some();
         let key = state.total_calls;
         state.calls.insert(key, call);
         drop(state);
