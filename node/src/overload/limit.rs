@@ -6,7 +6,8 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-const MIN_LIMIT: f64 = 2.0;
+/// With more, a server with two workers answers late. With fewer, the limit hardly grows, because it counts whole calls.
+const MIN_LIMIT: f64 = 3.0;
 /// The mean of fewer calls says little.
 const MIN_ROUND: f64 = 8.0;
 /// While the mean falls below this share from round to round, the ward is working off what it had accepted without a limit.

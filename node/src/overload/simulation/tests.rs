@@ -280,7 +280,7 @@ fn under_overload_the_calls_of_a_request_that_is_under_way_go_first() {
         let call = CallInfo { request: Some(uuid::Uuid::from_u128(request)), ..CallInfo::default() };
         admission.arrive(seconds(2.0), call, None, || request);
     }
-    assert_eq!(admitted_after(&mut admission, 2.01, &inside), [1, 1]);
+    assert_eq!(admitted_after(&mut admission, 2.01, &inside), [1, 1, 2]);
 }
 
 #[test]
@@ -298,7 +298,7 @@ fn an_overload_is_not_lasting_while_most_calls_find_a_place() {
             admission.end(seconds(3.9), &ticket, End::Other);
         }
 
-        let inside = [admit(&mut admission), admit(&mut admission)];
+        let inside = Vec::from_iter(inside.iter().map(|_| admit(&mut admission)));
         for waiter in [1, 2] {
             admission.arrive(seconds(3.9), call, None, || waiter);
         }
@@ -332,7 +332,7 @@ fn under_overload_a_thousand_calls_that_never_end_all_begin_before_their_wait_is
         admission.advance(seconds(f64::from(halves) / 2.0));
         while admission.next().is_some() {}
     }
-    assert_eq!(admission.inside(), 1_002);
+    assert_eq!(admission.inside(), 1_003);
 }
 
 #[test]
