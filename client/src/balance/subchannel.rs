@@ -135,6 +135,11 @@ impl Subchannel {
         self.translator.is_some() || pool.is_alive().await
     }
 
+    /// When it has last answered a call.
+    pub(crate) fn call_answered_at(&self) -> Instant {
+        self.wiring.created + self.health.lock().occupancy.answered_at()
+    }
+
     /// A channel for calls of our own. Each uses the connection that other calls use at that time.
     pub(crate) fn channel(self: &Arc<Self>) -> AnyChannel {
         if let Some(translator) = self.translator.clone() {

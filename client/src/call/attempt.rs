@@ -315,9 +315,10 @@ impl RunningAttempt {
     }
 
     /// How long a stream without a message waits for a frozen member. It may be in the queue of a server with one thread, so one that
-    /// cannot be repeated has as long as nginx gives it.
+    /// cannot move on to another member has as long as nginx gives it.
     pub(super) fn patience_at_start(&self) -> Duration {
-        if self.call.method.plan.repeatable() { Duration::ZERO } else { Duration::from_secs(60) }
+        let can_move_on = self.call.method.plan.repeatable() && (self.number as usize) < self.call.members;
+        if can_move_on { Duration::ZERO } else { Duration::from_secs(60) }
     }
 
     /// Completes if the member freezes while the call is known to be a stream. A unary call waits for its

@@ -129,6 +129,7 @@ pub(crate) fn call(
             template: Template { parts, payload },
             method: method.clone(),
             rules,
+            members: targets.links.len(),
             context: context.clone(),
             id,
             started,

@@ -33,6 +33,8 @@ pub(crate) struct Call {
     pub(crate) template: Template,
     pub(crate) method: Arc<Method>,
     pub(crate) rules: Rules,
+    /// The number of members that it may ask.
+    pub(crate) members: usize,
     /// Context of the call. Each attempt copies it, and sets its own `attempt` and perhaps an earlier
     /// deadline.
     pub(crate) context: Arc<RequestContext>,

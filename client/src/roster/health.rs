@@ -23,7 +23,7 @@ use crate::balance::{Condition, Subchannel};
 const INTERVAL: Duration = Duration::from_secs(1);
 /// How long a check may take while the member is not ready. Otherwise one with slow checks would never be.
 const UNREADY_TIMEOUT: Duration = Duration::from_secs(4);
-/// A member is frozen if it answers no check for this long, and then no new connection.
+/// A member is frozen if it answers neither a check nor a call for this long, and then no new connection.
 const FROZEN_AFTER: Duration = Duration::from_secs(8);
 /// For so long, a member that cannot be reached is checked more often.
 const RESTARTS_WITHIN: Duration = Duration::from_secs(5);
@@ -53,7 +53,8 @@ async fn follow_whole(roster: &Arc<Roster>, link: &Weak<Subchannel>) {
         if !is_silent && found != Health::Down {
             answered = Instant::now();
         } else if is_silent {
-            judge_silence(&link, answered).await;
+            // A server with one thread may answer one call after the other, and never get to a check.
+            judge_silence(&link, answered.max(link.call_answered_at())).await;
         }
         drop(link);
         // A process that has exited is mostly back in a moment, and a closed port is cheap to ask.

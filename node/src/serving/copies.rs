@@ -113,6 +113,8 @@ pub(super) struct State {
     pub(super) has_answered: bool,
     /// When the caller left of a call that may not be repeated. A server with one thread goes on with such a call.
     pub(super) abandoned_at: Option<Duration>,
+    /// See [`Occupancy::finished_at`]. It may be in the future.
+    pub(super) finished_at: Option<Instant>,
     pub(super) is_frozen: bool,
     pub(super) activity: Activity,
     /// It has looked frozen for long enough to be replaced, and is left running for its calls.

@@ -248,7 +248,7 @@ impl Call {
             let answer = tokio::select! {
                 biased;
                 answer = self.attempt(lease, &mut payload) => answer,
-                () = copies.until_stopped(&worker, &tried), if can_move => Err(Fault::Silent),
+                () = copies.until_stopped(&worker, &tried, self.sender_repeats), if can_move => Err(Fault::Silent),
                 () = until_stream_is_lost(worker.clone(), self.may_repeat), if streams => Err(Fault::Closed),
                 never = copies.look_for_worker(&worker), if self.may_repeat && !is_session => match never {},
             };

@@ -121,7 +121,9 @@ async fn rests(worker: &Worker, drain: Duration, is_wanted: impl Fn() -> bool) -
         let may_wait = worker.upstream.http.is_some() && !is_stopped;
         let is_waited_for = may_wait && worker.state().calls.values().any(|call| !call.streams);
         let has_rested = used.is_some() && std::mem::replace(&mut before, used) == used;
-        lasted = if has_rested && !is_waited_for { lasted + STEP } else { Duration::ZERO };
+        // A server with one thread may go from call to call, also to one that was cancelled, and never get to a handshake.
+        let is_at_work = !is_stopped && worker.state().finished_at.is_some_and(|at| at.elapsed() < STEP);
+        lasted = if has_rested && !is_waited_for && !is_at_work { lasted + STEP } else { Duration::ZERO };
         // A server with one thread looks the same while it waits for a call of its own.
         if lasted >= FROZEN_AFTER / 2 && worker.outgoing.excuse(FROZEN_AFTER) {
             lasted = Duration::ZERO;

@@ -87,7 +87,7 @@ impl Occupancy {
         self.begin_after(now, Duration::ZERO);
     }
 
-    /// Counts a request that another server has been working on for this `delay`. If that answers first, this one ends as much later.
+    /// Counts a request that another server has been working on for this `delay`. It may be a long one, which takes as long here.
     pub fn begin_after(&mut self, now: Duration, delay: Duration) {
         self.check_proof(now);
         let request = Open { sent: now, others: self.open.len(), delay };
@@ -178,6 +178,16 @@ impl Occupancy {
         !self.open.is_empty() || self.gaps > 0 && now < self.answered_at + CHECK_FOLLOWS
     }
 
+    /// When it has last answered a request.
+    pub fn answered_at(&self) -> Duration {
+        self.answered_at
+    }
+
+    /// When it has finished the requests that have ended, or is likely to finish those that were cancelled.
+    pub fn finished_at(&self) -> Duration {
+        self.cancelled.iter().map(|request| request.end).fold(self.answered_at, Duration::max)
+    }
+
     /// Whether it has a request for each declared worker.
     pub fn is_full(&self) -> bool {
         self.declared.is_some_and(|workers| self.open.len() >= workers)
@@ -212,7 +222,7 @@ impl Occupancy {
         if !is_silent && (self.gaps == 0 || self.free(now) > 0) {
             return busy;
         }
-        let silence = now.saturating_sub(self.answered_at.max(oldest.sent));
+        let silence = now.saturating_sub(self.answered_at.max(oldest.sent)) + oldest.delay;
         let missed = silence.div_duration_f64(self.gap.max(CLEARLY_APART));
         let stall = (missed - 2.0).max(0.0) * STALL_OF_AN_ANSWER;
         busy + if is_silent { stall } else { stall.min(MAX_STALL) }
@@ -267,6 +277,19 @@ mod tests {
         let room =
             |workers, has_sessions| Occupancy { has_sessions, ..Occupancy::new(Some(workers)) }.room(MS);
         assert_eq!([room(1, false), room(1, true), room(2, true)], [1, 0, 2]);
+    }
+
+    #[test]
+    fn a_hedge_weighs_at_once_as_much_as_its_first_attempt() {
+        let mut first = Occupancy::default();
+        first.begin(Duration::ZERO);
+        first.end(MS * 10, Duration::ZERO, Departure::Answered);
+        let mut second = first.clone();
+
+        first.begin(MS * 20);
+        second.begin_after(MS * 220, MS * 200);
+        assert!(second.load(MS * 220, false) > 2.0);
+        assert_eq!(second.load(MS * 220, false), first.load(MS * 220, false));
     }
 
     #[test]

@@ -48,6 +48,14 @@ fn assert_harmless(mut day: Day, holds: impl Fn(&Score) -> bool) {
     }
 }
 
+/// A generated day with its habits.
+fn assert_day_is_harmless(seed: u64, way: Way) {
+    let mut day = Day::generate(seed);
+    habits::add(&mut day, seed);
+    let score = compare(seed, &with_deadlines(day, seed), way).unwrap();
+    assert!(!score.does_harm(), "{score}");
+}
+
 #[test]
 fn a_long_report_is_not_hedged_onto_the_last_worker_and_is_no_alarm() {
     let flows = [flow(Route::Page, 80, [0, 333, 10]), flow(Route::Report, 1, [3_100, 0, 22_000])];
@@ -195,11 +203,24 @@ fn a_long_write_at_a_copy_with_one_thread_is_finished() {
 
 #[test]
 fn a_page_that_leaves_a_copy_with_a_long_write_is_no_alarm() {
-    let seed = 2_000_038;
-    let mut day = Day::generate(seed);
-    habits::add(&mut day, seed);
-    let score = compare(seed, &with_deadlines(day, seed), Way::Up).unwrap();
-    assert!(!score.does_harm(), "{score}");
+    assert_day_is_harmless(2_000_038, Way::Up);
+}
+
+#[test]
+fn a_copy_with_one_thread_is_not_restarted_while_it_works_on_a_cancelled_hedge() {
+    assert_day_is_harmless(1_431, Way::Up);
+}
+
+#[test]
+fn a_stream_waits_for_the_only_member_while_that_goes_from_one_long_call_to_the_next() {
+    assert_day_is_harmless(1_483, Way::Proxy);
+}
+
+#[test]
+fn a_long_report_at_a_copy_with_one_thread_is_not_begun_anew() {
+    let flows = [flow(Route::Page, 120, [0, 500, 10]), flow(Route::Report, 1, [2_100, 0, 30_000])];
+    let habits = Habits { has_one_thread: true, ..Habits::default() };
+    assert_harmless(Day { habits, ..day(5, Capacity::Workers(1), &flows) }, |it| !it.is_worse());
 }
 
 #[test]

@@ -117,9 +117,13 @@ impl Worker {
         hasher([key, self.id().into()]).finish()
     }
 
-    /// Whether it is known to do no work.
+    /// Whether it is known to do no work, or is given up.
     fn is_stopped(&self) -> bool {
-        self.group().is_some_and(ProcessStats::is_leader_stopped) || self.state().doubt.is_some()
+        if self.group().is_some_and(ProcessStats::is_leader_stopped) {
+            return true;
+        }
+        let state = self.state();
+        state.doubt.is_some() || state.is_given_up
     }
 }
 
@@ -137,7 +141,9 @@ impl Copies {
     }
 
     /// Completes if a signal has stopped this copy or it is given up, and another one that is not among `tried` is well.
-    pub(in crate::serving) async fn until_stopped(&self, worker: &Worker, tried: &[u64]) {
+    ///
+    /// A copy that is given up may be working on the call. A sender that `may_hedge` knows how long such calls take, and keeps this attempt.
+    pub(in crate::serving) async fn until_stopped(&self, worker: &Worker, tried: &[u64], may_hedge: bool) {
         let can_take_over = |other: &Arc<Worker>| {
             other.number != worker.number
                 && !tried.contains(&other.number)
@@ -146,8 +152,8 @@ impl Copies {
         loop {
             worker.stopped.notified().await;
             // If the call has silenced a second copy, it is just a long one.
-            let is_long_call = !tried.is_empty() && worker.state().is_given_up;
-            if !is_long_call && self.ready.borrow().iter().flatten().any(can_take_over) {
+            let stays = (may_hedge || !tried.is_empty()) && worker.state().is_given_up;
+            if !stays && self.ready.borrow().iter().flatten().any(can_take_over) {
                 return;
             }
         }

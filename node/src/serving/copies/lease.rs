@@ -134,6 +134,7 @@ impl Drop for Lease {
         let mut state = self.worker.state();
         let Some(call) = state.calls.remove(&self.key) else { return };
         state.occupancy.end(self.copies.now(), call.sent, self.departure);
+        state.finished_at = Some(self.copies.origin + state.occupancy.finished_at());
         match self.departure {
             Departure::Answered => {
                 state.has_answered = true;

@@ -1,6 +1,6 @@
 //! Finds out whether a copy has more workers than its calls have shown.
 
-use std::{convert::Infallible, future::pending, sync::Arc};
+use std::{convert::Infallible, future::pending, sync::Arc, time::Duration};
 
 use tokio::runtime::Handle;
 use tokio_util::task::AbortOnDropHandle;
@@ -15,16 +15,21 @@ impl Copies {
         let check_after = || worker.state().occupancy.check_after(self.now());
         check::until_due(check_after, || worker.state().occupancy.begin_check(self.now())).await;
 
-        let sent = self.now();
-        let asked = worker.clone();
-        // On the runtime of the call, so that their replies are seen in the right order.
-        let task = Handle::current().spawn(async move {
-            let is_answered = check::is_answered(|| Box::pin(ask(&asked))).await;
-            asked.state().occupancy.end_check(sent, is_answered);
-        });
-        worker.state().check = Some(AbortOnDropHandle::new(task));
+        start_check(worker, self.now());
         pending().await
     }
+}
+
+fn start_check(worker: &Arc<Worker>, sent: Duration) {
+    let asked = worker.clone();
+    // The lock keeps the check from ending, and another from following it, before its handle is stored.
+    let mut state = worker.state();
+    // On the runtime of the call, so that their replies are seen in the right order.
+    let task = Handle::current().spawn(async move {
+        let is_answered = check::is_answered(|| Box::pin(ask(&asked))).await;
+        asked.state().occupancy.end_check(sent, is_answered);
+    });
+    state.check = Some(AbortOnDropHandle::new(task));
 }
 
 async fn ask(worker: &Worker) -> bool {
