@@ -48,6 +48,8 @@ const MAX_METHODS: usize = 32;
 pub(crate) enum Sample {
     /// It answered after this time.
     Answered(Duration),
+    /// It answered a session. Those cannot avoid a queue, so their times would keep new sessions from a member that has had one.
+    AnsweredSession,
     /// It failed after this time.
     Failed(Duration),
     /// The attempt was cancelled after this time. The answer would have taken at least as long.
@@ -63,13 +65,17 @@ pub(crate) enum Sample {
 }
 
 impl Sample {
+    pub(crate) fn of_session(self) -> Self {
+        if matches!(self, Self::Answered(_)) { Self::AnsweredSession } else { self }
+    }
+
     fn took(self) -> Option<Duration> {
         use Sample::*;
         match self {
             Answered(took) | Failed(took) | AtLeast(took) | Overdue(took) | Expired(took) | Full(took) => {
                 Some(took)
             }
-            Unreachable => None,
+            AnsweredSession | Unreachable => None,
         }
     }
 }
@@ -186,7 +192,7 @@ impl MemberHealth {
             Sample::Failed(_) | Sample::Overdue(_) | Sample::Expired(_) | Sample::Full(_) => {
                 self.bad_sessions.counts(session)
             }
-            Sample::Answered(_) | Sample::AtLeast(_) | Sample::Unreachable => true,
+            Sample::Answered(_) | Sample::AnsweredSession | Sample::AtLeast(_) | Sample::Unreachable => true,
         }
     }
 
@@ -195,7 +201,7 @@ impl MemberHealth {
         let was_good = self.standing(now) == Standing::Good;
         self.heard_at = now;
         match sample {
-            Sample::Answered(_) => {
+            Sample::Answered(_) | Sample::AnsweredSession => {
                 if self.probation.take().is_some() {
                     self.slow_start_since = Some(now);
                     self.forget_latency(now);
@@ -551,5 +557,14 @@ mod tests {
         assert_eq!(member.look(asking).class, Class::Suspected);
         member.record(NOW, 0, Sample::Answered(MS));
         assert_eq!(member.look(asking).class, Class::Good);
+    }
+
+    #[test]
+    fn the_answer_to_a_session_ends_a_probation_but_is_not_timed() {
+        let mut member = MemberHealth::default();
+        member.record(NOW, 0, Sample::Unreachable);
+        member.record(NOW + MS, 0, Sample::Answered(Duration::ZERO).of_session());
+        assert_eq!(member.standing(NOW + MS), Standing::Good);
+        assert_eq!(member.known_mean(), None);
     }
 }

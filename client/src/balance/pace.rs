@@ -45,7 +45,7 @@ impl Pace {
                 let penalty = if self.has_just_failed(now) { took.max(PENALTY) } else { Duration::ZERO };
                 self.penalty = Some((penalty.as_secs_f64(), now + PENALTY_DURATION));
             }
-            Sample::Unreachable => {}
+            Sample::AnsweredSession | Sample::Unreachable => {}
         }
     }
 

@@ -198,6 +198,7 @@ impl RunningAttempt {
         let took = now.saturating_duration_since(self.started);
         if let Some(Record { sample, is_timed }) = record(took) {
             let session = self.call.rules.session;
+            let sample = if session.is_some() { sample.of_session() } else { sample };
             if session.is_none() || self.link.health.lock().is_evidence(sample, session) {
                 self.link.record(now, self.call.method.key, sample);
             }
