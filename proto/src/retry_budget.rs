@@ -77,6 +77,12 @@ impl RetryBudget {
         }
     }
 
+    /// No server has begun the probe that was paid for, so another one may be sent.
+    pub fn give_back_probe(&mut self) {
+        self.credit = self.credit.max(PROBE);
+        self.tokens = BURST.min(self.tokens + 1.0);
+    }
+
     /// A repeat has succeeded.
     pub fn repeat_succeeded(&mut self) {
         self.credit = (self.credit + 1.0).clamp(OPEN, FULL);

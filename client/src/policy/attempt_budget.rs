@@ -29,8 +29,6 @@ const OVERLAP_CALLS: u32 = 16;
 const IDLE_OVERLAP: f64 = 0.25;
 /// The wait for a hedge of a method without answers, while others have some. Such a rare method is often a long one.
 const NEW_METHOD_WAIT: Duration = Duration::from_secs(10);
-/// With fewer answers, the wait is a guess, and leaves half of the deadline to the hedge.
-const FEW_ANSWERS: u32 = 10;
 /// Methods that have a record of their own. Callers can make up names, so all further ones share one.
 const MAX_METHODS: usize = 1_024;
 
@@ -176,12 +174,10 @@ impl AttemptBudget {
         &mut self.record(call).hedges
     }
 
-    /// How long a call waits for a hedge, if it may take this long in all.
+    /// How long a call waits for a hedge, if it may take this long in all. A third of that is left to the hedge. With half, lost hedges keep an outage going.
     pub(crate) fn hedge_wait(&mut self, call: CallInfo, allowed: Duration) -> Duration {
         let first_wait = if self.has_answers { NEW_METHOD_WAIT } else { Duration::ZERO };
-        let record = self.record(call);
-        let wait = record.hedges.wait().unwrap_or(first_wait);
-        if record.answers < FEW_ANSWERS { wait.min(allowed / 2) } else { wait }
+        self.record(call).hedges.wait().unwrap_or(first_wait).min(allowed / 3 * 2)
     }
 
     pub(crate) fn would_hedge_add_to_queue(&mut self, call: CallInfo) -> bool {
@@ -194,11 +190,18 @@ impl AttemptBudget {
         record.hedges.answered_unhedged(took, record.overlapping < IDLE_OVERLAP);
     }
 
-    pub(crate) fn hedge_sent(&mut self, call: CallInfo) {
+    /// Returns whether it was paid for as a probe.
+    pub(crate) fn hedge_sent(&mut self, call: CallInfo) -> bool {
         let probes = &mut self.record(call).slow_repeats;
-        if !probes.is_open() {
+        let is_probe = !probes.is_open();
+        if is_probe {
             probes.take(Repeat::Retry);
         }
+        is_probe
+    }
+
+    pub(crate) fn probe_not_begun(&mut self, call: CallInfo) {
+        self.record(call).slow_repeats.give_back_probe();
     }
 
     pub(crate) fn hedge_helped(&mut self, call: CallInfo) {

@@ -14,6 +14,8 @@ use std::time::Duration;
 const FIRST_PATIENCE: f64 = 3.1;
 /// One in ten log-normal times is longer.
 const LEAST_PATIENCE: f64 = 1.3;
+/// A hedge that leaves only one worker free waits with so many times the patience.
+const SCARCE_ROOM_PATIENCE: f64 = 2.0;
 /// Even times that are all alike have some jitter. And cached replies must not stretch the wait without end.
 const MIN_SPREAD: f64 = 0.25;
 const MAX_SPREAD: f64 = 1.5;
@@ -71,6 +73,11 @@ impl HedgeWait {
     /// The time from which a call gets a hedge. `None` before the first answer.
     pub(crate) fn wait(&self) -> Option<Duration> {
         self.time_at(self.patience.max(LEAST_PATIENCE))
+    }
+
+    /// The time from which its hedge may take the last free worker but one.
+    pub(crate) fn wait_for_scarce_room(&self) -> Option<Duration> {
+        self.time_at(self.patience * SCARCE_ROOM_PATIENCE)
     }
 
     /// Whether most calls are late. That is a queue or an outage, and hedges would add to it.

@@ -81,9 +81,9 @@ impl Workers {
             self.usual += (log(took) - self.usual) / self.usual_answers;
             return;
         }
-        // If it was slow in its last part, too, a wait does not explain that.
+        // If it was slow in its last part, too, a wait does not explain that. A cheap request says nothing against one.
         let slowdown = (log(took) - self.usual).min(log(took) - log(last_part));
-        self.doubt += (slowdown.clamp(-MAX_SLOWDOWN, MAX_SLOWDOWN) - self.doubt) / DOUBT_ANSWERS;
+        self.doubt += (slowdown.clamp(0.0, MAX_SLOWDOWN) - self.doubt) / DOUBT_ANSWERS;
     }
 }
 
@@ -109,5 +109,16 @@ mod tests {
     fn a_worker_that_a_check_has_found_is_remembered_unless_overlapping_requests_wait() {
         assert_eq!(remembered(USUAL), 2);
         assert_eq!(remembered(USUAL * 2), 1);
+    }
+
+    #[test]
+    fn a_cheap_request_does_not_make_up_for_those_that_have_waited() {
+        let mut workers = Workers::default();
+        workers.check_overtook(1);
+        workers.answered(0, USUAL, USUAL);
+        for took in [USUAL * 4, USUAL / 4, USUAL * 4, USUAL / 4, USUAL * 4] {
+            workers.answered(1, took, USUAL / 8);
+        }
+        assert_eq!(workers.remembered(), 1);
     }
 }

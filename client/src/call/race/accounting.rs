@@ -11,6 +11,9 @@ use crate::{
     policy::{AttemptBudget, Failure},
 };
 
+/// No work is repeated in this last part of a deadline. A node's timer may be the first to end, and the call must not count twice for that.
+const LAST_PART: u32 = 50;
+
 /// What one call owes the retry budget.
 #[derive(Debug, Default)]
 pub(super) struct Account {
@@ -72,6 +75,10 @@ impl<M: Clone + PartialEq> Race<M> {
             budget.repeat_ended(call, now, failure, is_answer.then_some(took));
         }
         if is_answer {
+            return;
+        }
+        if now >= self.rules.until - self.rules.until / LAST_PART {
+            self.no_more_copies = true;
             return;
         }
         let failure = if matches!(outcome, Outcome::Cut { .. }) {

@@ -1,7 +1,7 @@
 //! Whether a late call gets a hedge, and which member gets it.
 //!
 //! With the adaptive delay, a hedge is due after its method's wait, and needs room: a free worker for itself, and another one for
-//! the next first attempt. A node knows its workers better than a client does, so it is told how many have to be free.
+//! the next first attempt, or two unless the call is very late. A node knows its workers better than a client does, so it is told how many have to be free.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use wardkeep_proto::v1::NotHedged;
 use super::{Decision, Race};
 use crate::{
     balance::{Condition, Room},
-    policy::AttemptBudget,
+    policy::{AttemptBudget, HedgeWait},
 };
 
 /// The hedges of one call.
@@ -22,6 +22,8 @@ pub(super) struct Hedges {
     refused: bool,
     /// The adaptive ones, each with the free workers that it needs at its member.
     adaptive: Vec<(u32, usize)>,
+    /// The latest of them was paid for as a probe.
+    is_probe: bool,
     /// The call has outlasted the adaptive delay.
     is_late: bool,
     /// The wait of its method, at the latest look.
@@ -84,52 +86,67 @@ impl<M: Clone + PartialEq> Race<M> {
         if !self.rules.is_adaptive || !budget.adapts() {
             return if is_rescue { Ok(()) } else { self.count_hedge(budget) };
         }
+
+        let call = self.rules.call;
+        let delay = self.rules.delay.max(budget.hedges_of(call).late_after()).unwrap_or_default();
+        self.hedges.not_before = budget.hedge_wait(call, self.rules.until).max(delay);
+        // Whatever is said of its member, that may only be working on this call, or finishing it before it exits.
+        if now < delay {
+            return Err(NotHedged::NotLate);
+        }
         // A probation may come from an outage that all members share. The directory knows better.
         if is_rescue && best == Condition::Unhealthy {
             return Ok(());
         }
-
-        let call = self.rules.call;
-        let delay = self.rules.delay.max(budget.hedges_of(call).late_after()).unwrap_or_default();
-        if now >= delay && !self.hedges.is_late {
-            self.hedges.is_late = true;
+        if !std::mem::replace(&mut self.hedges.is_late, true) {
             budget.call_is_late(call);
         }
-        self.hedges.not_before = budget.hedge_wait(call, self.rules.until).max(delay);
         // A hedge that only jumps a queue leaves its work in it.
         if best != Condition::Suspected && budget.would_hedge_add_to_queue(call) {
             return Err(NotHedged::Busy);
         }
         if best == Condition::Healthy && now < self.hedges.not_before {
-            return Err(if now < delay { NotHedged::NotLate } else { NotHedged::NotHelping });
+            return Err(NotHedged::NotHelping);
         }
         // A long request must not take a worker at each member. Only hedges that keep winning earn a third attempt.
         if best == Condition::Healthy && self.log.running.len() > 1 && self.hedges.not_before > delay {
             return Err(NotHedged::NotHelping);
         }
-        let Some(needed) = self.choose_member_with_room(condition, room) else {
+        // The hedge of a long request keeps its worker for long. So the last but one is only for calls that are very late.
+        let is_early =
+            best == Condition::Healthy && Some(now) < budget.hedges_of(call).wait_for_scarce_room();
+        let spare = if is_early { 2 } else { 1 };
+        let Some(needed) = self.choose_member_with_room(spare, condition, room) else {
             self.hedges.is_urgent = best == Condition::Suspected;
             return Err(NotHedged::NoRoom);
         };
 
         if !self.rules.observes {
-            budget.hedge_sent(call);
+            self.hedges.is_probe = budget.hedge_sent(call);
             self.hedges.adaptive.push((self.log.started + 1, needed));
         }
         Ok(())
     }
 
-    /// Gives the next attempt to a member that has room for a hedge, or may have. Returns the free workers that it needs there.
+    /// Gives the next attempt to a member that has room for a hedge, or may have. So many `spare` workers have to stay free in all.
+    /// Returns the free workers that it needs there.
     fn choose_member_with_room(
         &mut self,
+        spare: usize,
         condition: impl Fn(&M) -> Condition,
         room: impl Fn(&M) -> Room,
     ) -> Option<usize> {
+        // A member may be in the list more than once. One of these may be the one that gets the hedge.
+        let mut with_room = Vec::new();
+        for member in &self.members {
+            let counts = with_room.len() <= spare && !with_room.contains(&member);
+            if counts && condition(member) != Condition::Unhealthy && room(member).free > 0 {
+                with_room.push(member);
+            }
+        }
         let needed_at = |member: &M| {
-            let is_spare = |other: &M| {
-                other != member && condition(other) != Condition::Unhealthy && room(other).free > 0
-            };
-            if self.members.iter().any(is_spare) { 1 } else { 2 }
+            let others = with_room.iter().filter(|other| **other != member);
+            1 + spare.saturating_sub(others.map(|other| room(other).free).sum())
         };
         let is_equal = |member: &M| self.members.iter().take(self.equals).any(|equal| equal == member);
 
@@ -145,7 +162,10 @@ impl<M: Clone + PartialEq> Race<M> {
     }
 
     /// A node has had no room for this hedge. It has cost nothing, and the node may be asked again.
-    pub(super) fn no_room(&mut self, now: Duration, attempt: u32) -> Decision {
+    pub(super) fn no_room(&mut self, now: Duration, attempt: u32, budget: &mut AttemptBudget) -> Decision {
+        if std::mem::take(&mut self.hedges.is_probe) {
+            budget.probe_not_begun(self.rules.call);
+        }
         self.log.running.retain(|other| *other != attempt);
         self.hedges.adaptive.retain(|(hedge, _)| *hedge != attempt);
         self.release(&[attempt]);
@@ -179,10 +199,7 @@ impl<M: Clone + PartialEq> Race<M> {
         }
 
         // A wait beyond the patience of callers would never be corrected.
-        let late_after = hedges.late_after().max(self.rules.delay).unwrap_or_default();
-        let was_due_too_late =
-            self.hedges.not_before > late_after && now < self.hedges.not_before + late_after;
-        if winner.is_none() && was_due_too_late && self.hedges.is_late {
+        if winner.is_none() && self.was_hedge_due_too_late(now, hedges) {
             hedges.came_too_late(now);
         } else if self.hedges.adaptive.is_empty() {
             if winner.is_some() {
@@ -200,6 +217,13 @@ impl<M: Clone + PartialEq> Race<M> {
                 budget.hedge_failed(self.rules.call, now);
             }
         }
+    }
+
+    /// Whether the method's wait has left a hedge too little time to answer by `now`.
+    fn was_hedge_due_too_late(&self, now: Duration, wait: &HedgeWait) -> bool {
+        let late_after = wait.late_after().max(self.rules.delay).unwrap_or_default();
+        let due = self.hedges.not_before;
+        self.hedges.is_late && due > late_after && now < due + late_after
     }
 
     fn count_hedge(&mut self, budget: &mut AttemptBudget) -> Result<(), NotHedged> {

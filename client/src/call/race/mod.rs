@@ -220,7 +220,7 @@ impl<M: Clone + PartialEq> Race<M> {
                 }
                 decision
             }
-            Event::NoRoom(attempt) => self.no_room(now, attempt),
+            Event::NoRoom(attempt) => self.no_room(now, attempt, budget),
             Event::Suspicion => self.suspicion(now, condition),
         };
         self.account_for_decision(now, &decision, budget);

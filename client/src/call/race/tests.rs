@@ -421,10 +421,57 @@ fn late_call(first: Condition, members: usize, budget: &mut AttemptBudget) -> (D
 #[test]
 fn a_call_at_a_suspected_member_needs_room_but_no_wait() {
     let mut budget = AttemptBudget::new(HedgingLimits::default(), None);
-    budget.call_answered(hedged(2).call, STEP * 100);
-    assert_eq!(late_call(Condition::Healthy, 3, &mut budget).0, Wait);
+    budget.call_answered(hedged(2).call, STEP * 40);
+    assert_eq!(late_call(Condition::Healthy, 4, &mut budget).0, Wait);
     assert_eq!(late_call(Condition::Suspected, 2, &mut budget).0, Wait);
     assert_eq!(late_call(Condition::Suspected, 3, &mut budget).0, Start(1));
+}
+
+/// A budget whose method has had many answers after so many steps.
+fn usually(steps: u32) -> AttemptBudget {
+    let mut budget = AttemptBudget::new(HedgingLimits::default(), None);
+    (0..50).for_each(|_| budget.call_answered(hedged(2).call, STEP * steps));
+    budget
+}
+
+#[test]
+fn a_call_that_is_not_late_gets_no_hedge_whatever_is_said_of_its_member() {
+    for first in [Condition::Suspected, Condition::OnProbation, Condition::Unhealthy] {
+        assert_eq!(late_call(first, 4, &mut usually(200)).0, Wait, "{first:?}");
+        assert_eq!(late_call(first, 4, &mut usually(120)).0, Start(1), "{first:?}");
+    }
+}
+
+#[test]
+fn only_a_very_late_call_gets_the_last_free_worker_but_one() {
+    assert_eq!(late_call(Condition::Healthy, 4, &mut usually(70)).0, Start(1));
+    assert_eq!(late_call(Condition::Healthy, 3, &mut usually(70)).0, Wait);
+    assert_eq!(late_call(Condition::Healthy, 3, &mut usually(30)).0, Start(1));
+}
+
+#[test]
+fn a_probe_that_finds_no_room_is_not_spent() {
+    let call = hedged(2).call;
+    let mut budget = usually(1);
+    (0..2).for_each(|_| budget.hedge_failed(call, STEP));
+    let (_, mut race) = late_call(Condition::Healthy, 4, &mut budget);
+    assert!(budget.would_hedge_add_to_queue(call));
+
+    race.no_room(STEP * 200, 2, &mut budget);
+    assert!(!budget.would_hedge_add_to_queue(call));
+}
+
+#[test]
+fn an_attempt_that_fails_at_its_deadline_is_not_repeated() {
+    for (steps, decision) in [(90, Start(1)), (99, Deliver(1))] {
+        let mut race = race(Rules { until: STEP * 100, ..hedged(2) }, 2);
+        race.begin();
+        let event = Event::Ended(1, refused(Code::Unavailable));
+        let is_well = |_: &usize| Condition::Healthy;
+        let decided =
+            race.step(STEP * steps, event, &mut usually(1), &Stats::default(), is_well, |_| Room::default());
+        assert_eq!(decided, decision);
+    }
 }
 
 #[test]
