@@ -180,10 +180,10 @@ impl MemberHealth {
         self.is_silent = is_silent;
     }
 
-    /// Whether sessions stay with it. A suspicion is not enough to log users out.
+    /// Whether sessions stay with it. A suspicion is not enough to log users out, and neither is slowness.
     pub(crate) fn keeps_sessions(&self, now: Duration) -> bool {
         let is_long_silent = self.is_silent && now.saturating_sub(self.silent_since) > MAX_SILENCE;
-        self.probation.is_none_or(|probation| probation.until <= now) && !is_long_silent
+        self.probation.is_none_or(|it| it.until <= now || it.fault == Fault::Slow) && !is_long_silent
     }
 
     /// Whether an attempt of a call in this session says something about the member, and not only about one user.
@@ -566,5 +566,15 @@ mod tests {
         member.record(NOW + MS, 0, Sample::Answered(Duration::ZERO).of_session());
         assert_eq!(member.standing(NOW + MS), Standing::Good);
         assert_eq!(member.known_mean(), None);
+    }
+
+    #[test]
+    fn sessions_leave_a_member_that_fails_but_not_one_that_is_slow() {
+        for (sample, keeps_sessions) in [(Sample::Overdue(MS), true), (Sample::Failed(MS), false)] {
+            let mut member = MemberHealth::default();
+            (0..FAILURE_LIMIT).for_each(|_| _ = member.record(NOW, 0, sample));
+            assert_eq!(member.standing(NOW), Standing::Probation);
+            assert_eq!(member.keeps_sessions(NOW), keeps_sessions);
+        }
     }
 }
