@@ -36,7 +36,7 @@ use wardkeep_steward::Siblings;
 
 pub(super) use self::lease::Lease;
 use super::{
-    avoidance::Avoidance,
+    avoidance::{Avoidance, Tests},
     offer::Offer,
     pages::Pages,
     upstream::{Fault, Known, Upstream},
@@ -137,6 +137,9 @@ pub(super) struct State {
     pub(super) lends_assets: bool,
     /// Set while it does worse than the others.
     pub(super) avoidance: Option<Avoidance>,
+    tests: Tests,
+    /// The latest request that another copy has answered in far less time, while this one had it.
+    overtaken: Option<Uuid>,
     /// The [ID](Worker::id) of the copy that it has replaced. It gets the sessions of that one.
     pub(super) predecessor: Option<u32>,
     bad_sessions: BadSessions,
@@ -159,6 +162,12 @@ impl State {
     /// Whether a kill might destroy work: a caller waits for a single reply, or a call may not be repeated.
     pub(super) fn has_work(&self) -> bool {
         self.abandoned_at.is_some() || self.calls.values().any(|call| !call.streams || call.request.is_none())
+    }
+
+    /// How long a loser may take. It may be waiting behind a long write, which nobody hedges.
+    fn fair_time(&self) -> Duration {
+        let has_write = self.calls.values().any(|call| !call.streams && call.request.is_none());
+        self.results.fair_time().max(if has_write { affinity::MAX_SILENCE } else { Duration::ZERO })
     }
 
     pub(super) fn has_just_failed(&self) -> bool {
@@ -440,7 +449,7 @@ impl Copies {
         let describe = |worker: &Arc<Worker>| {
             let mut state = worker.state();
             let (name, avoided) = (worker.name(), state.avoidance.is_some());
-            let unanswered_for = worker.outgoing.unanswered_for(state.results.fair_time()).map(duration);
+            let unanswered_for = worker.outgoing.unanswered_for(state.fair_time()).map(duration);
             v1::CallResults {
                 name,
                 avoided,

@@ -202,7 +202,8 @@ impl Occupancy {
         self.declared.unwrap_or(self.workers.proven()).saturating_sub(self.busy(now))
     }
 
-    fn free_as_remembered(&self, now: Duration) -> usize {
+    /// The free workers among those that are declared, or that it has ever shown.
+    pub fn free_as_remembered(&self, now: Duration) -> usize {
         self.declared.unwrap_or(self.workers.remembered()).saturating_sub(self.busy(now))
     }
 

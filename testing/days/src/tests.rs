@@ -217,6 +217,17 @@ fn a_stream_waits_for_the_only_member_while_that_goes_from_one_long_call_to_the_
 }
 
 #[test]
+fn a_slow_copy_is_avoided_although_long_polls_are_open() {
+    let flows = [flow(Route::Page, 150, [0, 400, 10]), flow(Route::Poll, 30, [100, 2_000, 20_000])];
+    let trouble = Some(Trouble::Slow { from: MS * 10_000, times: 30 });
+    let day = Day { trouble, ..day(2, Capacity::Unlimited, &flows) };
+    let replies = Way::Up.play(&day).unwrap().replies;
+    let pages = day.requests.iter().zip(&replies).filter(|(it, _)| it.order.route == Route::Page);
+    let slow = pages.filter(|(_, reply)| reply.took > MS * 150).count();
+    assert!(slow <= 5, "{slow} pages were slow");
+}
+
+#[test]
 fn a_long_report_at_a_copy_with_one_thread_is_not_begun_anew() {
     let flows = [flow(Route::Page, 120, [0, 500, 10]), flow(Route::Report, 1, [2_100, 0, 30_000])];
     let habits = Habits { has_one_thread: true, ..Habits::default() };

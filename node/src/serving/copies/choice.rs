@@ -6,7 +6,11 @@ use uuid::Uuid;
 use wardkeep_proto::affinity::{Affinity, MAX_SILENCE, is_crowded};
 
 use super::{CallInProgress, Copies, Lease, State, Worker};
-use crate::{fatal_requests::hasher, process::ProcessStats, serving::upstream::Fault};
+use crate::{
+    fatal_requests::hasher,
+    process::ProcessStats,
+    serving::{avoidance::Tests, upstream::Fault},
+};
 
 /// A copy keeps its sessions while its checks have failed for less than this. One failed check logs nobody out.
 const FAILED_CHECKS_FOR: Duration = Duration::from_secs(2);
@@ -40,6 +44,10 @@ impl State {
 
     fn works_on(&self, request: Uuid) -> bool {
         self.attempt_of(request).is_some()
+    }
+
+    fn is_tested_by(&self, request: Uuid) -> bool {
+        self.attempt_of(request).is_some_and(|call| self.tests.latest == Some(call.sent))
     }
 
     fn has_had(&self, request: Uuid) -> bool {
@@ -103,7 +111,7 @@ impl State {
     }
 
     fn free_workers(&self, now: Duration) -> usize {
-        if self.is_well(now) { self.occupancy.free(now) } else { 0 }
+        if self.is_well(now) { self.occupancy.free_as_remembered(now) } else { 0 }
     }
 
     fn room(&self, now: Duration) -> usize {
@@ -134,10 +142,23 @@ impl Copies {
         let ready = self.ready.borrow().clone().unwrap_or_default();
         let (own, others): (Vec<_>, Vec<_>) = ready.iter().partition(|it| it.state().works_on(request));
         let free = |copies: &[&Arc<Worker>]| copies.iter().map(|it| it.state().room(now)).sum::<usize>();
-        if free(&others) > 0 && free(&others) + free(&own) >= workers {
+        // A call that tests a copy would otherwise have had that worker.
+        let is_test = own.iter().any(|worker| worker.state().is_tested_by(request));
+        if free(&others) > 0 && (is_test || free(&others) + free(&own) >= workers) {
             return true;
         }
         !own.is_empty() && !others.is_empty() && own.iter().all(|worker| worker.is_stopped())
+    }
+
+    /// A copy has answered a request in this time. Marks the attempts of it that have taken far longer at other copies.
+    pub(super) fn mark_overtaken(&self, request: Uuid, took: Duration) {
+        let now = self.now();
+        for worker in self.ready.borrow().iter().flatten() {
+            let mut state = worker.state();
+            if state.attempt_of(request).is_some_and(|call| call.sent + took * 2 < now) {
+                state.overtaken = Some(request);
+            }
+        }
     }
 
     /// Completes if a signal has stopped this copy or it is given up, and another one that is not among `tried` is well.
@@ -174,8 +195,8 @@ impl Copies {
         let (last, first) = ready.split_at(turn.checked_rem(ready.len())?);
         let untried = first.iter().chain(last).filter(|worker| !tried.contains(&worker.number));
         let repeats = call.request.filter(|(_, attempt)| *attempt > 1).map(|(request, _)| request);
-        // However few calls there are, most go to the others.
-        let may_test = repeats.is_none() && turn.is_multiple_of(2 * ready.len() + 1);
+        let number = *turn;
+        let may_test = |state: &State| repeats.is_none() && state.tests.is_turn(number, ready.len());
         *turn = turn.wrapping_add(1);
 
         let are_all_busy = ready.iter().all(|worker| worker.state().free_workers(call.sent) == 0);
@@ -184,7 +205,7 @@ impl Copies {
                 let state = worker.state();
                 let load = (state.occupancy.load(call.sent, state.is_silent()) * 100.0) as u64;
                 let helps_out = are_all_busy && state.avoidance.is_some_and(|it| it.helps_out);
-                let condition = match state.condition(call.sent, repeats, may_test) {
+                let condition = match state.condition(call.sent, repeats, may_test(&state)) {
                     Condition::Avoided if helps_out => Condition::Well,
                     condition => condition,
                 };
@@ -198,7 +219,7 @@ impl Copies {
                         state.occupancy.is_full() || is_crowded(state.calls.len(), all, ready.len());
                     (
                         state.offers(path),
-                        state.condition(call.sent, repeats, may_test),
+                        state.condition(call.sent, repeats, may_test(&state)),
                         is_busy,
                         worker.rank(key),
                     )
@@ -209,10 +230,18 @@ impl Copies {
                 let home = home.map(|home| home.copy);
                 let is_home = home == Some(worker.id());
                 let has_inherited = home.is_some() && home == state.predecessor;
-                let condition = state.condition_for_session(call.sent, may_test && home.is_none());
+                let condition = state.condition_for_session(call.sent, may_test(&state) && home.is_none());
                 (condition, !is_home, !has_inherited, worker.rank(key))
             })?,
         };
+        let mut state = worker.state();
+        if state.avoidance.is_none() {
+            state.tests = Tests::default();
+        } else if state.condition(call.sent, repeats, may_test(&state)) == Condition::DueForTest {
+            state.tests.count(call.sent);
+        }
+        drop(state);
+
         let method = (ready.len() > 1).then(|| path.into());
         let first_sent = repeats
             .and_then(|request| ready.iter().find_map(|it| Some(it.state().attempt_of(request)?.sent)));

@@ -3,6 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use tokio::time::Instant;
+use uuid::Uuid;
 use wardkeep_proto::{affinity::Affinity, load::Departure};
 
 use super::{CallInProgress, Copies, Worker};
@@ -37,6 +38,8 @@ struct Trial {
     /// have waited behind a long request, or for a database that a burst keeps busy.
     is_timed: bool,
     session: Option<u64>,
+    /// See [`CallInProgress::request`].
+    request: Option<(Uuid, u32)>,
 }
 
 impl Lease {
@@ -55,7 +58,7 @@ impl Lease {
         let deadline = left.map(|left| begun + left);
         let session = call.affinity.and_then(Affinity::session);
         let mut state = worker.state();
-        let is_timed = !are_all_busy && state.occupancy.free(call.sent) > 0;
+        let is_timed = !are_all_busy && state.occupancy.free_as_remembered(call.sent) > 0;
         let trial = method.map(|method| Trial {
             method,
             begun,
@@ -64,6 +67,7 @@ impl Lease {
             streams: call.streams,
             is_timed,
             session,
+            request: call.request,
         });
 
         state.total_calls += 1;
@@ -93,7 +97,8 @@ impl Lease {
 
     /// Counts the call. `outcome` gets the time that the copy has worked on it.
     pub(in crate::serving) fn count(&mut self, outcome: impl FnOnce(Duration) -> Option<Outcome>) {
-        let Some(Trial { method, begun, answered, streams, is_timed, session, .. }) = self.trial.take()
+        let Some(Trial { method, begun, answered, streams, is_timed, session, request, .. }) =
+            self.trial.take()
         else {
             return;
         };
@@ -102,10 +107,16 @@ impl Lease {
         let Some(outcome) = outcome(worked).filter(says_something) else { return };
         let took = answered.unwrap_or(worked);
         let outcome = self.worker.state().results.add(outcome, took);
+        if let (Outcome::Answered, Some((request, 2..))) = (outcome, request) {
+            self.copies.mark_overtaken(request, took);
+        }
         let may_count_against_it = outcome != Outcome::Answered || took >= MIN_FAIR_TIME;
         if may_count_against_it && self.worker.outgoing.had_trouble(begun) {
             return;
         }
+        // A hedge ends a call before its own time could show that it is slow.
+        let is_overtaken = request.is_some_and(|(id, _)| self.worker.state().overtaken == Some(id));
+        let took = if is_overtaken && answered.is_none() { Duration::MAX } else { took };
         let now = self.copies.now();
         let mut siblings = self.copies.siblings.lock();
         let is_bad = outcome == Outcome::Failed || is_timed && siblings.is_slow(&method, took);
