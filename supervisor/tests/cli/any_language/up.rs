@@ -323,6 +323,10 @@ async fn an_upgrade_waits_for_the_job_that_runs_and_holds_back_the_next() {
         let (_up, client) = folder.up(&format!("-- {} -B worker.py unix:{{socket}}", folder.python)).await;
         let before = client.ask("").await.pid;
         folder.site.write("jobs", &"{\"text\": \"note runs sleep 2\"}\n".repeat(3));
+        // The supervisor hears of the service a moment after its node has called it ready.
+        while folder.run("call test.Work/Do {}").await.0 != 0 {
+            sleep(Duration::from_millis(20)).await;
+        }
         folder.ok("job limit test.Work --concurrency 1").await;
         folder.ok("job add test.Work/Once --each jobs").await;
         until(|| !folder.site.lines("runs").is_empty()).await;
