@@ -8,5 +8,6 @@ pub mod days;
 pub mod markers;
 pub mod page;
 pub mod proxies;
+mod readme;
 pub mod report;
 mod summary;

@@ -1,13 +1,15 @@
-//! Writes `docs/benchmarks.md` from the results, and a page with the tables of each subject.
+//! Writes `docs/benchmarks.md` from the results, a page with the tables of each subject, and the figures of the README.
 
-use std::{fmt::Write as _, fs};
+use std::{fmt::Write as _, fs, io};
 
 use crate::{
+    readme,
     report::{self, Report, Spread, Table},
     summary,
 };
 
 const PAGE: &str = "docs/benchmarks.md";
+const README: &str = "README.md";
 
 const HEAD: &str = "\
 # Benchmarks
@@ -34,26 +36,27 @@ const OLD_ANCHORS: &[(&str, &str)] = &[("Web UI", "the-page")];
 /// Writes the pages again from these results.
 ///
 /// # Errors
-/// Fails if a file cannot be written.
-pub fn write(reports: &[Report]) -> std::io::Result<()> {
-    render(reports).into_iter().try_for_each(|(path, text)| fs::write(report::path(&path), text))
+/// Fails if a file cannot be written, or the README has no place for the figures.
+pub fn write(reports: &[Report]) -> io::Result<()> {
+    render(reports)?.into_iter().try_for_each(|(path, text)| fs::write(report::path(&path), text))
 }
 
 /// The path and the text of each page.
-fn render(reports: &[Report]) -> Vec<(String, String)> {
+fn render(reports: &[Report]) -> io::Result<Vec<(String, String)>> {
     let mut overview = HEAD.to_owned();
     // Writing to a string cannot fail.
     let _ = summary::write(&mut overview, reports);
     let _ = subjects(&mut overview, reports);
     overview.push_str(HOW_TO_READ);
 
-    let mut pages = vec![(PAGE.to_owned(), overview)];
+    let readme = readme::with_figures(&fs::read_to_string(report::path(README))?, reports)?;
+    let mut pages = vec![(PAGE.to_owned(), overview), (README.to_owned(), readme)];
     for report in reports {
         let mut page = String::new();
         let _ = group(&mut page, report);
         pages.push((format!("docs/benchmarks/{}.md", report.group), page));
     }
-    pages
+    Ok(pages)
 }
 
 /// Lists the other pages. Each row has the anchors of its tables, because people have linked to those on this page.
@@ -152,7 +155,7 @@ mod tests {
         if std::env::var_os("WARDKEEP_WRITE_DOCS").is_some() {
             write(&reports).unwrap();
         }
-        for (path, text) in render(&reports) {
+        for (path, text) in render(&reports).unwrap() {
             let page = fs::read_to_string(report::path(&path)).unwrap_or_default();
             assert!(page == text, "{path} is out of date; run this test with WARDKEEP_WRITE_DOCS=1");
         }

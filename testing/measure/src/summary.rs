@@ -19,7 +19,7 @@ struct Headline {
 }
 
 #[derive(Clone, Copy)]
-enum Best {
+pub(crate) enum Best {
     Lowest,
     Highest,
 }

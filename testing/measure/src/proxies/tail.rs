@@ -375,9 +375,11 @@ pub(super) fn add_overload(field: &Field, rows: &[Played], report: &mut Report) 
 /// The headline of a proxy.
 pub(super) fn median_of_rows(proxy: Way, field: &Field, rows: &[Played]) -> Option<Goal> {
     let ratio = |row: &Played| Some((row.ratio(proxy, field.peers, |it| it.tail[0])?, row.name));
-    let ratios = Vec::from_iter(rows.iter().filter(|row| row.trouble != Trouble::Overload).filter_map(ratio));
-    let (worst, name) = ratios.iter().max_by(|one, other| one.0.total_cmp(&other.0))?;
-    let median = Spread::of(ratios.iter().map(|(ratio, _)| *ratio))?.median;
+    let mut ratios =
+        Vec::from_iter(rows.iter().filter(|row| row.trouble != Trouble::Overload).filter_map(ratio));
+    ratios.sort_by(|one, other| one.0.total_cmp(&other.0));
+    let (worst, name) = ratios.last()?;
+    let (median, _) = ratios[ratios.len() / 2];
     let what = format!(
         "in the median of {} rows below capacity, the p99.9 of *{}* is at most 0.9 of the row's best peer: {median:.2}. \
         The worst row is *{name}*, with {worst:.2}",
