@@ -1,7 +1,8 @@
 //! Whether a late call gets a hedge, and which member gets it.
 //!
-//! With the adaptive delay, a hedge is due after its method's wait, and needs room: a free worker for itself, and another one for
-//! the next first attempt, or two unless the call is very late. A node knows its workers better than a client does, so it is told how many have to be free.
+//! With the adaptive delay, a hedge is due after its method's wait, and needs a free worker. It must leave two more workers free,
+//! or one if the call is very late or its member is in trouble. A node knows its workers better than a client does, so it is told how
+//! many have to be free.
 
 use std::time::Duration;
 
