@@ -138,8 +138,6 @@ pub(super) struct State {
     /// Set while it does worse than the others.
     pub(super) avoidance: Option<Avoidance>,
     tests: Tests,
-    /// The latest request that another copy has answered in far less time, while this one had it.
-    overtaken: Option<Uuid>,
     /// The [ID](Worker::id) of the copy that it has replaced. It gets the sessions of that one.
     pub(super) predecessor: Option<u32>,
     bad_sessions: BadSessions,
@@ -156,6 +154,8 @@ pub(super) struct CallInProgress {
     /// If it may be repeated: the ID of its request, and the number of the attempt.
     pub(super) request: Option<(Uuid, u32)>,
     pub(super) affinity: Option<Affinity>,
+    /// Another copy has answered its request in far less time.
+    pub(super) is_overtaken: bool,
 }
 
 impl State {

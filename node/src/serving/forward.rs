@@ -226,6 +226,7 @@ impl Call {
                 streams,
                 request,
                 affinity,
+                is_overtaken: false,
             };
             let left = self.context.remaining();
             let Some(lease) = copies.lease(path, &tried, counted, left) else {

@@ -37,9 +37,15 @@ enum Condition {
     Withheld,
 }
 
+impl CallInProgress {
+    fn belongs_to(&self, request: Uuid) -> bool {
+        self.request.is_some_and(|(id, _)| id == request)
+    }
+}
+
 impl State {
     fn attempt_of(&self, request: Uuid) -> Option<&CallInProgress> {
-        self.calls.values().find(|call| call.request.is_some_and(|(id, _)| id == request))
+        self.calls.values().find(|call| call.belongs_to(request))
     }
 
     fn works_on(&self, request: Uuid) -> bool {
@@ -154,17 +160,21 @@ impl Copies {
     pub(super) fn mark_overtaken(&self, request: Uuid, took: Duration) {
         let now = self.now();
         for worker in self.ready.borrow().iter().flatten() {
-            let mut state = worker.state();
-            if state.attempt_of(request).is_some_and(|call| call.sent + took * 2 < now) {
-                state.overtaken = Some(request);
+            for call in worker.state().calls.values_mut() {
+                call.is_overtaken |= call.belongs_to(request) && call.sent + took * 2 < now;
             }
         }
     }
 
     /// Completes if a signal has stopped this copy or it is given up, and another one that is not among `tried` is well.
     ///
-    /// A copy that is given up may be working on the call. A sender that `may_hedge` knows how long such calls take, and keeps this attempt.
-    pub(in crate::serving) async fn until_stopped(&self, worker: &Worker, tried: &[u64], may_hedge: bool) {
+    /// A copy that is given up may be working on the call. To move it is then a repeat, which is not for the node if the `sender_repeats`.
+    pub(in crate::serving) async fn until_stopped(
+        &self,
+        worker: &Worker,
+        tried: &[u64],
+        sender_repeats: bool,
+    ) {
         let can_take_over = |other: &Arc<Worker>| {
             other.number != worker.number
                 && !tried.contains(&other.number)
@@ -173,7 +183,7 @@ impl Copies {
         loop {
             worker.stopped.notified().await;
             // If the call has silenced a second copy, it is just a long one.
-            let stays = (may_hedge || !tried.is_empty()) && worker.state().is_given_up;
+            let stays = (sender_repeats || !tried.is_empty()) && worker.state().is_given_up;
             if !stays && self.ready.borrow().iter().flatten().any(can_take_over) {
                 return;
             }

@@ -115,7 +115,7 @@ impl Lease {
             return;
         }
         // A hedge ends a call before its own time could show that it is slow.
-        let is_overtaken = request.is_some_and(|(id, _)| self.worker.state().overtaken == Some(id));
+        let is_overtaken = self.worker.state().calls.get(&self.key).is_some_and(|call| call.is_overtaken);
         let took = if is_overtaken && answered.is_none() { Duration::MAX } else { took };
         let now = self.copies.now();
         let mut siblings = self.copies.siblings.lock();
