@@ -67,8 +67,8 @@ pub(crate) struct Subchannel {
     /// If the member's address is invalid, this is the reason.
     pool: Result<Arc<Pool>, Arc<str>>,
     wiring: Wiring,
-    /// Number of replies whose headers have arrived.
-    pub(crate) replies_begun: AtomicU64,
+    /// Counts the headers of its replies, and the further parts of those that are passed on as they come.
+    pub(crate) signs_of_life: AtomicU64,
     pub(crate) wins: Arc<AtomicU64>,
     /// Attempts that were started.
     pub(crate) attempts: AtomicU64,
@@ -108,7 +108,7 @@ impl Subchannel {
             custom,
             pool: uri.map(|uri| Arc::new(Pool::new(uri.clone(), wiring.dialer.for_member(member, &uri)))),
             wiring: wiring.clone(),
-            replies_begun: AtomicU64::new(0),
+            signs_of_life: AtomicU64::new(0),
             wins: wiring.stats.wins_of(&member.name),
             attempts: AtomicU64::new(0),
             has_left: AtomicBool::new(false),
@@ -214,7 +214,7 @@ impl Subchannel {
 
     /// The headers of a reply have arrived. `ours`: they are from a wardkeep node.
     pub(crate) fn answered(&self, ours: bool) {
-        self.replies_begun.fetch_add(1, Relaxed);
+        self.signs_of_life.fetch_add(1, Relaxed);
         if ours && !self.is_node.swap(true, Relaxed) {
             // It has answered any checks itself, and not with a worker of its program.
             self.health.lock().occupancy.forget_workers();

@@ -351,12 +351,12 @@ impl RunningAttempt {
         }
         let limit = link.send_timeout();
         loop {
-            let replies_begun = link.replies_begun.load(Relaxed);
+            let signs_of_life = link.signs_of_life.load(Relaxed);
             match timeout(limit, &mut sending).await {
                 Ok(sent) => return Ok(sent),
                 Err(_) if self.progress.phase() > AttemptPhase::Connect => return Ok(sending.await),
                 // The member answers other calls, so this one is only waiting for a free stream.
-                Err(_) if link.replies_begun.load(Relaxed) > replies_begun => {}
+                Err(_) if link.signs_of_life.load(Relaxed) > signs_of_life => {}
                 Err(_) => {
                     link.record(Instant::now(), self.call.method.key, Sample::Unreachable);
                     return Err(AttemptError::NotSent { uri: link.peer.uri.clone(), limit }.into());

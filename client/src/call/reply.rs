@@ -3,7 +3,7 @@
 use std::{
     collections::VecDeque,
     pin::Pin,
-    sync::Arc,
+    sync::{Arc, atomic::Ordering::Relaxed},
     task::{Context, Poll, ready},
     time::Duration,
 };
@@ -159,6 +159,9 @@ impl http_body::Body for PassThrough {
         };
         Poll::Ready(match frame {
             Some(Ok(mut frame)) => {
+                if let Some(in_flight) = &this.in_flight {
+                    in_flight.link.signs_of_life.fetch_add(1, Relaxed);
+                }
                 let checked = match frame.data_ref() {
                     Some(chunk) => this.check_data(chunk),
                     None => frame.trailers_mut().map_or(Ok(()), |trailers| this.check_end(trailers)),

@@ -10,7 +10,7 @@ use std::{
 
 use futures_util::future::join_all;
 use http::uri::PathAndQuery;
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 use tonic::{Code, Request, Status, client::Grpc};
 use tonic_prost::ProstCodec;
 use tower::{ServiceExt as _, util::BoxService};
@@ -41,7 +41,9 @@ pub(super) async fn follow(roster: Arc<Roster>, link: Weak<Subchannel>) {
 async fn follow_whole(roster: &Arc<Roster>, link: &Weak<Subchannel>) {
     let name = roster.list.lock().health_name.clone().unwrap_or_default();
     let (mut answered, mut health) = (Instant::now(), Health::Pending);
+    let mut signs_of_life = 0;
     while let Some(link) = link.upgrade() {
+        let asked = Instant::now();
         let answer = check(&link, &name, health).await;
         let is_silent = answer.is_none();
         let (mut found, why) = answer.unwrap_or_else(|| (Health::Busy, NO_ANSWER.to_owned()));
@@ -52,14 +54,21 @@ async fn follow_whole(roster: &Arc<Roster>, link: &Weak<Subchannel>) {
         health = record(roster, &link, "", health, found, &why);
         if !is_silent && found != Health::Down {
             answered = Instant::now();
-        } else if is_silent {
-            // A server with one thread may answer one call after the other, and never get to a check.
+        }
+        // A server with one thread may answer one call after the other, or send a long stream, and never get to a check.
+        let signs_before = std::mem::replace(&mut signs_of_life, link.signs_of_life.load(Relaxed));
+        if is_silent && signs_of_life > signs_before {
+            answered = Instant::now();
+        }
+        if is_silent {
             judge_silence(&link, answered.max(link.call_answered_at())).await;
         }
         drop(link);
         // A process that has exited is mostly back in a moment, and a closed port is cheap to ask.
         let is_restarting = found == Health::Down && answered.elapsed() < RESTARTS_WITHIN;
-        sleep(if is_restarting { INTERVAL / 10 } else { INTERVAL }).await;
+        let pause = if is_restarting { INTERVAL / 10 } else { INTERVAL };
+        // One that is loading answers the check that waits for it as soon as it can.
+        sleep_until(if health.takes_calls() { Instant::now() } else { asked } + pause).await;
     }
 }
 
