@@ -253,8 +253,9 @@ impl Copies {
         drop(state);
 
         let method = (ready.len() > 1).then(|| path.into());
-        let first_sent = repeats
-            .and_then(|request| ready.iter().find_map(|it| Some(it.state().attempt_of(request)?.sent)));
+        let first_sent = repeats.and_then(|request| {
+            ready.iter().filter_map(|it| Some(it.state().attempt_of(request)?.sent)).min()
+        });
         let delay = call.sent.saturating_sub(first_sent.unwrap_or(call.sent));
         Some(Lease::new(self.clone(), worker.clone(), call, method, left, are_all_busy, delay))
     }
