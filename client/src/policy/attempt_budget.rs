@@ -12,7 +12,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use wardkeep_proto::{
-    load::Queueing,
+    load::{Departure, Occupancy, Queueing},
     retry_budget::{Repeat, RetryBudget},
 };
 
@@ -56,6 +56,8 @@ struct MethodRecord {
     /// For hedges, and for retries after a slow failure. That is mostly a timeout further down, so both leave the first work running.
     slow_repeats: RetryBudget,
     queueing: Queueing,
+    /// All members as one server. They may share a database with fewer connections than they have workers.
+    service: Occupancy,
     parallel: ParallelPause,
     answers: u32,
     /// When a call has last begun, and ended.
@@ -102,6 +104,7 @@ impl AttemptBudget {
     /// that the policy sends at once, and `load` is what the members report, from 0 to 1.
     pub(crate) fn begin_call(&mut self, call: CallInfo, load: f64, at_once: usize) -> LoadLevel {
         self.hedges.call();
+        self.record(call).service.begin(call.began_at);
         if !self.limits.step_down {
             return LoadLevel::Full;
         }
@@ -185,6 +188,12 @@ impl AttemptBudget {
         hedges.are_most_late() || !slow_repeats.allows(Repeat::Retry)
     }
 
+    /// Whether a hedge would leave no worker free, because calls have shown that the members together have only so many.
+    pub(crate) fn is_service_full(&mut self, call: CallInfo, now: Duration) -> bool {
+        let service = &self.record(call).service;
+        service.has_shown_its_limit() && service.free(call.began_at + now) < 2
+    }
+
     pub(crate) fn answered_unhedged(&mut self, call: CallInfo, took: Duration) {
         let record = self.record(call);
         record.hedges.answered_unhedged(took, record.overlapping < IDLE_OVERLAP);
@@ -222,7 +231,8 @@ impl AttemptBudget {
         self.record(call).queueing.is_longer_than_usual(took)
     }
 
-    pub(crate) fn call_answered(&mut self, call: CallInfo, took: Duration) {
+    /// The time before the `winner_began` is our own wait, and must not lengthen the next one.
+    pub(crate) fn call_answered(&mut self, call: CallInfo, took: Duration, winner_began: Duration) {
         self.has_answers = true;
         let (record, now) = (self.record(call), call.began_at + took);
         record.answers = record.answers.saturating_add(1);
@@ -232,7 +242,10 @@ impl AttemptBudget {
             record.slow_repeats.call_succeeded(now);
         }
         record.queueing.answered(now, took);
-        record.hedges.answered(took);
+        let free = record.service.free(now);
+        record.hedges.workers = if free > 0 { free + record.service.open() } else { 0 };
+        record.hedges.answered(took.saturating_sub(winner_began));
+        record.service.end(now, call.began_at, Departure::Answered);
         record.call_ended(call, now);
     }
 
@@ -242,6 +255,12 @@ impl AttemptBudget {
         record.slow_repeats.call_failed(call.began_at + took);
         record.queueing.failed(took);
         record.call_ended(call, call.began_at + took);
+        self.call_left(call, took);
+    }
+
+    /// A call has ended whose time says nothing about the members.
+    pub(crate) fn call_left(&mut self, call: CallInfo, took: Duration) {
+        self.record(call).service.end(call.began_at + took, call.began_at, Departure::Ended);
     }
 
     fn record(&mut self, call: CallInfo) -> &mut MethodRecord {

@@ -21,7 +21,7 @@ const MIN_SPREAD: f64 = 0.25;
 const MAX_SPREAD: f64 = 1.5;
 /// The number of answers in the moving average of the usual time.
 const USUAL_ANSWERS: f64 = 100.0;
-/// The number of calls in the moving average of the late share.
+/// The least number of calls in the moving average of the late share.
 const LATEST_CALLS: f64 = 12.0;
 /// A lost hedge lengthens the wait by this share for each usual time that its call took.
 const LONGER_PER_WASTE: f64 = 0.05;
@@ -41,11 +41,20 @@ pub(crate) struct HedgeWait {
     patience: f64,
     /// The share of the latest calls that were late beside others.
     late_share: f64,
+    /// The workers that the service has shown, if one was free at its latest answer. Fewer late calls than that are no queue.
+    pub(super) workers: usize,
 }
 
 impl Default for HedgeWait {
     fn default() -> Self {
-        Self { usual: 0.0, variance: 1.0, answers: 0.0, patience: FIRST_PATIENCE, late_share: 0.0 }
+        Self {
+            usual: 0.0,
+            variance: 1.0,
+            answers: 0.0,
+            patience: FIRST_PATIENCE,
+            late_share: 0.0,
+            workers: 0,
+        }
     }
 }
 
@@ -86,7 +95,8 @@ impl HedgeWait {
     }
 
     pub(crate) fn count(&mut self, is_late: bool) {
-        self.late_share += (f64::from(u8::from(is_late)) - self.late_share) / LATEST_CALLS;
+        let calls = LATEST_CALLS.max(self.workers as f64);
+        self.late_share += (f64::from(u8::from(is_late)) - self.late_share) / calls;
     }
 
     /// Calls that hang must not make others wait longer. So a slow answer counts only in part, and the spread is that of the quick ones.
@@ -186,6 +196,15 @@ mod tests {
             assert!(!hedges.are_most_late());
         }
         (0..8).for_each(|_| hedges.count(true));
+        assert!(hedges.are_most_late());
+    }
+
+    #[test]
+    fn a_service_with_many_workers_needs_as_many_late_calls_for_a_queue() {
+        let mut hedges = HedgeWait { workers: 100, ..HedgeWait::default() };
+        (0..20).for_each(|_| hedges.count(true));
+        assert!(!hedges.are_most_late());
+        (0..80).for_each(|_| hedges.count(true));
         assert!(hedges.are_most_late());
     }
 }

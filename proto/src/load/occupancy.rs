@@ -163,6 +163,11 @@ impl Occupancy {
         }
     }
 
+    /// Whether requests have had to wait when they needed more workers than it has proven.
+    pub fn has_shown_its_limit(&self) -> bool {
+        self.workers.is_contradicted()
+    }
+
     /// Forgets the workers that it has shown.
     pub fn forget_workers(&mut self) {
         self.workers = Workers::default();

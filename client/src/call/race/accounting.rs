@@ -124,7 +124,7 @@ impl<M: Clone + PartialEq> Race<M> {
 
     /// Whether the budget has yet to be told, with [`Self::close_account`], how the call has ended.
     pub(crate) fn has_open_account(&self) -> bool {
-        self.is_budgeted() && !self.account.is_closed
+        !self.account.is_closed
     }
 
     /// The call has ended. It has no `winner` if it has failed, if its deadline has passed, or if its caller has gone.
@@ -134,12 +134,16 @@ impl<M: Clone + PartialEq> Race<M> {
         }
         self.account.is_closed = true;
         let call = self.rules.call;
+        if !self.is_budgeted() {
+            budget.call_left(call, now);
+            return;
+        }
         let has_answered = |winner: &u32| {
             self.log.ended.iter().any(|(it, outcome)| it == winner && self.is_answer(*outcome))
         };
         let winner = winner.filter(has_answered);
         self.judge_hedges(now, winner, budget);
-        if winner.is_none() {
+        let Some(winner) = winner else {
             budget.call_failed(call, now);
             // Copies that have all taken too long have failed like a retry. Many callers keep their timeouts by going away.
             let has_copies = self.rules.first > 1 && self.log.running.len() > 1;
@@ -149,8 +153,8 @@ impl<M: Clone + PartialEq> Race<M> {
                 budget.repeat_ended(call, now, failure, None);
             }
             return;
-        }
-        budget.call_answered(call, now);
+        };
+        budget.call_answered(call, now, self.started_at(winner));
     }
 
     /// Whether this counts as a success for the throttle of gRFC A6. `None` if it does not count: as a failure, only what

@@ -113,6 +113,9 @@ impl<M: Clone + PartialEq> Race<M> {
         if best == Condition::Healthy && self.log.running.len() > 1 && self.hedges.not_before > delay {
             return Err(NotHedged::NotHelping);
         }
+        if best == Condition::Healthy && budget.is_service_full(call, now) {
+            return Err(NotHedged::NoRoom);
+        }
         // The hedge of a long request keeps its worker for long. So the last but one is only for calls that are very late.
         let is_early =
             best == Condition::Healthy && Some(now) < budget.hedges_of(call).wait_for_scarce_room();
@@ -214,7 +217,10 @@ impl<M: Clone + PartialEq> Race<M> {
             }
         } else {
             hedges.lengthen(self.hedges.not_before.min(now), now);
-            if winner.is_none() {
+            // A hedge that has had less than a usual call needs is no sign of an outage.
+            let has_had_time =
+                |(hedge, _): &(u32, usize)| Some(now - self.started_at(*hedge)) >= hedges.late_after();
+            if winner.is_none() && self.hedges.adaptive.iter().any(has_had_time) {
                 budget.hedge_failed(self.rules.call, now);
             }
         }

@@ -421,7 +421,7 @@ fn late_call(first: Condition, members: usize, budget: &mut AttemptBudget) -> (D
 #[test]
 fn a_call_at_a_suspected_member_needs_room_but_no_wait() {
     let mut budget = AttemptBudget::new(HedgingLimits::default(), None);
-    budget.call_answered(hedged(2).call, STEP * 40);
+    budget.call_answered(hedged(2).call, STEP * 40, Duration::ZERO);
     assert_eq!(late_call(Condition::Healthy, 4, &mut budget).0, Wait);
     assert_eq!(late_call(Condition::Suspected, 2, &mut budget).0, Wait);
     assert_eq!(late_call(Condition::Suspected, 3, &mut budget).0, Start(1));
@@ -430,7 +430,7 @@ fn a_call_at_a_suspected_member_needs_room_but_no_wait() {
 /// A budget whose method has had many answers after so many steps.
 fn usually(steps: u32) -> AttemptBudget {
     let mut budget = AttemptBudget::new(HedgingLimits::default(), None);
-    (0..50).for_each(|_| budget.call_answered(hedged(2).call, STEP * steps));
+    (0..50).for_each(|_| budget.call_answered(hedged(2).call, STEP * steps, Duration::ZERO));
     budget
 }
 
@@ -459,6 +459,26 @@ fn a_probe_that_finds_no_room_is_not_spent() {
 
     race.no_room(STEP * 200, 2, &mut budget);
     assert!(!budget.would_hedge_add_to_queue(call));
+}
+
+#[test]
+fn only_hedges_that_have_had_time_to_answer_are_a_sign_of_an_outage() {
+    for (ends_at, is_outage) in [(205, false), (250, true)] {
+        let mut budget = usually(10);
+        let races = [(); 3].map(|()| late_call(Condition::Healthy, 4, &mut budget).1);
+        for mut race in races {
+            race.close_account(STEP * ends_at, None, &mut budget);
+        }
+        assert_eq!(budget.would_hedge_add_to_queue(hedged(2).call), is_outage, "{ends_at}");
+    }
+}
+
+#[test]
+fn the_wait_before_a_hedge_that_wins_does_not_lengthen_the_next() {
+    let (call, mut budget) = (hedged(2).call, usually(10));
+    let before = budget.hedges_of(call).late_after();
+    (0..50).for_each(|_| budget.call_answered(call, STEP * 210, STEP * 200));
+    assert_eq!(budget.hedges_of(call).late_after(), before);
 }
 
 #[test]
