@@ -31,15 +31,20 @@ pub(crate) struct Played {
     pub(crate) help: Help,
 }
 
+/// Half of the seeds give a small service, a quarter a larger one with room, and a quarter a busy one.
+pub(crate) fn day_without_deadlines(seed: u64) -> Day {
+    let mut day = match seed % 4 {
+        0 | 2 => Day::generate_quiet(seed, 2..4, 0.5..SMALL_RATE),
+        1 => Day::generate_quiet(seed, 2..9, SMALL_RATE..200.0),
+        _ => Day::generate(seed),
+    };
+    habits::add(&mut day, seed);
+    day
+}
+
 impl Pair {
-    /// Half of the seeds give a small service, a quarter a larger one with room, and a quarter a busy one.
     pub(crate) fn generate(seed: u64) -> Result<Self> {
-        let mut day = match seed % 4 {
-            0 | 2 => Day::generate_quiet(seed, 2..4, 0.5..SMALL_RATE),
-            1 => Day::generate_quiet(seed, 2..9, SMALL_RATE..200.0),
-            _ => Day::generate(seed),
-        };
-        habits::add(&mut day, seed);
+        let mut day = day_without_deadlines(seed);
         day.add_deadlines(seed, &Balancer::Control(Control::YESTERDAY).play(&day)?.replies);
         Ok(Self::of(seed, day))
     }

@@ -15,7 +15,8 @@ const MAX_MEAN: f64 = 1.1;
 #[derive(Debug)]
 pub(crate) struct Score {
     pub(crate) about: String,
-    /// Requests without a deadline that only the control has served.
+    /// Requests without a deadline that only the control has served, less those that only we have. If an only copy exits, each
+    /// balancer loses those that come while its port is closed, and that time depends on the requests before.
     pub(crate) lost: usize,
     pub(crate) missed: usize,
     pub(crate) missed_by_control: usize,
@@ -38,11 +39,13 @@ impl Score {
             let all = day.requests.iter().zip(&outcome.replies);
             all.filter(|(request, reply)| request.deadline.is_some() && !reply.is_served).count()
         };
-        let lost = day.requests.iter().zip(&ours.replies).zip(&control.replies).filter(
-            |((request, ours), control)| {
-                request.deadline.is_none() && !ours.is_served && control.took <= SERVED_WITHIN
-            },
-        );
+        let pairs = day.requests.iter().zip(&ours.replies).zip(&control.replies);
+        let mut lost = 0_usize;
+        let mut saved = 0;
+        for ((_, ours), control) in pairs.filter(|((request, _), _)| request.deadline.is_none()) {
+            lost += usize::from(!ours.is_served && control.took <= SERVED_WITHIN);
+            saved += usize::from(ours.is_served && !control.is_served);
+        }
         // It is no extra work to serve a request that the control has failed.
         let served = day
             .requests
@@ -54,7 +57,7 @@ impl Score {
         let (control_mean, control_p99) = latency(day, &control.replies);
         Self {
             about: format!("day {number}: {day}, {:.0} % load", day.load() * 100.0),
-            lost: lost.count(),
+            lost: lost.saturating_sub(saved),
             missed: missed(&ours),
             missed_by_control: missed(control),
             extra_work: ours.work.div_duration_f64(needed) - 1.0,

@@ -6,7 +6,7 @@ use wardkeep_measure::days::{
     Capacity, Day, Habits, Hang, Order, Protocol, Request, Route, Servers, Trouble,
 };
 
-use crate::{control::Control, habits, score::Score, way::Way};
+use crate::{control::Control, habits, pair, score::Score, way::Way};
 
 const MS: Duration = Duration::from_millis(1);
 
@@ -54,6 +54,13 @@ fn assert_day_is_harmless(seed: u64, way: Way) {
     habits::add(&mut day, seed);
     let score = compare(seed, &with_deadlines(day, seed), way).unwrap();
     assert!(!score.does_harm(), "{score}");
+}
+
+/// The calm day that `cargo days` plays for this seed.
+fn assert_calm_day_is_no_worse(seed: u64, way: Way) {
+    let day = with_deadlines(pair::day_without_deadlines(seed), seed);
+    let score = compare(seed, &day, way).unwrap();
+    assert!(!score.does_harm() && !score.is_worse(), "{score}");
 }
 
 #[test]
@@ -188,9 +195,8 @@ fn copies_that_exit_after_good_work_and_load_slowly_lose_nothing_and_are_no_alar
 #[test]
 fn a_copy_that_has_closed_its_port_to_finish_a_long_write_is_not_replaced() {
     let seed = 626;
-    let mut day = Day::generate_quiet(seed, 2..4, 0.5..5.0);
-    habits::add(&mut day, seed);
-    let score = compare(seed, &with_deadlines(day, seed), Way::Up).unwrap();
+    let day = with_deadlines(pair::day_without_deadlines(seed), seed);
+    let score = compare(seed, &day, Way::Up).unwrap();
     assert!(!score.does_harm(), "{score}");
 }
 
@@ -214,6 +220,23 @@ fn a_copy_with_one_thread_is_not_restarted_while_it_works_on_a_cancelled_hedge()
 #[test]
 fn a_stream_waits_for_the_only_member_while_that_goes_from_one_long_call_to_the_next() {
     assert_day_is_harmless(1_483, Way::Proxy);
+}
+
+#[test]
+fn a_stream_from_a_member_with_one_thread_is_a_sign_of_life() {
+    assert_calm_day_is_no_worse(6_019, Way::Proxy);
+}
+
+#[test]
+fn a_copy_that_works_on_a_third_attempt_is_no_alarm() {
+    assert_calm_day_is_no_worse(6_051, Way::Up);
+}
+
+#[test]
+fn hedges_leave_a_connection_free_in_a_pool_that_all_copies_share() {
+    for seed in [6_219, 8_000_419] {
+        assert_calm_day_is_no_worse(seed, Way::Proxy);
+    }
 }
 
 #[test]
