@@ -131,7 +131,8 @@ pub(super) fn play_all(
         let ways =
             Vec::from_iter(ways.iter().copied().filter(|way| !way.is_up() || !trouble.needs_whole_machine()));
         let (mut figures, mut stolen) = (Vec::new(), 0.0_f64);
-        for together in ways.chunks(if trouble.needs_whole_machine() { 1 } else { ways.len() }) {
+        let takes_turns = trouble.needs_whole_machine() || trouble == Trouble::Overload;
+        for together in ways.chunks(if takes_turns { 1 } else { ways.len() }) {
             let (own_figures, own_stolen) = play(rig, trouble, together, field.has_nodes)?;
             figures.extend(own_figures);
             stolen = stolen.max(own_stolen);
@@ -317,7 +318,7 @@ pub(super) fn tables(rig: &Rig, field: &Field, rows: &[Played]) -> [Table; 3] {
     } else if field.name == PROXIES.name {
         format!(
             "Each row is one run of {calls} calls after 2 s of warm-up, with new processes. The proxies of a row run at the same time, \
-            each with its own servers and the same seeds, so a stall of the machine hits all of them. With 24 clients and with Python, \
+            each with its own servers and the same seeds, so a stall of the machine hits all of them. With 24 clients, with Python and at 125 %, \
             they run one after the other, because two cores are too few for all. Calls arrive at random, \
             and are timed from when they were due. A call that fails counts with its deadline of 1 s. {} The servers are plain tonic. \
             *wardkeep* is `wardkeep proxy`. `wardkeep up` starts the same servers itself and may replace a bad one, and has no figure \
