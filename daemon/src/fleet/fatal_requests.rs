@@ -165,7 +165,13 @@ impl FatalRequests {
 
     /// What happened while this request was in progress.
     pub(crate) fn why(&self, request: &v1::RequestId) -> String {
-        format!("{} died while they worked on it", self.evidence.places(request.hash).join(" and "))
+        let places = self.evidence.places(request.hash);
+        match &places[..] {
+            [first, others @ ..] if !others.is_empty() && others.iter().all(|other| other == first) => {
+                format!("{} processes of {first} died while they worked on it", places.len())
+            }
+            _ => format!("{} died while they worked on it", places.join(" and ")),
+        }
     }
 
     /// Has all nodes refuse a request.

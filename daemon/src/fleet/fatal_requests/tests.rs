@@ -120,6 +120,14 @@ fn what_several_deaths_have_in_common_is_blocked() {
 }
 
 #[test]
+fn deaths_in_one_place_name_it_once() {
+    let mut lab = Lab::new(&[]);
+    lab.dies("main/app", &[1]);
+    lab.dies("main/app", &[1]);
+    assert_eq!(lab.requests.why(&request(1)), "2 processes of main/app died while they worked on it");
+}
+
+#[test]
 fn if_two_deaths_have_much_in_common_more_of_them_have_to_narrow_it_down() {
     let all = [1, 2, 3, 4, 5];
     let mut lab = Lab::new(&[]);
