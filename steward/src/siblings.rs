@@ -3,9 +3,10 @@
 //! A verdict takes two steps. A member is *suspected* as soon as its latest calls are clearly worse than those of its
 //! siblings to the same methods. That may be chance, the beginning of an outage, or one caller's bad requests. So it is
 //! *convicted* only by calls after that moment, which it and its siblings get at the same time. If most of them fail,
-//! the cause is shared, and nobody is convicted.
+//! the cause is shared, and nobody is convicted. The time of a call counts only if it has begun after that moment: an old
+//! member ends its long polls while a new one has had time only for short ones.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, ops::Range, sync::Arc, time::Duration};
 
 use crate::types::Time;
 
@@ -188,6 +189,7 @@ struct Member {
 struct Trial<K> {
     evidence: Evidence,
     is_convicted: bool,
+    began: Time,
     /// When the trial began, or the bad calls began again.
     since: Time,
     /// When the suspect last had a bad call, and its good calls since then to methods that have had bad ones.
@@ -199,7 +201,8 @@ struct Trial<K> {
 
 impl<K> Trial<K> {
     fn new(now: Time, evidence: Evidence, is_convicted: bool) -> Self {
-        Self { evidence, is_convicted, since: now, last_bad: now, good_since: 0.0, calls: BTreeMap::new() }
+        let calls = BTreeMap::new();
+        Self { evidence, is_convicted, began: now, since: now, last_bad: now, good_since: 0.0, calls }
     }
 }
 
@@ -245,7 +248,7 @@ impl<K: Clone + Ord> Siblings<K> {
     /// Records calls of a member that have ended, of which some have failed by its fault.
     pub fn called(&mut self, now: Time, member: &K, method: &str, calls: u64, failures: u64) {
         let count = Count { bad: failures.min(calls) as f64, calls: calls as f64 };
-        self.add(now, member, method, Symptom::Failures, count);
+        self.add(now..now, member, method, Symptom::Failures, count);
     }
 
     /// Whether a call that has taken this long counts against its member.
@@ -256,20 +259,29 @@ impl<K: Clone + Ord> Siblings<K> {
     /// Records how long one call took. If it was not `answered`, it would have taken longer. Only members whose calls
     /// are timed can be convicted of slowness.
     pub fn timed(&mut self, now: Time, member: &K, method: &str, took: Duration, answered: bool) {
-        let took = took.as_secs_f64().max(1e-6);
-        let is_slow = self.slow_after.get(method).map(|limit| took > *limit);
-        if let Some(Method { median, .. }) = self.method(now, member, method).filter(|_| answered) {
-            let step = if took > *median { MEDIAN_STEP } else { 1.0 / MEDIAN_STEP };
-            *median = if *median > 0.0 { *median * step } else { took };
+        let seconds = took.as_secs_f64().max(1e-6);
+        if let Some(Method { median, .. }) = self.method(now, member, method)
+            && answered
+        {
+            let step = if seconds > *median { MEDIAN_STEP } else { 1.0 / MEDIAN_STEP };
+            *median = if *median > 0.0 { *median * step } else { seconds };
         }
-        if let Some(is_slow) = is_slow.filter(|is_slow| answered || *is_slow) {
-            self.add(
-                now,
-                member,
-                method,
-                Symptom::Slowness,
-                Count { bad: u8::from(is_slow).into(), calls: 1.0 },
-            );
+        let is_slow = self.is_slow(method, took);
+        if answered || is_slow {
+            self.add_time(now.saturating_sub(took)..now, member, method, is_slow);
+        }
+    }
+
+    /// Records a call that was cancelled after it `took` so long, because a sibling has begun the same request later and
+    /// answered it first. It counts as slow: it has ended before its own time could show that.
+    pub fn overtaken(&mut self, now: Time, member: &K, method: &str, took: Duration) {
+        self.add_time(now.saturating_sub(took)..now, member, method, true);
+    }
+
+    fn add_time(&mut self, during: Range<Time>, member: &K, method: &str, is_slow: bool) {
+        if self.slow_after.contains_key(method) {
+            let count = Count { bad: u8::from(is_slow).into(), calls: 1.0 };
+            self.add(during, member, method, Symptom::Slowness, count);
         }
     }
 
@@ -282,12 +294,16 @@ impl<K: Clone + Ord> Siblings<K> {
         methods.get_mut(name)
     }
 
-    fn add(&mut self, now: Time, member: &K, name: &str, symptom: Symptom, count: Count) {
+    fn add(&mut self, during: Range<Time>, member: &K, name: &str, symptom: Symptom, count: Count) {
+        let now = during.end;
         let least = self.least_share(symptom);
         let Some(method) = self.method(now, member, name).filter(|_| count.calls > 0.0) else { return };
         method.recent[symptom as usize].add(now, count, least);
         let was_bad = method.recent[symptom as usize].all.bad >= 0.5;
-        for (suspect, trial) in self.trials.iter_mut().filter(|(_, it)| it.evidence.symptom == symptom) {
+        for (suspect, trial) in &mut self.trials {
+            if trial.evidence.symptom != symptom || during.start < trial.began {
+                continue;
+            }
             let counts = trial.calls.entry(name.into()).or_default();
             if counts.len() < MAX_SIBLINGS || suspect == member || counts.contains_key(member) {
                 let sum = counts.entry(member.clone()).or_default();

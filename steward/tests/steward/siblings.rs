@@ -241,3 +241,25 @@ fn half_of_the_members_can_be_convicted_but_not_most_and_none_that_may_fail() {
     };
     assert_eq!([convicted(&[0, 1], 0.1), convicted(&[0, 1, 2], 0.1), convicted(&[0], 1.0)], [2, 0, 0]);
 }
+
+/// Both members answer at once for a minute. Then each ends a call each second, which at member 0 has taken `took(second)`.
+fn standing_after_slow_calls(took: impl Fn(u64) -> Duration) -> Standing {
+    let quick = Duration::from_millis(100);
+    let mut siblings = Siblings::default();
+    for second in 0..100 {
+        let now = Duration::from_secs(second);
+        siblings.timed(now, &0, "/s/Poll", if second < 60 { quick } else { took(second) }, true);
+        siblings.timed(now, &1, "/s/Poll", quick, true);
+        siblings.judge(now);
+    }
+    siblings.standing(&0)
+}
+
+#[test]
+fn slow_calls_convict_only_if_they_have_begun_after_the_suspicion() {
+    let of_new_calls = standing_after_slow_calls(|_| Duration::from_secs(1));
+    assert!(matches!(of_new_calls, Standing::Convicted(_)), "{of_new_calls:?}");
+
+    let of_old_polls = standing_after_slow_calls(|second| Duration::from_secs(second - 55));
+    assert!(matches!(of_old_polls, Standing::Suspected(_)), "{of_old_polls:?}");
+}

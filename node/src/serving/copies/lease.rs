@@ -114,12 +114,12 @@ impl Lease {
         if may_count_against_it && self.worker.outgoing.had_trouble(begun) {
             return;
         }
-        // A hedge ends a call before its own time could show that it is slow.
-        let is_overtaken = self.worker.state().calls.get(&self.key).is_some_and(|call| call.is_overtaken);
-        let took = if is_overtaken && answered.is_none() { Duration::MAX } else { took };
+        let is_overtaken = answered.is_none()
+            && self.worker.state().calls.get(&self.key).is_some_and(|call| call.is_overtaken);
         let now = self.copies.now();
         let mut siblings = self.copies.siblings.lock();
-        let is_bad = outcome == Outcome::Failed || is_timed && siblings.is_slow(&method, took);
+        let is_slow = is_timed && (is_overtaken || siblings.is_slow(&method, took));
+        let is_bad = outcome == Outcome::Failed || is_slow;
         if is_bad && !self.worker.state().bad_sessions.counts(session) {
             return;
         }
@@ -127,7 +127,11 @@ impl Lease {
             siblings.called(now, &number, &method, 1, (outcome == Outcome::Failed).into());
         }
         if outcome != Outcome::Failed && !streams && is_timed {
-            siblings.timed(now, &number, &method, took, outcome == Outcome::Answered);
+            if is_overtaken {
+                siblings.overtaken(now, &number, &method, took);
+            } else {
+                siblings.timed(now, &number, &method, took, outcome == Outcome::Answered);
+            }
         }
         // The next call must not go to a suspect, so this does not wait for the pool.
         self.worker.state().avoidance = Avoidance::of(siblings.standing(&number));
