@@ -4,6 +4,7 @@
 //! [`tiers`] uses the same parts for a stack, of which `tier` is one process, and [`plain_http`] uses them for HTTP.
 //! [`ordinary`] has no trouble at all.
 
+mod cpu;
 mod hop;
 pub mod ordinary;
 pub mod plain_http;

@@ -13,6 +13,7 @@ use wardkeep_client::testing::Dice;
 
 use super::{
     Caller, Process, Result, Rig, addresses,
+    cpu::{CpuTimes, CpuUse},
     server::{Conduct, python},
     trouble::{self, Trouble},
     up,
@@ -29,8 +30,12 @@ const STAGGER: Duration = Duration::from_millis(37);
 /// The report says so if the host of a virtual machine withholds more than this share of one core. That delays all processes
 /// at once, and can make a tail several times as long.
 const MAX_STOLEN: f64 = 0.05;
+/// So many ways run at the same time. Seven, with their servers and callers, use up two cores.
+const WAYS_AT_ONCE: usize = 3;
+/// The report also says so if the cores are busier than this. Processes then wait for a core, and the row measures that.
+const MAX_BUSY: f64 = 0.8;
 
-/// Ways that are compared with each other. They run at the same time, so a stall of the machine hits all of them.
+/// Ways that are compared with each other.
 pub(super) struct Field {
     pub(super) name: &'static str,
     pub(super) has_nodes: bool,
@@ -116,7 +121,7 @@ pub(super) fn measure(rig: &Rig, report: &mut Report) -> Result<()> {
     Ok(())
 }
 
-/// Plays one trouble after the other. The report gets a note about rows that the host has disturbed.
+/// Plays one trouble after the other. The report gets a note about rows in which CPU was short.
 pub(super) fn play_all(
     rig: &Rig,
     field: &Field,
@@ -130,43 +135,46 @@ pub(super) fn play_all(
         // Those rows have many proxies, or servers that `up` cannot tell apart.
         let ways =
             Vec::from_iter(ways.iter().copied().filter(|way| !way.is_up() || !trouble.needs_whole_machine()));
-        let (mut figures, mut stolen) = (Vec::new(), 0.0_f64);
         let takes_turns = trouble.needs_whole_machine() || trouble == Trouble::Overload;
-        for together in ways.chunks(if takes_turns { 1 } else { ways.len() }) {
-            let (own_figures, own_stolen) = play(rig, trouble, together, field.has_nodes)?;
-            figures.extend(own_figures);
-            stolen = stolen.max(own_stolen);
+        let groups = if takes_turns { ways.len() } else { ways.len().div_ceil(WAYS_AT_ONCE) };
+        let mut played = Played { trouble, name, ways: Vec::new() };
+        let mut worst = CpuUse::default();
+        for first in 0..groups {
+            // Ours come first among the ways, so this puts each of them beside peers.
+            let together = Vec::from_iter(ways[first..].iter().copied().step_by(groups));
+            let (figures, cpu) = play(rig, trouble, &together, field.has_nodes)?;
+            played.ways.extend(together.into_iter().zip(figures));
+            worst = CpuUse { busy: worst.busy.max(cpu.busy), stolen: worst.stolen.max(cpu.stolen) };
         }
-        for (way, Figures { tail: [p999, p99], failed, settled, .. }) in ways.iter().zip(&figures) {
+        played.ways.sort_by_key(|(way, _)| ways.iter().position(|it| it == way));
+
+        for (way, Figures { tail: [p999, p99], failed, settled, .. }) in &played.ways {
             eprintln!("  {:22} p99 {p99:6.1}  p99.9 {p999:6.1}  failed {failed}", way.name());
             if trouble == Trouble::Overload {
                 eprintln!("    settled: {:.1} % succeed, p99 {:.0}", settled[0], settled[1]);
             }
         }
-        if stolen > MAX_STOLEN {
-            eprintln!("  the host withheld {:.0} % of a core", stolen * 100.0);
-            disturbed.push(format!("{}, *{name}* ({:.0} %)", field.name, stolen * 100.0));
+        eprintln!("  {worst}");
+        if worst.stolen > MAX_STOLEN || worst.busy > MAX_BUSY {
+            disturbed.push(format!("*{name}* ({worst})"));
         }
-        rows.push(Played { trouble, name, ways: ways.iter().copied().zip(figures).collect() });
+        rows.push(played);
     }
     if !disturbed.is_empty() {
-        let rows = disturbed.join("; ");
-        report.notes.push(format!(
-            "The host of this virtual machine withheld a part of a core in these rows: {rows}."
-        ));
+        report.notes.push(format!("{}: CPU was short in these rows: {}.", field.name, disturbed.join("; ")));
     }
     Ok(rows)
 }
 
-/// Runs the ways at the same time, each with its own servers and its own thread. Also returns the share of a core that the host
-/// has withheld meanwhile.
-fn play(rig: &Rig, trouble: Trouble, ways: &[Way], has_nodes: bool) -> Result<(Vec<Figures>, f64)> {
+/// Runs the ways at the same time, each with its own servers and its own thread.
+fn play(rig: &Rig, trouble: Trouble, ways: &[Way], has_nodes: bool) -> Result<(Vec<Figures>, CpuUse)> {
     let mut stages = Vec::new();
     for way in ways {
         let runtime = Builder::new_current_thread().enable_all().build()?;
         stages.push((runtime.block_on(Stage::set(rig, trouble, *way, has_nodes))?, runtime));
     }
-    let (before, begin) = (stolen_seconds()?, Instant::now());
+    let before = CpuTimes::read()?;
+    let begin = Instant::now();
     let figures = thread::scope(|scope| {
         let threads = Vec::from_iter((0..).zip(&stages).map(|(at, (stage, runtime))| {
             scope.spawn(move || {
@@ -175,13 +183,7 @@ fn play(rig: &Rig, trouble: Trouble, ways: &[Way], has_nodes: bool) -> Result<(V
         }));
         threads.into_iter().map(|it| Ok(it.join().map_err(|_| "a run has panicked")??)).collect::<Result<_>>()
     })?;
-    Ok((figures, (stolen_seconds()? - before) / begin.elapsed().as_secs_f64()))
-}
-
-/// The time for which the host has withheld cores since the machine started. proc_stat(5) has it in hundredths of a second.
-fn stolen_seconds() -> Result<f64> {
-    let text = std::fs::read_to_string("/proc/stat")?;
-    Ok(text.split_whitespace().nth(8).ok_or("/proc/stat has no steal time")?.parse::<f64>()? / 100.0)
+    Ok((figures, CpuTimes::read()?.since(before, begin.elapsed())))
 }
 
 /// The processes of one way in one trouble.
@@ -317,9 +319,9 @@ pub(super) fn tables(rig: &Rig, field: &Field, rows: &[Played]) -> [Table; 3] {
         slots it has.".to_owned()
     } else if field.name == PROXIES.name {
         format!(
-            "Each row is one run of {calls} calls after 2 s of warm-up, with new processes. The proxies of a row run at the same time, \
-            each with its own servers and the same seeds, so a stall of the machine hits all of them. With 24 clients, with Python and at 125 %, \
-            they run one after the other, because two cores are too few for all. Calls arrive at random, \
+            "Each row is one run of {calls} calls after 2 s of warm-up, with new processes. Up to {WAYS_AT_ONCE} proxies run at the same time, \
+            each with its own servers and the same seeds. With 24 clients, with Python and at 125 %, \
+            each runs alone. Calls arrive at random, \
             and are timed from when they were due. A call that fails counts with its deadline of 1 s. {} The servers are plain tonic. \
             *wardkeep* is `wardkeep proxy`. `wardkeep up` starts the same servers itself and may replace a bad one, and has no figure \
             with 24 proxies or Python. wardkeep has its default settings, and each proxy may make four attempts. Envoy has least-request, a retry budget of 20 %, \
