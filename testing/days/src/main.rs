@@ -71,8 +71,20 @@ struct Args {
     replay: Replay,
 }
 
-/// Plays the pairs on all cores.
-fn play_all(pairs: &[Pair], ways: &[Way]) -> Result<Vec<Played>> {
+/// Prints the ways on which a pair has gone badly, or `all`.
+fn print_pair(ways: &[Played], all: bool) -> std::io::Result<()> {
+    let mut out = stdout().lock();
+    for Played { way, score, trouble, help, .. } in ways {
+        if all || score.does_harm() || score.is_worse() || !help.is_enough() {
+            writeln!(out, "{way:?}, {score}")?;
+            trouble.iter().try_for_each(|trouble| writeln!(out, "    with {trouble}: {help}"))?;
+        }
+    }
+    Ok(())
+}
+
+/// Plays the pairs on all cores. Each is printed when it ends, as a thousand take an hour.
+fn play_all(pairs: &[Pair], args: &Args) -> Result<Vec<Played>> {
     let next = AtomicUsize::new(0);
     let work = || {
         let mut played = Vec::new();
@@ -80,7 +92,11 @@ fn play_all(pairs: &[Pair], ways: &[Way]) -> Result<Vec<Played>> {
             if stderr().is_terminal() {
                 eprint!("{} of {}\r", next.load(Relaxed).min(pairs.len()), pairs.len());
             }
-            played.push((pair.number, pair.play(ways)));
+            let ways = pair.play(&args.ways).and_then(|ways| {
+                print_pair(&ways, args.all)?;
+                Ok(ways)
+            });
+            played.push((pair.number, ways));
         }
         played
     };
@@ -116,17 +132,11 @@ fn run(args: &Args) -> Result<bool> {
         }
     };
     pairs.retain(|pair| pair.troubled.to_string().contains(&args.only));
-    let played = play_all(&pairs, &args.ways)?;
+    let played = play_all(&pairs, args)?;
     if played.is_empty() {
         return Err("there is no day to play; raise --days, or change --only".into());
     }
 
-    for Played { way, score, trouble, help, .. } in &played {
-        if args.all || score.does_harm() || score.is_worse() || !help.is_enough() {
-            writeln!(stdout(), "{way:?}, {score}")?;
-            trouble.iter().try_for_each(|trouble| writeln!(stdout(), "    with {trouble}: {help}"))?;
-        }
-    }
     let ways = args.ways.iter().filter(|way| played.iter().any(|day| day.way == **way));
     let summaries = Vec::from_iter(ways.map(|way| Summary::new(*way, &played)));
     for summary in &summaries {
