@@ -17,6 +17,8 @@ const MEMORY: Duration = Duration::from_secs(60);
 const MAX_CANCELLED: usize = 64;
 /// The usual time between answers is the mean of about so many.
 const GAPS: u32 = 32;
+/// One counts as at most so many usual ones. Otherwise a long request would hide the next one for a while.
+const LONGEST_GAP: u32 = 8;
 /// A request that has lasted long is likely to last longer. So once a full server has missed two answers, each further one adds
 /// this much to its load. More would shorten the tail further, at a cost to the mean.
 const STALL_OF_AN_ANSWER: f64 = 0.1;
@@ -123,6 +125,7 @@ impl Occupancy {
 
         let gap = answer.end.saturating_sub(answer.sent.max(self.answered_at));
         self.workers.answered(others, answer.end.saturating_sub(answer.sent), gap);
+        let gap = if self.gaps == 0 { gap } else { gap.min(self.gap.max(CLEARLY_APART) * LONGEST_GAP) };
         self.gaps = GAPS.min(self.gaps + 1);
         self.gap = (self.gap * (self.gaps - 1) + gap) / self.gaps;
         self.answered_at = answer.end;
@@ -141,7 +144,7 @@ impl Occupancy {
 
     /// If the requests have taken all known workers, and the server may have more: the time after which to look for one.
     pub fn check_after(&self, now: Duration) -> Option<Duration> {
-        let may_have_more = self.declared.is_none() && !self.workers.is_contradicted();
+        let may_have_more = self.declared.is_none() && !self.has_shown_its_limit();
         (may_have_more && self.free_as_remembered(now) == 0)
             .then(|| doubling(CHECK_AGES, self.fruitless_checks))
     }
@@ -224,12 +227,14 @@ impl Occupancy {
     /// How many usual requests a new one would find in front of it. `is_silent`: its latest health check has had no answer.
     pub fn load(&self, now: Duration, is_silent: bool) -> f64 {
         let busy = self.busy(now) as f64;
-        let Some(oldest) = self.open.front() else { return busy };
         if !is_silent && (self.gaps == 0 || self.free(now) > 0) {
             return busy;
         }
-        let silence = now.saturating_sub(self.answered_at.max(oldest.sent)) + oldest.delay;
-        let missed = silence.div_duration_f64(self.gap.max(CLEARLY_APART));
+        let silence = self.open.front().map_or(Duration::ZERO, |oldest| {
+            now.saturating_sub(self.answered_at.max(oldest.sent)) + oldest.delay
+        });
+        let left_of_cancelled = self.finished_at().saturating_sub(now);
+        let missed = silence.max(left_of_cancelled).div_duration_f64(self.gap.max(CLEARLY_APART));
         let stall = (missed - 2.0).max(0.0) * STALL_OF_AN_ANSWER;
         busy + if is_silent { stall } else { stall.min(MAX_STALL) }
     }
@@ -296,6 +301,36 @@ mod tests {
         second.begin_after(MS * 220, MS * 200);
         assert!(second.load(MS * 220, false) > 2.0);
         assert_eq!(second.load(MS * 220, false), first.load(MS * 220, false));
+    }
+
+    /// A server that has answered a request of each of these milliseconds, one after the other, and the time after that.
+    fn after_answers(times: &[u32]) -> (Occupancy, Duration) {
+        let mut server = Occupancy::default();
+        let mut now = Duration::ZERO;
+        for time in times {
+            server.begin(now);
+            server.end(now + MS * *time, now, Departure::Answered);
+            now += MS * *time;
+        }
+        (server, now)
+    }
+
+    #[test]
+    fn a_long_request_does_not_hide_the_next_one() {
+        let (mut server, now) = after_answers(&[&[20; 40][..], &[3_000]].concat());
+        server.begin(now);
+        assert_eq!(server.load(now + MS * 30, false), 1.0);
+        assert!(server.load(now + MS * 100, false) > 1.1);
+    }
+
+    #[test]
+    fn the_loser_of_a_long_request_weighs_more_than_that_of_a_usual_one() {
+        for (delay, is_heavier) in [(30, false), (2_000, true)] {
+            let (mut server, now) = after_answers(&[20; 40]);
+            server.begin_after(now, MS * delay);
+            server.end(now + MS * 10, now, Departure::Abandoned);
+            assert_eq!(server.load(now + MS * 15, false) > 1.0, is_heavier);
+        }
     }
 
     #[test]
