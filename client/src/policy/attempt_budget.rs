@@ -104,18 +104,19 @@ impl AttemptBudget {
     /// that the policy sends at once, and `load` is what the members report, from 0 to 1.
     pub(crate) fn begin_call(&mut self, call: CallInfo, load: f64, at_once: usize) -> LoadLevel {
         self.hedges.call();
-        self.record(call).service.begin(call.began_at);
+        let record = self.record(call);
+        record.service.begin(call.began_at);
+        record.began_at = call.began_at;
         if !self.limits.step_down {
             return LoadLevel::Full;
         }
         let level = &mut self.levels[at_once.clamp(1, 4) - 1];
         *level = level.at(load, at_once);
         let level = *level;
-        let record = self.record(call);
-        record.began_at = call.began_at;
         if at_once <= 1 {
             return level;
         }
+        let record = self.record(call);
         let do_repeats_fail = !record.retries.is_open();
         let rise = if record.answers < EARLY_ANSWERS { EARLY_QUEUE } else { BEGINNING_QUEUE };
         let has_queue = record.overlapping > 0.5 && record.queueing.has_slowed_by(rise);
@@ -254,8 +255,8 @@ impl AttemptBudget {
         record.retries.call_failed(call.began_at + took);
         record.slow_repeats.call_failed(call.began_at + took);
         record.queueing.failed(took);
+        record.service.end(call.began_at + took, call.began_at, Departure::Ended);
         record.call_ended(call, call.began_at + took);
-        self.call_left(call, took);
     }
 
     /// A call has ended whose time says nothing about the members.

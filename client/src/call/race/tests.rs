@@ -475,7 +475,8 @@ fn only_hedges_that_have_had_time_to_answer_are_a_sign_of_an_outage() {
 
 #[test]
 fn the_wait_before_a_hedge_that_wins_does_not_lengthen_the_next() {
-    let (call, mut budget) = (hedged(2).call, usually(10));
+    let call = hedged(2).call;
+    let mut budget = usually(10);
     let before = budget.hedges_of(call).late_after();
     (0..50).for_each(|_| budget.call_answered(call, STEP * 210, STEP * 200));
     assert_eq!(budget.hedges_of(call).late_after(), before);
