@@ -31,7 +31,9 @@ pub(crate) fn add(day: &mut Day, seed: u64) {
         habits.recycles_after = Some(interval);
         day.traits.push(format!("recycling after {interval:.0?}"));
     }
-    if dice.chance(0.15) {
+    // If the only copy exits during a long write, its port is closed until that ends. Such a day is not calm.
+    let would_be_outage = day.servers.copies == 1 && habits.recycles_after.is_some();
+    if dice.chance(0.15) && !would_be_outage {
         habits.has_one_thread = day.servers.capacity == Capacity::Workers(1) && !day.servers.has_free_checks;
         let order = Order::new(Route::Write, seconds(dice, 12.0, 28.0));
         day.requests.push(Request { at: seconds(dice, 0.0, lasts), order, deadline: None });

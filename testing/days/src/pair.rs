@@ -60,11 +60,18 @@ impl Pair {
         let control = Balancer::Control(Control::PLAIN).play(calm)?;
         let controls = Controls::play(troubled, calm, &control.replies)?;
         let play = |&way: &Way| {
+            let ours = Balancer::Ours(way).play(calm)?;
+            let score = if calm.is_declared && !way.has_queue() {
+                let without_queue = Control { has_queue: false, ..Control::PLAIN };
+                Score::new(*number, calm, ours, &Balancer::Control(without_queue).play(calm)?)
+            } else {
+                Score::new(*number, calm, ours, &control)
+            };
             Ok(Played {
                 way,
                 is_small: (2..=3).contains(&calm.servers.copies) && calm.rate() < SMALL_RATE,
                 load: calm.load(),
-                score: Score::new(*number, calm, Balancer::Ours(way).play(calm)?, &control),
+                score,
                 trouble: troubled.trouble,
                 help: controls.judge(troubled, &Balancer::Ours(way).play(troubled)?.replies),
             })

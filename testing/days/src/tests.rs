@@ -194,10 +194,14 @@ fn copies_that_exit_after_good_work_and_load_slowly_lose_nothing_and_are_no_alar
 
 #[test]
 fn a_copy_that_has_closed_its_port_to_finish_a_long_write_is_not_replaced() {
-    let seed = 626;
-    let day = with_deadlines(pair::day_without_deadlines(seed), seed);
-    let score = compare(seed, &day, Way::Up).unwrap();
-    assert!(!score.does_harm(), "{score}");
+    assert_calm_day_is_no_worse(626, Way::Up);
+}
+
+#[test]
+fn a_copy_with_old_long_polls_is_not_replaced_when_its_sibling_restarts() {
+    for seed in [9_000_016, 9_000_240] {
+        assert_calm_day_is_no_worse(seed, Way::Up);
+    }
 }
 
 #[test]

@@ -60,6 +60,11 @@ impl Way {
         day.servers.protocol == Protocol::Grpc || !matches!(self, Self::Client | Self::Hedged)
     }
 
+    /// The Rust client sends each call at once.
+    pub(crate) fn has_queue(self) -> bool {
+        !matches!(self, Self::Client | Self::Hedged)
+    }
+
     pub(crate) fn play(self, day: &Day) -> Result<Outcome> {
         let call_with = |channel| stage::play(day, async |stage| client(day, stage, channel).await);
         match self {
@@ -72,7 +77,7 @@ impl Way {
                 Replicated::builder()
                     .policy(ReplicationPolicy::Hedged { delay: HedgeDelay::Adaptive, max_attempts: 4 }),
             ),
-            Self::Chance => Control { step: day.servers.copies - 1, hedge: None }.play(day),
+            Self::Chance => Control { step: day.servers.copies - 1, ..Control::PLAIN }.play(day),
         }
     }
 }
