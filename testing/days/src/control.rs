@@ -38,6 +38,7 @@ pub(crate) struct Hedge {
 
 #[derive(Clone, Copy, Deserialize, Serialize)]
 pub(crate) struct Control {
+    pub(crate) first_turn: usize,
     /// With each request, the turn among equal copies moves on by so many.
     pub(crate) step: usize,
     pub(crate) hedge: Option<Hedge>,
@@ -46,7 +47,7 @@ pub(crate) struct Control {
 }
 
 impl Control {
-    pub(crate) const PLAIN: Self = Self { step: 1, hedge: None, has_queue: true };
+    pub(crate) const PLAIN: Self = Self { first_turn: 0, step: 1, hedge: None, has_queue: true };
     /// Deadlines come from its replies. If they fitted the luck of the plain control, an equally good balancer would miss more of them.
     pub(crate) const YESTERDAY: Self = Self { step: 0, ..Self::PLAIN };
 
@@ -65,7 +66,7 @@ impl Control {
             stage: stage.clone(),
             queue: Semaphore::new(workers),
             connections: (0..copies).map(|_| Arc::default()).collect(),
-            turn: 0.into(),
+            turn: self.first_turn.into(),
         });
         sleep(START).await;
         caller::play(day, |request| balancer.clone().send(request.order, stage.visitors.begin())).await

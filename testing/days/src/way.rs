@@ -50,7 +50,7 @@ pub(crate) enum Way {
     Client,
     /// The Rust client with the adaptive delay.
     Hedged,
-    /// The control, with its turns in reverse. It shows how much two runs differ by chance.
+    /// The control, whose turns begin at the next copy. It shows how much two runs differ by chance.
     Chance,
 }
 
@@ -77,7 +77,7 @@ impl Way {
                 Replicated::builder()
                     .policy(ReplicationPolicy::Hedged { delay: HedgeDelay::Adaptive, max_attempts: 4 }),
             ),
-            Self::Chance => Control { step: day.servers.copies - 1, ..Control::PLAIN }.play(day),
+            Self::Chance => Control { first_turn: 1, ..Control::PLAIN }.play(day),
         }
     }
 }
