@@ -69,7 +69,7 @@ impl Checks {
             let Some((fault, since)) = state.unhealthy.clone() else { continue };
             lasted = since.elapsed().min(lasted + step);
             let is_unreachable = state.offer.is_some()
-                && state.calls.is_empty()
+                && !state.may_be_finishing()
                 && matches!(fault, Fault::NotListening(_) | Fault::NotHttp2 | Fault::ClosesConnections);
             if is_unreachable && self.run.observes() && lasted >= UNREACHABLE_FOR {
                 state.would_be_replaced.get_or_insert_with(|| fault.to_string());

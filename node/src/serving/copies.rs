@@ -65,6 +65,9 @@ const MAX_LOST: usize = 256;
 /// How long a call that all copies have failed waits to hear that they have ended.
 const NEWS_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// A cancelled call may take this much longer than is likely, and its process needs a moment to exit after it.
+const FINISHING_MARGIN: Duration = Duration::from_secs(5);
+
 /// Where a copy runs.
 pub(super) enum Place {
     /// In this process group.
@@ -162,6 +165,13 @@ impl State {
     /// Whether a kill might destroy work: a caller waits for a single reply, or a call may not be repeated.
     pub(super) fn has_work(&self) -> bool {
         self.abandoned_at.is_some() || self.calls.values().any(|call| !call.streams || call.request.is_none())
+    }
+
+    /// Whether it may have closed its port to finish calls before it exits. Most servers also finish those that were cancelled.
+    pub(super) fn may_be_finishing(&self) -> bool {
+        let has_cancelled = self.occupancy.finished_at() > self.occupancy.answered_at();
+        let is_recent = self.finished_at.is_some_and(|at| at.elapsed() < FINISHING_MARGIN);
+        !self.calls.is_empty() || has_cancelled && is_recent
     }
 
     /// How long a loser may take. It may be waiting behind a long write, which nobody hedges.

@@ -137,8 +137,7 @@ fn wrong_in_service(worker: &Worker) -> Option<String> {
     let is_excused = |fault: &Fault, since: &Instant| match fault {
         // All its threads may be busy with calls.
         Fault::Silent => !state.calls.is_empty() || state.total_calls > 0 && since.elapsed() < BUSY_FOR,
-        // It may be finishing its calls before it exits.
-        Fault::NotListening(_) => !state.calls.is_empty(),
+        Fault::NotListening(_) => state.may_be_finishing(),
         _ => false,
     };
     let unhealthy = state
