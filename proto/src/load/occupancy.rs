@@ -227,14 +227,12 @@ impl Occupancy {
     /// How many usual requests a new one would find in front of it. `is_silent`: its latest health check has had no answer.
     pub fn load(&self, now: Duration, is_silent: bool) -> f64 {
         let busy = self.busy(now) as f64;
+        let Some(oldest) = self.open.front() else { return busy };
         if !is_silent && (self.gaps == 0 || self.free(now) > 0) {
             return busy;
         }
-        let silence = self.open.front().map_or(Duration::ZERO, |oldest| {
-            now.saturating_sub(self.answered_at.max(oldest.sent)) + oldest.delay
-        });
-        let left_of_cancelled = self.finished_at().saturating_sub(now);
-        let missed = silence.max(left_of_cancelled).div_duration_f64(self.gap.max(CLEARLY_APART));
+        let silence = now.saturating_sub(self.answered_at.max(oldest.sent)) + oldest.delay;
+        let missed = silence.div_duration_f64(self.gap.max(CLEARLY_APART));
         let stall = (missed - 2.0).max(0.0) * STALL_OF_AN_ANSWER;
         busy + if is_silent { stall } else { stall.min(MAX_STALL) }
     }
@@ -303,34 +301,18 @@ mod tests {
         assert_eq!(second.load(MS * 220, false), first.load(MS * 220, false));
     }
 
-    /// A server that has answered a request of each of these milliseconds, one after the other, and the time after that.
-    fn after_answers(times: &[u32]) -> (Occupancy, Duration) {
-        let mut server = Occupancy::default();
-        let mut now = Duration::ZERO;
-        for time in times {
-            server.begin(now);
-            server.end(now + MS * *time, now, Departure::Answered);
-            now += MS * *time;
-        }
-        (server, now)
-    }
-
     #[test]
     fn a_long_request_does_not_hide_the_next_one() {
-        let (mut server, now) = after_answers(&[&[20; 40][..], &[3_000]].concat());
+        let mut server = Occupancy::default();
+        let mut now = Duration::ZERO;
+        for took in [MS * 20; 40].into_iter().chain([MS * 3_000]) {
+            server.begin(now);
+            server.end(now + took, now, Departure::Answered);
+            now += took;
+        }
         server.begin(now);
         assert_eq!(server.load(now + MS * 30, false), 1.0);
         assert!(server.load(now + MS * 100, false) > 1.1);
-    }
-
-    #[test]
-    fn the_loser_of_a_long_request_weighs_more_than_that_of_a_usual_one() {
-        for (delay, is_heavier) in [(30, false), (2_000, true)] {
-            let (mut server, now) = after_answers(&[20; 40]);
-            server.begin_after(now, MS * delay);
-            server.end(now + MS * 10, now, Departure::Abandoned);
-            assert_eq!(server.load(now + MS * 15, false) > 1.0, is_heavier);
-        }
     }
 
     #[test]
