@@ -562,6 +562,8 @@ impl Pool {
                 self.report(Some(exit));
             }
             _ if self.phase == Phase::Down => {}
+            // It has had earlier settings, or is no longer wanted. So its failure says nothing about the copies that start now.
+            _ if member.stage == Stage::Leaving && member.ready.is_none() => {}
             _ => self.copy_failed(
                 &member.worker.to_string(),
                 exit,
