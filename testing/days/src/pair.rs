@@ -61,7 +61,8 @@ impl Pair {
         let controls = Controls::play(troubled, calm, &control.replies)?;
         let play = |&way: &Way| {
             let ours = Balancer::Ours(way).play(calm)?;
-            let score = if calm.is_declared && !way.has_queue() {
+            // The Rust client has no queue, so its control gets none.
+            let score = if calm.is_declared && way.is_rust_client() {
                 let without_queue = Control { has_queue: false, ..Control::PLAIN };
                 Score::new(*number, calm, ours, &Balancer::Control(without_queue).play(calm)?)
             } else {

@@ -57,12 +57,11 @@ pub(crate) enum Way {
 impl Way {
     /// The Rust client speaks only gRPC, and has no sessions.
     pub(crate) fn can_play(self, day: &Day) -> bool {
-        day.servers.protocol == Protocol::Grpc || !matches!(self, Self::Client | Self::Hedged)
+        day.servers.protocol == Protocol::Grpc || !self.is_rust_client()
     }
 
-    /// The Rust client sends each call at once.
-    pub(crate) fn has_queue(self) -> bool {
-        !matches!(self, Self::Client | Self::Hedged)
+    pub(crate) fn is_rust_client(self) -> bool {
+        matches!(self, Self::Client | Self::Hedged)
     }
 
     pub(crate) fn play(self, day: &Day) -> Result<Outcome> {
