@@ -3,8 +3,8 @@
 //! A verdict takes two steps. A member is *suspected* as soon as its latest calls are clearly worse than those of its
 //! siblings to the same methods. That may be chance, the beginning of an outage, or one caller's bad requests. So it is
 //! *convicted* only by calls after that moment, which it and its siblings get at the same time. If most of them fail,
-//! the cause is shared, and nobody is convicted. The time of a call counts only if it has begun after that moment: an old
-//! member ends its long polls while a new one has had time only for short ones.
+//! the cause is shared, and nobody is convicted. Latency counts only for calls that started after that moment.
+//! Otherwise a member that has just restarted would look fast, because only its short polls have finished.
 
 use std::{collections::BTreeMap, ops::Range, sync::Arc, time::Duration};
 
