@@ -114,7 +114,9 @@ pub fn measure(rig: &Rig, trace: Option<(&Path, &Replay)>) -> Result<Report> {
 }
 
 /// All fronts run at the same time, so a stall of the machine hits all of them.
-async fn play_round(rig: &Rig, fronts: &[(Front, &str)], row: &mut Played) -> Result<()> {
+///
+/// Returns them still running. Dropping them blocks the thread for seconds, which would stall a row that plays beside this one.
+async fn play_round(rig: &Rig, fronts: &[(Front, &str)], row: &mut Played) -> Result<Vec<Caller>> {
     let day = &row.day;
     let mut callers = Vec::new();
     for &(front, name) in fronts {
@@ -136,7 +138,7 @@ async fn play_round(rig: &Rig, fronts: &[(Front, &str)], row: &mut Played) -> Re
         let [mean_ms, p99_ms] = [mean, p99].map(|time| time.as_secs_f64() * 1e3);
         row.rounds.push((*front, Figures { mean_ms, p99_ms, failed, work_s, rescued }));
     }
-    Ok(())
+    Ok(callers)
 }
 
 struct Caller {
