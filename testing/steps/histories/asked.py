@@ -4,6 +4,8 @@ Each fact has a set of possible values: steps that overlap can take effect in ei
 may have had its effect, and the manual leaves some choices open. What is seen afterwards narrows the sets again.
 """
 
+import copy
+import functools
 import itertools
 
 from processes import FLAWS_OF
@@ -48,7 +50,7 @@ class Asked:
         self.facts[fact] = set(values)
 
     def copy(self):
-        other = Asked(self.project, self.flaws)
+        other = copy.copy(self)
         other.facts = dict(self.facts)
         return other
 
@@ -81,10 +83,7 @@ class Asked:
                 meanwhile = meanwhile.or_else(asked)
             ends.append(asked.with_crashes())
 
-        end = ends[0]
-        for other in ends[1:]:
-            end = end.or_else(other)
-        return end, meanwhile
+        return functools.reduce(Asked.or_else, ends), meanwhile
 
     def after(self, step, result):
         if result is None:
@@ -100,11 +99,10 @@ class Asked:
             return changed
 
         changed.carry_out(step)
-        for ward in self.project.wards():
-            if step.kind in ("start ward", "kill program", "freeze copy", "break copy") and self.may_restart(
-                step, ward
-            ):
-                changed.may_take_files(ward)
+        if step.kind in ("start ward", "kill program"):
+            changed.may_take_files(step.argument)
+        if step.kind in ("freeze copy", "break copy"):
+            changed.may_take_files("web")
         return changed if result.exit == 0 else self.or_else(changed)
 
     def carry_out(self, step):

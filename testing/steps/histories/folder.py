@@ -13,6 +13,8 @@ import sys
 import threading
 import time
 
+from helpers import until
+
 HERE = pathlib.Path(__file__).resolve().parent
 # No command of a history takes nearly as long.
 COMMAND_SECONDS = 300
@@ -155,6 +157,9 @@ class Folder:
         with socket.socket() as probe:
             return probe.connect_ex(("127.0.0.1", self.port)) == 0
 
+    def has_started(self):
+        return self.is_listening() and self.run_quietly("node ls -o name").stdout
+
     def start(self):
         with self.unit:
             if self.is_up():
@@ -164,10 +169,7 @@ class Folder:
                 streams = {"stdin": subprocess.DEVNULL, "stdout": log, "stderr": log}
                 self.daemon = subprocess.Popen([self.wardkeep, "up"], cwd=self.cwd, env=self.env, **streams)
 
-            end = time.monotonic() + COMMAND_SECONDS
-            while self.is_up() and not (self.is_listening() and self.run_quietly("node ls -o name").stdout):
-                assert time.monotonic() < end, "`up` neither starts nor ends"
-                time.sleep(0.2)
+            until(lambda: not self.is_up() or self.has_started(), "`up` to start or end", COMMAND_SECONDS)
             if not self.is_up():
                 last = (self.root / "up.log").read_text().strip().splitlines()[-1]
                 self.say(f"  # `up` exits with {self.daemon.returncode}: {last}")
