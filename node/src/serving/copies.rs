@@ -144,7 +144,8 @@ pub(super) struct State {
     /// The [ID](Worker::id) of the copy that it has replaced. It gets the sessions of that one.
     pub(super) predecessor: Option<u32>,
     bad_sessions: BadSessions,
-    last_call: Option<Instant>,
+    /// If it is avoided, the pause before its next test counts from here. `None`: there is no pause.
+    tested_at: Option<Instant>,
     results: Window,
 }
 

@@ -86,6 +86,19 @@ fn two_quiet_copies_with_several_workers_hedge_the_attempts_that_hang() {
 }
 
 #[test]
+fn hiccups_in_a_row_do_not_keep_hedges_from_a_healthy_copy_for_long() {
+    let mut day = day(2, Capacity::Workers(32), &[flow(Route::Page, 2_000, [0, 8, 5])]);
+    day.is_declared = true;
+    for (id, request) in day.requests.iter_mut().enumerate() {
+        if id % 23 == 0 || (200..206).contains(&(id % 400)) {
+            request.order.hang = Some(Hang { id, lasts: MS * 200 });
+        }
+    }
+    let score = compare(0, &day, Way::Up).unwrap();
+    assert!(!score.does_harm() && score.p99 < 0.5, "{score}");
+}
+
+#[test]
 fn a_long_request_among_unlike_ones_gets_one_hedge_and_not_one_at_each_copy() {
     let flows = [
         flow(Route::Page, 90, [0, 300, 5]),

@@ -60,6 +60,10 @@ impl State {
         self.works_on(request) || self.ended.contains(&request)
     }
 
+    pub(super) fn is_suspected_of_slowness(&self) -> bool {
+        self.avoidance.is_some_and(|it| it.helps_out)
+    }
+
     fn is_silent(&self) -> bool {
         matches!(self.unhealthy, Some((Fault::Silent, _)))
     }
@@ -89,7 +93,7 @@ impl State {
         }
         let Some(avoidance) = self.avoidance else { return Condition::Well };
         // A call that had to wait for another would say nothing about the copy.
-        let is_due = self.last_call.is_none_or(|at| at.elapsed() >= avoidance.pause)
+        let is_due = self.tested_at.is_none_or(|at| at.elapsed() >= avoidance.pause)
             && self.calls.values().all(|call| call.streams);
         if may_test && is_due { Condition::DueForTest } else { Condition::Avoided }
     }
@@ -214,7 +218,7 @@ impl Copies {
             None => untried.min_by_key(|worker| {
                 let state = worker.state();
                 let load = (state.occupancy.load(call.sent, state.is_silent()) * 100.0) as u64;
-                let helps_out = are_all_busy && state.avoidance.is_some_and(|it| it.helps_out);
+                let helps_out = are_all_busy && state.is_suspected_of_slowness();
                 let condition = match state.condition(call.sent, repeats, may_test(&state)) {
                     Condition::Avoided if helps_out => Condition::Well,
                     condition => condition,

@@ -71,7 +71,10 @@ impl Lease {
         });
 
         state.total_calls += 1;
-        state.last_call = Some(begun);
+        // A call with which it only helps out is not timed, so it must not put off one that is.
+        if !(are_all_busy && state.is_suspected_of_slowness()) {
+            state.tested_at = Some(begun);
+        }
         state.occupancy.begin_after(call.sent, delay);
         state.occupancy.has_sessions |= session.is_some();
         let key = state.total_calls;
@@ -134,7 +137,12 @@ impl Lease {
             }
         }
         // The next call must not go to a suspect, so this does not wait for the pool.
-        self.worker.state().avoidance = Avoidance::of(siblings.standing(&number));
+        let mut state = self.worker.state();
+        state.avoidance = Avoidance::of(siblings.standing(&number));
+        // On a busy service, a few hiccups in a row make a healthy copy a suspect every few seconds. It has to clear itself sooner.
+        if is_timed && !is_slow && outcome == Outcome::Answered && state.is_suspected_of_slowness() {
+            state.tested_at = None;
+        }
     }
 }
 
