@@ -179,9 +179,9 @@ impl AttemptBudget {
     }
 
     /// How long a call waits for a hedge, if it may take this long in all. A third of that is left to the hedge. With half, lost hedges keep an outage going.
-    pub(crate) fn hedge_wait(&mut self, call: CallInfo, allowed: Duration) -> Duration {
+    pub(crate) fn hedge_wait(&mut self, call: CallInfo, allowed: Duration, jitter: f64) -> Duration {
         let first_wait = if self.has_answers { NEW_METHOD_WAIT } else { Duration::ZERO };
-        self.record(call).hedges.wait().unwrap_or(first_wait).min(allowed / 3 * 2)
+        self.record(call).hedges.wait_of_call(jitter).unwrap_or(first_wait).min(allowed / 3 * 2)
     }
 
     pub(crate) fn would_hedge_add_to_queue(&mut self, call: CallInfo) -> bool {

@@ -31,6 +31,8 @@ const SHORTER_PER_WORK: f64 = 0.0005;
 const SHORTER_PER_WORK_IF_IDLE: f64 = 0.005;
 /// One call changes the wait by at most this factor.
 const MAX_STEP: f64 = 3.0;
+/// The share of the calls that try half of the wait. It is about the share of the work that lost hedges may waste.
+const EARLY_SHARE: f64 = 0.02;
 
 #[derive(Clone, Debug)]
 pub(crate) struct HedgeWait {
@@ -82,6 +84,15 @@ impl HedgeWait {
     /// The time from which a call gets a hedge. `None` before the first answer.
     pub(crate) fn wait(&self) -> Option<Duration> {
         self.time_at(self.patience.max(LEAST_PATIENCE))
+    }
+
+    /// The wait of one call, whose `jitter` is from 0 to 1.
+    ///
+    /// If hangs are all about equally long, a wait that shrinks towards their length sends hedges just before their end. Those lose,
+    /// and lengthen it again. So a few calls try a much shorter one.
+    pub(crate) fn wait_of_call(&self, jitter: f64) -> Option<Duration> {
+        let wait = self.wait()?;
+        Some(if jitter < EARLY_SHARE { wait / 2 } else { wait })
     }
 
     /// The time from which its hedge may take the last free worker but one.
@@ -186,6 +197,36 @@ mod tests {
             (0..2).for_each(|_| hedges.answered_unhedged(hang, true));
             assert_eq!(hedges.wait().unwrap() > hang, has_queue, "{hedges:?}");
         }
+    }
+
+    /// Every tenth call takes 20 times as long, and at first the wait is longer still. Returns the share of the last 1,000 of
+    /// those that get a hedge, which needs so much time.
+    fn hedged_share_of_long_calls(hedge_takes: Duration) -> f64 {
+        let long = USUAL * 20;
+        let mut dice = fastrand::Rng::with_seed(0);
+        let mut hedges = after_usual_answers();
+        (0..3).for_each(|_| hedges.lengthen(hedges.wait().unwrap(), USUAL * 1_000));
+
+        let mut hedged = 0;
+        for round in 0..1_500 {
+            (0..9).for_each(|_| hedges.answered_unhedged(USUAL, false));
+            let wait = hedges.wait_of_call(dice.f64()).unwrap();
+            if wait >= long {
+                hedges.answered_unhedged(long, false);
+            } else if wait + hedge_takes < long {
+                hedges.shorten();
+            } else {
+                hedges.lengthen(wait, long);
+            }
+            hedged += u32::from(round >= 500 && wait < long);
+        }
+        f64::from(hedged) / 1_000.0
+    }
+
+    #[test]
+    fn a_long_wait_finds_hangs_of_one_length_again_and_leaves_long_requests_alone() {
+        assert_eq!(hedged_share_of_long_calls(USUAL), 1.0);
+        assert!(hedged_share_of_long_calls(USUAL * 20) < 0.05);
     }
 
     #[test]

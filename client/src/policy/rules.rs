@@ -153,7 +153,7 @@ pub(crate) struct Rules {
     pub(crate) retry: Option<Retry>,
     /// How often the attempts are repeated when all have failed for reasons that may pass.
     pub(crate) rounds: u32,
-    /// Jitter for the pauses between these rounds, from 0 (shortest) to 1 (longest).
+    /// Jitter for the pauses between these rounds, and for the wait before a hedge, from 0 (shortest) to 1 (longest).
     pub(crate) spread: f64,
     /// No round begins later than this, counted from the start of the call.
     pub(crate) until: Duration,

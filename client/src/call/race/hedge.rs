@@ -90,7 +90,7 @@ impl<M: Clone + PartialEq> Race<M> {
 
         let call = self.rules.call;
         let delay = self.rules.delay.max(budget.hedges_of(call).late_after()).unwrap_or_default();
-        self.hedges.not_before = budget.hedge_wait(call, self.rules.until).max(delay);
+        self.hedges.not_before = budget.hedge_wait(call, self.rules.until, self.rules.spread).max(delay);
         // Whatever is said of its member, that may only be working on this call, or finishing it before it exits.
         if now < delay {
             return Err(NotHedged::NotLate);
