@@ -1,10 +1,10 @@
 //! How a ward fares with the replies of a service that is being deployed.
 //!
-//! A reply in the canary says which release has made it. The next call that the copy ends itself counts for that release.
-//! With many calls at a time it is often another call, but that hits both releases alike. So does any trouble of the ward's
-//! own.
+//! A reply in the canary says which release has made it. Programs do not say for which of their own calls they have asked, but that call
+//! has begun before they asked, and ends after the reply. So the reply counts as a failure if any such call fails. With many calls at a
+//! time it is often another one, but that hits both releases alike. So does any trouble of the ward's own.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::VecDeque, sync::Arc, time::Duration};
 
 use http::HeaderMap;
 use tokio::time::Instant;
@@ -20,34 +20,64 @@ const KEPT_FOR: Duration = Duration::from_secs(600);
 /// The length of a deploy's ID.
 const ID_BYTES: usize = 36;
 
-/// The replies of one method that a copy has got.
-#[derive(Debug)]
+/// A copy remembers so many replies. Its call mostly ends within moments of the last one that it needs.
+const MAX_REPLIES: usize = 256;
+
+/// A reply that a copy has got.
+#[derive(Clone, Debug)]
 pub(super) struct Reply {
     deploy: String,
     method: Arc<str>,
-    /// The new release has made at least one of them.
+    /// The new release has made it.
     is_new: bool,
+    asked_at: Instant,
+    received_at: Instant,
+    counted: Counted,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Counted {
+    NotYet,
+    AsCall,
+    AsFailure,
 }
 
 impl Reply {
     /// `None` unless the head is that of a reply in the canary.
-    pub(super) fn of(method: &Arc<str>, head: &HeaderMap) -> Option<Self> {
+    pub(super) fn of(method: &Arc<str>, head: &HeaderMap, asked_at: Instant) -> Option<Self> {
         let (side, deploy) = find_header(head, &CANARY)?.to_str().ok()?.split_once(' ')?;
         (deploy.len() <= ID_BYTES).then(|| Self {
             deploy: deploy.to_owned(),
             method: method.clone(),
             is_new: side == "new",
+            asked_at,
+            received_at: Instant::now(),
+            counted: Counted::NotYet,
         })
     }
+}
 
-    pub(super) fn add_to(self, replies: &mut Vec<Self>) {
-        if let Some(known) =
-            replies.iter_mut().find(|it| it.method == self.method && it.deploy == self.deploy)
-        {
-            known.is_new |= self.is_new;
-        } else if replies.len() < MOST_DEPENDENCIES {
-            replies.push(self);
+/// Those of one copy. The latest is first.
+#[derive(Debug, Default)]
+pub(super) struct Replies(VecDeque<Reply>);
+
+impl Replies {
+    pub(super) fn add(&mut self, reply: Reply) {
+        self.0.truncate(MAX_REPLIES - 1);
+        self.0.push_front(reply);
+    }
+
+    /// The copy has ended a call that `began` then. Returns the replies for which that is news, as they were before.
+    pub(super) fn call_ended(&mut self, began: Instant, has_failed: bool) -> Vec<Reply> {
+        let counted = if has_failed { Counted::AsFailure } else { Counted::AsCall };
+        let mut news = Vec::new();
+        for reply in self.0.iter_mut().take_while(|it| it.received_at >= began) {
+            if reply.asked_at >= began && reply.counted < counted {
+                news.push(reply.clone());
+                reply.counted = counted;
+            }
         }
+        news
     }
 }
 
@@ -57,7 +87,7 @@ pub(super) struct Trials(Vec<(Instant, v1::CallerTrial)>);
 
 impl Trials {
     pub(super) fn count(&mut self, replies: Vec<Reply>, has_failed: bool) {
-        for Reply { deploy, method, is_new } in replies {
+        for Reply { deploy, method, is_new, counted, .. } in replies {
             let is_it = |it: &v1::CallerTrial| {
                 it.deploy == deploy && it.calls.as_ref().is_some_and(|it| *it.name == *method)
             };
@@ -69,7 +99,7 @@ impl Trials {
                 .calls
                 .get_or_insert_with(|| v1::MethodTrial { name: method.to_string(), ..Default::default() });
             let side = if is_new { &mut calls.new } else { &mut calls.old }.get_or_insert_default();
-            side.calls += 1;
+            side.calls += u64::from(counted == Counted::NotYet);
             side.failures += u64::from(has_failed);
             if self.0.len() == MOST_DEPENDENCIES {
                 self.0.remove(0);

@@ -15,7 +15,7 @@ use uuid::Uuid;
 use wardkeep_proto::{Error, context::RequestContext, sync::Mutex, v1};
 use wardkeep_server::wire::MOST_DEPENDENCIES;
 
-use super::{OutgoingCalls, RETRY_PAUSE, Registry, canary::Reply};
+use super::{OutgoingCalls, RETRY_PAUSE, Registry, canary::Replies};
 use crate::losers::Losers;
 
 /// How many calls that went wrong are remembered. A copy fails within moments of the one that makes it fail.
@@ -46,8 +46,8 @@ pub(super) struct CopyState {
     setbacks: VecDeque<Setback>,
     /// The calls so far, by service.
     counts: BTreeMap<String, u64>,
-    /// From services that are being deployed, since the copy last ended a call of its own.
-    pub(super) replies: Vec<Reply>,
+    /// From services that are being deployed.
+    pub(super) replies: Replies,
 }
 
 /// A call that has ended with an error, or has taken far longer than usual.
@@ -212,9 +212,9 @@ impl CopyCalls {
 
     /// Notes that the copy has ended a call of its own, for the deploys of its dependencies.
     #[inline]
-    pub(crate) fn call_ended(&self, has_failed: bool) {
+    pub(crate) fn call_ended(&self, began: Instant, has_failed: bool) {
         let Some(ward) = self.ward.get() else { return };
-        let replies = std::mem::take(&mut self.state().replies);
+        let replies = self.state().replies.call_ended(began, has_failed);
         if !replies.is_empty() {
             ward.state().trials.count(replies, has_failed);
         }

@@ -129,8 +129,8 @@ impl Call {
 
     fn replied(&mut self, head: &HeaderMap) {
         self.took = Some(self.began.elapsed());
-        if let Some(reply) = canary::Reply::of(&self.method, head) {
-            reply.add_to(&mut self.copy.state().replies);
+        if let Some(reply) = canary::Reply::of(&self.method, head, self.began) {
+            self.copy.state().replies.add(reply);
         }
     }
 

@@ -157,15 +157,19 @@ async fn the_calls_of_a_candidate_in_the_shadow_are_marked_and_do_not_count_for_
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_call_counts_for_the_new_release_if_one_of_the_replies_before_it_was_new() {
+async fn a_reply_counts_as_a_failure_if_a_call_fails_that_may_have_asked_for_it() {
     let [copy, _] = copies();
-    for (sides, has_failed) in [(&["old", "new", "old"][..], true), (&["old", "old"], false), (&[], true)] {
-        for side in sides {
-            let mut status = Status::ok("");
-            status.metadata_mut().insert("wardkeep-canary", format!("{side} d1").parse().unwrap());
-            call(&copy, request(), Duration::ZERO, status).await.unwrap();
-        }
-        copy.call_ended(has_failed);
+    let moment = Duration::from_millis(1);
+    for (side, has_failed) in [("new", true), ("old", false)] {
+        let began = tokio::time::Instant::now();
+        let mut status = Status::ok("");
+        status.metadata_mut().insert("wardkeep-canary", format!("{side} d1").parse().unwrap());
+        call(&copy, request(), moment * 2, status).await.unwrap();
+
+        // Two other calls end first. The one that fails has begun too late to have asked.
+        copy.call_ended(began, false);
+        copy.call_ended(began + moment, true);
+        copy.call_ended(began, has_failed);
     }
     let counted = copy.report(Duration::ZERO).trials.remove(0).calls.unwrap();
     assert_eq!(

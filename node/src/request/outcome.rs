@@ -145,7 +145,7 @@ impl Call {
         if matches!(outcome, Outcome::Answered | Outcome::Failed) {
             self.with_copy(|copy| {
                 copy.losers.answered(Instant::now);
-                copy.call_ended(outcome == Outcome::Failed);
+                copy.call_ended(timing.arrived, outcome == Outcome::Failed);
             });
         }
         let took = answered.unwrap_or_else(|| timing.arrived.elapsed());

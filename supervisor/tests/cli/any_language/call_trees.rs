@@ -154,14 +154,7 @@ async fn only_the_tier_that_hangs_is_restarted_and_a_deadlock_in_a_cycle_ends() 
 async fn a_release_that_makes_its_callers_fail_goes_back() {
     with_shop(async |lab| {
         let node = lab.shop(&["cart", "stock"], "").await;
-        // One call at a time. Otherwise a reply may count for another call, and this short canary has only two writes.
-        let client = node.clone();
-        let _load = JoinSet::from_iter([async move {
-            for method in ["Cart/Get", "Cart/Put"].into_iter().cycle() {
-                _ = client.buy(method).await;
-                sleep(Duration::from_millis(10)).await;
-            }
-        }]);
+        let _load = (node.keep_buying("Cart/Get"), node.keep_buying("Cart/Put"));
         lab.site.write("n", &(lab.tier("cart", "", "") + &lab.tier("stock", ", FLAW = 'says-done'", "")));
         let (code, report) = lab.run(DEPLOY).await;
         assert!(code == 1 && report.contains("the new release makes its callers fail (Put)"), "{report}");
