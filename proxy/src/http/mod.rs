@@ -2,9 +2,10 @@
 //! out of its own.
 //!
 //! [`head`] checks a request and rewrites its headers. [`targets`] finds its service and its name, with [`slugs`]. [`problem`] has our own
-//! replies, [`sessions`] keeps users with their copies, by [`homes`], [`assets`] finds the release of a page, and [`members`] talks to servers that are no wards.
+//! replies, [`sessions`] keeps users with their copies, by [`cookies`] and [`homes`], [`assets`] finds the release of a page, and [`members`] talks to servers that are no wards.
 
 mod assets;
+mod cookies;
 mod head;
 mod homes;
 pub(super) mod members;

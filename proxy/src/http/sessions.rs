@@ -5,31 +5,24 @@
 
 use std::sync::Arc;
 
-use http::{HeaderMap, HeaderName, HeaderValue, Response, header};
+use http::{HeaderMap, HeaderName, HeaderValue, Response};
 use tonic::body::Body;
 use wardkeep_client::Winner;
 use wardkeep_config::proxy::{COOKIE, ProxyFile};
 use wardkeep_proto::{
-    affinity::{self, Affinity, COOKIE_PREFIX, Home},
+    affinity::{self, Affinity, Home},
     headers::{AFFINITY, COPY, find_header},
     load::hash,
-    protocol::http::FORWARDED_PROTO,
     sync::Mutex,
 };
 
-use super::homes::Homes;
+use super::{
+    cookies::{OwnCookie, cookie, set_cookies},
+    homes::Homes,
+};
 
 /// Only the beginning of a longer value counts for affinity.
 const MAX_KEY_BYTES: usize = 512;
-
-/// Our cookie begins with so many random hex digits. They tell the users of a copy apart, and are too few to track one.
-const USER_DIGITS: usize = 4;
-
-/// It outlasts the browser, as a login may.
-const COOKIE_ATTRIBUTES: &str = "Path=/; Max-Age=31536000; HttpOnly";
-
-/// Lets it arrive also in a frame, or after a login at another site. Browsers accept that only with TLS.
-const CROSS_SITE_ATTRIBUTES: &str = "; Secure; SameSite=None";
 
 /// Where a request has the value of `affinity`.
 #[derive(Clone)]
@@ -54,11 +47,7 @@ pub(super) struct Visit {
 }
 
 enum VisitKind {
-    OwnCookie {
-        name: String,
-        user: u16,
-        has_tls: bool,
-    },
+    OwnCookie(OwnCookie),
     /// `ward` is the hash of its name. `key` is `None` while the program has not set its cookie.
     Keyed {
         ward: u64,
@@ -94,7 +83,11 @@ impl Sessions {
         envelope: &mut HeaderMap,
     ) -> Option<Visit> {
         if self.is_sticky || is_sticky_ward {
-            return Some(begin_with_own_cookie(ward, request, envelope));
+            let (cookie, home) = OwnCookie::read(ward, request);
+            if home.is_some() {
+                Affinity::write_session(envelope, cookie.user.into(), home);
+            }
+            return Some(Visit { home, kind: VisitKind::OwnCookie(cookie) });
         }
         let value = match self.source.as_ref()? {
             KeySource::Header(name) => request.get(name).map(HeaderValue::as_bytes),
@@ -119,14 +112,8 @@ impl Sessions {
     pub(super) fn end(&self, visit: Visit, home: Home, reply: &mut HeaderMap) {
         let has_moved = visit.home != Some(home);
         match visit.kind {
-            VisitKind::OwnCookie { name, user, has_tls } if has_moved => {
-                let more = if has_tls { CROSS_SITE_ATTRIBUTES } else { "" };
-                let cookie = format!("{name}={user:0USER_DIGITS$x}{home}; {COOKIE_ATTRIBUTES}{more}");
-                if let Ok(cookie) = HeaderValue::try_from(cookie) {
-                    reply.append(header::SET_COOKIE, cookie);
-                }
-            }
-            VisitKind::OwnCookie { .. } => {}
+            VisitKind::OwnCookie(cookie) if has_moved => cookie.set(home, reply),
+            VisitKind::OwnCookie(_) => {}
             VisitKind::Keyed { ward, key } => {
                 if has_moved && let Some(key) = key {
                     self.homes.lock().insert(key, home);
@@ -141,43 +128,11 @@ impl Sessions {
     }
 }
 
-fn begin_with_own_cookie(ward: &str, request: &HeaderMap, envelope: &mut HeaderMap) -> Visit {
-    let name = format!("{COOKIE_PREFIX}{ward}");
-    let known = cookie(request, &name).and_then(|value| {
-        let (user, home) = value.split_at_checked(USER_DIGITS)?;
-        Some((u16::from_str_radix(str::from_utf8(user).ok()?, 16).ok()?, Home::parse(home)?))
-    });
-    if let Some((user, home)) = known {
-        Affinity::write_session(envelope, user.into(), Some(home));
-    }
-
-    let user = known.map_or_else(|| fastrand::u16(..), |(user, _)| user);
-    let has_tls = request.get(FORWARDED_PROTO).is_some_and(|scheme| scheme == "https");
-    Visit { home: known.map(|(_, home)| home), kind: VisitKind::OwnCookie { name, user, has_tls } }
-}
-
 /// Where the envelope of a reply has come from.
 pub(super) fn home_of(envelope: &Response<Body>) -> Option<Home> {
     let member = affinity::id(&envelope.extensions().get::<Winner>()?.node);
     let copy = find_header(envelope.headers(), &COPY).and_then(|id| id.to_str().ok()?.parse().ok());
     Some(Home { member, copy: copy.unwrap_or_default() })
-}
-
-fn value_if_named<'a>(pair: &'a [u8], name: &str) -> Option<&'a [u8]> {
-    pair.trim_ascii().strip_prefix(name.as_bytes())?.trim_ascii_start().strip_prefix(b"=")
-}
-
-fn cookie<'a>(request: &'a HeaderMap, name: &str) -> Option<&'a [u8]> {
-    let headers = request.get_all(header::COOKIE).into_iter();
-    headers
-        .flat_map(|all| all.as_bytes().split(|byte| *byte == b';'))
-        .find_map(|pair| value_if_named(pair, name))
-}
-
-fn set_cookies<'a>(reply: &'a HeaderMap, name: &'a str) -> impl Iterator<Item = &'a [u8]> {
-    let headers = reply.get_all(header::SET_COOKIE).into_iter();
-    headers
-        .filter_map(move |header| value_if_named(header.as_bytes().split(|byte| *byte == b';').next()?, name))
 }
 
 /// `None` for an empty value, which all users share who have logged out.
@@ -194,6 +149,8 @@ fn table_key(ward: u64, value: &HeaderValue) -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use http::header;
+
     use super::*;
 
     const HERE: Home = Home { member: 1, copy: 2 };
