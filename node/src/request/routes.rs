@@ -126,6 +126,8 @@ impl RouteTable {
             if ward.serve().is_some()
                 && ward.services().is_empty()
                 && let Some(never_open) = self.route(ward)?
+                // The call may be for any of them, so the rules of a private one must not refuse it.
+                && !(never_open.allow.has_rules() && table.contains_key(NOT_KNOWN_YET))
             {
                 table.insert(NOT_KNOWN_YET.to_owned(), RouteTarget::Ward(never_open));
             }
