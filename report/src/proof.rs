@@ -20,7 +20,7 @@ use wardkeep_server::{
 };
 
 use crate::{
-    format::{count, list, rough, some},
+    format::{count, list, one_line, rough, some},
     services::{latency, short_method},
 };
 
@@ -151,6 +151,12 @@ fn coverage(deploy: &Deploy) -> Vec<String> {
     if coverage.unknown_sessions > 0 {
         let requests = count(coverage.unknown_sessions, "request");
         lines.push(format!("Not compared: {requests} whose session or token the new process has refused."));
+    }
+    let trials = deploy.targets.iter().flat_map(|target| &target.trial);
+    let skipped = BTreeSet::from_iter(trials.flat_map(|trial| &trial.skipped_routes));
+    if !skipped.is_empty() {
+        let routes = one_line(&list(skipped, MAX_NAMED));
+        lines.push(format!("Skipped, because a reply has taken as long as a long poll: {routes}. To compare a page anyway, name it in --requests."));
     }
     lines.extend(coverage.writes.map(|writes| match writes {
         0 => "No write was tried.".to_owned(),

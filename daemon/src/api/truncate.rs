@@ -210,6 +210,8 @@ pub(crate) fn trial(trial: &mut v1::Trial) {
         usage.dependencies.truncate(MOST_DEPENDENCIES);
         usage.dependencies.iter_mut().for_each(|used| id(&mut used.service));
     }
+    trial.skipped_routes.truncate(MOST_METHODS);
+    trial.skipped_routes.iter_mut().for_each(id);
     trial.accepted_changes.truncate(KINDS_OF_CHANGES.len());
     for example in &mut trial.examples {
         [&mut example.method, &mut example.path].into_iter().for_each(sentence);

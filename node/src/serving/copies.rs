@@ -330,6 +330,10 @@ impl Copies {
         self.pages.lock().is_long_poll(path, self.now())
     }
 
+    pub(crate) fn routes_of_long_polls(&self) -> Vec<String> {
+        self.pages.lock().routes_of_long_polls(self.now())
+    }
+
     /// The time for [`Self::siblings`].
     pub(super) fn now(&self) -> Duration {
         self.origin.elapsed()

@@ -1,15 +1,19 @@
 //! What an HTTP ward remembers of its requests, so that a deploy has some to try. It is bounded, and only in memory.
 
 use std::{
-    collections::{HashMap, VecDeque},
+    collections::{BTreeSet, HashMap, VecDeque},
     time::Duration,
 };
 
-use http::{HeaderMap, Method, header::HOST};
+use http::{
+    HeaderMap, Method,
+    header::{ACCEPT, HOST},
+};
 use wardkeep_proto::{
     affinity::Affinity,
     headers::CALLER,
     load::hash,
+    prefix,
     protocol::http::{assets::top_folder, routes::fold, visit::Visit},
 };
 
@@ -29,6 +33,12 @@ pub(crate) const LONG_POLL: Duration = Duration::from_secs(2);
 const POLL_REMEMBERED_FOR: Duration = Duration::from_secs(600);
 const MAX_POLLS: usize = 256;
 
+/// It is no long poll if it gives the same reply at once, so many times in a row. Without news, a long poll would have waited.
+const EQUAL_REPLIES: u32 = 3;
+
+/// Most skipped routes that a deploy names.
+const MAX_NAMED: usize = 8;
+
 const MAX_ASSET_FOLDERS: usize = 16;
 
 #[derive(Default)]
@@ -37,12 +47,30 @@ pub(crate) struct Pages {
     public: Vec<(u64, Visit)>,
     /// `/` at the host of the latest success.
     pub(crate) home: Option<Visit>,
-    /// The hash of a path, and when it has been slow.
-    polls: VecDeque<(u64, Duration)>,
+    /// The latest is first.
+    polls: VecDeque<Poll>,
     second: u64,
     looks: u32,
     /// The hashes of the top folders from which it has served assets with a hash in their names.
     asset_folders: Vec<u64>,
+}
+
+/// A path that may be a long poll. To shadow that would take messages from its caller.
+struct Poll {
+    /// Its hash.
+    path: u64,
+    route: String,
+    waited_at: Duration,
+    /// The hash of its last quick reply, and how many in a row have had that.
+    quick_replies: (u64, u32),
+}
+
+/// Whether a browser is about to show the reply. That is no long poll, however long it takes.
+pub(super) fn is_navigation(visit: &Visit) -> bool {
+    visit
+        .headers
+        .get(ACCEPT)
+        .is_some_and(|types| types.as_bytes().starts_with(b"text/html,application/xhtml"))
 }
 
 /// Whether a request is that of a certain user. `affinity` and `envelope` are what the proxy has said about it.
@@ -96,15 +124,41 @@ impl Pages {
     /// A request for this path has taken as long as a [long poll](LONG_POLL).
     pub(super) fn has_waited(&mut self, path: &str, now: Duration) {
         self.public.retain(|(_, it)| it.path() != path);
+        let route = prefix(&fold(&Method::GET, path), crate::results::MAX_NAME).to_owned();
         let path = hash(path.as_bytes());
-        self.polls.retain(|(known, _)| *known != path);
+        self.polls.retain(|it| it.path != path);
         self.polls.truncate(MAX_POLLS - 1);
-        self.polls.push_front((path, now));
+        self.polls.push_front(Poll { path, route, waited_at: now, quick_replies: (0, 0) });
+    }
+
+    /// A path that may be a long poll has been answered without a wait.
+    pub(super) fn answered_at_once(&mut self, path: &str, content: &[u8]) {
+        let path = hash(path.as_bytes());
+        let content = hash(content);
+        if let Some(Poll { quick_replies: (last, count), .. }) =
+            self.polls.iter_mut().find(|it| it.path == path)
+        {
+            *count = if *last == content { *count + 1 } else { 1 };
+            *last = content;
+        }
+        self.polls.retain(|it| it.quick_replies.1 < EQUAL_REPLIES);
+    }
+
+    fn polls(&self, now: Duration) -> impl Iterator<Item = &Poll> {
+        self.polls.iter().take_while(move |it| now < it.waited_at + POLL_REMEMBERED_FOR)
     }
 
     pub(super) fn is_long_poll(&self, path: &str, now: Duration) -> bool {
         let path = hash(path.as_bytes());
-        self.polls.iter().any(|(known, at)| *known == path && now < *at + POLL_REMEMBERED_FOR)
+        self.polls(now).any(|it| it.path == path)
+    }
+
+    pub(super) fn routes_of_long_polls(&self, now: Duration) -> Vec<String> {
+        BTreeSet::from_iter(self.polls(now).map(|it| &it.route))
+            .into_iter()
+            .take(MAX_NAMED)
+            .cloned()
+            .collect()
     }
 
     pub(super) fn served_asset(&mut self, path: &str) {
@@ -165,5 +219,17 @@ mod tests {
         visit(&mut pages, "/news");
         assert_eq!(pages.public().count(), 0);
         assert!(!pages.is_long_poll("/news", POLL_REMEMBERED_FOR));
+    }
+
+    #[test]
+    fn a_path_that_was_slow_is_a_page_again_if_it_repeats_its_reply_at_once() {
+        let mut pages = Pages::default();
+        pages.has_waited("/news", Duration::ZERO);
+        pages.has_waited("/dashboard", Duration::ZERO);
+        for message in 0..10 {
+            pages.answered_at_once("/news", &[message]);
+            pages.answered_at_once("/dashboard", b"your orders");
+        }
+        assert_eq!(pages.routes_of_long_polls(Duration::ZERO), ["GET /news"]);
     }
 }

@@ -164,6 +164,7 @@ impl Tap {
 
     /// Adds the counts to a report.
     pub(crate) fn report(&self, trial: &mut v1::Trial) {
+        trial.skipped_routes = self.sides.pool.routes_of_long_polls();
         let mut state = self.state.lock();
         state.coverage.report(trial);
         trial.shadow = state.shadow.message();

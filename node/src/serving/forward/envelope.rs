@@ -7,10 +7,10 @@ use std::{
     time::Duration,
 };
 
-use futures_util::{future::BoxFuture, stream};
+use futures_util::{FutureExt as _, future::BoxFuture, stream};
 use http::{Request, Response, StatusCode};
 use http_body::Body as _;
-use http_body_util::StreamBody;
+use http_body_util::{BodyExt as _, Full, StreamBody};
 use tonic::{Status, body::Body};
 use wardkeep_proto::{
     affinity::Affinity,
@@ -28,7 +28,7 @@ use crate::{
     serving::{
         copies::{Copies, Lease},
         headers::prepare,
-        pages::{LONG_POLL, is_personal},
+        pages::{LONG_POLL, is_navigation, is_personal},
         upstream::Fault,
     },
     ward::WardContext,
@@ -84,14 +84,14 @@ impl Forward {
             });
             let safe = request.is_safe.then(|| request.first().clone());
             let begun = copies.now();
-            let reply = call.clone().run(&copies, &retries, Payload::Http(request), excluded).await;
+            let mut reply = call.clone().run(&copies, &retries, Payload::Http(request), excluded).await;
             let Some(first) = safe else { return reply };
 
             let is_missing = status_in(reply.headers()) == Some(StatusCode::NOT_FOUND);
             if is_missing && assets::is_hashed(first.path()) && !call.is_shadowed() {
                 return Box::pin(copies.find_asset(&call.head.headers, &first, reply)).await;
             }
-            call.remember(&copies, first, &reply, begun);
+            call.remember(&copies, first, &mut reply, begun);
             reply
         })
     }
@@ -103,13 +103,20 @@ async fn ask_newest(copies: &Copies, request: &mut HttpRequest) -> Response<Body
     ask.await.unwrap_or_else(|| Status::unavailable("no copy answers").into_http())
 }
 
+/// Reads an envelope that is whole, and so has one frame, and leaves it as it was.
+fn peek(envelope: &mut Body) -> Option<Part> {
+    let bytes = envelope.frame().now_or_never()??.ok()?.into_data().ok()?;
+    *envelope = Body::new(Full::new(bytes.clone()));
+    Part::first_of(&bytes)
+}
+
 impl Call {
     fn is_shadowed(&self) -> bool {
         find_header(&self.head.headers, &SHADOW).is_some()
     }
 
     /// Notes a safe request for the next deploy.
-    fn remember(&self, copies: &Copies, first: Part, reply: &Response<Body>, begun: Duration) {
+    fn remember(&self, copies: &Copies, first: Part, reply: &mut Response<Body>, begun: Duration) {
         if !status_in(reply.headers()).is_some_and(|it| it.is_success() || it == StatusCode::NOT_MODIFIED) {
             return;
         }
@@ -123,12 +130,17 @@ impl Call {
 
         let now = copies.now();
         let is_whole = reply.body().size_hint().exact().is_some();
-        if now - begun >= LONG_POLL {
+        if now - begun >= LONG_POLL && !Visit::of(first.clone()).is_some_and(|it| is_navigation(&it)) {
             copies.pages.lock().has_waited(first.path(), now);
         } else if is_whole
             && copies.pages.lock().takes_look(now)
             && let Some(visit) = Visit::of(first)
         {
+            if copies.has_long_polls(visit.path())
+                && let Some(whole) = peek(reply.body_mut())
+            {
+                copies.pages.lock().answered_at_once(visit.path(), &whole.data);
+            }
             let is_personal = is_personal(&visit, self.affinity, &self.head.headers);
             copies.pages.lock().succeeded(&visit, is_personal, now);
         }
