@@ -19,7 +19,7 @@ use super::{
 };
 
 /// Most calls that may wait, unless the user has set a number. It bounds their memory.
-const LONGEST_QUEUE: usize = 10_000;
+pub(crate) const LONGEST_QUEUE: usize = 10_000;
 
 /// An overload is lasting when its queue has stood for so many of the times after which calls are lost.
 const LASTING_AFTER: u32 = 3;

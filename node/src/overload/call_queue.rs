@@ -56,7 +56,7 @@ impl QueueSettings {
     }
 
     /// After this time, a waiting call is refused.
-    fn enforced_max_wait(&self) -> Duration {
+    pub(crate) fn enforced_max_wait(&self) -> Duration {
         if self.observes { self.max_wait.unwrap_or(Duration::MAX) } else { self.max_wait() }
     }
 

@@ -25,7 +25,7 @@ pub(crate) mod waiting;
 pub(crate) mod worker_queue;
 
 pub(crate) use self::{
-    admission::{CallInfo, Limit},
+    admission::{CallInfo, LONGEST_QUEUE, Limit},
     call_queue::*,
     configured::ConfiguredLimits,
     refusal::Refusal,

@@ -12,12 +12,11 @@ use std::{
 use http::{Request, Response};
 use http_body_util::BodyExt as _;
 use tokio::time::{Instant, timeout};
-use tonic::{Code, Status, body::Body};
+use tonic::{Code, body::Body};
 use wardkeep_proto::{
     context::{NEVER, RequestContext, format_timeout},
     headers::{GRPC_STATUS, GRPC_TIMEOUT, RETRY_PUSHBACK, SERVED_BY, find_header},
     load::hash,
-    outgoing::Reply,
 };
 use wardkeep_server::well_formed::{refuse, unbegun};
 
@@ -65,11 +64,11 @@ impl WorkerQueue {
     ///
     /// # Errors
     /// Fails if `send` does.
-    pub async fn send(
+    pub async fn send<E, F: Future<Output = Result<Response<Body>, E>>>(
         self,
         mut request: Request<Body>,
-        send: impl FnOnce(Request<Body>, bool) -> Reply,
-    ) -> Result<Response<Body>, Status> {
+        send: impl FnOnce(Request<Body>, bool) -> F,
+    ) -> Result<Response<Body>, E> {
         // Nodes shed load themselves, and know priorities and tenants.
         if self.has_nodes.load(Relaxed) {
             return send(request, false).await;

@@ -5,6 +5,7 @@
 mod assets;
 mod choice;
 mod lease;
+mod turns;
 mod workers;
 
 use std::{
@@ -34,7 +35,7 @@ use wardkeep_proto::{
 };
 use wardkeep_steward::Siblings;
 
-pub(super) use self::lease::Lease;
+pub(super) use self::{lease::Lease, turns::Choice};
 use super::{
     avoidance::{Avoidance, Tests},
     offer::Offer,
@@ -88,6 +89,8 @@ pub(super) struct Worker {
     pub(super) outgoing: Arc<CopyCalls>,
     /// Notified again and again while a signal has stopped it, or it is given up.
     pub(super) stopped: Notify,
+    /// Of its sessions.
+    line: turns::Line,
     id_header: OnceLock<HeaderValue>,
     state: Mutex<State>,
 }
@@ -202,6 +205,7 @@ impl Worker {
             outgoing,
             release: 0.into(),
             stopped: Notify::new(),
+            line: Arc::default(),
             id_header: OnceLock::new(),
             state: Mutex::default(),
         })
@@ -289,6 +293,9 @@ pub(crate) struct Copies {
     /// Set once workers have been declared. Its calls wait on through a restart.
     queue: Mutex<Option<Arc<CallQueue>>>,
     declared_workers: Mutex<Option<usize>>,
+    /// Of calls without a session. See [`turns`].
+    line: turns::Line,
+    worker_freed: Notify,
     /// CPU time of all copies so far.
     cpu: Mutex<Duration>,
     /// By number. Lock it before the state of a copy.
@@ -319,6 +326,8 @@ impl Default for Copies {
             workers: Mutex::default(),
             are_stopped: false.into(),
             pages: Mutex::default(),
+            line: Arc::default(),
+            worker_freed: Notify::new(),
             asset_nodes: Mutex::default(),
         }
     }

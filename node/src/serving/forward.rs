@@ -40,7 +40,7 @@ use wardkeep_server::{
 };
 
 use super::{
-    copies::{CallInProgress, Copies, Lease},
+    copies::{CallInProgress, Choice, Copies, Lease},
     frozen::until_stream_is_lost,
     headers::{are_odd, are_refusable, prepare, remove_odd_details, status_of},
     retries::Retries,
@@ -48,6 +48,7 @@ use super::{
 };
 use crate::{
     error::NodeError,
+    overload::QueueFull,
     results::Outcome,
     ward::{CallProgress, ServiceRecord, WardContext},
 };
@@ -218,18 +219,14 @@ impl Call {
             let is_in_time = copies.wait().await;
             self.progress.work.renew();
             let Self { streams, affinity, .. } = *self;
-            let request =
-                self.context.request().filter(|_| self.may_repeat).map(|it| (it.request_id, it.attempt));
-            let counted = CallInProgress {
-                progress: self.progress.clone(),
-                sent: copies.now(),
-                streams,
-                request,
-                affinity,
-                is_overtaken: false,
+            let lease = match self.lease(copies, &tried).await {
+                Ok(lease) => lease,
+                Err(full) => {
+                    last = last.or(Some(full.error(self.context.ward())));
+                    break;
+                }
             };
-            let left = self.context.remaining();
-            let Some(lease) = copies.lease(path, &tried, counted, left) else {
+            let Some(lease) = lease else {
                 if is_in_time && Box::pin(copies.expects_other(&tried)).await {
                     continue;
                 }
@@ -318,6 +315,35 @@ impl Call {
             return reply;
         }
         self.lost(error, losses, repeat.is_some())
+    }
+
+    /// Takes a worker of the best copy that is not among `tried`. `None` if there is no such copy.
+    async fn lease(&self, copies: &Arc<Copies>, tried: &[u64]) -> Result<Option<Lease>, QueueFull> {
+        let path = self.head.uri.path();
+        let request = if self.may_repeat { self.context.request() } else { None };
+        let describe = || {
+            let call = CallInProgress {
+                progress: self.progress.clone(),
+                sent: copies.now(),
+                streams: self.streams,
+                request: request.map(|it| (it.request_id, it.attempt)),
+                affinity: self.affinity,
+                is_overtaken: false,
+            };
+            (call, self.context.remaining())
+        };
+
+        let (call, left) = describe();
+        match copies.lease(path, tried, call, left, None) {
+            None => Ok(None),
+            Some(Choice::Leased(lease)) => Ok(Some(lease)),
+            Some(Choice::WaitIn(line)) => {
+                self.progress.work.pause();
+                let lease = Box::pin(copies.lease_in_turn(line, path, tried, describe)).await;
+                self.progress.work.renew();
+                lease
+            }
+        }
     }
 
     /// The reply to a call that so many copies have begun and lost.

@@ -3,11 +3,12 @@
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use http::{Response, request::Parts};
+use http::{Request, Response, request::Parts};
 use tonic::{Status, body::Body};
 use tower::BoxError;
 use wardkeep_client::{Member, ReplicatedBuilder, Translator};
 use wardkeep_config::proxy::ProxyFile;
+use wardkeep_node::WorkerQueue;
 use wardkeep_proto::protocol::http::{hosts, is_http, service, ward_of};
 use wardkeep_server::upstream::{
     self, Connect, Failure, PROBE_IS_REDIRECTED, Settings, Unwell, Upstream, parse_probe,
@@ -41,8 +42,13 @@ pub(crate) fn speak_http(channel: ReplicatedBuilder, file: &ProxyFile) -> Result
         probe: file.probe.as_ref().map(path).transpose()?,
         never_resends: file.observe,
     };
+    let has_sessions = file.sticky || file.affinity.is_some() && !file.loose_affinity;
+    let ProxyFile { workers, max_wait, observe, .. } = *file;
     Ok(channel.translate_for_members(move |member: &Member, connect: Connect| {
+        let queue =
+            (has_sessions && workers.is_some()).then(|| WorkerQueue::new(workers, max_wait, None, observe));
         Arc::new(HttpMember {
+            queue: queue.inspect(|queue| queue.set_servers(1)),
             upstream: Upstream::new(connect, settings.clone()),
             host: host_of(member).to_owned(),
         })
@@ -60,6 +66,8 @@ fn host_of(member: &Member) -> &str {
 struct HttpMember {
     upstream: Arc<Upstream>,
     host: String,
+    /// Sessions pass the queue of their service, and wait here for the declared workers.
+    queue: Option<WorkerQueue>,
 }
 
 impl Translator for HttpMember {
@@ -76,11 +84,18 @@ impl Translator for HttpMember {
         if !is_http(head.uri.path()) {
             return Box::pin(check(&self.upstream, &self.host));
         }
-        Box::pin(async move {
+        let send = move |body| async move {
             let mut request = upstream::Request::read(&head.headers, body).await?;
             request.envelope = Some(head.uri.clone());
             self.upstream.send(&mut request, on_resend).await.map_err(error_for_channel)
-        })
+        };
+        match self.queue.clone() {
+            Some(queue) => {
+                let request = Request::from_parts(head.clone(), body);
+                Box::pin(queue.send(request, move |request, _| send(request.into_body())))
+            }
+            None => Box::pin(send(body)),
+        }
     }
 }
 

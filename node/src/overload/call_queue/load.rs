@@ -146,6 +146,13 @@ impl CallQueue {
         })
     }
 
+    /// Counts the refusal of a call that has waited at its copy, and not here.
+    pub(crate) fn refuse(&self) -> super::QueueFull {
+        let mut admission = self.admission.lock();
+        admission.totals.refused += 1;
+        self.refusal(&admission)
+    }
+
     /// The call of a tenant was refused because of this limit.
     pub(crate) fn refused_tenant(&self, tenant: &str, limit: &str) {
         self.admission.lock().totals.refused += 1;

@@ -5,7 +5,10 @@ use std::{hash::Hasher as _, sync::Arc, time::Duration};
 use uuid::Uuid;
 use wardkeep_proto::affinity::{Affinity, MAX_SILENCE, is_crowded};
 
-use super::{CallInProgress, Copies, Lease, State, Worker};
+use super::{
+    CallInProgress, Copies, Lease, State, Worker,
+    turns::{Choice, Line},
+};
 use crate::{
     fatal_requests::hasher,
     process::ProcessStats,
@@ -194,14 +197,15 @@ impl Copies {
         }
     }
 
-    /// Gives a call to the best copy whose number is not among `tried`. It has so much time `left`.
+    /// Gives a call to the best copy whose number is not among `tried`. It has so much time `left`, and may be the `first_in` a line.
     pub(in crate::serving) fn lease(
         self: &Arc<Self>,
         path: &str,
         tried: &[u64],
         call: CallInProgress,
         left: Option<Duration>,
-    ) -> Option<Lease> {
+        first_in: Option<&Line>,
+    ) -> Option<Choice> {
         let ready = self.ready.borrow();
         let ready = ready.as_ref()?;
         let mut turn = self.turn.lock();
@@ -249,6 +253,15 @@ impl Copies {
             })?,
         };
         let mut state = worker.state();
+        let is_session = call.affinity.and_then(Affinity::session).is_some();
+        state.occupancy.has_sessions |= is_session;
+        if state.occupancy.has_sessions && state.occupancy.declared.is_some() {
+            let line = if is_session { &worker.line } else { &self.line };
+            let is_first = first_in.is_some_and(|it| Arc::ptr_eq(it, line)) || line.try_lock().is_ok();
+            if state.occupancy.is_full() || !is_first {
+                return Some(Choice::WaitIn(line.clone()));
+            }
+        }
         if state.avoidance.is_none() {
             state.tests = Tests::default();
         } else if state.condition(call.sent, repeats, may_test(&state)) == Condition::DueForTest {
@@ -261,6 +274,14 @@ impl Copies {
             ready.iter().filter_map(|it| Some(it.state().attempt_of(request)?.sent)).min()
         });
         let delay = call.sent.saturating_sub(first_sent.unwrap_or(call.sent));
-        Some(Lease::new(self.clone(), worker.clone(), call, method, left, are_all_busy, delay))
+        Some(Choice::Leased(Lease::new(
+            self.clone(),
+            worker.clone(),
+            call,
+            method,
+            left,
+            are_all_busy,
+            delay,
+        )))
     }
 }

@@ -76,7 +76,6 @@ impl Lease {
             state.tested_at = Some(begun);
         }
         state.occupancy.begin_after(call.sent, delay);
-        state.occupancy.has_sessions |= session.is_some();
         let key = state.total_calls;
         state.calls.insert(key, call);
         drop(state);
@@ -157,6 +156,9 @@ impl Drop for Lease {
         let mut state = self.worker.state();
         let Some(call) = state.calls.remove(&self.key) else { return };
         state.occupancy.end(self.copies.now(), call.sent, self.departure);
+        if state.occupancy.has_sessions {
+            self.copies.worker_freed.notify_waiters();
+        }
         state.finished_at = Some(self.copies.origin + state.occupancy.finished_at());
         match self.departure {
             Departure::Answered => {
