@@ -150,7 +150,9 @@ pub(super) async fn one(source: &Source, id: &str) -> Result<Page, Failure> {
         blocks.push(html! { h1 { (text(requests::name(record))) } (facts(&request_text::facts(record))) });
         blocks.push(attempts(record));
         let fleet = source.fleet().await?;
-        for attempt in record.attempts.iter().filter(|it| it.copy > 0) {
+        // A viewer gets no path, and the program's own access line would show it.
+        let is_path_hidden = record.path.is_empty() && !record.route.starts_with('/');
+        for attempt in record.attempts.iter().filter(|it| it.copy > 0 && !is_path_hidden) {
             blocks.extend(printed(source, &fleet, record, attempt).await);
         }
     }

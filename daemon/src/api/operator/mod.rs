@@ -6,6 +6,7 @@ mod deploys;
 pub(crate) mod output;
 pub(crate) mod trends;
 mod upgrades;
+mod viewers;
 
 use std::{sync::Arc, time::Duration};
 
@@ -508,10 +509,14 @@ impl Operator for Api {
     }
 
     async fn get_error(&self, request: Request<v1::GetErrorRequest>) -> Answer<v1::Error> {
+        let is_viewer = request.metadata().contains_key(access::VIEWER);
         let mut id = request.into_inner().id;
         truncate::id(&mut id);
         self.ask(|answer| FleetMessage::FlushErrors { answer }).await?;
         let mut found = self.history.errors(&id, MAX_MATCHES).await.map_err(unreadable)?;
+        if is_viewer {
+            found.iter_mut().flat_map(|error| &mut error.output).for_each(viewers::hide_queries);
+        }
         let exact = found.iter().position(|error| error.id == id);
         let nothing = match (exact, found.len()) {
             (Some(at), _) => return Ok(Response::new(found.swap_remove(at))),
@@ -544,14 +549,18 @@ impl Operator for Api {
     type WatchOutputStream = std::pin::Pin<Box<dyn Stream<Item = Result<v1::WardOutput, Status>> + Send>>;
 
     async fn watch_output(&self, request: Request<WatchOutputRequest>) -> Answer<Self::WatchOutputStream> {
+        let is_viewer = request.metadata().contains_key(access::VIEWER);
         let mut request = request.into_inner();
         truncate::sentence(&mut request.node);
         truncate::sentence(&mut request.ward);
         let full = |_| Error::from(SupervisorError::Full { what: "output readers", most: MAX_READERS });
         let seat = self.seats.clone().try_acquire_owned().map_err(full)?;
         let reader = output::Reader::new(self.fleet.clone(), request, seat);
-        let stream = stream::try_unfold(reader, async |mut reader| {
-            let next = reader.next().await?;
+        let stream = stream::try_unfold(reader, move |mut reader| async move {
+            let mut next = reader.next().await?;
+            if is_viewer && let Some(output) = &mut next {
+                output.lines.iter_mut().for_each(|line| viewers::hide_queries(&mut line.text));
+            }
             Ok(next.map(|output| (output, reader)))
         });
         Ok(Response::new(Box::pin(stream)))
