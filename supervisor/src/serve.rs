@@ -93,6 +93,10 @@ fn log(service: &str, args: &LogArgs) -> Result<telemetry::Telemetry, ServeError
 /// that, too: there it means that the terminal was closed. The handlers are installed before this function
 /// returns, so a signal during startup leads to a clean shutdown, too.
 fn shutdown_signal() -> impl Future<Output = ()> {
+    // Scripts of logrotate send these. A handler stays for the life of the process, so they no longer end it.
+    for kind in [SignalKind::user_defined1(), SignalKind::hangup()] {
+        _ = tokio::signal::unix::signal(kind);
+    }
     let hangup = io::stdin().is_terminal().then(SignalKind::hangup);
     let kinds = [SignalKind::terminate(), SignalKind::interrupt()].into_iter().chain(hangup);
     let mut signal = Box::pin(maybe_done(signalled(kinds)));

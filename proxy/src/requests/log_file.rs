@@ -18,8 +18,9 @@ use tokio::time::timeout;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use wardkeep_proto::sync::Mutex;
 
-/// In place of a file.
-const STDOUT: &str = "-";
+/// These are used as they are. Under systemd they are sockets, which cannot be opened.
+const STDOUT: [&str; 4] = ["-", "/dev/stdout", "/dev/fd/1", "/proc/self/fd/1"];
+const STDERR: [&str; 3] = ["/dev/stderr", "/dev/fd/2", "/proc/self/fd/2"];
 
 /// No line is added while so many bytes wait. That is a pause of the disk for several thousand requests.
 const MAX_WAITING_BYTES: usize = 4 << 20;
@@ -98,9 +99,20 @@ impl LogFile {
     }
 }
 
+fn is_any_of(names: &[&str], path: &Path) -> bool {
+    names.iter().any(|name| path == Path::new(name))
+}
+
+fn is_standard_stream(path: &Path) -> bool {
+    is_any_of(&STDOUT, path) || is_any_of(&STDERR, path)
+}
+
 fn open(path: &Path) -> io::Result<File> {
-    if path == Path::new(STDOUT) {
+    if is_any_of(&STDOUT, path) {
         return Ok(io::stdout().as_fd().try_clone_to_owned()?.into());
+    }
+    if is_any_of(&STDERR, path) {
+        return Ok(io::stderr().as_fd().try_clone_to_owned()?.into());
     }
     // Paths and addresses are not for all users of the machine.
     File::options().append(true).create(true).mode(0o640).open(path)
@@ -137,7 +149,7 @@ impl Writer {
 
     fn follow_path(&mut self) -> io::Result<()> {
         let id = |file: io::Result<fs::Metadata>| file.ok().map(|it| (it.dev(), it.ino()));
-        if self.path != Path::new(STDOUT) && id(fs::metadata(&self.path)) != id(self.file.metadata()) {
+        if !is_standard_stream(&self.path) && id(fs::metadata(&self.path)) != id(self.file.metadata()) {
             self.file = open(&self.path)?;
         }
         Ok(())
@@ -164,7 +176,7 @@ impl Writer {
     fn remove_half_line(&self, written: &[u8]) {
         let half = written.iter().rev().take_while(|byte| **byte != b'\n').count() as u64;
         if half > 0
-            && self.path != Path::new(STDOUT)
+            && !is_standard_stream(&self.path)
             && let Ok(file) = self.file.metadata()
         {
             _ = self.file.set_len(file.len().saturating_sub(half));

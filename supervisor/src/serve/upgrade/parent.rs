@@ -34,7 +34,8 @@ use wardkeep_server::{
 use super::successor::{SAME_PROGRAM, Successor, command};
 use crate::orphans;
 
-const PASSED_ON: [Signal; 4] = [Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP, Signal::SIGUSR2];
+const PASSED_ON: [Signal; 5] =
+    [Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP, Signal::SIGUSR1, Signal::SIGUSR2];
 
 /// Begins the message with the PID of the current daemon.
 const MAIN_PID: &str = "MAINPID=";
