@@ -30,6 +30,8 @@ fn main() -> Result<(), Box<dyn Error>> {
         .boxed(".wardkeep.v1.Copies.releases")
         .boxed(".wardkeep.v1.Error.failed_call")
         .boxed(".wardkeep.v1.NodeInfo.upgrades")
+        .boxed(".wardkeep.v1.Ward.crashes")
+        .boxed(".wardkeep.v1.WardChange.crashes")
         .boxed(".wardkeep.v1.Event.releases")
         .boxed(".wardkeep.v1.Event.deploy");
     boxed.build_transport(false).compile_fds(descriptors)?;

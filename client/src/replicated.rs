@@ -139,6 +139,12 @@ impl Replicated {
         }
     }
 
+    /// For the report of a proxy. It connects only to nodes that have not replied to their attempts since the last call of this.
+    #[doc(hidden)]
+    pub fn find_unreachable_nodes(&self) -> futures_util::future::BoxFuture<'_, Vec<v1::UnreachableNode>> {
+        Box::pin(self.shared.members.find_unreachable_nodes())
+    }
+
     /// Stops following the directory, cancels losing attempts that still run, and waits until they have
     /// ended. Clones of this channel keep working with the last known members. The connections close when the
     /// last clone and the last call are gone.

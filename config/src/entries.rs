@@ -234,7 +234,7 @@ fn queue(entry: &QueueEntry) -> Result<Entry, String> {
 }
 
 impl NodeFile {
-    /// Returns all keys of the file with their values, except those in `given`.
+    /// Returns all keys of the file with their values. Flags override those in `given`.
     pub fn entries(&self, given: Given<'_>) -> Result<Vec<Entry>, String> {
         if let Some(shown) = &self.shown {
             return shown.entries(given);
@@ -246,14 +246,14 @@ impl NodeFile {
             "machine": "this machine",
         });
         let own = Entry::new("", "").notes("", "restart the node: wardkeep node restart", "");
-        let own = with_keys(own, "node", &values(self)?, &unset).without(given);
+        let own = with_keys(own, "node", &values(self)?, &unset).overriding(given);
         let entries = self.group.iter().map(group).chain(self.ward.iter().map(ward));
         std::iter::once(Ok(own)).chain(entries).collect()
     }
 }
 
 impl SupervisorFile {
-    /// Returns all keys of the file with their values, except those in `given`.
+    /// Returns all keys of the file with their values. Flags override those in `given`.
     pub fn entries(&self, given: Given<'_>) -> Result<Vec<Entry>, String> {
         let default = Config::default();
         let unset = json!({
@@ -281,7 +281,7 @@ impl SupervisorFile {
         let limits = self.tenant.iter().map(tenant).chain(self.service.iter().map(service));
         let limits = limits.chain(self.queue.iter().map(queue)).chain(self.schedule.iter().map(schedule));
         let entries = entries.chain(limits).chain(self.notify.iter().map(notify));
-        own.map(|entry| Ok(entry.without(given))).chain(entries).collect()
+        own.map(|entry| Ok(entry.overriding(given))).chain(entries).collect()
     }
 }
 

@@ -15,7 +15,7 @@ use crate::{
     NodeFile, SupervisorFile,
     containers::{self, Labelled, Services},
     explain,
-    file::{Given, SupervisorConfig, WardEntry},
+    file::{SupervisorConfig, WardEntry},
     input, interpolate, line, located,
     proxy::{Protocol, ProxyFile},
     warn_of_env_files, warn_of_values,
@@ -40,7 +40,7 @@ pub struct Source {
     pub once: Vec<String>,
     /// What the entrance speaks, if a flag says that.
     pub protocol: Option<Protocol>,
-    /// Keys of `[supervisor]` that flags set, and those of `[proxy]` as `proxy.KEY`.
+    /// Keys of the node and of `[supervisor]` that flags set, and those of `[proxy]` as `proxy.KEY`.
     pub given: Vec<&'static str>,
 }
 
@@ -99,7 +99,7 @@ impl Source {
             }
             proxy.has_labelled_ports = true;
         }
-        let of_node = node.configuration(Given::default()).map_err(|wrong| match self.ward {
+        let of_node = node.configuration(&self.given).map_err(|wrong| match self.ward {
             Some(_) if wrong.entry.is_some_and(|(kind, _)| kind == "ward") => wrong.to_string(),
             _ => located(path, text, None, &wrong),
         })?;
@@ -112,7 +112,7 @@ impl Source {
         let with_key = |entry: Entry, (key, value): (&String, &toml::Value)| {
             entry.key(format!("proxy.{key}"), ConfigEffect::Live, value.to_string())
         };
-        of_supervisor.entries.push(proxy_keys.iter().fold(entry, with_key).without(&self.given));
+        of_supervisor.entries.push(proxy_keys.iter().fold(entry, with_key).overriding(&self.given));
         warn_of_values(path, text);
         warn_of_env_files(&node)?;
         Ok(Settings { node: (node, of_node), supervisor: (supervisor, of_supervisor), proxy })

@@ -211,6 +211,9 @@ pub enum SupervisorError {
     /// A deploy is refused, or is in the way of another change.
     #[error("{0}")]
     NotDeployed(String),
+    /// The `wardkeep up` that it is part of is being upgraded.
+    #[error("nothing was changed, because `up` is being upgraded; try again when that is done")]
+    Upgrading,
 }
 
 impl SupervisorError {
@@ -274,6 +277,11 @@ impl SupervisorError {
             Self::NotDeployed(_) => ("NOT_DEPLOYED", FailedPrecondition, "Nothing was changed."),
             Self::NotNotified(_) => ("NOT_NOTIFIED", Unavailable, setup),
             Self::Failed(_) => ("FAILED", Code::Aborted, "The change failed."),
+            Self::Upgrading => {
+                let line =
+                    "Nothing was changed, because `up` is being upgraded. Please try again in a moment.";
+                ("UPGRADING", Code::FailedPrecondition, line)
+            }
             Self::ShuttingDown => {
                 let line = "The supervisor is restarting. Please try again in a moment.";
                 ("SHUTTING_DOWN", Unavailable, line)

@@ -25,6 +25,7 @@ pub mod jobs;
 pub mod join_secrets;
 mod launcher;
 mod notify;
+mod part_of_up;
 #[doc(hidden)]
 pub mod shared_store;
 pub mod supervisor;

@@ -51,6 +51,7 @@ use crate::{
     history,
     jobs::{self, Jobs},
     join_secrets,
+    part_of_up::PartOfUp,
     supervisor::builder::Http,
     term::{Lasting, Term, task_failed},
 };
@@ -231,7 +232,10 @@ impl<L: Listener> Supervisor<L> {
         let metrics_at = self.http_addr();
         let Self { builder, listener, http, address, engine, reload } = self;
         let open_to = access::open_to(address, builder.insecure).filter(|_| builder.certificates.is_none());
+        let view = watch::Sender::default();
         let lasting = Lasting {
+            up: builder.stop_waits_for.map(|it| PartOfUp::new(view.subscribe(), it)),
+            view,
             config: watch::Sender::new(builder.settings),
             file: builder.config,
             data_dir: builder.data_dir,
@@ -385,6 +389,7 @@ fn services(lasting: &Lasting, stop: &CancellationToken) -> Result<(Health, Rela
         )?
         .recording(lasting.error_buffer.clone());
     let relay = Relay {
+        up: lasting.up.clone(),
         own: Arc::new(own.into_service(NAME)),
         role: lasting.role.subscribe(),
         leadership: lasting.leadership.subscribe(),

@@ -44,6 +44,7 @@ use crate::{
     jobs::{self, JobStats},
     launcher::{self, process::Children},
     notify,
+    part_of_up::PartOfUp,
 };
 
 /// Maximum number of messages that wait for the fleet task. When the queue is full, sessions stop reading
@@ -65,6 +66,7 @@ pub(crate) struct Lasting {
     pub(crate) local_uri: String,
     /// See [`Settings::open_to`].
     pub(crate) open_to: &'static str,
+    pub(crate) up: Option<PartOfUp>,
     /// Notified at SIGHUP.
     pub(crate) reload: Arc<Notify>,
     pub(crate) error_buffer: ErrorBuffer,
@@ -127,6 +129,7 @@ impl Term {
             jobs.as_ref().map_or_else(|| watch::channel(JobStats::default()).1, |jobs| jobs.stats.clone());
         let (trends, notify_failures) = (watch::Sender::default(), watch::Sender::default());
         let operator = operator::Api {
+            up: lasting.up.clone(),
             trends: trends.subscribe(),
             notify_failures: notify_failures.subscribe(),
             leadership: lasting.leadership.subscribe(),

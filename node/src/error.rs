@@ -291,9 +291,17 @@ pub enum NodeError {
     },
     /// A restart in place would also end the supervisor and the proxy.
     #[error(
-        "not restarted, because it is part of `wardkeep up`; use `wardkeep ward restart` or `wardkeep upgrade`"
+        "not restarted, because it is part of `wardkeep up`; restart `up` itself, or use `wardkeep ward restart` for a program and `wardkeep upgrade` for a new wardkeep"
     )]
     PartOfUp,
+    /// A program was still running at the end of its grace period.
+    #[error(
+        "{program} was killed, because it did not exit within its grace; if its work needs longer, raise `grace`"
+    )]
+    Killed {
+        /// The program.
+        program: String,
+    },
 }
 
 impl NodeError {
@@ -333,6 +341,7 @@ impl NodeError {
             Self::WaitedTooLong { .. } => ("WAITED_TOO_LONG", Code::DeadlineExceeded),
             Self::RestartWanted { .. } => ("RESTART_WANTED", Code::Unavailable),
             Self::OverMemory { .. } => ("OVER_MEMORY", Code::Unavailable),
+            Self::Killed { .. } => ("KILLED", Code::Aborted),
             Self::Overstayed { .. } => ("OVERSTAYED", Code::Unavailable),
             Self::CannotStart { .. } => ("CANNOT_START", Code::Unavailable),
             Self::Misconfigured(_) => ("MISCONFIGURED", Code::InvalidArgument),

@@ -21,6 +21,7 @@ use super::{
     label_gate::{LabelGate, offers},
     port::Port,
     quick_stop::QuickStop,
+    requests::Records,
     route::Router,
     threads::Threads,
 };
@@ -31,6 +32,7 @@ pub(super) struct Ports {
     pub(super) router: Arc<Router>,
     pub(super) channel: Replicated,
     pub(super) threads: Arc<Threads>,
+    pub(super) records: Arc<Records>,
     pub(super) quick_stop: Option<QuickStop>,
     pub(super) settings: plain_http::Settings,
 }
@@ -95,7 +97,7 @@ impl Ports {
                         let (sender, current) = watch::channel(self.port(&wards));
                         servers.spawn(Port::serve(
                             current,
-                            self.threads.serve(listener, None),
+                            self.threads.serve(listener, None).recorded_in(self.records.clone()),
                             limits,
                             closing.clone(),
                         ));

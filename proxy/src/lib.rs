@@ -38,7 +38,10 @@ use std::{
     time::Duration,
 };
 
-use futures_util::future::{OptionFuture, join};
+use futures_util::{
+    FutureExt as _,
+    future::{OptionFuture, join},
+};
 use tokio::{
     net::TcpListener,
     sync::watch,
@@ -58,8 +61,8 @@ use wardkeep_server::{
     error::ServerError,
     error_buffer::ErrorBuffer,
     health::Health,
-    http2::{Limits, Strangers},
-    systemd,
+    http2::{Limits, Strangers, Witness as _},
+    systemd::{self, Systemd},
     upgrade::{self, GRACE, first_process, listeners},
     web_port::{self, Access},
 };
@@ -82,6 +85,9 @@ use self::{
 
 /// The windows of results have slices of this length.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
+
+/// For the threads to drop the requests that were cut off, which writes their lines.
+const LAST_RECORDS: Duration = Duration::from_millis(50);
 
 const WEB: &str = "gRPC-Web";
 
@@ -207,14 +213,16 @@ pub async fn run(
     let is_shared = guard.as_ref().is_some_and(|tls| tls.identity().role() == Role::Proxy);
     let address = file.listen.as_deref().unwrap_or(PROXY_ADDRESS);
     let cannot_listen = |source| ServerError::CannotListen { address: address.to_owned(), source };
+    let mut has_socket_of_systemd = entrance.as_ref().is_some_and(|it| it.is_of_systemd);
     let (listener, threads, own_node, attempts, compose) = match entrance {
-        Some(Entrance { listener, threads, node, attempts, compose }) => {
+        Some(Entrance { listener, threads, node, attempts, compose, .. }) => {
             (listener, threads, Some(node), Some(attempts), compose)
         }
         None => {
             // Callers of HTTP reach only what the user has named for them.
             let what = if file.is_http() { "HTTP" } else { "gRPC" };
             let inherited = wardkeep_node::socket_of_systemd().map_err(NodeError::Misconfigured)?;
+            has_socket_of_systemd = inherited.is_some();
             let listener =
                 listen(what, address, inherited, file.insecure || is_shared || file.is_http()).await?;
             (listener, Arc::new(Threads::start().map_err(cannot_listen)?), None, None, None)
@@ -289,13 +297,18 @@ pub async fn run(
         let service = web::service(router.clone(), &file.allow_origins, file.allow_credentials);
         servers.spawn(web_port::serve(listener, service, access(None), limits, NEVER, stop.clone()));
     }
-    let quick_stop = (compose.is_some() && file.grace.is_none()).then(|| QuickStop::new(channel.clone()));
+    let quick_stop = match file.grace {
+        None if compose.is_some() => Some(QuickStop::new(channel.clone(), quick_stop::IN_CONTAINER)),
+        None if has_socket_of_systemd => Some(QuickStop::new(channel.clone(), quick_stop::WITH_SOCKET)),
+        _ => None,
+    };
     if let Some(compose) = compose {
         let ports = labelled::Ports {
             compose,
             router: router.clone(),
             channel: channel.clone(),
             threads: threads.clone(),
+            records: records.clone(),
             quick_stop: quick_stop.clone(),
             settings: settings.clone(),
         };
@@ -310,7 +323,8 @@ pub async fn run(
         strangers: if is_entrance { Strangers::Welcome } else { Strangers::Limited },
         tls: if file.is_http() { None } else { guard },
     };
-    servers.spawn(Port::serve(watch::channel(port).1, threads.serve(listener, None), limits, stop.clone()));
+    let listener = threads.serve(listener, None).recorded_in(records.clone());
+    servers.spawn(Port::serve(watch::channel(port).1, listener, limits, stop.clone()));
     tracing::info!(target: "wardkeep::proxy", directory, identity = identity.map(|it| it.to_string()), "proxy up");
 
     tokio::select! {
@@ -326,12 +340,16 @@ pub async fn run(
         // Callers must not hear that the service stops.
         finished.await;
     } else {
-        systemd::stopping();
+        if let Some(systemd) = Systemd::of_this_process() {
+            systemd.stopping();
+            systemd.extend_timeout(limits.shutdown_grace);
+        }
         stop.cancel();
         learner.health.close();
+        let quickly = quick_stop.as_ref().map(|it| it.wait().inspect(|()| records.grace_is_over()));
         tokio::select! {
             _ = join(finished, first_process::wait_for_predecessors(limits.shutdown_grace)) => {}
-            Some(()) = OptionFuture::from(quick_stop.as_ref().map(QuickStop::wait)) => {}
+            Some(()) = OptionFuture::from(quickly) => sleep(LAST_RECORDS).await,
         }
     }
     tokio::join!(channel.close(), records.close());
@@ -350,12 +368,25 @@ fn assignment(file: &ProxyFile, own_node: Option<&Member>) -> Assignment {
 async fn report(channel: &Replicated, calls: Option<&CopyCalls>, records: &Records) {
     let Some(calls) = calls else { return pending().await };
     let started = Instant::now();
-    loop {
-        let dependencies = Some(calls.report(started.elapsed()));
-        let members = channel.members().borrow().clone();
-        channel.report(v1::Proxy { dependencies, ..records.report(&members) });
-        sleep(REPORT_INTERVAL).await;
-    }
+    let unreachable = watch::Sender::default();
+    let checking = async {
+        loop {
+            sleep(REPORT_INTERVAL).await;
+            unreachable.send_replace(channel.find_unreachable_nodes().await);
+        }
+    };
+    let reporting = async {
+        loop {
+            let members = channel.members().borrow().clone();
+            channel.report(v1::Proxy {
+                dependencies: Some(calls.report(started.elapsed())),
+                unreachable: unreachable.borrow().clone(),
+                ..records.report(&members)
+            });
+            sleep(REPORT_INTERVAL).await;
+        }
+    };
+    join(checking, reporting).await;
 }
 
 /// A socket that is `inherited` takes the place of the address, under the same rules.

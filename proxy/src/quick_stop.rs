@@ -1,4 +1,5 @@
-//! Ends the proxy in a container soon after SIGTERM. Its successor cannot start before, so new callers fail for as long as this takes.
+//! Ends the proxy soon after SIGTERM, in a container or with a socket from systemd. Its successor cannot start before, so new callers
+//! fail or wait for as long as this takes.
 //!
 //! Streams, long polls and other reads can be asked for again. Only a request that may change something is worth the wait.
 
@@ -11,12 +12,23 @@ use tokio_util::task::{TaskTracker, task_tracker::TaskTrackerToken};
 use tonic::body::Body;
 use wardkeep_client::Replicated;
 use wardkeep_proto::protocol::grpc::is_grpc;
+use wardkeep_server::upgrade::GRACE;
 
-/// Docker kills a container 10 s after SIGTERM, and the node and the supervisor have to stop as well.
-const TIME_FOR_WRITES: Duration = Duration::from_secs(7);
+/// How long requests may go on after the stop signal.
+#[derive(Clone, Copy)]
+pub(super) struct Times {
+    writes: Duration,
+    /// For ordinary pages, and to send the last replies. It begins when the writes have ended.
+    rest: Duration,
+}
 
-/// For ordinary pages, and to send the last replies. With the start of the next container, the gap stays under 2 s.
-const TIME_FOR_THE_REST: Duration = Duration::from_millis(500);
+/// Docker kills a container 10 s after SIGTERM, and the node and the supervisor have to stop as well. With the start of the next
+/// container, the gap stays under 2 s.
+pub(super) const IN_CONTAINER: Times =
+    Times { writes: Duration::from_secs(7), rest: Duration::from_millis(500) };
+
+/// New callers wait and do not fail, so a slow page may finish.
+pub(super) const WITH_SOCKET: Times = Times { writes: GRACE, rest: Duration::from_secs(5) };
 
 /// A request extension that delays the stop while it exists. `Front` drops it early if the request is safe.
 #[derive(Clone)]
@@ -28,11 +40,12 @@ pub(super) struct MayWrite {
 pub(super) struct QuickStop {
     channel: Replicated,
     writes: TaskTracker,
+    times: Times,
 }
 
 impl QuickStop {
-    pub(super) fn new(channel: Replicated) -> Self {
-        Self { channel, writes: TaskTracker::new() }
+    pub(super) fn new(channel: Replicated, times: Times) -> Self {
+        Self { channel, writes: TaskTracker::new(), times }
     }
 
     /// Passes a request to `serve`. If it may change something, it counts until its reply begins.
@@ -53,9 +66,9 @@ impl QuickStop {
     /// Call it when the ports have stopped accepting. Returns when their connections are to be closed.
     pub(super) async fn wait(&self) {
         self.writes.close();
-        if timeout(TIME_FOR_WRITES, self.writes.wait()).await.is_err() {
+        if timeout(self.times.writes, self.writes.wait()).await.is_err() {
             tracing::warn!(target: "wardkeep::proxy", requests = self.writes.len(), "requests did not finish in time; see `grace` under [proxy]");
         }
-        sleep(TIME_FOR_THE_REST).await;
+        sleep(self.times.rest).await;
     }
 }

@@ -1,7 +1,7 @@
 //! The threads that serve callers. Each has its own runtime, and its own connections to callers and members. So a call stays
 //! on one thread, and wakes no other.
 
-use std::{io, thread};
+use std::{io, sync::Arc, thread};
 
 use nix::sys::socket::{setsockopt, sockopt};
 use tokio::{
@@ -10,7 +10,9 @@ use tokio::{
 };
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tonic::transport::server::{Connected as _, TcpConnectInfo};
-use wardkeep_server::http2::Listener;
+use wardkeep_server::http2::{Listener, Witness};
+
+use crate::requests::Records;
 
 /// The threads end with their tasks when this is dropped.
 pub struct Threads {
@@ -25,6 +27,13 @@ pub(super) struct SpreadListener {
     first: Option<TcpStream>,
     runtimes: Vec<Handle>,
     chosen: Handle,
+    records: Option<Arc<Records>>,
+}
+
+impl SpreadListener {
+    pub(super) fn recorded_in(self, records: Arc<Records>) -> Self {
+        Self { records: Some(records), ..self }
+    }
 }
 
 impl Threads {
@@ -50,7 +59,13 @@ impl Threads {
         if let Err(error) = setsockopt(&listener, sockopt::KeepAlive, &true) {
             tracing::debug!(target: "wardkeep::proxy::threads", %error, "SO_KEEPALIVE cannot be set");
         }
-        SpreadListener { listener, first, runtimes: self.runtimes.clone(), chosen: Handle::current() }
+        SpreadListener {
+            listener,
+            first,
+            runtimes: self.runtimes.clone(),
+            chosen: Handle::current(),
+            records: None,
+        }
     }
 }
 
@@ -80,5 +95,9 @@ impl Listener for SpreadListener {
 
     fn runtime(&self) -> Handle {
         self.chosen.clone()
+    }
+
+    fn witness(&self) -> Option<Arc<dyn Witness>> {
+        Some(self.records.clone()?)
     }
 }

@@ -18,7 +18,7 @@ use crate::{
         Cause, Harm, Trail, Trouble, hangs_for, has_become_slow, has_stalled, is_missing, keeps_crashing,
         symptom,
     },
-    containers,
+    containers, crashes,
     format::{count, id_prefix, list, now, one_line, short_duration, some},
     graph::{Edge, Graph, Slowness, Vertex, VertexKind, without_node},
     names::{name_of, short_name},
@@ -28,7 +28,8 @@ use crate::{
 };
 
 /// The kinds of a service's problems, the one that says most about the cause first.
-const TELLING: [&str; 6] = ["ward_gave_up", "ward_down", "copies", "failing", "overload", "ward_waits"];
+const TELLING: [&str; 8] =
+    ["ward_gave_up", "ward_down", "ward_failed", "crash_loop", "copies", "failing", "overload", "ward_waits"];
 
 /// Calls that were lost with a node count for some seconds. After this time, its loss does not explain new trouble.
 const JUST_LOST: TimeDelta = TimeDelta::minutes(1);
@@ -207,8 +208,7 @@ fn as_callers_see_it(graph: &Graph<'_>, trail: &Trail, cause: &Cause) -> Finding
     let (name, it) = (&vertex.name, About::Service(vertex.name.clone()));
     if let Some(ward) = vertex.wards.iter().find(|ward| keeps_crashing(ward)) {
         let restarts = count(ward.recent_restarts, "restart");
-        let error =
-            some(&ward.last_error_id).map(|id| format!(" [error {}]", id_prefix(id))).unwrap_or_default();
+        let error = crashes::last_error(ward);
         let ending = if has_stalled(ward) { "stalling" } else { "crashing" };
         return it.is(
             "crash_loop",
@@ -225,10 +225,11 @@ fn as_callers_see_it(graph: &Graph<'_>, trail: &Trail, cause: &Cause) -> Finding
     }
     let edges = trail.witnesses[cause.vertex].iter().map(|index| &graph.edges[*index]);
     let witness = edges.filter(|edge| !edge.calls.is_empty()).min_by_key(|edge| symptom(edge));
-    let (kind, text) = match (witness, vertex.slowness()) {
-        (Some(edge), _) => harm(graph, edge),
-        (None, Some(slowness)) => ("slower", is_slow(vertex, &slowness)),
-        (None, None) => ("needed", format!("{name} has just been restarted")),
+    let (kind, text) = match (witness, vertex.loss, vertex.slowness()) {
+        (Some(edge), ..) => harm(graph, edge),
+        (None, Some(loss), _) => ("loses_requests", loss.sentence()),
+        (None, None, Some(slowness)) => ("slower", is_slow(vertex, &slowness)),
+        (None, None, None) => ("needed", format!("{name} has just been restarted")),
     };
     let others = and_list(cause.cycle.iter().map(|it| graph.vertices[*it].name.as_str()));
     let cycle =

@@ -1,6 +1,6 @@
 //! Follows trouble along the graph to its cause: the deepest service that is unwell while its dependencies are well.
 //!
-//! A trail begins at a service that has a problem, and at one that [harms](harm) its callers. It follows each edge that
+//! A trail begins at a service that has a problem or loses requests at a proxy, and at one that [harms](harm) its callers. It follows each edge that
 //! [explains] the trouble, and the service at its end is then in trouble, too. Where no edge does, it has found a cause.
 
 use std::{collections::BTreeSet, time::Duration};
@@ -11,7 +11,7 @@ use wardkeep_proto::{
     error::Code,
     v1::{CallResults, Ward, WardState},
 };
-use wardkeep_server::wire::{MAX_FAILURE_RATE, to_duration};
+use wardkeep_server::wire::to_duration;
 
 use crate::{
     graph::{Edge, Graph, Slowness, Vertex, VertexKind},
@@ -134,9 +134,10 @@ impl Trouble {
     fn of(vertex: &Vertex<'_>, kinds: &[&str]) -> Self {
         let service = vertex.service();
         let mut trouble = Self {
-            takes: vertex.slowness().map(|it| it.takes),
+            takes: vertex.slowness().map(|it| it.takes).or_else(|| vertex.loss?.patience()),
             is_busy: kinds.iter().any(|kind| matches!(*kind, "overload" | "copies")),
-            is_down: kinds.iter().any(|kind| kind.starts_with("ward_")) || is_missing(vertex),
+            is_down: kinds.iter().any(|kind| kind.starts_with("ward_") || *kind == "crash_loop")
+                || is_missing(vertex),
             has_stalled: vertex.wards.iter().copied().any(has_stalled),
             ..Self::default()
         };
@@ -184,8 +185,7 @@ pub(crate) fn symptom(edge: &Edge<'_>) -> Harm {
 /// Whether the calls of an edge are a problem, even if no service reports one.
 fn harm(graph: &Graph<'_>, edge: &Edge<'_>) -> bool {
     let (caller, callee) = (&graph.vertices[edge.from], &graph.vertices[edge.to]);
-    let rates = callee.wards.iter().filter_map(|ward| ward.spec.as_ref()?.max_failure_rate);
-    let tolerated = rates.reduce(f64::max).unwrap_or(MAX_FAILURE_RATE);
+    let tolerated = callee.max_failure_rate();
     let fails = |part: &CallResults| {
         let share = part.failures as f64 / part.calls.max(1) as f64;
         let goes_on = if failed_with(part, Code::ResourceExhausted) {
@@ -276,7 +276,9 @@ impl Trail {
             causes: Vec::new(),
         };
         let own = |vertex: usize| Trouble::of(&graph.vertices[vertex], &problems[vertex]);
-        let mut open = Vec::from_iter((0..size).filter(|vertex| !problems[*vertex].is_empty()));
+        let is_in_trouble =
+            |vertex: &usize| !problems[*vertex].is_empty() || graph.vertices[*vertex].loss.is_some();
+        let mut open = Vec::from_iter((0..size).filter(is_in_trouble));
         let mut harmful = Vec::new();
         for (index, edge) in graph.edges.iter().enumerate().filter(|(_, edge)| edge.from != edge.to) {
             let is_callees = !edge.is_shared

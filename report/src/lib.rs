@@ -10,6 +10,7 @@ pub mod alarms;
 pub(crate) mod causes;
 pub mod changes;
 pub mod containers;
+mod crashes;
 pub mod deploys;
 #[cfg(any(test, feature = "testing"))]
 pub mod examples;
@@ -20,6 +21,7 @@ pub mod names;
 pub mod narrative;
 pub mod problems;
 pub mod proof;
+pub mod proxies;
 pub mod releases;
 pub mod repeats;
 pub mod requests;

@@ -11,14 +11,15 @@ use wardkeep_proto::{
 use wardkeep_steward::{INTENSITY, PERIOD};
 
 use crate::{
-    containers, deploys,
+    containers, crashes, deploys,
     format::{
         age, blocked_request, bytes, count, job_rate, list, millis, next_try, now, one_line, quoted, refusal,
         rfc3339, short_duration, some,
     },
     names::{group_name, name_of, path, short_name},
-    releases, schedules,
+    proxies, releases, schedules,
     services::{Service, services},
+    upgrades::how_to_restart,
     words::{Tone, node_state, state_phrase, ward_state, word},
 };
 
@@ -102,6 +103,10 @@ pub fn size(fleet: &Fleet) -> String {
 /// Examines the whole fleet. Wards of a node that is down are not reported one by one.
 pub fn findings(fleet: &Fleet) -> Findings {
     let mut found = Findings::default();
+    if let Some(what) = fleet.supervisor.as_ref().and_then(|it| some(&it.stop_waits_for)) {
+        let text = format!("`up` is stopping, and takes no requests; it waits for {what}");
+        found.problems.push(About::Supervisor.is("stopping", text));
+    }
     found.history(fleet);
     if let Some(leadership) = fleet.supervisor.as_ref().and_then(|it| it.leadership.as_ref()) {
         found.leadership(leadership, now(fleet));
@@ -369,7 +374,7 @@ impl Findings {
             }
             "missing" => self.problems.push(it.is("node_down", missing(node, now))),
             "runtime_stalled" => self.problems.push(it.is("node_down", format!(
-                "the async runtime of node {name} is stuck, none of its services answers; if this lasts: wardkeep node restart {}", quoted(name)
+                "the async runtime of node {name} is stuck, none of its services answers; if this lasts: {}", how_to_restart(node)
             ))),
             state if tone == Tone::Bad => {
                 self.problems.push(it.is("node_down", format!("node {name} is {}", state.replace('_', "-"))));
@@ -377,10 +382,10 @@ impl Findings {
             _ if node.leaked_threads > 0 => {
                 let threads = count(node.leaked_threads as usize, "thread");
                 self.problems.push(it.is("leaked_threads", format!(
-                    "node {name} has leaked {threads}; to free them: wardkeep node restart {}", quoted(name)
+                    "node {name} has leaked {threads}; to free them: {}", how_to_restart(node)
                 )));
             }
-            _ => {}
+            _ => self.problems.extend(proxies::cannot_reach(node, fleet).map(|text| it.is("node_cut_off", text))),
         }
         tone != Tone::Bad
     }
@@ -496,6 +501,8 @@ impl Findings {
             ));
             return;
         }
+        self.problems.extend(crashes::crash_loop(ward, now).map(|text| it.is("crash_loop", text)));
+        self.problems.extend(crashes::final_failure(ward).map(|text| it.is("ward_failed", text)));
         if let Some(growth) = &ward.memory_growth {
             self.notices.push(it.is("memory", grows(&path, growth)));
         }

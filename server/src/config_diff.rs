@@ -15,6 +15,7 @@ pub struct Entry {
     keys: BTreeMap<String, (String, ConfigEffect)>,
     /// What happens when it is added, changed or removed.
     notes: [&'static str; 3],
+    overridden: Vec<String>,
 }
 
 impl Entry {
@@ -42,6 +43,13 @@ impl Entry {
     #[must_use]
     pub fn without(mut self, keys: &[&str]) -> Self {
         self.keys.retain(|key, _| !keys.contains(&key.as_str()));
+        self
+    }
+
+    /// Marks keys that the flags of the same names set. A change to one is listed, and has no effect.
+    #[must_use]
+    pub fn overriding(mut self, keys: &[&str]) -> Self {
+        self.overridden.extend(keys.iter().map(|key| (*key).to_owned()));
         self
     }
 
@@ -82,13 +90,20 @@ impl Entry {
                 Some((text, _)) if !is_secret => text.clone(),
                 _ => String::new(),
             };
-            Some(ConfigChange {
+            let mut change = ConfigChange {
                 key: key.clone(),
                 before: shown(old),
                 after: shown(new),
                 effect: (*effect).into(),
                 ..after.change(action, self.notes[1])
-            })
+            };
+            if after.overridden.contains(key) {
+                let flag = key.trim_start_matches("proxy.").replace('_', "-");
+                change.note = format!("no effect: --{flag} overrides it; restart without that");
+                change.overridden = true;
+                change.set_effect(ConfigEffect::Live);
+            }
+            Some(change)
         };
         keys.into_iter().filter_map(change).collect()
     }
@@ -145,7 +160,7 @@ pub const PROXY: &str = "proxy";
 
 /// Whether this is a change of that entry.
 pub fn is_of_proxy(change: &ConfigChange) -> bool {
-    change.noun.is_empty() && change.name == PROXY
+    change.noun.is_empty() && change.name == PROXY && !change.overridden
 }
 
 /// The names of the entries with this noun that were added, changed or removed, depending on `action`.

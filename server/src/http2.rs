@@ -42,6 +42,7 @@ use crate::{
 
 pub use crate::{
     connections::{Calling, Connection, Place},
+    http1::Witness,
     limits::{Limits, SMALL_REQUEST_BYTES},
     streams::Protocols,
 };
@@ -63,6 +64,11 @@ pub trait Listener: Send + 'static {
     /// The runtime that serves the connection that was accepted last.
     fn runtime(&self) -> Handle {
         Handle::current()
+    }
+
+    /// Who keeps the records of its requests.
+    fn witness(&self) -> Option<Arc<dyn Witness>> {
+        None
     }
 }
 
@@ -271,6 +277,7 @@ where
         // Each poll locks the token, so threads must not share one.
         let end = end.child_token();
         let handshakes = handshakes.clone();
+        let witness = listener.witness();
         let serving = async move {
             let here = place.connection();
             let (local, peer) =
@@ -285,8 +292,13 @@ where
             let Some((Opened { io, caller, outdated, .. }, version)) = greeted else { return };
             let caller = caller.filter(|it| strangers == Strangers::Limited || it.identity().is_some());
             if version != Version::HTTP_2 {
-                let origin =
-                    http1::Origin { info, connection: here, caller, audience: http1::Audience::Visitors };
+                let origin = http1::Origin {
+                    info,
+                    connection: here,
+                    caller,
+                    witness,
+                    audience: http1::Audience::Visitors,
+                };
                 let goaway = select(Box::pin(goaway), outdated).map(drop);
                 end.run_until_cancelled(http1::serve(io, service, origin, goaway)).await;
                 return;
@@ -308,6 +320,9 @@ where
     let grace = upgrade::grace_if_retired().unwrap_or(limits.shutdown_grace);
     if timeout(grace, tasks.wait()).await.is_err() {
         tracing::warn!(?grace, "calls did not finish in time; closing their connections");
+        if let Some(witness) = listener.witness() {
+            witness.grace_is_over();
+        }
         end.cancel();
         let _ = timeout(Duration::from_secs(1), tasks.wait()).await;
     }
@@ -376,7 +391,7 @@ pub async fn inherit_or_open(name: &str, address: &str, insecure: bool) -> Resul
 /// Fails like [`open`], but does not notice if the address is in use.
 pub async fn resolve(address: &str, insecure: bool) -> Result<Vec<SocketAddr>, Error> {
     let cannot = |source| ServerError::CannotListen { address: address.to_owned(), source };
-    let resolved: Vec<SocketAddr> = tokio::net::lookup_host(address).await.map_err(cannot)?.collect();
+    let resolved = upgrade::listeners::candidates(address).await.map_err(cannot)?;
     if !insecure && !resolved.iter().all(|a| a.ip().is_loopback()) {
         return Err(ServerError::NotLoopback { address: address.to_owned() }.into());
     }

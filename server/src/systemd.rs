@@ -24,6 +24,9 @@ pub const VARIABLES: [&str; 3] = ["NOTIFY_SOCKET", "WATCHDOG_USEC", "WATCHDOG_PI
 /// Pulses within one period of the watchdog.
 const PULSES: u32 = 4;
 
+/// For what follows a grace: closing connections and stores, or asking for the next grace.
+const LAST_STEPS: Duration = Duration::from_secs(30);
+
 /// The service manager that has started this process.
 #[derive(Debug)]
 pub struct Systemd {
@@ -66,6 +69,12 @@ impl Systemd {
     /// Says that the daemon shuts down.
     pub fn stopping(&self) {
         self.send("STOPPING=1");
+    }
+
+    /// Asks for so much time to stop, from now on. Otherwise systemd kills everything after `TimeoutStopSec`, whatever the grace.
+    pub fn extend_timeout(&self, time: Duration) {
+        let micros = u64::try_from(time.saturating_add(LAST_STEPS).as_micros()).unwrap_or(u64::MAX);
+        self.send(&format!("EXTEND_TIMEOUT_USEC={micros}"));
     }
 
     /// Sends any message. systemd listens only to the process that it has started.

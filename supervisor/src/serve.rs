@@ -173,7 +173,7 @@ pub fn supervisor(args: ServeSupervisor, log_args: &LogArgs) -> LocalBoxFuture<'
             builder =
                 builder.configured(name, configuration, move || Ok(config::supervisor(&read, &given)?.1));
         }
-        let bound = bind_supervisor(builder, args, file, config::file::SUPERVISOR_ADDRESS, &mut shutdown);
+        let bound = bind_supervisor(builder, args, file, str::to_owned, &mut shutdown);
         let Some(supervisor) = bound.await? else { return Ok(()) };
         let reload = supervisor.reload();
         let result = run_with_reload(supervisor.run_until(shutdown), async || reload.notify_one()).await;
@@ -182,20 +182,21 @@ pub fn supervisor(args: ServeSupervisor, log_args: &LogArgs) -> LocalBoxFuture<'
     })
 }
 
-/// Opens the store and the listeners of a supervisor. Without TLS, it listens on `default` unless it is told otherwise.
+/// Opens the store and the listeners of a supervisor. If no address is set, `choose` makes one of the usual one.
 /// Returns `None` if `shutdown` completes while it waits for its store.
 async fn bind_supervisor(
     builder: SupervisorBuilder,
     args: ServeSupervisor,
     file: SupervisorFile,
-    default: &str,
+    choose: fn(&str) -> String,
     shutdown: impl Future<Output = ()>,
 ) -> Result<Option<Supervisor>, ServeError> {
     let (mut builder, listen) = (builder.seed(u64::from(std::process::id())), args.listen.or(file.listen));
     builder = with(builder, args.data_dir.or(file.data_dir), SupervisorBuilder::data_dir);
     builder.join_secrets = args.join_secrets;
     let advertise = args.advertise.or(file.advertise);
-    let (mut authority, mut default) = (AuthorityFile::of(&args.tls_dir), default.to_owned());
+    let mut authority = AuthorityFile::of(&args.tls_dir);
+    let mut default = config::file::SUPERVISOR_ADDRESS.to_owned();
     if let Some(url) = args.store.store.or(file.store) {
         let password_file = args.store.store_password_file.or(file.store_password_file);
         let mut store = SharedStore::at(&url, password_file.as_deref())?;
@@ -205,7 +206,7 @@ async fn bind_supervisor(
             let own = own.filter(|_| !args.insecure && !file.insecure).map(|it| Arc::new(it) as Arc<dyn Tls>);
             let default =
                 if own.is_some() { all_addresses(&default, advertise.as_deref()) } else { default.clone() };
-            (listen.clone().unwrap_or(default), own)
+            (listen.clone().unwrap_or_else(|| choose(&default)), own)
         };
         tokio::select! {
             biased;
@@ -247,7 +248,7 @@ async fn bind_supervisor(
         Some(off) if off == "off" => builder,
         Some(address) => builder.http(address),
     };
-    Ok(Some(builder.bind(&listen.unwrap_or(default)).await?))
+    Ok(Some(builder.bind(&listen.unwrap_or_else(|| choose(&default))).await?))
 }
 
 /// The certificate in a directory, if there is one for this role. With another one, such as that of an operator, a daemon

@@ -13,10 +13,12 @@ use std::{
 };
 
 use arc_swap::ArcSwap;
+use futures_util::future::join_all;
 use tokio::{sync::watch, time::Instant};
 use wardkeep_proto::{
     affinity::{Affinity, id},
     patterns::{self, ANY_SERVICE},
+    v1,
 };
 
 use crate::{
@@ -289,6 +291,17 @@ impl Members {
         let most = chosen.clone().map(|peer| peer.member.copies_for(service)).max().unwrap_or_default();
         let with_more_than = |used| chosen.clone().filter(move |peer| peer.member.copies_for(service) > used);
         (1..most).flat_map(with_more_than).take(room).map(|peer| peer.link.clone()).collect()
+    }
+
+    /// The nodes that the directory calls ready, and to which no connection can be opened.
+    pub(crate) async fn find_unreachable_nodes(&self) -> Vec<v1::UnreachableNode> {
+        let view = self.view.load_full();
+        let checks = view.iter().filter(|it| it.member.is_listed).map(|Peer { member, link, .. }| async {
+            let (why, since) = link.check_reachable(!member.ready).await.err()?;
+            let lasted = Some(wardkeep_proto::duration(since.elapsed()));
+            Some(v1::UnreachableNode { node: member.name.clone(), why: why.to_string(), lasted })
+        });
+        join_all(Vec::from_iter(checks)).await.into_iter().flatten().collect()
     }
 
     /// What is known about each member.

@@ -82,6 +82,15 @@ pub(crate) struct Subchannel {
     withdrawals: OnceLock<Withdrawals>,
     /// What is known about the member from earlier calls.
     pub(crate) health: Mutex<MemberHealth>,
+    contact: Mutex<Contact>,
+}
+
+/// What was known about a member when [`Subchannel::check_reachable`] last looked.
+#[derive(Clone, Copy, Default)]
+struct Contact {
+    attempts: u64,
+    signs_of_life: u64,
+    lost_at: Option<Instant>,
 }
 
 impl Subchannel {
@@ -116,6 +125,7 @@ impl Subchannel {
             is_node: AtomicBool::new(member.is_node && member.trusted),
             withdrawals: OnceLock::new(),
             health: Mutex::new(MemberHealth::new(member.workers)),
+            contact: Mutex::default(),
         }
     }
 
@@ -133,6 +143,28 @@ impl Subchannel {
     pub(crate) async fn is_alive(&self) -> bool {
         let Ok(pool) = &self.pool else { return false };
         self.translator.is_some() || pool.is_alive().await
+    }
+
+    /// Tries to connect if the member has been asked since the last check, and has not replied. A hedge mostly wins before an
+    /// attempt finds out why. The error says why, and since when. One that `may_be_away` is not checked.
+    pub(crate) async fn check_reachable(&self, may_be_away: bool) -> Result<(), (ConnectError, Instant)> {
+        let now = Contact {
+            attempts: self.attempts.load(Relaxed),
+            signs_of_life: self.signs_of_life.load(Relaxed),
+            lost_at: None,
+        };
+        let before = std::mem::replace(&mut *self.contact.lock(), now);
+        let was_asked = now.attempts > before.attempts || before.lost_at.is_some();
+        if may_be_away || self.custom.is_some() || !was_asked || now.signs_of_life > before.signs_of_life {
+            return Ok(());
+        }
+
+        let since = before.lost_at.unwrap_or_else(Instant::now);
+        let Ok(Err(why)) = tokio::time::timeout(self.send_timeout(), self.stream()).await else {
+            return Ok(());
+        };
+        self.contact.lock().lost_at = Some(since);
+        Err((why, since))
     }
 
     /// When it has last answered a call.

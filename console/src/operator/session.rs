@@ -9,6 +9,7 @@ use std::{
 };
 
 use futures_util::TryStreamExt as _;
+use tokio::time::Instant;
 use tonic::{Request, Response, Status, Streaming, transport::Channel};
 use wardkeep_proto::{
     backoff::doubling,
@@ -43,6 +44,9 @@ const GRACE: Duration = Duration::from_millis(250);
 const FIRST_PAUSE: Duration = Duration::from_millis(200);
 
 const LONGEST_PAUSE: Duration = Duration::from_secs(3);
+
+/// A supervisor that hands over ends its calls within a second. One that fails later is frozen, or cannot be reached.
+const ENDS_WITHIN: Duration = Duration::from_millis(1_500);
 
 /// Largest reply that is accepted.
 pub const MAX_REPLY_BYTES: usize = 64 << 20;
@@ -136,11 +140,68 @@ impl Session {
     /// # Errors
     /// Fails if the supervisor does not answer in time.
     pub async fn fleet(&self) -> Result<(OperatorClient<CheckedChannel>, Fleet), Failure> {
-        let mut operator = self.operator().await?;
-        let request = self.request(GetFleetRequest {});
-        let mut fleet = self.answer(&self.supervisor, operator.get_fleet(request)).await?;
-        sort(&mut fleet);
+        self.through_upgrade(|| async {
+            let mut operator = self.operator().await?;
+            let request = self.request(GetFleetRequest {});
+            let mut fleet = self.answer(&self.supervisor, operator.get_fleet(request)).await?;
+            sort(&mut fleet);
+            Ok((operator, fleet))
+        })
+        .await
+    }
+
+    /// Like [`fleet`](Self::fleet), for a command that changes something.
+    ///
+    /// # Errors
+    /// Also fails while `up` shuts down.
+    pub async fn fleet_to_change(&self) -> Result<(OperatorClient<CheckedChannel>, Fleet), Failure> {
+        let (operator, fleet) = self.fleet().await?;
+        if fleet.supervisor.as_ref().is_some_and(|it| !it.stop_waits_for.is_empty()) {
+            let why = "nothing was changed, because `up` is stopping; see `wardkeep status`";
+            return Err(Failure::new(Exit::NotRunning, why));
+        }
         Ok((operator, fleet))
+    }
+
+    /// Reads once more if the supervisor has ended meanwhile. In an upgrade of `up`, its port stays open for the next one.
+    ///
+    /// # Errors
+    /// That of the last try.
+    pub async fn through_upgrade<T, F>(&self, read: impl Fn() -> F) -> Result<T, Failure>
+    where
+        F: Future<Output = Result<T, Failure>>,
+    {
+        let began = Instant::now();
+        let has_ended = |it: &Failure| it.exit == Exit::Unreachable || it.code == "SHUTTING_DOWN";
+        match Box::pin(read()).await {
+            Err(failure) if has_ended(&failure) && began.elapsed() < ENDS_WITHIN => Box::pin(read()).await,
+            other => other,
+        }
+    }
+
+    /// Makes a change. If it is refused because `up` is being upgraded, waits for that and makes it then.
+    ///
+    /// # Errors
+    /// That of the last try.
+    pub async fn after_upgrade<T, F>(&self, change: impl Fn() -> F) -> Result<T, Failure>
+    where
+        F: Future<Output = Result<T, Failure>>,
+    {
+        let deadline = Instant::now() + self.granting(wardkeep_server::upgrade::GRACE).timeout;
+        let is_upgrading = |fleet: &Fleet| {
+            let mut upgrades = fleet.nodes.iter().filter_map(|node| node.info.as_ref()?.upgrades.as_ref());
+            upgrades.any(|it| it.part_of_up && it.under_way)
+        };
+        loop {
+            match change().await {
+                Err(failure) if failure.code == "UPGRADING" && Instant::now() < deadline => {}
+                other => return other,
+            }
+            self.out.progress("waiting for the upgrade of `up` ...");
+            while Instant::now() < deadline && is_upgrading(&self.fleet().await?.1) {
+                tokio::time::sleep(FIRST_PAUSE).await;
+            }
+        }
     }
 
     /// Connects to any server.

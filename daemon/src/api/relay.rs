@@ -30,7 +30,7 @@ use wardkeep_server::{
     GoAway, boxed_service::BoxedService, error_buffer::ErrorBuffer, peer::Peer, well_formed::service_of,
 };
 
-use crate::{error::SupervisorError, fleet::errors::report};
+use crate::{error::SupervisorError, fleet::errors::report, part_of_up::PartOfUp};
 
 /// How long a call waits for a leader. Nodes give up after 3 s.
 const LEADER_WAIT: Duration = Duration::from_secs(2);
@@ -101,11 +101,13 @@ pub(crate) struct Relay {
     pub(crate) role: watch::Receiver<Role>,
     pub(crate) leadership: watch::Receiver<v1::Leadership>,
     pub(crate) error_buffer: ErrorBuffer,
+    pub(crate) up: Option<PartOfUp>,
 }
 
 impl Relay {
     pub(crate) fn serve(&self, request: Request<Body>) -> BoxFuture<'static, Response<Body>> {
         let service = service_of(&request);
+        let up = if service == v1::stewardship_server::SERVICE_NAME { None } else { self.up.clone() };
         let answer = if let Some(service) = OF_LEADER.iter().position(|name| *name == service) {
             self.clone().at_leader(service, request).boxed()
         } else if service == v1::directory_server::SERVICE_NAME {
@@ -114,13 +116,17 @@ impl Relay {
             return self.own.serve(request);
         };
         let role = self.role.clone();
-        Box::pin(answer.map(move |mut answer| {
+        Box::pin(async move {
+            if let Some(up) = up {
+                up.until_own_node_is_known().await;
+            }
+            let mut answer = answer.await;
             // Clients choose a supervisor when they connect. Another one may reach the leader.
             if matches!(*role.borrow(), Role::Waits) {
                 answer.extensions_mut().insert(GoAway);
             }
             answer
-        }))
+        })
     }
 
     async fn at_leader(mut self, service: usize, mut request: Request<Body>) -> Response<Body> {

@@ -136,6 +136,19 @@ pub(crate) fn errors(received: &mut v1::ErrorRecords) {
         proxy.totals.truncate(totals::MAX_WARDS);
         proxy.totals.iter_mut().for_each(|totals| id(&mut totals.ward));
         proxy.dependencies.iter_mut().for_each(dependencies);
+        proxy.lost.truncate(MOST_DEPENDENCIES);
+        for lost in &mut proxy.lost {
+            id(&mut lost.ward);
+            if let Some(status) = &mut lost.status {
+                id(&mut status.error_id);
+                sentence(&mut status.error);
+            }
+        }
+        proxy.unreachable.truncate(MOST_DEPENDENCIES);
+        for unreachable in &mut proxy.unreachable {
+            id(&mut unreachable.node);
+            sentence(&mut unreachable.why);
+        }
     }
     received.tallies.truncate(ERRORS);
     received.tallies.iter_mut().for_each(|tally| id(&mut tally.group_hash));
@@ -241,6 +254,7 @@ fn field(field: &mut v1::FieldTrial) {
 /// Limits a change of a ward.
 pub(crate) fn change(change: &mut v1::WardChange) {
     sentence(&mut change.status);
+    change.crashes.as_deref_mut().into_iter().for_each(crashes);
     change.copies.iter_mut().for_each(copies);
     if let Some(exit) = &mut change.copy_exit {
         sentence(&mut exit.text);
@@ -269,10 +283,16 @@ pub(crate) fn dead_process(died: &mut v1::DeadProcess) {
 /// Limits what a node says about a ward, apart from its spec.
 pub(crate) fn ward(ward: &mut v1::Ward) {
     sentence(&mut ward.status);
+    ward.crashes.as_deref_mut().into_iter().for_each(crashes);
     ward.copies.iter_mut().for_each(copies);
     id(&mut ward.last_error_id);
     ward.results.iter_mut().for_each(results);
     ward.dependencies.iter_mut().for_each(dependencies);
+}
+
+fn crashes(received: &mut v1::Crashes) {
+    received.ran_for.truncate(wardkeep_server::wire::CRASHES_OF_A_LOOP);
+    sentence(&mut received.why);
 }
 
 fn results(received: &mut v1::Results) {

@@ -261,6 +261,8 @@ impl Fleet {
     }
 
     async fn end(mut self) {
+        // An operator may be waiting for a change that has just taken effect.
+        self.publish_snapshot();
         self.collect_own_errors();
         self.record_event(v1::EventKind::Steward, "", "the supervisor stopped".to_owned(), "");
         self.outbox.close().await;

@@ -494,6 +494,7 @@ impl NodeRecord {
             (ward.memory_growth, known.memory) = (None, None);
         }
         ward.copies.clone_from(&change.copies);
+        ward.crashes.clone_from(&change.crashes);
         ward.fenced_replies = change.fenced_replies;
         if begins || change.state() == v1::WardState::Stopped {
             (ward.usage, ward.calls, ward.memory_growth, known.memory) = (None, None, None, None);
@@ -502,6 +503,10 @@ impl NodeRecord {
             known.activity = Activity::default();
             ward.started_at = self.clock.to_local(change.at);
             ward.held = false;
+            ward.failed = false;
+        }
+        if let Some(exit) = &change.exit {
+            ward.failed = !matches!(exit.kind(), v1::ExitKind::Done | v1::ExitKind::Stopped);
         }
         if let Some(error) = change.exit.as_ref().and_then(|exit| exit.error.as_ref()) {
             ward.last_error_id.clone_from(&error.id);

@@ -43,6 +43,7 @@ impl Fleet {
         cause: &Cause,
         actor: String,
     ) -> Result<Option<(Arc<str>, u64)>, Error> {
+        self.check_up_is_not_upgrading()?;
         let why = cause.clone();
         let event = match request {
             OperatorRequest::Ward { ward, event, force } => {
@@ -261,7 +262,8 @@ impl Fleet {
 
     /// Tells a node to apply its configuration file.
     pub(crate) fn apply_node_config(&mut self, node: &str, wanted: ConfigRequest) {
-        if let Err(error) = self.reachable_node(node) {
+        let is_free = if wanted.dry_run { Ok(()) } else { self.check_up_is_not_upgrading() };
+        if let Err(error) = is_free.and_then(|()| self.reachable_node(node)) {
             return drop(wanted.answer.send(Err(error.into())));
         }
         if !wanted.dry_run {
@@ -306,7 +308,7 @@ impl Fleet {
     }
 
     fn record_changes(&mut self, node: &str, changes: &[v1::ConfigChange], wanted: &ConfigRequest) {
-        for change in changes {
+        for change in changes.iter().filter(|it| !it.overridden) {
             let text = format!("configuration applied: {}: {}", sentence(change), wanted.cause.reason);
             self.record_event(EventKind::Operator, node, text, &wanted.actor);
         }

@@ -73,8 +73,8 @@ impl Rollouts {
 
 impl Rollout {
     /// Whether the next ward can be restarted. Fails if the last one does not run with its new configuration.
-    fn is_ready(&self, steward: &Steward) -> Result<bool, String> {
-        let Some((ward, incarnation, since)) = &self.current else { return Ok(true) };
+    fn is_ready(&mut self, steward: &Steward) -> Result<bool, String> {
+        let Some((ward, incarnation, since)) = &mut self.current else { return Ok(true) };
         let failed = |how| Err(format!("ward {} {how} with its new configuration", ward.ward));
         let view = steward.ward(ward);
         match view.as_ref().map(|view| view.phase) {
@@ -82,6 +82,11 @@ impl Rollout {
             None | Some(Phase::Stopped) => Ok(true),
             Some(Phase::Running) if view.is_some_and(|view| view.incarnation > *incarnation) => Ok(true),
             Some(Phase::Quarantined) => failed("is quarantined"),
+            // Its grace may be longer.
+            Some(Phase::Stopping) => {
+                *since = Instant::now();
+                Ok(false)
+            }
             Some(_) if since.elapsed() > RESTART_TIMEOUT => failed("does not run"),
             Some(_) => Ok(false),
         }

@@ -29,6 +29,7 @@ impl Fleet {
         let not_yet =
             || SupervisorError::Unfit("[proxy] cannot change while `up` starts; try again".to_owned());
         let node = own.ok_or_else(not_yet)?.info.name.clone();
+        self.check_up_is_not_upgrading()?;
         self.check_upgradable(&node)?;
 
         for change in changes {
@@ -37,6 +38,13 @@ impl Fleet {
         }
         self.command(&node, Kind::Upgrade(v1::UpgradeOrder { same_program: true }), &wanted.cause);
         Ok(())
+    }
+
+    /// This supervisor is about to end then, so it could not see a change through. The command asks the next one.
+    pub(super) fn check_up_is_not_upgrading(&self) -> Result<(), SupervisorError> {
+        let connected = self.nodes.values().filter(|record| record.session.is_some());
+        let is_upgrading = connected.flat_map(|it| &it.info.upgrades).any(|it| it.part_of_up && it.under_way);
+        if is_upgrading { Err(SupervisorError::Upgrading) } else { Ok(()) }
     }
 
     fn check_upgradable(&self, node: &str) -> Result<(), SupervisorError> {

@@ -52,7 +52,9 @@ pub(crate) async fn run(
         failures.send_replace(recipients.values().filter_map(|it| it.failure.clone()).collect());
         let fleet = if entries.is_empty() { v1::Fleet::default() } else { fleet() };
         let wrong = Diagnosis::of(&fleet).alarms;
-        for entry in entries {
+        // The owner has asked for the shutdown, and the problems that vanish with its wards have not ended.
+        let is_stopping = fleet.supervisor.as_ref().is_some_and(|it| !it.stop_waits_for.is_empty());
+        for entry in if is_stopping { Vec::new() } else { entries } {
             let recipient = recipients.entry(entry.name.clone()).or_default();
             if let Some((program, args)) = entry.command.split_first()
                 && let Some(message) = recipient.step(&entry, &wrong, Instant::now(), now(&fleet))

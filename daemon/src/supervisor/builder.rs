@@ -28,6 +28,9 @@ pub struct SupervisorBuilder {
     /// Only the command does. A program that has a supervisor in it knows better when it is ready.
     #[doc(hidden)]
     pub notifies_systemd: bool,
+    /// Set in `wardkeep up`. It is empty until that shuts down.
+    #[doc(hidden)]
+    pub stop_waits_for: Option<tokio::sync::watch::Receiver<String>>,
     pub(super) certificates: Option<Arc<Certificates>>,
     #[doc(hidden)]
     pub join_secrets: Vec<crate::join_secrets::JoinSecret>,
@@ -61,6 +64,7 @@ impl Supervisor {
             insecure: false,
             public_metrics: false,
             notifies_systemd: false,
+            stop_waits_for: None,
             certificates: None,
             join_secrets: Vec::new(),
             config: None,

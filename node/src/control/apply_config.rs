@@ -130,7 +130,14 @@ impl ControlLoop {
 
     pub(super) fn changes_to(&self, after: &NodeConfig) -> Vec<v1::ConfigChange> {
         let before = self.setup.config.as_ref().map(|file| file.now.entries.as_slice());
-        config_diff::diff(before.unwrap_or_default(), &after.entries)
+        let mut changes = config_diff::diff(before.unwrap_or_default(), &after.entries);
+        if self.setup.is_part_of_up {
+            // `wardkeep node restart` would be refused.
+            for refused in changes.iter_mut().filter(|it| it.effect() == ConfigEffect::Refused) {
+                "restart `up`".clone_into(&mut refused.note);
+            }
+        }
+        changes
     }
 
     /// Answers a dry run with the changes, and the wards that would restart.

@@ -30,6 +30,10 @@ impl ControlLoop {
         let stops_within = Some(wardkeep_proto::duration(patience));
         self.send(Up::Goodbye(v1::Goodbye { restarting: grace.is_some(), stops_within }));
         self.pending_actions.clear();
+        self.finish_release_commands().await;
+        if grace.is_none() {
+            self.extend_stop_timeout(patience);
+        }
         let by = Instant::now().checked_add(patience);
         let (mut sweep, mut cut_off) = (sweep_timer(), Vec::new());
         let is_over = || by.is_some_and(|by| Instant::now() >= by);
@@ -88,6 +92,29 @@ impl ControlLoop {
             let _ = timeout(GOODBYE_TIMEOUT, closed).await;
         }
         cut_off
+    }
+
+    /// A migration must not end half way, and needs its database. Its `release_timeout` bounds this.
+    async fn finish_release_commands(&mut self) {
+        if let Err(why) = self.check_no_release_command() {
+            tracing::warn!(node = %self.name(), "not stopping yet: {why}");
+        }
+        let mut sweep = sweep_timer();
+        while self.check_no_release_command().is_err() {
+            tokio::select! {
+                noticed = self.setup.host.noticed() => self.setup.host.settle(noticed),
+                _ = sweep.tick() => self.sweep(),
+                Some(event) = self.session_events.recv() => self.on_event_while_leaving(event),
+            }
+            self.settle();
+            self.extend_stop_timeout(Duration::ZERO);
+        }
+    }
+
+    fn extend_stop_timeout(&self, time: Duration) {
+        if let Some(systemd) = &self.setup.systemd {
+            systemd.extend_timeout(time);
+        }
     }
 
     /// Handles events of the session while the node shuts down. Commands are refused, and output can still be

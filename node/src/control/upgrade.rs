@@ -21,6 +21,12 @@ use crate::{
 /// Jobs may still arrive for so long after the supervisor was told to hold them back.
 const LAST_JOBS: Duration = Duration::from_secs(1);
 
+/// The same for commands.
+const LAST_COMMANDS: Duration = Duration::from_millis(200);
+
+/// A ward that takes longer to start is handed over as it is.
+const LAST_STARTS: Duration = Duration::from_secs(10);
+
 impl ControlLoop {
     pub(super) async fn take_upgrade_step(&mut self, step: UpgradeStep) {
         match step {
@@ -69,10 +75,17 @@ impl ControlLoop {
             return passing("another change is in progress; try again when that is done");
         }
         // The successor reads the file, and takes its wards for those that run.
-        if let Some(change) = file.and_then(|file| self.changes_to(file).into_iter().next()) {
+        let changes = file.map(|file| self.changes_to(file)).unwrap_or_default();
+        if let Some(change) = changes.iter().find(|it| it.effect() == v1::ConfigEffect::Refused) {
+            let v1::ConfigChange { key, note, .. } = change;
+            return Some(Obstacle::Lasting(format!(
+                "an upgrade cannot change {key}; take that back, or {note}"
+            )));
+        }
+        if let Some(change) = changes.iter().find(|it| !it.overridden) {
             return Some(Obstacle::Lasting(format!(
                 "its file has a change that is not applied: {}; apply or deploy it, or take it back",
-                sentence(&change)
+                sentence(change)
             )));
         }
         if let Some(ward) = host.outdated().first() {
@@ -87,6 +100,13 @@ impl ControlLoop {
         // The next steward would not know what is to follow, such as the restart of a group.
         if let Some(hosted) = host.wards.iter().find(|hosted| hosted.phase == Phase::Stopping) {
             return passing(&format!("ward {} is stopping; try again when it has", hosted.ward.name()));
+        }
+        // A command may be waiting for a start, or be on its way. It would lose the supervisor in `up`.
+        let is_starting = host.wards.iter().any(|hosted| hosted.phase == Phase::Starting);
+        if self.setup.is_part_of_up
+            && asked_at.elapsed() < if is_starting { LAST_STARTS } else { LAST_COMMANDS }
+        {
+            return passing("a ward is starting");
         }
         // The successor would know neither the access rules nor the other nodes.
         if self.setup.supervisor.is_some() && !self.welcomed {

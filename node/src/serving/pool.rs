@@ -540,6 +540,9 @@ impl Pool {
         };
         let member = self.members.remove(index);
         self.publish_ready();
+        if let Some(killed) = ended.killed.take() {
+            self.report_kill(&member.worker, killed);
+        }
         let mut exit = v1::CopyExit { copy: number, ..Default::default() };
         if has_recycled_itself {
             let calls = member.worker.state().total_calls;
@@ -571,6 +574,17 @@ impl Pool {
                 ended,
             ),
         }
+    }
+
+    /// A copy has outlasted its grace. If the incarnation ends with it, that end says so.
+    fn report_kill(&mut self, worker: &Worker, killed: wardkeep_proto::Error) {
+        if let Some(end) = &mut self.end {
+            end.killed = Some(killed);
+            return;
+        }
+        let text = format!("{worker}: {}", killed.what());
+        let exit = Some(Box::new(v1::CopyExit { copy: worker.number, text, ..Default::default() }));
+        self.tell(WardEvent::Copies { slot: self.run.incarnation.slot, copies: self.reported.clone(), exit });
     }
 
     /// A copy has ended on its own. If it was the last ready process, the incarnation ends with it, and the steward decides.

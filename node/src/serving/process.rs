@@ -193,7 +193,10 @@ impl Process {
                 () = &mut output => {}
                 (grace, failure) = &mut has_to_end => {
                     let stopped = running.stop(grace, &mut watch::channel(None).1, output).await;
-                    break Ended { leftover: stopped.leftover, ..failure.unwrap_or(Ended::new(stopped.kind)) };
+                    break match failure {
+                        Some(failure) => Ended { leftover: stopped.leftover, ..failure },
+                        None => stopped,
+                    };
                 }
             }
         };

@@ -1,4 +1,4 @@
-//! Runs the `release_command` of a deploy. Only its timeout or the end of its node stops it, because it may be half way through a migration.
+//! Runs the `release_command` of a deploy. Only its timeout stops it, because it may be half way through a migration.
 
 use std::{ffi::OsString, sync::Arc, time::Duration};
 

@@ -54,6 +54,7 @@ pub(crate) struct More {
     /// Service wards have one.
     pub(crate) route: Option<Arc<Route>>,
     pub(crate) last_error_id: String,
+    pub(crate) crashes: Option<Box<v1::Crashes>>,
     pub(crate) status: String,
     /// The last reported number of dropped replies: see [`Route`].
     fenced: u64,
@@ -210,6 +211,19 @@ impl HostedWard {
         self.more.as_ref()?.retry.filter(|_| self.quarantined)
     }
 
+    /// Notes the end of its latest incarnation, with the error if it has crashed or stalled.
+    pub(crate) fn count_end(&mut self, failure: Option<&Error>) {
+        let before = self.more.as_mut().and_then(|more| more.crashes.take());
+        let Some(failure) = failure else { return };
+
+        let ran_ms = u64::try_from(Utc::now().timestamp_millis() - self.started_at).unwrap_or_default();
+        let crashes = self.more().crashes.insert(before.unwrap_or_default());
+        crashes.in_a_row = crashes.in_a_row.saturating_add(1);
+        crashes.ran_for.insert(0, duration(Duration::from_millis(ran_ms)));
+        crashes.ran_for.truncate(wire::CRASHES_OF_A_LOOP);
+        wardkeep_proto::prefix(failure.what(), super::MAX_STATUS_BYTES).clone_into(&mut crashes.why);
+    }
+
     /// Its phase while it does not run.
     pub(crate) fn phase_when_down(&self) -> Phase {
         if self.quarantined { Phase::Quarantined } else { Phase::Stopped }
@@ -239,6 +253,7 @@ impl HostedWard {
                 spec.sent_once = route.record.sent_once(&spec.methods);
             }
             view.last_error_id = more.last_error_id.clone();
+            view.crashes = more.crashes.clone();
             view.status = more.status.clone();
             view.work_in_progress = more.work_in_progress();
             view.oldest_work = more.oldest_work.map(duration);

@@ -98,7 +98,11 @@ impl WardTable {
         }
         hosted.phase = hosted.phase_when_down();
         hosted.failed = !matches!(ended.kind, v1::ExitKind::Done | v1::ExitKind::Stopped);
-        let error = ended.error.map(|e| e.at(&incarnation.home.node, &incarnation.ward, incarnation.number));
+        hosted.count_end(ended.error.as_ref());
+        let error = ended
+            .error
+            .or(ended.killed)
+            .map(|e| e.at(&incarnation.home.node, &incarnation.ward, incarnation.number));
         if let Some(error) = &error {
             let more = hosted.more();
             error.id().clone_into(&mut more.last_error_id);
@@ -143,6 +147,7 @@ impl WardTable {
             start_extension: None,
             copies: hosted.copies(),
             copy_exit: None,
+            crashes: hosted.more.as_ref().and_then(|more| more.crashes.clone()),
         });
     }
 }

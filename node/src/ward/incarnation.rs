@@ -521,6 +521,8 @@ pub(crate) async fn stop_order(signal: &mut StopSignal) -> StopOrder {
 pub(crate) struct Ended {
     pub(crate) kind: v1::ExitKind,
     pub(crate) error: Option<Error>,
+    /// Set if a program has outlasted its grace. That is no failure, but it may have lost work.
+    pub(crate) killed: Option<Error>,
     pub(crate) traceparent: Option<Arc<str>>,
     /// Completes when nothing of the incarnation runs any more: calls that may still finish, or a blocked
     /// thread.
@@ -529,7 +531,7 @@ pub(crate) struct Ended {
 
 impl Ended {
     pub(crate) fn new(kind: v1::ExitKind) -> Self {
-        Self { kind, error: None, traceparent: None, leftover: None }
+        Self { kind, error: None, killed: None, traceparent: None, leftover: None }
     }
 
     /// The stall is the cause, even if the stop has led to another error.

@@ -264,7 +264,8 @@ impl Running<'_> {
             if !output.is_terminated() {
                 let _ = timeout(OUTPUT_TIMEOUT, &mut output).await;
             }
-            return Ended::new(v1::ExitKind::Stopped);
+            let killed = (!ended_well).then(|| NodeError::Killed { program: program.name() }.into());
+            return Ended { killed, ..Ended::new(v1::ExitKind::Stopped) };
         }
         let Self { mut child, group, .. } = self;
         let leftover = async move {

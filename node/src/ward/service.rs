@@ -393,7 +393,7 @@ pub(crate) async fn run(
                 }
             };
             let leftover = Some(leftover.boxed());
-            Ended { kind: v1::ExitKind::Panicked, error: Some(error), traceparent, leftover }
+            Ended { killed: None, kind: v1::ExitKind::Panicked, error: Some(error), traceparent, leftover }
         }
     }
 }

@@ -1,6 +1,11 @@
 //! A record as a line of the access log. docs/reference/requests.md describes both formats.
 
-use std::{io::Write as _, net::IpAddr, time::Duration};
+use std::{
+    borrow::Cow,
+    io::Write as _,
+    net::{IpAddr, SocketAddr},
+    time::Duration,
+};
 
 use chrono::{Datelike as _, NaiveDateTime, SecondsFormat, Timelike as _};
 use http::{HeaderValue, Method, Request, Uri, Version, header};
@@ -22,6 +27,8 @@ use crate::digits::{write_address, write_number, write_padded};
 
 /// nginx logs this status if the caller has left, and readers of logs know it.
 const CALLER_HAS_LEFT: u16 = 499;
+/// The same if the server has closed the connection.
+const CLOSED_WITHOUT_REPLY: u16 = 444;
 
 /// What the log needs of the head of a request.
 pub(super) struct Head {
@@ -48,7 +55,7 @@ impl Head {
         if peer.is_some_and(&is_trusted) {
             let mut earlier = Vec::from_iter(items(headers, &FORWARDED_FOR));
             while client.is_some_and(&is_trusted)
-                && let Some(address) = earlier.pop().and_then(|it| str::from_utf8(it).ok()?.parse().ok())
+                && let Some(address) = earlier.pop().and_then(forwarded_address)
             {
                 client = Some(address);
             }
@@ -69,9 +76,32 @@ impl Head {
         if self.keeps_queries { self.uri.query() } else { None }
     }
 
-    /// It has the query of the page before.
-    fn referer(&self) -> Option<&[u8]> {
-        self.referer.as_ref()?.as_bytes().split(|byte| *byte == b'?' && !self.keeps_queries).next()
+    /// It has the query of the page before. Browsers send neither a password nor a fragment, but other clients do.
+    fn referer(&self) -> Option<Cow<'_, [u8]>> {
+        let is_end = |byte: &u8| *byte == b'#' || *byte == b'?' && !self.keeps_queries;
+        let url = self.referer.as_ref()?.as_bytes().split(is_end).next()?;
+
+        let start = url.windows(2).position(|pair| pair == b"//").map_or(0, |at| at + 2);
+        let authority = url[start..].split(|byte| b"/?".contains(byte)).next()?;
+        Some(match authority.iter().rposition(|byte| *byte == b'@') {
+            Some(at) => [&url[..start], &url[start + at + 1..]].concat().into(),
+            None => url.into(),
+        })
+    }
+}
+
+/// Some proxies add the port, such as Azure's Application Gateway.
+fn forwarded_address(item: &[u8]) -> Option<IpAddr> {
+    let text = str::from_utf8(item).ok()?;
+    let with_port = || text.parse().ok().map(|it: SocketAddr| it.ip());
+    Some(text.trim_matches(['[', ']']).parse().ok().or_else(with_port)?.to_canonical())
+}
+
+fn status(record: &Record) -> u16 {
+    match record.took {
+        Some(_) => record.reply.http.unwrap_or(200),
+        None if record.is_cut_off => CLOSED_WITHOUT_REPLY,
+        None => CALLER_HAS_LEFT,
     }
 }
 
@@ -101,9 +131,9 @@ fn combined(line: &mut Vec<u8>, record: &Record, head: &Head) {
         escaped(line, query.as_bytes());
     }
 
-    let status = if record.took.is_some() { record.reply.http.unwrap_or(200) } else { CALLER_HAS_LEFT };
+    let status = status(record);
     _ = write!(line, " {:?}\" {status} {}", head.version, record.reply_bytes);
-    for text in [head.referer(), head.user_agent.as_ref().map(HeaderValue::as_bytes)] {
+    for text in [head.referer().as_deref(), head.user_agent.as_ref().map(HeaderValue::as_bytes)] {
         line.extend_from_slice(b" \"");
         escaped(line, text.unwrap_or(b"-"));
         line.push(b'"');
@@ -145,6 +175,9 @@ fn json(line: &mut Object<'_>, record: &Record, head: &Head) {
     match &record.target {
         Target::Http { .. } => of_http(line, record, head),
         Target::Grpc(path) => {
+            line.add_plain("rpc.system.name", "grpc");
+            line.add_some("rpc.status_code", record.reply.code.map(|code| code.name()));
+            // As in OpenTelemetry's conventions up to 1.37.
             line.add("rpc.system", "grpc");
             line.add("rpc.service", record.service());
             line.add("rpc.method", protocol::short_name(path));
@@ -192,8 +225,11 @@ fn of_http(line: &mut Object<'_>, record: &Record, head: &Head) {
     line.add("url.path", head.uri.path());
     line.add_some("url.query", head.query());
     line.add_some("http.route", route);
-    line.add_some("http.request.header.referer", head.referer().map(|it| [String::from_utf8_lossy(it)]));
-    line.add("http.response.status_code", record.reply.http.unwrap_or(CALLER_HAS_LEFT));
+    line.add_some(
+        "http.request.header.referer",
+        head.referer().as_deref().map(|it| [String::from_utf8_lossy(it)]),
+    );
+    line.add("http.response.status_code", status(record));
     line.add_some("wardkeep.ward", ward_of(record.service()));
 }
 
@@ -280,8 +316,8 @@ mod tests {
 
     fn logged(format: AccessLogFormat, peer: &str, keeps_queries: bool) -> String {
         let request = Request::get("/a\"b?token=secret")
-            .header("x-forwarded-for", "192.0.2.66, 192.0.2.1, 127.0.0.2")
-            .header("referer", "http://shop.test/?key=secret")
+            .header("x-forwarded-for", "192.0.2.66, 192.0.2.1:51000, [::1]:80, 127.0.0.2")
+            .header("referer", "http://me:hidden@shop.test/?key=secret#hidden")
             .header("cookie", "sid=hidden")
             .header("user-agent", &b"x\" 200 \\ \t\xff"[..]);
         let request = request.body(Body::empty()).unwrap();
@@ -302,7 +338,7 @@ mod tests {
     }
 
     #[test]
-    fn queries_are_logged_only_if_that_is_set_and_cookies_never() {
+    fn queries_are_logged_only_if_that_is_set_and_cookies_and_passwords_never() {
         for format in [AccessLogFormat::Json, AccessLogFormat::Combined] {
             assert!(!logged(format, "", false).contains("secret"));
             let with_queries = logged(format, "", true);

@@ -1,15 +1,21 @@
 //! The records of the requests that a proxy has taken (decision 21).
 //!
 //! A [`Recording`] follows one request, and leaves a [`Record`]. [`log_line`] makes a line of that, and [`log_file`] writes it.
-//! [`page`] serves records to the command if there is no supervisor.
+//! [`page`] serves records to the command if there is no supervisor, and [`losses`] tells `status` what callers lose.
 
 mod log_file;
 mod log_line;
+mod losses;
 pub(super) mod page;
 mod record;
 mod recording;
 
-use std::{cmp::Reverse, collections::BTreeMap, net::SocketAddr, sync::Arc};
+use std::{
+    cmp::Reverse,
+    collections::BTreeMap,
+    net::SocketAddr,
+    sync::{Arc, atomic::AtomicBool},
+};
 
 use ipnet::IpNet;
 use tokio::time::Instant;
@@ -18,6 +24,7 @@ use wardkeep_config::proxy::{AccessLogFormat, ProxyFile};
 use wardkeep_node::AttemptsInFlight;
 use wardkeep_proto::{
     error::Code,
+    load::hash,
     machine_name,
     patterns::ANY_SERVICE,
     protocol::http::ward_of,
@@ -26,7 +33,7 @@ use wardkeep_proto::{
     v1,
 };
 
-use self::{log_file::LogFile, log_line::Head, record::Record};
+use self::{log_file::LogFile, log_line::Head, losses::Losses, record::Record};
 pub(super) use self::{log_file::check_path, recording::Recording};
 
 /// Each attempt takes a place. With the longest texts, all places together need less than 6 MiB.
@@ -42,14 +49,22 @@ pub(super) struct Records {
     /// Set in `up`.
     own_node: Option<AttemptsInFlight>,
     log: Option<(LogFile, AccessLogFormat)>,
+    started: Instant,
+    /// The grace is over, so each request that ends from now on is cut off.
+    cuts_requests: AtomicBool,
     state: Mutex<State>,
 }
 
 #[derive(Default)]
 struct State {
     kept: Kept<Arc<Record>, RECENT, OF_EACH_KIND>,
-    /// By service.
-    totals: BTreeMap<String, v1::RequestTotals>,
+    services: BTreeMap<String, Counts>,
+}
+
+#[derive(Default)]
+struct Counts {
+    totals: v1::RequestTotals,
+    losses: Losses,
 }
 
 impl Records {
@@ -68,6 +83,8 @@ impl Records {
             observes: file.observe,
             own_node,
             log: log.map(|log| (log, file.access_log_format.unwrap_or_default())),
+            started: Instant::now(),
+            cuts_requests: AtomicBool::new(false),
             state: Mutex::default(),
         }))
     }
@@ -79,19 +96,24 @@ impl Records {
         let record = Arc::new(record);
         let attempts = if record.places() > 1 { record.attempt_messages() } else { Vec::new() };
         let service = record.service();
+        let ending = record.ending();
+        let route = hash(record.call_path().unwrap_or_default().as_bytes());
 
         let mut state = self.state.lock();
         // Callers can make up the names of gRPC services.
         let may_be_new =
-            state.totals.len() < totals::MAX_WARDS && record.reply.code != Some(Code::Unimplemented);
-        let count = |counts: &mut v1::RequestTotals| {
-            totals::count(counts, record.outcome(), &attempts);
-            totals::count_observed(counts, record.would_have);
+            state.services.len() < totals::MAX_WARDS && record.reply.code != Some(Code::Unimplemented);
+        let count = |counts: &mut Counts| {
+            totals::count(&mut counts.totals, record.outcome(), &attempts);
+            totals::count_observed(&mut counts.totals, record.would_have);
+            if let Some(ending) = ending {
+                counts.losses.count(record.ended() - self.started, route, ending);
+            }
         };
-        match state.totals.get_mut(service) {
+        match state.services.get_mut(service) {
             Some(known) => count(known),
             None if may_be_new && (ward_of(service).is_some() || !record.attempts.is_empty()) => {
-                count(state.totals.entry(service.to_owned()).or_default());
+                count(state.services.entry(service.to_owned()).or_default());
             }
             None => {}
         }
@@ -119,10 +141,16 @@ impl Records {
 
     /// What the proxy has done for each ward.
     pub(super) fn report(&self, members: &[Member]) -> v1::Proxy {
-        let by_service = self.state.lock().totals.clone();
+        let now = self.started.elapsed();
+        let read =
+            |(service, it): (&String, &Counts)| (service.clone(), it.totals.clone(), it.losses.report(now));
+        let by_service = Vec::from_iter(self.state.lock().services.iter().map(read));
+
         let mut by_ward = BTreeMap::new();
-        for (service, mut counts) in by_service {
+        let mut lost = Vec::new();
+        for (service, mut counts, losses) in by_service {
             ward(&service, members).clone_into(&mut counts.ward);
+            lost.extend(losses.map(|it| v1::LostRequests { ward: counts.ward.clone(), ..it }));
             let others = by_ward.remove(&counts.ward).unwrap_or_default();
             by_ward.insert(counts.ward.clone(), totals::sum(others, counts));
         }
@@ -130,6 +158,8 @@ impl Records {
             machine: machine_name().to_owned(),
             address: self.address.to_string(),
             dependencies: None,
+            lost,
+            unreachable: Vec::new(),
             observes: self.observes,
             totals: by_ward.into_values().collect(),
             access_log_dropped: self.log.as_ref().map_or(0, |(log, _)| log.dropped()),

@@ -15,6 +15,8 @@ use wardkeep_proto::{
     v1::{self, AttemptEnding, NotHedged, RequestOutcome},
 };
 
+use super::losses::Ending;
+
 pub(super) enum Target {
     /// The path of the call.
     Grpc(String),
@@ -43,6 +45,12 @@ pub(super) struct Record {
     pub(super) not_hedged: NotHedged,
     /// By the proxy itself.
     pub(super) would_have: v1::WouldHave,
+    /// Nodes judge it by the rights of the proxy, and not by those of its caller.
+    pub(super) has_rights_of_proxy: bool,
+    /// An access rule of ours has refused it.
+    pub(super) is_denied: bool,
+    /// The proxy has closed its connection at the end of the grace.
+    pub(super) is_cut_off: bool,
 }
 
 impl Keep for Record {
@@ -72,6 +80,9 @@ impl Record {
             attempts: Vec::new(),
             not_hedged: NotHedged::Unspecified,
             would_have: v1::WouldHave::default(),
+            has_rights_of_proxy: false,
+            is_denied: false,
+            is_cut_off: false,
         }
     }
 
@@ -100,7 +111,9 @@ impl Record {
 
     pub(super) fn outcome(&self) -> RequestOutcome {
         let has_begun = || self.attempts.iter().any(|it| it.ending != AttemptEnding::NotBegun);
-        if self.took.is_none() {
+        if self.is_cut_off {
+            RequestOutcome::Failed
+        } else if self.took.is_none() {
             RequestOutcome::Cancelled
         } else if self.reply.code == Some(Code::ResourceExhausted) && !has_begun() {
             RequestOutcome::Refused
@@ -108,6 +121,26 @@ impl Record {
             RequestOutcome::Failed
         } else {
             RequestOutcome::Answered
+        }
+    }
+
+    /// `None` if it says nothing about the service: its caller has made a mistake, or was rightly refused.
+    pub(super) fn ending(&self) -> Option<Ending> {
+        if self.is_denied {
+            return self.has_rights_of_proxy.then(|| Ending::Denied(self.reply.message()));
+        }
+        if matches!(self.reply.http, Some(400..=499 | 501)) || self.reply.code == Some(Code::Unimplemented) {
+            return None;
+        }
+        if self.took.is_none() || self.reply.code == Some(Code::DeadlineExceeded) {
+            let waited = self.took();
+            return Some(Ending::Left { waited, queued: requests::queued(waited, &self.attempt_messages()) });
+        }
+        match self.outcome() {
+            // The program's own rate limit, like a 429.
+            RequestOutcome::Failed if self.reply.code == Some(Code::ResourceExhausted) => None,
+            RequestOutcome::Failed | RequestOutcome::Refused => Some(Ending::Failed(self.reply.message())),
+            _ => Some(Ending::Answered(self.took())),
         }
     }
 

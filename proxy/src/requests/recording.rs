@@ -2,12 +2,12 @@
 
 use std::{
     pin::Pin,
-    sync::{Arc, Weak},
+    sync::{Arc, Weak, atomic::Ordering::Relaxed},
     task::{Context, Poll, ready},
 };
 
 use bytes::Bytes;
-use http::{HeaderMap, HeaderName, Request, Response, Uri};
+use http::{HeaderMap, HeaderName, Request, Response, StatusCode, Uri};
 use http_body::{Body as HttpBody, Frame, SizeHint};
 use tonic::{Status, body::Body, transport::server::TcpConnectInfo};
 use wardkeep_client::records::{RecordCall, SentCall};
@@ -18,8 +18,10 @@ use wardkeep_proto::{
     new_id, prefix,
     requests::Attempt,
     sync::Mutex,
+    tls::Caller,
     v1::{AttemptEnding, AttemptReason},
 };
+use wardkeep_server::{access, http2::Witness, upgrade};
 
 use super::{
     Records,
@@ -66,6 +68,8 @@ impl Records {
         let text = |name| find_header(request.headers(), &name)?.to_str().ok();
 
         let mut record = Record::new(target);
+        record.has_rights_of_proxy =
+            self.own_node.is_none() && request.extensions().get::<Caller>().is_none();
         if let Some(id) = text(TRACEPARENT).and_then(|text| text.get(3..35)) {
             id.clone_into(&mut record.trace_id);
         }
@@ -81,6 +85,28 @@ impl Records {
             *request.body_mut() = recording.request_body(std::mem::take(request.body_mut()));
         }
         recording
+    }
+}
+
+impl Witness for Records {
+    fn grace_is_over(&self) {
+        // Otherwise only the port of a compose service closes, and the others go on.
+        if upgrade::phase() != upgrade::Phase::Serving {
+            self.cuts_requests.store(true, Relaxed);
+        }
+    }
+
+    fn refused_head(self: Arc<Self>, from: Option<TcpConnectInfo>, status: StatusCode) {
+        // nginx, too, logs a dash for what it could not read.
+        let Ok(mut request) = Request::builder().method("-").uri("*").body(Body::empty()) else { return };
+        if let Some(from) = from {
+            request.extensions_mut().insert(from);
+        }
+        self.begin_http(&mut request).note(|record| {
+            record.took = Some(record.arrived.elapsed());
+            record.reply.http = Some(status.as_u16());
+            record.reply.explain("", "The head of the request is too large, or is not valid.");
+        });
     }
 }
 
@@ -107,7 +133,10 @@ impl Recording {
 
     /// The proxy answers an HTTP request itself, with this error.
     pub(crate) fn failed(&self, error: &Error) {
-        self.note(|record| record.reply.set_error(error));
+        self.note(|record| {
+            record.reply.set_error(error);
+            record.is_denied = error.domain() == access::DOMAIN;
+        });
     }
 
     /// The same for a mistake of the caller.
@@ -164,6 +193,7 @@ fn read_grpc_status(record: &mut Record, end: &HeaderMap) {
         // The status of a plain server has our ID only beside it.
         let id = end.get(ERROR_ID_KEY).and_then(|id| id.to_str().ok());
         record.reply.code = Some(error.code());
+        record.is_denied = error.domain() == access::DOMAIN;
         record.reply.explain(id.unwrap_or_default(), error.what());
     }
 }
@@ -215,6 +245,11 @@ impl Drop for Open {
         let Some(mut record) = self.record.lock().take() else { return };
         record.lasted = record.arrived.elapsed();
         record.attempts.shrink_to_fit();
+        if self.records.cuts_requests.load(Relaxed) {
+            record.is_cut_off = true;
+            record.reply.code = Some(Code::Unavailable);
+            record.reply.explain("", "wardkeep has cut it off when it stopped; see `grace` under [proxy]");
+        }
         if record.id.is_nil() {
             record.id = new_id();
             record.request_id = record.id;

@@ -224,3 +224,36 @@ fn callers_of_a_proxy_that_fail_are_a_problem_unless_the_service_may_fail_so_oft
     assert!(alarms(&tolerant).is_empty());
     assert!(alarms(&through_proxy(shop(Well, Well, Well), &[("front", Fail(30))])).is_empty(), "it is over");
 }
+
+/// So many of 100 callers of a ward give up after 2 s.
+fn with_callers_giving_up(mut fleet: v1::Fleet, ward: &str, abandoned: u64) -> v1::Fleet {
+    let abandoned_after = Some(duration(Duration::from_secs(2)));
+    let lost = v1::LostRequests {
+        ward: ward.to_owned(),
+        requests: 100,
+        abandoned,
+        abandoned_after,
+        ..Default::default()
+    };
+    fleet.proxies.push(v1::Proxy { lost: vec![lost], ..Default::default() });
+    fleet
+}
+
+#[test]
+fn lost_requests_are_an_alarm_beyond_the_rate_that_a_ward_may_fail() {
+    assert!(alarms(&with_callers_giving_up(shop(Well, Well, Well), "front", 5)).is_empty());
+    let mut fleet = with_callers_giving_up(shop(Well, Well, Well), "front", 30);
+    assert_eq!(alarms(&fleet), ["front loses_requests: "]);
+    fleet.wards[1].spec.as_mut().unwrap().max_failure_rate = Some(0.5);
+    assert!(alarms(&fleet).is_empty());
+}
+
+#[test]
+fn lost_requests_lead_to_their_cause_and_add_no_alarm_to_it() {
+    assert_eq!(
+        alarms(&with_callers_giving_up(shop(Well, Long, Long), "front", 90)),
+        ["stock slower: cart front"]
+    );
+    let failing = shop(Fail(100), Fail(100), Fail(100));
+    assert_eq!(alarms(&with_callers_giving_up(failing, "front", 90)), ["stock failing: cart front"]);
+}

@@ -95,12 +95,30 @@ impl Audience {
     }
 }
 
+/// Hears what a server does to requests, if their service cannot see that.
+pub trait Witness: Send + Sync {
+    /// The server is about to close the connections of the requests that are still in progress.
+    fn grace_is_over(&self);
+
+    /// It has answered a head of HTTP/1 that it does not accept.
+    fn refused_head(self: Arc<Self>, from: Option<TcpConnectInfo>, status: StatusCode);
+}
+
 /// Who is at the other end of a connection.
 pub(crate) struct Origin {
     pub(crate) info: Option<TcpConnectInfo>,
     pub(crate) connection: Arc<Connection>,
     pub(crate) caller: Option<Caller>,
+    pub(crate) witness: Option<Arc<dyn Witness>>,
     pub(crate) audience: Audience,
+}
+
+impl Origin {
+    fn refused_head(&self, status: StatusCode) {
+        if let Some(witness) = self.witness.clone() {
+            witness.refused_head(self.info.clone(), status);
+        }
+    }
 }
 
 /// Serves until the connection ends. When `goaway` completes, the request in progress is the last one.
@@ -172,7 +190,10 @@ where
     match (ended, upgrade.replace(None)) {
         (Ok(()), Some(then)) => return Some(then(io, Bytes::copy_from_slice(&read_buf))),
         // hyper has answered a head that it cannot read.
-        (Err(error), _) if error.is_parse() => {}
+        (Err(error), _) if error.is_parse_too_large() => {
+            origin.refused_head(StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE);
+        }
+        (Err(error), _) if error.is_parse() => origin.refused_head(StatusCode::BAD_REQUEST),
         (Err(error), _) => {
             tracing::debug!(%error, "an HTTP/1 connection failed");
             return None;
@@ -212,6 +233,7 @@ where
     let exchange = activity.begin(origin.connection.call());
     let mut request = request.map(|body| activity.watch(body));
     if is_ambiguous {
+        origin.refused_head(StatusCode::BAD_REQUEST);
         return ready(Ok(ambiguous())).boxed();
     }
     let extensions = request.extensions_mut();

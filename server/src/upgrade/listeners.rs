@@ -18,6 +18,19 @@ const BACKLOG: u32 = 4_096;
 /// Listeners of the predecessor whose address has changed.
 static MOVED: Mutex<Vec<Socket>> = Mutex::new(Vec::new());
 
+/// After an address: if its port is in use, the system chooses another. To look first would be a race with other processes.
+pub const OR_ANY_PORT: &str = " or any port";
+
+/// The addresses to try, in order.
+pub(crate) async fn candidates(address: &str) -> io::Result<Vec<SocketAddr>> {
+    let preferred = address.strip_suffix(OR_ANY_PORT);
+    let mut all = Vec::from_iter(lookup_host(preferred.unwrap_or(address)).await?);
+    if preferred.is_some() {
+        all.extend(all.first().map(|first| SocketAddr::new(first.ip(), 0)));
+    }
+    Ok(all)
+}
+
 /// For a port that may have any address. `bind` is only awaited if no listener was inherited.
 pub async fn inherit_or(
     name: &str,
@@ -37,7 +50,7 @@ pub async fn open_or_move(what: &str, setting: &str, address: &str) -> io::Resul
     let bind = async {
         let old = files::take_by_prefix(&prefix).map(Socket::from);
         let mut bound = Err(io::Error::new(io::ErrorKind::InvalidInput, "could not resolve to any address"));
-        for address in lookup_host(address).await? {
+        for address in candidates(address).await? {
             bound = bound.or_else(|_| bind_beside(old.as_ref(), address));
         }
         MOVED.lock().extend(old);

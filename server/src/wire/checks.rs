@@ -24,6 +24,9 @@ pub const MOST_METHODS: usize = 32;
 /// Most methods of other services whose calls are counted for a ward or a proxy.
 pub const MOST_DEPENDENCIES: usize = 64;
 
+/// So many crashes in a row are a crash loop. A node reports how long each has run.
+pub const CRASHES_OF_A_LOOP: usize = 3;
+
 /// Maximum length of the name of a node, ward or group, in bytes.
 const MAX_NAME_BYTES: usize = 128;
 

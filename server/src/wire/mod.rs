@@ -13,8 +13,8 @@ use wardkeep_steward as steward;
 
 pub use self::{
     checks::{
-        EXTRA_STOP_TIME, MOST_AFTER, MOST_DEPENDENCIES, MOST_ENTRIES, MOST_LISTED_METHODS, MOST_METHODS,
-        MOST_WARDS, check_group, check_name, check_text,
+        CRASHES_OF_A_LOOP, EXTRA_STOP_TIME, MOST_AFTER, MOST_DEPENDENCIES, MOST_ENTRIES, MOST_LISTED_METHODS,
+        MOST_METHODS, MOST_WARDS, check_group, check_name, check_text,
     },
     packing::{beats, report},
 };

@@ -15,8 +15,13 @@ use wardkeep_console::operator::{
     out::Out,
     session::Session,
 };
+use wardkeep_proto::v1::{GetErrorRequest, Ward};
+use wardkeep_report::{format::one_line, names::path};
 
 use crate::cli::args::Change;
+
+const ERROR_LOOKS: u32 = 10;
+const ERROR_PAUSE: Duration = Duration::from_millis(50);
 
 /// A successful change.
 pub(crate) struct Made {
@@ -85,7 +90,9 @@ pub(crate) async fn in_batches(
     let start = |(number, i): (usize, usize)| {
         let place = if all > 1 { format!(" ({number} of {all})") } else { String::new() };
         out.progress(&format!("{doing} {}{place} ...", targets[i]));
-        let (started, made) = (Instant::now(), make(i));
+        let started = Instant::now();
+        let make = &make;
+        let made = session.after_upgrade(move || make(i));
         async move { (i, made.await.map(|made| (made, started.elapsed()))) }
     };
     // `None`: the target was not tried.
@@ -127,8 +134,23 @@ pub(crate) async fn in_batches(
 }
 
 /// How long a ward may take to stop.
-pub(crate) fn grace(ward: &wardkeep_proto::v1::Ward) -> Duration {
+pub(crate) fn grace(ward: &Ward) -> Duration {
     wardkeep_server::wire::to_duration(ward.spec.as_ref().and_then(|spec| spec.grace)).unwrap_or_default()
+}
+
+/// Says so if an incarnation has ended badly during a change, for example because it was killed after its grace.
+pub(crate) async fn note_new_error(session: &Session, before: &Ward, after: Option<&Ward>) {
+    let Some(after) = after.filter(|it| it.last_error_id != before.last_error_id) else { return };
+    let Ok(mut operator) = session.operator().await else { return };
+
+    // The node sends its errors a moment after the change.
+    for _ in 0..ERROR_LOOKS {
+        let request = session.request(GetErrorRequest { id: after.last_error_id.clone() });
+        if let Ok(error) = session.answer(&session.supervisor, operator.get_error(request)).await {
+            return session.out.note(&one_line(&format!("{}: {}", path(after), error.what)));
+        }
+        tokio::time::sleep(ERROR_PAUSE).await;
+    }
 }
 
 /// Shows the targets and asks whether to continue, unless `-y` was given.

@@ -1,7 +1,7 @@
 //! `config apply`: asks daemons to read their configuration files again, shows what would change, and applies
 //! it.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 
 use serde_json::{Value as Json, json};
 use wardkeep_console::operator::{
@@ -10,10 +10,10 @@ use wardkeep_console::operator::{
     resolve,
     session::{Session, actor},
 };
-use wardkeep_proto::v1::{ConfigEffect, ConfigOutcome, ConfigRequest, Fleet, Node};
+use wardkeep_proto::v1::{ConfigEffect, ConfigOutcome, ConfigRequest, Fleet, Node, Ward};
 use wardkeep_report::{
     format::{count, one_line, some},
-    names::{name_of, short_name},
+    names::{name_of, path, short_name},
     upgrades::is_part_of_up,
     words::word,
 };
@@ -40,6 +40,7 @@ fn diff(target: &str, outcome: &ConfigOutcome) -> Json {
             "after": some(&change.after),
             // `live`, `restarts` or `refused`.
             "effect": word(change.effect()),
+            "overridden": change.overridden,
             "text": one_line(&sentence(change)),
         })
     });
@@ -93,7 +94,7 @@ pub(crate) async fn run(session: &Session, command: &ConfigCommand) -> Result<Ex
         }
         ConfigCommand::Schema { kind } => return super::init::print_schema(&session.out, *kind),
     };
-    let (operator, fleet) = session.fleet().await?;
+    let (operator, fleet) = session.fleet_to_change().await?;
     let apply = async |session: &Session, target: &str, dry_run: bool| {
         let request = session.request(ConfigRequest {
             node: if target == SUPERVISOR { String::new() } else { target.to_owned() },
@@ -109,7 +110,7 @@ pub(crate) async fn run(session: &Session, command: &ConfigCommand) -> Result<Ex
     let mut outcomes = Vec::new();
     for target in choose(&fleet, targets)? {
         // Check all files before any target is changed.
-        let outcome = apply(session, &target, true).await;
+        let outcome = session.through_upgrade(|| apply(session, &target, true)).await;
         let named =
             |failure: Failure| Failure { message: format!("{target}: {}", failure.message), ..failure };
         outcomes.push((target.clone(), outcome.map_err(named)?));
@@ -141,6 +142,12 @@ pub(crate) async fn run(session: &Session, command: &ConfigCommand) -> Result<Ex
     let operation = Operation::new("apply_config", "configuring", change);
     let exit = change::each(session, operation, &changing, async |i| {
         let target = &changing[i];
+        let restarts =
+            Vec::from_iter(fleet.wards.iter().filter(|it| it.node == *target && is_restarted(it, &outcomes)));
+        // They restart one after the other.
+        let graces =
+            restarts.iter().map(|ward| change::grace(ward)).fold(Duration::ZERO, Duration::saturating_add);
+        let session = &session.granting(graces);
         let outcome = if fleet.wards.iter().any(|ward| ward.node == *target && ward.copies.is_some()) {
             let change = async |session: &Session| apply(session, target, false).await;
             super::rolling::while_copies_start(session, target, None, change).await?
@@ -162,12 +169,23 @@ pub(crate) async fn run(session: &Session, command: &ConfigCommand) -> Result<Ex
                 super::rolling::until_scaled(session, target, &scaled.name, wanted).await?;
             }
         }
+        if !restarts.is_empty() && !change.detach {
+            let (_, now) = session.fleet().await?;
+            for before in restarts {
+                let after = now.wards.iter().find(|it| path(it) == path(before));
+                change::note_new_error(session, before, after).await;
+            }
+        }
         let restarted = match (outcome.restarts.len(), change.detach) {
             (0, _) => "nothing restarted".to_owned(),
             (n, true) => format!("{} to restart", count(n, "ward")),
             (n, false) => format!("{} restarted", count(n, "ward")),
         };
-        let line = format!("{target}: {} applied, {restarted}", count(outcome.changes.len(), "change"));
+        let overridden = outcome.changes.iter().filter(|it| it.overridden).count();
+        let applied = count(outcome.changes.len() - overridden, "change");
+        let ignored =
+            if overridden > 0 { format!(", {overridden} overridden by flags") } else { String::new() };
+        let line = format!("{target}: {applied} applied{ignored}, {restarted}");
         Ok(Made { line, before: None, after: Some(diff(target, &outcome)) })
     })
     .await?;
@@ -180,13 +198,16 @@ fn restarted_services<'a>(
     outcomes: &[(String, ConfigOutcome)],
 ) -> BTreeMap<&'a str, Vec<String>> {
     let mut found = BTreeMap::<_, Vec<_>>::new();
-    for ward in fleet.wards.iter().filter(|ward| ward.copies.is_some()) {
-        let name = short_name(ward);
-        if outcomes.iter().any(|(node, it)| *node == ward.node && it.restarts.iter().any(|it| it == name)) {
-            found.entry(name).or_default().push(ward.node.clone());
-        }
+    for ward in fleet.wards.iter().filter(|ward| ward.copies.is_some() && is_restarted(ward, outcomes)) {
+        found.entry(short_name(ward)).or_default().push(ward.node.clone());
     }
     found
+}
+
+fn is_restarted(ward: &Ward, outcomes: &[(String, ConfigOutcome)]) -> bool {
+    outcomes
+        .iter()
+        .any(|(node, it)| *node == ward.node && it.restarts.iter().any(|name| name == short_name(ward)))
 }
 
 /// The named targets. Without names, all daemons that have a configuration file.

@@ -1,6 +1,7 @@
 //! What `call` and `job add` share: finds a method by its name, and the nodes that offer it.
 
 use prost_reflect::{MethodDescriptor, ServiceDescriptor};
+use tokio::time::{Duration, Instant, sleep};
 use tonic::{Response, Status};
 use wardkeep_client::Member;
 use wardkeep_console::operator::{
@@ -24,6 +25,10 @@ pub(crate) struct Target {
     /// The wards declare that the method that was asked for may be repeated.
     pub(crate) is_declared: bool,
 }
+
+/// Most programs are ready by then.
+const STARTS_WITHIN: Duration = Duration::from_secs(5);
+const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(crate) fn split(name: &str) -> Result<(&str, &str), Failure> {
     let name = name.trim_start_matches('/');
@@ -58,7 +63,7 @@ pub(crate) async fn at_address(session: &Session, address: &str, wanted: &str) -
 }
 
 pub(crate) async fn in_directory(session: &Session, wanted: &str, method: &str) -> Result<Target, Failure> {
-    let view = directory(session).await?;
+    let view = directory_with(session, wanted).await?;
     let has_it = |o: &v1::Offer| o.service == wanted && !o.missing_methods.iter().any(|it| it == method);
     let offering: Vec<&v1::Member> = view.members.iter().filter(|m| m.offers.iter().any(has_it)).collect();
     if offering.is_empty() {
@@ -89,7 +94,7 @@ pub(crate) async fn in_directory(session: &Session, wanted: &str, method: &str) 
     // All these nodes describe the method in the same way, so the first one that answers is enough.
     let mut last = Failure::new(Exit::Unreachable, format!("no node could describe {wanted}"));
     for node in &ready {
-        match at_address(session, &node.uri, wanted).await {
+        match session.through_upgrade(|| at_address(session, &node.uri, wanted)).await {
             Ok(target) => {
                 let members = ready.iter().cloned().map(Member::from).collect();
                 let is_declared = is_declared_in(&view, &format!("{wanted}/{method}"));
@@ -104,6 +109,24 @@ pub(crate) async fn in_directory(session: &Session, wanted: &str, method: &str) 
         );
     }
     Err(last)
+}
+
+/// A program says what it offers only when it is ready. So this waits a moment if the service is not, and a program is starting.
+async fn directory_with(session: &Session, wanted: &str) -> Result<v1::DirectoryView, Failure> {
+    let read = || session.through_upgrade(|| directory(session));
+    let is_starting = |ward: &v1::Ward| ward.state() == v1::WardState::Starting;
+    let deadline = Instant::now() + STARTS_WITHIN.min(session.timeout);
+    loop {
+        let view = read().await?;
+        if view.members.iter().flat_map(|it| &it.offers).any(|it| it.service == wanted && it.ready) {
+            return Ok(view);
+        }
+        let may_come = session.fleet().await.is_ok_and(|(_, fleet)| fleet.wards.iter().any(is_starting));
+        sleep(LOOK_INTERVAL).await;
+        if !may_come || Instant::now() >= deadline {
+            return read().await;
+        }
+    }
 }
 
 async fn directory(session: &Session) -> Result<v1::DirectoryView, Failure> {

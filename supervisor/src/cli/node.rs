@@ -100,7 +100,7 @@ async fn change_nodes(
     {
         return Err(Failure::usage("--drain-timeout must be shorter than --timeout (or pass --detach)"));
     }
-    let (operator, fleet) = session.fleet().await?;
+    let (operator, fleet) = session.fleet_to_change().await?;
     // Without names (`--all`, `--left`): all connected nodes or, for `forget`, all nodes that have left.
     let (is_selected, none): (fn(&&Node) -> bool, _) = match action {
         Action::Forget => (|node| node.left, "no node has left"),

@@ -14,10 +14,11 @@ use wardkeep_console::operator::{
 use wardkeep_proto::v1::{CallResults, Event, Fleet, Proxy, WatchEventsRequest};
 use wardkeep_report::{
     alarms::{Alarm, Diagnosis},
-    format::{age, leadership, now, one_line, rfc3339},
+    format::{age, count, leadership, now, one_line, rfc3339, rough},
     names::{self, name_of},
     narrative,
     problems::{Finding, size, texts},
+    proxies,
     services::{figures, sum},
     words::in_each_state,
 };
@@ -38,7 +39,7 @@ const MAX_PROBLEMS: usize = 8;
 /// # Errors
 /// Fails if the supervisor does not answer.
 pub(crate) async fn run(session: &Session, all: bool) -> Result<Exit, Failure> {
-    let (fleet, events) = read_fleet_and_events(session).await?;
+    let (fleet, events) = session.through_upgrade(|| read_fleet_and_events(session)).await?;
     let Diagnosis { findings, alarms, .. } = Diagnosis::of(&fleet);
     let is_healthy = findings.problems.is_empty();
     let out = &session.out;
@@ -221,12 +222,21 @@ fn calls_of(proxy: &Proxy) -> CallResults {
 fn proxy_line(proxy: &Proxy) -> String {
     let results = calls_of(proxy);
     let [rate, failed, p50, p99] = figures(Some(&results));
-    let calls = if results.per_second > 0.0 {
-        format!("{rate} calls/s, {failed} failed, p50 {p50}, p99 {p99}")
-    } else {
-        "no calls lately".to_owned()
-    };
-    one_line(&format!("proxy {} on {}: {calls}", proxy.address, proxy.machine))
+    let methods = || proxy.dependencies.iter().flat_map(|it| &it.methods);
+    let cancelled: f64 = methods().flat_map(|it| &it.results).map(|it| it.cancelled_per_second).sum();
+    let waiting: u64 = methods().map(|it| u64::from(it.waiting)).sum();
+
+    let mut parts = Vec::new();
+    if results.per_second > 0.0 {
+        parts.push(format!("{rate} calls/s, {failed} failed, p50 {p50}, p99 {p99}"));
+    } else if waiting > 0 {
+        parts.push(format!("{} in progress", count(waiting, "call")));
+    }
+    if cancelled > 0.0 {
+        parts.push(format!("{} callers/s leave before their reply", rough(cancelled)));
+    }
+    let calls = if parts.is_empty() { "no calls lately".to_owned() } else { parts.join("; ") };
+    one_line(&format!("proxy {}: {calls}", proxies::place(proxy)))
 }
 
 fn proxy_document(proxy: &Proxy) -> Json {

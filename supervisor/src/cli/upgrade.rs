@@ -33,7 +33,7 @@ fn state(node: &Node) -> Option<&UpgradeState> {
 }
 
 pub(super) async fn run(session: &Session, names: &[String], change: &Change) -> Result<Exit, Failure> {
-    let (_, fleet) = session.fleet().await?;
+    let (_, fleet) = session.fleet_to_change().await?;
     let nodes = choose(session, &fleet, names)?;
     let targets = Vec::from_iter(nodes.iter().map(|node| name_of(node).to_owned()));
     if targets.len() > 1 {

@@ -141,7 +141,7 @@ fn show_service(session: &Session, service: &Service<'_>, fleet: &Fleet) -> Resu
 }
 
 async fn change_wards(session: &Session, action: Action, target: &WardTarget) -> Result<Exit, Failure> {
-    let (operator, fleet) = session.fleet().await?;
+    let (operator, fleet) = session.fleet_to_change().await?;
     let wards = target.find(&fleet)?;
     let (verb, doing) = match action {
         Action::Start => ("start", "starting"),
@@ -161,7 +161,9 @@ async fn change_wards(session: &Session, action: Action, target: &WardTarget) ->
     change::in_batches(session, operation, &paths, action.batches(&wards), async |i| {
         let mut operator = operator.clone();
         let (ward, path) = (wards[i], &paths[i]);
-        let stops = !change.detach && matches!(action, Action::Stop | Action::Restart { .. });
+        let stops = !change.detach
+            && (matches!(action, Action::Stop | Action::Restart { .. })
+                || ward.state() == WardState::Stopping);
         let session = session.granting(if stops { change::grace(ward) } else { Default::default() });
         let mut ask = async |session: &Session| {
             let request = session.request(WardRequest {
@@ -189,7 +191,9 @@ async fn change_wards(session: &Session, action: Action, target: &WardTarget) ->
         let line = if change.detach {
             format!("{path}: {verb} requested")
         } else {
-            format!("{path}: {}", effect(action, &outcome)?)
+            let effect = effect(action, &outcome)?;
+            change::note_new_error(&session, ward, outcome.after.as_ref()).await;
+            format!("{path}: {effect}")
         };
         let [before, after] = [outcome.before, outcome.after].map(|ward| ward.as_ref().map(documents::ward));
         Ok(Made { line, before, after })

@@ -12,7 +12,7 @@ use wardkeep_proto::{
 };
 
 use crate::{
-    api::operator::{Api, can_start, cause_and_actor, deadline, find_ward},
+    api::operator::{Api, can_start, cause_and_actor, deadline, find_ward, has_run_to_its_end},
     error::SupervisorError,
     fleet::messages::{self, FleetMessage},
 };
@@ -97,10 +97,15 @@ impl Api {
                     Some(now) if now.state() == v1::WardState::Running && now.incarnation > incarnation => {
                         Ok(Some(()))
                     }
+                    Some(now) if has_run_to_its_end(&now, incarnation) && now.failed => {
+                        Err(format!("it has failed ({})", now.status))
+                    }
                     // Done if only an operator starts it, or if it has finished already.
-                    Some(now) if now.state() == v1::WardState::Stopped && incarnation == 0 => {
-                        let has_finished = now.incarnation > 0 && now.verdict() == v1::Verdict::Healthy;
-                        Ok((has_finished || now.spec.is_some_and(|spec| spec.manual_start)).then_some(()))
+                    Some(now) if now.state() == v1::WardState::Stopped => {
+                        let is_manual =
+                            incarnation == 0 && now.spec.as_ref().is_some_and(|spec| spec.manual_start);
+                        let has_finished = has_run_to_its_end(&now, incarnation.saturating_sub(1));
+                        Ok((has_finished || is_manual || now.held).then_some(()))
                     }
                     Some(now) => can_start(&now, incarnation).map(|()| None),
                     // A new ward appears in a later snapshot. A ward that was there before has been removed

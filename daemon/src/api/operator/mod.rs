@@ -44,6 +44,7 @@ use crate::{
         writer::Reader,
     },
     jobs::JobStats,
+    part_of_up::PartOfUp,
 };
 
 /// How long before the caller's deadline to give up, so that the caller gets our answer and not a timeout of
@@ -75,6 +76,7 @@ pub(crate) struct Api {
     pub(crate) history: Reader,
     pub(crate) notify_failures: watch::Receiver<Vec<String>>,
     pub(crate) leadership: watch::Receiver<v1::Leadership>,
+    pub(crate) up: Option<PartOfUp>,
     pub(crate) trends: watch::Receiver<trends::Trends>,
     /// Events that are still to come. Weak, so that the streams of followers end with the fleet.
     pub(crate) followers: broadcast::WeakSender<Arc<v1::Event>>,
@@ -111,6 +113,7 @@ impl Api {
         if let Some(supervisor) = &mut fleet.supervisor {
             supervisor.notify_failures = self.notify_failures.borrow().clone();
             supervisor.leadership = Some(self.leadership.borrow().clone()).filter(|it| !it.store.is_empty());
+            supervisor.stop_waits_for = self.up.as_ref().map(PartOfUp::stop_waits_for).unwrap_or_default();
             supervisor.job_queues = self.jobs.borrow().queues.clone();
             if let Some(certificates) = &self.certificates {
                 (supervisor.certificate_problems, supervisor.certificate_notices) =
@@ -196,6 +199,13 @@ impl Api {
                 Some(now) if seen(&before, &now) => Ok(Some(now)),
                 Some(now) if quarantined_again(&before, &now) => {
                     Err(format!("it ended again at once and is quarantined ({})", now.status))
+                }
+                Some(now) if has_run_to_its_end(&now, before.incarnation) => {
+                    if now.failed {
+                        Err(format!("it has failed ({})", now.status))
+                    } else {
+                        Ok(Some(now))
+                    }
                 }
                 Some(now) => can_start(&now, before.incarnation).map(|()| None),
                 None => Err("its node has reconnected without it".to_owned()),
@@ -292,6 +302,12 @@ fn quarantined_again(before: &v1::Ward, now: &v1::Ward) -> bool {
     now.state() == v1::WardState::Quarantined && now.incarnation > before.incarnation
 }
 
+/// Whether an incarnation after this one has ended by itself, and no other follows. A short one is never seen running.
+fn has_run_to_its_end(now: &v1::Ward, before: u64) -> bool {
+    let is_permanent = now.spec.as_ref().is_some_and(|spec| spec.restart() == v1::Restart::Permanent);
+    now.state() == v1::WardState::Stopped && now.incarnation > before && !now.held && !is_permanent
+}
+
 /// Fails if the copies of an incarnation after this one do not become ready.
 fn can_start(now: &v1::Ward, before: u64) -> Result<(), String> {
     let Some(copies) = now.copies.as_ref().filter(|it| it.cannot_start && now.incarnation > before) else {
@@ -319,6 +335,9 @@ fn boot(node: &v1::Node) -> &str {
 #[tonic::async_trait]
 impl Operator for Api {
     async fn get_fleet(&self, _: Request<v1::GetFleetRequest>) -> Answer<v1::Fleet> {
+        if let Some(up) = &self.up {
+            up.until_nodes_are_back(self.snapshot.clone()).await;
+        }
         Ok(Response::new(self.completed(&*self.fleet_now().await?)))
     }
 

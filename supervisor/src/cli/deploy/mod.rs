@@ -40,7 +40,7 @@ use crate::cli::{
 /// # Errors
 /// Fails if the deploy is refused, or at Ctrl-C.
 pub(crate) async fn run(session: &Session, args: &DeployArgs) -> Result<Exit, Failure> {
-    let (_, fleet) = session.fleet().await?;
+    let (_, fleet) = session.fleet_to_change().await?;
     let (mut request, scope) = request(&fleet, args)?;
     request.ask = !args.change.yes && !args.change.detach && !session.out.format.is_json() && has_terminal();
     expected::check(session, &fleet, &request).await?;
@@ -220,6 +220,10 @@ fn request(fleet: &Fleet, args: &DeployArgs) -> Result<(DeployRequest, String), 
 }
 
 async fn start(session: &Session, request: DeployRequest) -> Result<Deploy, Failure> {
+    session.after_upgrade(|| try_start(session, request.clone())).await
+}
+
+async fn try_start(session: &Session, request: DeployRequest) -> Result<Deploy, Failure> {
     let mut client = DeploysClient::new(session.channel(&session.supervisor).await?);
     let started = async {
         client.start_deploy(session.request(request)).await.map_err(|status| match status.code() {

@@ -1,22 +1,24 @@
 //! Where the parts of `up` listen, and what to do if an address is in use.
 
-use std::io::ErrorKind;
+use std::{io::ErrorKind, net::SocketAddr, path::Path};
 
 use tokio::net::TcpListener;
 use wardkeep_config::{proxy::PROXY_ADDRESS, up::FILE};
 use wardkeep_server::upgrade::listeners;
+use wardkeep_tls::authority::AuthorityFile;
 
 use crate::serve::ServeError;
 
 pub(super) const ANY_PORT: &str = "127.0.0.1:0";
 
 /// The usual address of a daemon, unless another project has it.
-pub(super) fn if_free(usual: &'static str) -> &'static str {
-    if std::net::TcpListener::bind(usual).is_ok() { usual } else { ANY_PORT }
+pub(super) fn if_free(usual: &str) -> String {
+    format!("{usual}{}", listeners::OR_ANY_PORT)
 }
 
 pub(super) async fn open_entrance(chosen: Option<&String>) -> Result<TcpListener, ServeError> {
-    let address = chosen.map_or_else(|| if_free(PROXY_ADDRESS), |it| it.trim_start_matches("http://"));
+    let default = if_free(PROXY_ADDRESS);
+    let address = chosen.map_or(default.as_str(), |it| it.trim_start_matches("http://"));
     let setting = if chosen.is_some() { address } else { PROXY_ADDRESS };
     listeners::open_or_move("entrance", setting, address).await.map_err(|error| {
         let remedy = match error.kind() {
@@ -26,6 +28,18 @@ pub(super) async fn open_entrance(chosen: Option<&String>) -> Result<TcpListener
         };
         ServeError::Usage(format!("cannot listen on {address}: {error}; {remedy}"))
     })
+}
+
+/// The site works without the port that `tls init` has named, but other machines look for the supervisor there.
+pub(super) fn warn_if_moved(tls_dir: &Path, listens: SocketAddr) {
+    if let Ok(authority) = AuthorityFile::of(tls_dir).read()
+        && !authority.address().ends_with(&format!(":{}", listens.port()))
+    {
+        super::print::say(&format!(
+            "other machines cannot connect, because the port of {} is in use; give the other project `listen` under [supervisor]",
+            authority.address()
+        ));
+    }
 }
 
 /// Says which keys choose another address, if one is in use.

@@ -28,6 +28,14 @@ pub(super) fn source(args: &UpArgs, working_folder: &Path) -> Result<Source, Str
         ("http_listen", args.http_listen.is_some()),
         ("proxy.listen", args.listen.is_some()),
         ("proxy.affinity", args.affinity.is_some()),
+        ("proxy.access_log", args.access_log.access_log.is_some()),
+        ("proxy.access_log_format", args.access_log.access_log_format.is_some()),
+        ("proxy.log_queries", args.access_log.log_queries),
+        ("proxy.sticky", args.http.sticky),
+        ("proxy.loose_affinity", args.http.loose_affinity),
+        ("proxy.protocol", protocol.is_some()),
+        ("proxy.observe", args.observe),
+        ("observe", args.observe),
     ]);
     if args.command.is_empty() {
         return match file {

@@ -6,6 +6,7 @@ mod flags;
 mod handover;
 mod print;
 mod socket_activation;
+mod stopping;
 
 use std::{
     convert::Infallible,
@@ -16,11 +17,11 @@ use std::{
 };
 
 use futures_util::{FutureExt as _, future::LocalBoxFuture};
-use tokio::net::TcpListener;
+use tokio::{net::TcpListener, sync::watch};
 use tokio_util::sync::CancellationToken;
 use wardkeep_config::{
     NodeFile, SupervisorFile,
-    file::{HTTP_ADDRESS, NODE_ADDRESS, SUPERVISOR_ADDRESS, SupervisorConfig},
+    file::{HTTP_ADDRESS, NODE_ADDRESS, SupervisorConfig},
     proxy::ProxyFile,
     up::{Settings, Source},
 };
@@ -108,6 +109,7 @@ pub fn up(args: UpArgs, global: Global, log_args: &LogArgs) -> LocalBoxFuture<'_
             has_tls,
             handover,
             stop_entrance: CancellationToken::new(),
+            stop_waits_for: watch::Sender::default(),
         };
         Box::pin(up.run(settings, channel, first_signal)).await
     })
@@ -133,6 +135,8 @@ struct Up {
     handover: Handover,
     /// The parts end in this order: the entrance, the node, the supervisor.
     stop_entrance: CancellationToken,
+    /// For `status`.
+    stop_waits_for: watch::Sender<String>,
 }
 
 impl Up {
@@ -151,7 +155,8 @@ impl Up {
             None => None,
         };
         let inherited = socket_activation::listener().map_err(ServeError::Usage)?;
-        let mut callers_wait = inherited.is_some() && first_process::is_this();
+        let is_of_systemd = inherited.is_some();
+        let mut callers_wait = is_of_systemd && first_process::is_this();
         let listener = match inherited {
             Some(listener) => listener,
             None => open_entrance(self.args.listen.as_ref().or(settings.proxy.listen.as_ref())).await?,
@@ -191,6 +196,7 @@ impl Up {
             let (info, service) = node.in_process();
             let entrance = Entrance {
                 listener,
+                is_of_systemd,
                 threads: threads.clone(),
                 node: (info.into(), service),
                 attempts: node.attempts_in_flight(),
@@ -235,6 +241,9 @@ impl Up {
         let web = (published_web, session, &self.project);
         let following = docker::run(self.compose.as_deref(), &handle, web, &self.stop_entrance);
 
+        let stopping =
+            self.stop_entrance.cancelled().then(|()| stopping::follow(&handle, &self.stop_waits_for));
+
         let stop_node = CancellationToken::new();
         let entering = entering.inspect(give_up_if_failed).inspect(|_| stop_node.cancel());
         let hosting = node
@@ -244,6 +253,7 @@ impl Up {
         tokio::select! {
             (entered, hosted) = async { tokio::join!(entering, hosting) } => entered.and(hosted),
             never = Box::pin(following) => match never {},
+            never = stopping => match never {},
         }
     }
 
@@ -303,7 +313,8 @@ impl Up {
             drop(proxy::check(&settings.proxy, has_tls)?);
             Ok(settings.supervisor.1)
         };
-        let builder = Supervisor::builder().configured(self.name_of_source(), configuration, read_again);
+        let mut builder = Supervisor::builder().configured(self.name_of_source(), configuration, read_again);
+        builder.stop_waits_for = Some(self.stop_waits_for.subscribe());
 
         let mut flags = ServeSupervisor {
             http_listen: self.args.http_listen.clone(),
@@ -314,11 +325,17 @@ impl Up {
             flags.data_dir = Some(self.project.path("data"));
         }
         if flags.http_listen.is_none() && file.http_listen.is_none() {
-            flags.http_listen = Some(if self.args.docker { "off" } else { if_free(HTTP_ADDRESS) }.to_owned());
+            flags.http_listen = Some(if self.args.docker { "off".to_owned() } else { if_free(HTTP_ADDRESS) });
         }
 
+        let is_for_other_machines = self.has_tls && file.listen.is_none();
         let data_dir = file.data_dir.clone().or(flags.data_dir.clone());
-        let bound = bind_supervisor(builder, flags, file, if_free(SUPERVISOR_ADDRESS), shutdown).await;
+        let bound = bind_supervisor(builder, flags, file, if_free, shutdown).await;
+        if let Ok(Some(supervisor)) = &bound
+            && is_for_other_machines
+        {
+            addresses::warn_if_moved(&self.tls_dir, supervisor.local_addr());
+        }
         self.handover.note_data(data_dir.unwrap_or_else(|| self.project.path("")));
         bound.map_err(|error| with_remedy(error, "`listen` or `http_listen` under [supervisor]"))
     }
@@ -352,7 +369,7 @@ impl Up {
 
         // With TLS, other machines call it.
         let default = match tls.as_ref().and_then(|tls| tls.host()) {
-            Some(host) => all_addresses(&if_free(NODE_ADDRESS).replace("127.0.0.1", &host), None),
+            Some(host) => if_free(&all_addresses(&NODE_ADDRESS.replace("127.0.0.1", &host), None)),
             None => ANY_PORT.to_owned(),
         };
         let bound = builder.bind(file.listen.as_deref().unwrap_or(&default)).await;
