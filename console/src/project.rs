@@ -110,6 +110,16 @@ impl Project {
         self.dir.join("releases").join(short_hash(&command.join("\0")))
     }
 
+    /// Where the name of a file led when it was first used here. Now it leads to `file`. A node stores its releases by that path.
+    pub fn first_target(&self, name: &Path, file: &Path) -> PathBuf {
+        let link = self.dir.join(format!("file-{}", short_hash(&name.to_string_lossy())));
+        if name != file {
+            // It fails if the link exists.
+            _ = std::os::unix::fs::symlink(file, &link);
+        }
+        fs::read_link(link).unwrap_or_else(|_| file.to_owned())
+    }
+
     pub fn links(&self) -> PathBuf {
         self.path(LINKS)
     }

@@ -84,6 +84,7 @@ pub struct NodeBuilder {
     trial: String,
     inheritance: Option<Box<Inheritance>>,
     state_dir: Option<std::path::PathBuf>,
+    earlier_file: Option<String>,
     output_dir: Option<std::path::PathBuf>,
     #[cfg(any(test, feature = "testing"))]
     pub(crate) hooks: crate::control::hooks::Hooks,
@@ -309,6 +310,13 @@ impl NodeBuilder {
         self
     }
 
+    /// The node continues with the state that it had when its file was at this path.
+    #[doc(hidden)]
+    pub fn earlier_file(mut self, path: String) -> Self {
+        self.earlier_file = Some(path);
+        self
+    }
+
     /// The process also has a supervisor and a proxy, so the node refuses to restart it.
     #[doc(hidden)]
     pub fn part_of_up(mut self) -> Self {
@@ -437,7 +445,8 @@ impl NodeBuilder {
         if self.info.uri.is_empty() {
             self.info.uri = reached_at(address, self.tls.as_deref());
         }
-        let state = StateDir::new(self.state_dir, &self.info);
+        let file = self.earlier_file.as_ref().unwrap_or(&self.info.config_file);
+        let state = StateDir::new(self.state_dir, &self.info.name, file);
         if let Some(predecessor) = predecessor {
             self.info.release.clone_from(&predecessor.release);
             self.info.on_trial = predecessor.on_trial;
@@ -616,6 +625,7 @@ impl Node {
             trial: std::env::var(candidate::VARIABLE).unwrap_or_default(),
             inheritance: None,
             state_dir: None,
+            earlier_file: None,
             output_dir: None,
             #[cfg(any(test, feature = "testing"))]
             hooks: Default::default(),

@@ -13,8 +13,6 @@ use std::{
     time::Duration,
 };
 
-use wardkeep_proto::v1;
-
 use self::writer::Writer;
 use crate::fatal_requests::hasher;
 
@@ -41,17 +39,13 @@ pub(crate) struct StateDir {
 }
 
 impl StateDir {
-    pub(crate) fn new(given: Option<PathBuf>, node: &v1::NodeInfo) -> Self {
+    pub(crate) fn new(given: Option<PathBuf>, node: &str, config_file: &str) -> Self {
         // systemd lists the folders of `StateDirectory=`.
         let of = |name| env::split_paths(&env::var_os(name)?).next().filter(|dir| dir.is_absolute());
         let of_user = || of("XDG_STATE_HOME").or_else(|| Some(env::home_dir()?.join(".local/state")));
         let default =
             || Some(of("STATE_DIRECTORY").or_else(|| Some(of_user()?.join("wardkeep")))?.join("nodes"));
-        Self {
-            dir: given.or_else(default),
-            owner: digest([&*node.name, &node.config_file]),
-            writer: Arc::default(),
-        }
+        Self { dir: given.or_else(default), owner: digest([node, config_file]), writer: Arc::default() }
     }
 
     pub(crate) fn file(&self, kind: &str, name: &str) -> StateFile {

@@ -360,6 +360,9 @@ impl Up {
             )
             .part_of_up()
             .state_dir(self.project.releases_of(&self.args.command));
+        if let Source { named_file: Some(name), file: Some(path), .. } = &self.source {
+            builder = builder.earlier_file(self.project.first_target(name, path).display().to_string());
+        }
         if file.output_dir.is_none() {
             builder = builder.output_dir(self.project.path("output"));
         }
