@@ -376,7 +376,11 @@ mod tests {
             ]
         );
         let given = |text: &str| toml::from_str::<NodeFile>(text).unwrap().entries(&["name"]).unwrap();
-        assert!(diff(&given(""), &given("name = \"n\"")).is_empty());
+        let changes = diff(&given(""), &given("name = \"n\""));
+        assert!(
+            matches!(&changes[..], [it] if it.overridden && it.effect() == ConfigEffect::Live),
+            "{changes:?}"
+        );
     }
 
     #[test]

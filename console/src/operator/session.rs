@@ -158,7 +158,7 @@ impl Session {
         let (operator, fleet) = self.fleet().await?;
         if fleet.supervisor.as_ref().is_some_and(|it| !it.stop_waits_for.is_empty()) {
             let why = "nothing was changed, because `up` is stopping; see `wardkeep status`";
-            return Err(Failure::new(Exit::NotRunning, why));
+            return Err(Failure::new(Exit::Usage, why));
         }
         Ok((operator, fleet))
     }

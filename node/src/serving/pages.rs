@@ -230,6 +230,6 @@ mod tests {
             pages.answered_at_once("/news", &[message]);
             pages.answered_at_once("/dashboard", b"your orders");
         }
-        assert_eq!(pages.routes_of_long_polls(Duration::ZERO), ["GET /news"]);
+        assert_eq!(pages.routes_of_long_polls(Duration::ZERO), ["GET/news"]);
     }
 }

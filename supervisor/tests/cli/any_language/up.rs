@@ -323,10 +323,7 @@ async fn an_upgrade_waits_for_the_job_that_runs_and_holds_back_the_next() {
         let (_up, client) = folder.up(&format!("-- {} -B worker.py unix:{{socket}}", folder.python)).await;
         let before = client.ask("").await.pid;
         folder.site.write("jobs", &"{\"text\": \"note runs sleep 2\"}\n".repeat(3));
-        // The supervisor hears of the service a moment after its node has called it ready.
-        while folder.run("call test.Work/Do {}").await.0 != 0 {
-            sleep(Duration::from_millis(20)).await;
-        }
+        folder.ok("call test.Work/Do {}").await;
         folder.ok("job limit test.Work --concurrency 1").await;
         folder.ok("job add test.Work/Once --each jobs").await;
         until(|| !folder.site.lines("runs").is_empty()).await;
@@ -335,6 +332,27 @@ async fn an_upgrade_waits_for_the_job_that_runs_and_holds_back_the_next() {
         while !folder.ok("job ls").await.contains("\n3 done\n") {}
         assert_eq!(folder.site.lines("runs").len(), 3);
         assert_eq!(client.ask("").await.pid, before);
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn commands_wait_for_an_upgrade() {
+    with_folder(async |folder| {
+        let _up = folder.up(&format!("-- {} -B worker.py unix:{{socket}}", folder.python)).await;
+        let is_over = std::cell::Cell::new(false);
+        let repeat = async |line: &str| {
+            while !is_over.get() {
+                folder.ok(line).await;
+            }
+        };
+        let upgrades = async {
+            for _ in 0..3 {
+                folder.ok("upgrade").await;
+            }
+            is_over.set(true);
+        };
+        tokio::join!(upgrades, repeat("job add test.Work/Once {}"), repeat("call test.Work/Do {}"));
     })
     .await;
 }

@@ -26,7 +26,7 @@ impl Web {
     }
 }
 
-async fn with_visitor<T>(mut visit: impl AsyncFnMut(), test: impl Future<Output = T>) -> T {
+pub(super) async fn with_visitor<T>(mut visit: impl AsyncFnMut(), test: impl Future<Output = T>) -> T {
     let visits = async {
         loop {
             visit().await;

@@ -104,6 +104,28 @@ async fn callers_wait_in_the_socket_of_systemd_through_a_crash_and_a_slow_start(
 }
 
 #[tokio::test]
+async fn with_the_socket_of_systemd_a_stop_waits_for_a_write_but_not_for_a_stream() {
+    with_folder(async |folder| {
+        folder.write(&folder.web_ward("app", ""));
+        folder.site.write("web.py", include_str!("web.py"));
+        let socket = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let web = Web(socket.local_addr().unwrap().to_string());
+        let mut up = activated(folder, &socket, "up --http-listen off");
+        let mut stream = Raw::open(&web.0, "GET /events?go HTTP/1.1\nHost: a\n\n").await;
+        stream.read_to("first").await;
+        let write = Raw::open(&web.0, "POST /save?8 HTTP/1.1\nHost: a\nConnection: close\n\n").await;
+        until(|| fs::exists(folder.site.path("saving")).unwrap()).await;
+
+        up.signal(nix::sys::signal::Signal::SIGTERM);
+        assert_eq!(write.reply().await.status, 200);
+        // The whole grace would be 30 s.
+        wardkeep_kit::within_time(Duration::from_secs(20), stream.read_to("\0")).await;
+        assert!(up.ended().await.success());
+    })
+    .await;
+}
+
+#[tokio::test]
 async fn a_command_in_the_folder_of_a_stopped_project_reaches_no_other() {
     with_folder(async |folder| {
         folder.write(&folder.web_ward("app", ""));

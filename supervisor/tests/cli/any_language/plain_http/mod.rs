@@ -10,6 +10,7 @@ mod requests;
 mod reverse_proxy;
 mod routes;
 mod sessions;
+mod truth;
 mod upgrades;
 
 use std::fs;

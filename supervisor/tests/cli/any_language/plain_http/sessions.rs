@@ -151,3 +151,36 @@ async fn sessions_outlast_upgrades() {
         .await;
     }
 }
+
+/// Saves several things at once. They all have to reach the user's server, one after the other.
+async fn assert_takes_turns(web: &Web) {
+    let user = users_everywhere(web, 2).await.remove(0);
+    let cookies = format!("Cookie: {}\n", user.cookies.join("; "));
+    let saves = (0..4).map(|_| web.ask_with("POST /alone", &cookies));
+    for reply in futures_util::future::join_all(saves).await {
+        assert_eq!((reply.status, &reply.body), (200, &user.pid));
+    }
+}
+
+#[tokio::test]
+async fn a_session_waits_for_a_worker_of_its_own_copy() {
+    with_folder(async |folder| {
+        let ward = folder.web_ward("web", "copies = 2\nsticky = true");
+        folder.write(&ward.replace("'http'", "'http', workers = 1"));
+        let (_up, web) = folder.up_web("", 2).await;
+        assert_takes_turns(&web).await;
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_session_waits_for_a_worker_of_its_own_member() {
+    with_folder(async |folder| {
+        folder.site.write("web.py", include_str!("web.py"));
+        let addresses = [Site::empty().address, Site::empty().address];
+        let _servers = Vec::from_iter(addresses.iter().map(|address| folder.web_server(address)));
+        let (_proxy, web) = folder.web_proxy("--sticky --workers 1", &addresses).await;
+        assert_takes_turns(&web).await;
+    })
+    .await;
+}

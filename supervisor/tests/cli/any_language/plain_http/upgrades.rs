@@ -39,13 +39,13 @@ impl Folder {
         assert!(copy.status().await.unwrap().success());
     }
 
-    async fn fails(&self, line: &str, code: i32, part: &str) {
+    pub(super) async fn fails(&self, line: &str, code: i32, part: &str) {
         let (found, text) = self.run(line).await;
         assert!(found == code && text.contains(part), "{found}: {text}");
     }
 }
 
-fn script_ward(name: &str, script: &str, keys: &str) -> String {
+pub(super) fn script_ward(name: &str, script: &str, keys: &str) -> String {
     format!("[[ward]]\nname = '{name}'\ncommand = ['sh', '-c', {script:?}]\n{keys}\n")
 }
 
@@ -289,6 +289,38 @@ async fn the_data_stays_the_same_when_the_link_to_the_project_moves() {
         assert!(up.ended().await.success());
         let _up = start().await;
         assert!(fs::exists(path("r1/.wardkeep")).unwrap() && !fs::exists(path("r2/.wardkeep")).unwrap());
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_rejected_release_does_not_start_when_up_itself_runs_behind_the_link() {
+    with_folder(async |folder| {
+        let path = |name: &str| folder.site.path(name);
+        folder.write(&folder.web_ward("app", &format!("dir = '{}'", path("current"))));
+        for (release, program) in [("r1", include_str!("web.py")), ("r2", "raise ImportError")] {
+            fs::create_dir(path(release)).unwrap();
+            fs::copy(path("wardkeep.toml"), path(&format!("{release}/wardkeep.toml"))).unwrap();
+            folder.site.write(&format!("{release}/web.py"), program);
+        }
+        let start = async || {
+            let mut command = folder.command("up --listen 127.0.0.1:0");
+            command.current_dir(path("current")).env("PWD", path("current"));
+            let mut up = Process::start(command.stdout(Stdio::piped()).stderr(Stdio::null()));
+            let web = Web(up.out.word_after("http://").await);
+            folder.ready_copies(1).await;
+            (up, web)
+        };
+        symlink("r1", path("current")).unwrap();
+        let (mut up, _) = start().await;
+        fs::remove_file(path("current")).unwrap();
+        symlink("r2", path("current")).unwrap();
+        folder.fails(&format!("deploy app -y --supervisor {}", folder.site.uri()), 1, "ImportError").await;
+
+        up.signal(Signal::SIGTERM);
+        assert!(up.ended().await.success());
+        let (_up, web) = start().await;
+        web.ok("GET /pid").await;
     })
     .await;
 }

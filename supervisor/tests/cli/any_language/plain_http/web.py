@@ -146,6 +146,23 @@ class Handler(BaseHTTPRequestHandler):
 
     on_login = on_note
 
+    def on_alone(self, _):
+        """Fails if another such request is in progress at this process."""
+        with open(f"alone-{os.getpid()}", "w") as lock:
+            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            time.sleep(0.1)
+        self.on_pid("")
+
+    def on_save(self, seconds):
+        pathlib.Path("saving").touch()
+        time.sleep(float(seconds))
+        self.reply("saved")
+
+    def on_search(self, _):
+        while os.path.exists("slow"):
+            time.sleep(0.05)
+        self.reply("found")
+
     def on_notes(self, file):
         time.sleep(0.03 if FLAW == "reads late" else 0)
         self.reply(pathlib.Path(file).read_text())
