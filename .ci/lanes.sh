@@ -11,6 +11,7 @@ readonly LANES=(
   "clusters: faults polyglot deploys trees up etcd"
   "sites: http requests applications"
   "days: more_days"
+  "histories: histories"
   "everyday: everyday"
   "compilers: docs package macos lean oldest bench api"
   "upgrade: upgrade"

@@ -186,10 +186,13 @@ class Asked:
                 self[f"{ward} release"] |= before
 
     def pass_deploy(self):
-        self["previous release"] = self["web release"]
-        self["previous secret"] = self["web secret"]
+        # A deploy of the release that runs leaves the undo as it was.
         if self["web release"] & self["file release"] or self.project.layout == "in place":
-            self["previous release"] |= self["deployed"] | {None}
+            self["previous release"] |= self["web release"] | self["deployed"] | {None}
+            self["previous secret"] |= self["web secret"]
+        else:
+            self["previous release"] = self["web release"]
+            self["previous secret"] = self["web secret"]
         self["web release"] = self["file release"]
         self["web secret"] = self["file secret"]
         self["deployed"] = self["file release"]

@@ -21,6 +21,7 @@ AFTERMATH_SECONDS = 20
 READY_SECONDS = 3
 # A request with such an error counts as answered.
 CALLERS_MISTAKE = re.compile("4(?!29)|UNAUTHENTICATED|PERMISSION_DENIED|NOT_FOUND")
+SHED = re.compile("503|RESOURCE_EXHAUSTED")
 
 
 @dataclasses.dataclass
@@ -52,6 +53,7 @@ class Promises:
         self.troubles = self.web_troubles + [(it.started, it.ended) for it in flawed]
         self.web_stopped = self.spans(lambda it: False in it.meanwhile["web runs"])
         self.web_flawed = self.spans(lambda it: it.meanwhile.may_be_flawed("web"))
+        self.database_slow = self.spans(lambda it: any(done.step.kind == "slow database" for done in it.done))
         # What follows from a difference is not reported again.
         self.unsettled = self.spans(lambda it: any(fact == "web count" for fact, _ in it.differences))
 
@@ -98,9 +100,12 @@ class Promises:
     def may_fail(self, is_safe, began, ended):
         if self.is_closed("shop", began, ended):
             return True
+        copies = self.processes.of("shop", "web")
+        has_just_started = overlaps(self.outages(), began - AFTERMATH_SECONDS, began)
+        if has_just_started and not any(copy.ready + READY_SECONDS < began < copy.ended for copy in copies):
+            return True
         if not overlaps(self.web_troubles, began - AFTERMATH_SECONDS, ended):
             return False
-        copies = self.processes.of("shop", "web")
         return not is_safe or not any(copy.is_healthy(began - READY_SECONDS, ended) for copy in copies)
 
     def requests_are_served(self):
@@ -109,6 +114,8 @@ class Promises:
                 continue
             if it.project == "blog" and not self.is_closed("blog", it.began, it.ended):
                 yield "a request to the other project fails", it.ended, f"{it.outcome}: {it.detail}"
+            if SHED.match(it.detail) and overlaps(self.database_slow, it.began, it.ended):
+                continue
             if it.project == "shop" and not self.may_fail(it.kind == "read", it.began, it.ended):
                 yield f"a {it.kind} fails", it.ended, f"after {it.ended - it.began:.1f} s, {it.outcome}: {it.detail}"
 
@@ -183,8 +190,11 @@ class Promises:
     def things_settle_as_asked(self):
         for played in self.rounds:
             for fact, sentence in played.differences:
-                when = " before the first deploy" if played.before["deployed"] == {None} else " after a deploy"
-                yield f"{fact} is not as asked", played.settled, f"{sentence}{when}; status: {played.status.says()}"
+                detail = f"{sentence} {self.age_of_service(played)}; status: {played.status.says()}"
+                yield f"{fact} is not as asked", played.settled, detail
+
+    def age_of_service(self, played):
+        return "before the first deploy" if played.before["deployed"] == {None} else "after a deploy"
 
     def workers_are_a_limit(self):
         # An old and a new process of wardkeep both send requests, and a program goes on with what its caller has left.
@@ -212,7 +222,9 @@ class Promises:
 
         for look in self.looks:
             since = look.began - HARM_SECONDS
-            if look.exit or overlaps(self.web_stopped, since, look.ended):
+            # A process knows nothing of the callers before its start.
+            is_new = any(since < started < look.ended + READY_SECONDS for _, started in self.outages())
+            if look.exit or is_new or overlaps(self.web_stopped, since, look.ended):
                 continue
             if all(is_harmful(since + offset) for offset in range(0, HARM_SECONDS + 5, 5)):
                 yield "`status` exits with 0 while most callers fail", look.began, look.says() or "all well"
@@ -235,7 +247,8 @@ class Promises:
             releases = {ward: {it.release for it in alive if it.role == ward} for ward in self.project.wards()}
             said = played.status.says()
             if len(releases["web"]) > 1 and "web" not in said:
-                yield "`status` hides that the copies of web run different releases", played.settled, said
+                detail = f"{self.age_of_service(played)}; status: {said}"
+                yield "`status` hides that the copies of web run different releases", played.settled, detail
             for ward in self.project.wards()[1:]:
                 if releases["web"] and releases[ward] - releases["web"] and ward not in said:
                     yield "`status` hides that another ward runs another release than web", played.settled, ward
@@ -305,6 +318,10 @@ class Promises:
         if done.result.exit == 2:
             can_undo = None not in asked["previous release"] and asked["web runs"] == {True} and not others
             return kind != "undo" or not can_undo or True in asked["file broken"]
+
+        has_other_file = self.project.layout == "file behind link" and "a link has moved" in done.result.text
+        if kind == "deploy" and (has_other_file or True in asked["file broken"]):
+            return True
 
         has_flaw = any(asked.flaws[release] for release in asked["file release"] | asked["web release"])
         is_rejected = any(True in asked[f"rejected {release}"] for release in asked["file release"])

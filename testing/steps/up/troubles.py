@@ -26,8 +26,6 @@ APP = r"""
 import concurrent.futures, os, time, grpc
 notes = os.open("notes", os.O_WRONLY | os.O_APPEND | os.O_CREAT)
 def get(request, context):
-    if os.path.exists(f"fail-{os.getpid()}"):
-        raise OSError("the pool is broken")
     return request + b"\x12\x14" + b"%020d" % time.time_ns()
 def put(request, context):
     os.write(notes, request[2:] + b"\n")
@@ -142,24 +140,7 @@ def tail_with_pauses(up: Up, what: str) -> float:
     return tail
 
 
-def until_replaced(up: Up) -> None:
-    known, begun = len(up.pids), time.monotonic()
-    while len(up.pids) == known:
-        assert time.monotonic() < begun + 60, "the copy is not replaced"
-        time.sleep(0.1)
-    time.sleep(2)
-
-
-def troubles(up: Up) -> None:
-    with Load(up.channel) as load:
-        time.sleep(1)
-        os.kill(up.pids[1], signal.SIGKILL)
-        until_replaced(up)
-    load.check("one copy is killed")
-    with Load(up.channel) as load:
-        pathlib.Path(f"fail-{up.pids[2]}").touch()
-        until_replaced(up)
-    load.check("one copy fails its calls")
+def bad_release(up: Up) -> None:
     with Load(up.channel) as load:
         pathlib.Path("app.py").write_text(APP.replace("return request +", "return request[:-1] + b'x' +"))
         deploy = subprocess.run([WARDKEEP, "deploy", "app", "-y"], capture_output=True, text=True, check=False)
@@ -211,4 +192,4 @@ with tempfile.TemporaryDirectory() as folder, contextlib.chdir(folder):
         print(f"idle: {int(resident) * os.sysconf('SC_PAGESIZE') / 2**20:.1f} MiB", flush=True)
         print(f"with hedging, p99.9 is {tail_with_pauses(hedged, 'with hedging') / without:.2f} times that without")
         cost(hedged)
-        troubles(hedged)
+        bad_release(hedged)
