@@ -37,7 +37,6 @@ enum Condition {
     Unwell,
     /// It has another attempt of the request, or has just had one.
     HasHadRequest,
-    Withheld,
 }
 
 impl CallInProgress {
@@ -85,9 +84,6 @@ impl State {
     fn condition(&self, now: Duration, repeats: Option<Uuid>, may_test: bool) -> Condition {
         // A check needs a worker, too. The load of a busy copy says how long it has been silent.
         let is_only_busy = self.is_silent() && self.occupancy.may_delay_checks(now) && !self.is_frozen;
-        if self.is_withheld {
-            return Condition::Withheld;
-        }
         if repeats.is_some_and(|request| self.has_had(request)) {
             return Condition::HasHadRequest;
         }
@@ -112,7 +108,6 @@ impl State {
 
     fn condition_for_session(&self, now: Duration, may_test: bool) -> Condition {
         match self.condition(now, None, may_test) {
-            Condition::Withheld => Condition::Withheld,
             _ if self.keeps_sessions() => Condition::Well,
             Condition::DueForTest => Condition::DueForTest,
             _ => Condition::Unwell,
@@ -120,7 +115,7 @@ impl State {
     }
 
     fn is_well(&self, now: Duration) -> bool {
-        self.condition(now, None, false) == Condition::Well && !self.is_silent()
+        self.condition(now, None, false) == Condition::Well && !self.is_silent() && !self.is_withheld
     }
 
     fn free_workers(&self, now: Duration) -> usize {
@@ -227,7 +222,7 @@ impl Copies {
                     Condition::Avoided if helps_out => Condition::Well,
                     condition => condition,
                 };
-                (state.offers(path), condition, state.occupancy.is_full(), load)
+                (state.offers(path), state.is_withheld, condition, state.occupancy.is_full(), load)
             })?,
             Some(Affinity::Cache(key)) => {
                 let all = ready.iter().map(|worker| worker.state().calls.len()).sum();
@@ -237,6 +232,7 @@ impl Copies {
                         state.occupancy.is_full() || is_crowded(state.calls.len(), all, ready.len());
                     (
                         state.offers(path),
+                        state.is_withheld,
                         state.condition(call.sent, repeats, may_test(&state)),
                         is_busy,
                         worker.rank(key),
@@ -249,7 +245,7 @@ impl Copies {
                 let is_home = home == Some(worker.id());
                 let has_inherited = home.is_some() && home == state.predecessor;
                 let condition = state.condition_for_session(call.sent, may_test(&state) && home.is_none());
-                (condition, !is_home, !has_inherited, worker.rank(key))
+                (state.is_withheld, condition, !is_home, !has_inherited, worker.rank(key))
             })?,
         };
         let mut state = worker.state();

@@ -143,3 +143,25 @@ async fn a_write_between_a_page_and_its_shadow_is_no_change() {
     })
     .await;
 }
+
+#[tokio::test]
+async fn a_broken_copy_is_avoided_also_if_all_copies_run_a_rejected_release() {
+    with_folder(async |folder| {
+        folder.write(&folder.web_ward("web", "copies = 2"));
+        let (up, web) = folder.up_web("", 2).await;
+        web.view().await;
+        folder.deploys("scriptless", "", 1, &[]).await;
+        up.killed().await;
+
+        let (_up, web) = folder.up_web("", 2).await;
+        folder.shows("status", "because nothing else can").await;
+        // An open stream makes its copy the busier one.
+        let mut stream = Raw::open(&web.0, "GET /events?go HTTP/1.1\nHost: a\n\n").await;
+        stream.read_to("first").await;
+        let broken = web.ok("POST /break").await;
+        for _ in 0..6 {
+            assert_ne!(web.ok("GET /pid").await, broken);
+        }
+    })
+    .await;
+}
