@@ -24,8 +24,9 @@ impl ControlLoop {
         self.setup.ending.leave();
         self.setup.leadership.resign();
         // The wards share one budget: each gets what is left of it. If the node shuts down for good, a ward
-        // also gets no more than its own grace.
-        let patience = grace.unwrap_or_else(|| self.time_to_stop());
+        // also gets no more than its own grace, and the budget is enough for that of each program.
+        let for_programs = self.setup.host.graces_of_programs().saturating_add(EXTRA_STOP_TIME);
+        let patience = grace.unwrap_or_else(|| self.time_to_stop().max(for_programs));
         // Before the wards stop, so that the supervisor does not take their ends for failures.
         let stops_within = Some(wardkeep_proto::duration(patience));
         self.send(Up::Goodbye(v1::Goodbye { restarting: grace.is_some(), stops_within }));

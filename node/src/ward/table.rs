@@ -283,6 +283,12 @@ impl WardTable {
         self.wards.iter().map(|hosted| hosted.ward.spec.grace).max().unwrap_or_default()
     }
 
+    /// The sum over the programs that run.
+    pub(crate) fn graces_of_programs(&self) -> Duration {
+        let programs = self.wards.iter().filter(|it| it.control.is_some() && it.ward.program().is_some());
+        programs.map(|hosted| hosted.ward.spec.grace).fold(Duration::ZERO, Duration::saturating_add)
+    }
+
     /// The number of the running incarnation, if there is one.
     pub(crate) fn running(&self, slot: u32) -> Option<u64> {
         self.at(slot).filter(|hosted| hosted.control.is_some()).map(|hosted| hosted.number)
