@@ -173,6 +173,7 @@ impl Front {
         let withheld;
         (*envelope.body_mut(), withheld) = wrap(head, body, &checked).await.map_err(Refusal::unreadable)?;
 
+        let waiting = self.targets.waiting(&target);
         let reply = if is_asset {
             // Another release may answer, and that must not move a session.
             visit = None;
@@ -180,6 +181,7 @@ impl Front {
         } else {
             self.router.send_envelope(envelope, calls, recording).await
         };
+        waiting.got_reply();
         if status_in(reply.headers()).is_none() {
             return Err(self.router.error_of(reply).into());
         }

@@ -183,7 +183,15 @@ impl Targets {
     /// The program has answered a request. Unless that was with 4xx, its route exists. If that had no name, returns the
     /// path that it has now.
     pub(super) fn answered(&self, found: Found, status: StatusCode) -> Option<Uri> {
-        let (service, route) = found.unnamed?;
+        self.name(found.unnamed?, status)
+    }
+
+    /// Keep the result while a request waits for its reply.
+    pub(super) fn waiting<'a>(&'a self, found: &'a Found) -> Waiting<'a> {
+        Waiting { targets: self, unnamed: found.unnamed.as_ref().map(|it| (it, Instant::now())) }
+    }
+
+    fn name(&self, (service, route): (String, String), status: StatusCode) -> Option<Uri> {
         if status.is_client_error() {
             return None;
         }
@@ -197,6 +205,32 @@ impl Targets {
         let route = slugs.fold(&route);
         routes.answered(route.to_string(), self.created.elapsed());
         Some(routes.path(&route).0)
+    }
+}
+
+/// Gives a route its name if its caller leaves after a long wait. Otherwise long polls that are never answered would be compared
+/// with the quick requests of other routes that have no name, and count as an overload.
+pub(super) struct Waiting<'a> {
+    targets: &'a Targets,
+    unnamed: Option<(&'a (String, String), Instant)>,
+}
+
+impl Waiting<'_> {
+    /// A path that does not exist is refused sooner.
+    const LONG: Duration = Duration::from_millis(900);
+
+    pub(super) fn got_reply(mut self) {
+        self.unnamed = None;
+    }
+}
+
+impl Drop for Waiting<'_> {
+    fn drop(&mut self) {
+        if let Some((route, since)) = self.unnamed
+            && since.elapsed() >= Self::LONG
+        {
+            self.targets.name(route.clone(), StatusCode::OK);
+        }
     }
 }
 

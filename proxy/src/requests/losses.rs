@@ -27,6 +27,8 @@ const ANSWERS_IN_A_ROW: u32 = 10;
 const SHORTEST_WAIT: Duration = Duration::from_millis(150);
 /// A shorter timeout may be the caller's mistake, and those of long polls are longer.
 const TIMEOUTS: std::ops::Range<Duration> = Duration::from_millis(900)..Duration::from_secs(20);
+/// No client ends each of its long polls sooner.
+const SHORTEST_POLL: Duration = Duration::from_secs(6);
 /// A timeout shows in half of so many departures, within this share of its length. People leave at any time.
 const DEPARTURES: usize = 8;
 const TIMEOUT_JITTER: f64 = 0.03;
@@ -76,7 +78,8 @@ impl Route {
         self.departures.push_front(waited);
         self.row = Default::default();
 
-        let is_long_by_nature = self.longest.map_or(others_are_answered, |longest| longest > waited * 3);
+        let may_be_poll = others_are_answered && waited > SHORTEST_POLL;
+        let is_long_by_nature = self.longest.map_or(may_be_poll, |longest| longest > waited * 3);
         self.usual.is_some_and(|usual| waited > usual * 2) || is_timeout && !is_long_by_nature
     }
 }
@@ -239,6 +242,14 @@ mod tests {
     }
 
     #[test]
+    fn short_timeouts_count_on_a_page_that_has_never_answered_beside_others_that_do() {
+        const REPORT: u64 = 3;
+        let half = Site::default()
+            .play(25, |dice| if dice < 0.5 { (REPORT, left(2.0)) } else { (PAGE, answered(0.1)) });
+        assert!((0.4..0.6).contains(&half), "{half}");
+    }
+
+    #[test]
     fn people_who_leave_a_queue_have_given_up() {
         let in_queue = |waited| Ending::Left { waited, queued: waited };
         assert_eq!(Site::default().play(20, |dice| (PAGE, in_queue(SLICE.mul_f64(1.0 + dice)))), 1.0);
@@ -249,7 +260,7 @@ mod tests {
         let sites: [fn(f64) -> (u64, Ending); 5] = [
             |dice| (POLL, left(1.0 + dice * 20.0)),
             |_| (POLL, left(30.0)),
-            |dice| if dice < 0.1 { (PAGE, answered(0.01)) } else { (POLL, left(3.0)) },
+            |dice| if dice < 0.1 { (PAGE, answered(0.01)) } else { (POLL, left(10.0)) },
             |dice| (POLL, if dice < 0.1 { answered(25.0) } else { left(3.0) }),
             |dice| (POLL, if dice < 0.7 { answered(dice * 30.0) } else { left((1.0 - dice) * 70.0) }),
         ];

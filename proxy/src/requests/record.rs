@@ -124,7 +124,7 @@ impl Record {
         }
     }
 
-    /// `None` if it says nothing about the service: its caller has made a mistake, or was rightly refused.
+    /// `None` if it says nothing about the service: its caller has made a mistake, was rightly refused, or has left a long poll.
     pub(super) fn ending(&self) -> Option<Ending> {
         if self.is_denied {
             return self.has_rights_of_proxy.then(|| Ending::Denied(self.reply.message()));
@@ -133,6 +133,10 @@ impl Record {
             return None;
         }
         if self.took.is_none() || self.reply.code == Some(Code::DeadlineExceeded) {
+            let (Target::Grpc(path) | Target::Http { path, .. }) = &self.target;
+            if protocol::http::visit::names_long_poll(path) {
+                return None;
+            }
             let waited = self.took();
             return Some(Ending::Left { waited, queued: requests::queued(waited, &self.attempt_messages()) });
         }

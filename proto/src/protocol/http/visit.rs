@@ -61,6 +61,11 @@ fn has_word(text: &str, wanted: &[&str]) -> bool {
     words(text).any(|word| wanted.iter().any(|it| it.eq_ignore_ascii_case(word)))
 }
 
+/// Whether an address has a word that is usual for long polls.
+pub fn names_long_poll(address: &str) -> bool {
+    has_word(address, &POLL_WORDS)
+}
+
 fn is_credential(name: &str) -> bool {
     let name = name.to_ascii_lowercase();
     // Each header is asked about. For so short a text, `str::contains` compares at each position.
@@ -153,7 +158,7 @@ impl Visit {
 
     /// Whether it looks like a long poll, or like another request of a connection that is made of those.
     pub fn is_long_poll(&self) -> bool {
-        has_word(&String::from_utf8_lossy(&self.first.target), &POLL_WORDS)
+        names_long_poll(&String::from_utf8_lossy(&self.first.target))
             || self.has_parameter(|name| has_word(name, &POLL_PARAMETERS))
             || items(&self.headers, &header::HeaderName::from_static("prefer"))
                 .any(|it| it.starts_with(b"wait"))
