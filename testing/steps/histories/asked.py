@@ -37,6 +37,8 @@ class Asked:
             # What an undo brings back. None: there is nothing to undo.
             "previous release": {None},
             "previous secret": {0},
+            # A restart of web has failed, and goes on until the files have a release that starts.
+            "still restarting": {False},
         }
         for number in flaws:
             self.facts[f"rejected {number}"] = {False}
@@ -81,7 +83,13 @@ class Asked:
             for it in order:
                 asked = asked.with_crashes().after(it.step, it.result)
                 meanwhile = meanwhile.or_else(asked)
-            ends.append(asked.with_crashes())
+            end = asked.with_crashes()
+            # The successor of a killed program may start after the other steps.
+            for it in order:
+                if it.step.kind == "kill program":
+                    end.may_take_files(it.step.argument)
+            ends.append(end)
+            meanwhile = meanwhile.or_else(end)
 
         return functools.reduce(Asked.or_else, ends), meanwhile
 
@@ -103,6 +111,8 @@ class Asked:
             changed.may_take_files(step.argument)
         if step.kind in ("freeze copy", "break copy"):
             changed.may_take_files("web")
+        if result.exit and (step.kind == "apply" or (step.kind, step.argument) == ("restart ward", "web")):
+            changed["still restarting"] = {True}
         return changed if result.exit == 0 else self.or_else(changed)
 
     def carry_out(self, step):
@@ -135,6 +145,8 @@ class Asked:
                 self.take_files(step.argument)
             case "apply":
                 self.apply()
+            case "upgrade":
+                self["log"] = self["file log"]
             case "deploy":
                 self.pass_deploy()
             case "undo":
@@ -142,6 +154,7 @@ class Asked:
 
     def start_up(self):
         self["up"] = {True}
+        self["still restarting"] = {False}
         for setting in ("copies", "log", "zone", "secret"):
             self[setting] = self[f"file {setting}"]
         for ward in self.project.wards():
@@ -170,6 +183,8 @@ class Asked:
             self["previous release"] |= self["web release"] | {None}
         if ward == "web" and secrets != self["web secret"]:
             self["previous secret"] = secrets
+            self["deployed"] |= {None}
+            self["previous release"] |= {None}
         self[f"{ward} release"] = releases
         self[f"{ward} secret"] = secrets
 
@@ -232,6 +247,10 @@ class Asked:
         asked = self.copy()
         for ward in filter(self.may_be_flawed, self.project.wards()):
             asked.may_take_files(ward)
+        if True in self["still restarting"]:
+            restarted = asked.copy()
+            restarted.take_files("web")
+            return asked.or_else(restarted)
         return asked
 
     def may_take_files(self, ward):
@@ -295,7 +314,9 @@ def narrowed(asked, seen):
         if seen[ward]:
             asked[f"{ward} release"] = {it[1] for it in seen[ward]}
             asked[f"{ward} secret"] = {it[2] for it in seen[ward]}
-    if seen["web"] and not asked.may_be_flawed("web"):
+    if asked["web release"] == asked["file release"] and not asked.may_be_flawed("web"):
+        asked["still restarting"] = {False}
+    if seen["web"] and not asked.may_be_flawed("web") and asked["still restarting"] == {False}:
         asked["copies"] = {len(seen["web"])}
     return asked
 

@@ -85,6 +85,7 @@ class HttpCaller:
             # The visitor stays for ten seconds, and then leaves.
             while time.monotonic() < request.began + 10 and reply.read1(100):
                 pass
+            request.detail = "ended" if reply.isclosed() else "left"
             self.close()
         else:
             request.detail = f"{reply.status} {reply.read().decode().strip()[:200]}"

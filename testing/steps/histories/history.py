@@ -12,7 +12,7 @@ import time
 import plan
 from asked import Asked, differences, narrowed
 from callers import Callers
-from folder import Folder, Result
+from folder import WARD_GRACE_SECONDS, Folder, Result
 from plan import Project, Step
 from processes import NEVER, Processes
 from steps import COMMANDS, Owner
@@ -136,6 +136,9 @@ class History:
                 seen = now
                 since = time.monotonic()
             needed = QUIET_SECONDS if seen["up"] and differences(played.after, seen) else STEADY_SECONDS
+            if len(seen["web"]) > min(played.after["copies"]):
+                # One may be an old copy that finishes its streams.
+                needed = max(needed, WARD_GRACE_SECONDS + STEADY_SECONDS)
             if time.monotonic() > since + needed:
                 break
 

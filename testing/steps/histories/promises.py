@@ -54,6 +54,7 @@ class Promises:
         self.web_stopped = self.spans(lambda it: False in it.meanwhile["web runs"])
         self.web_flawed = self.spans(lambda it: it.meanwhile.may_be_flawed("web"))
         self.database_slow = self.spans(lambda it: any(done.step.kind == "slow database" for done in it.done))
+        self.handovers = self.spans(lambda it: any(done.step.kind in ("upgrade", "apply") for done in it.done))
         # What follows from a difference is not reported again.
         self.unsettled = self.spans(lambda it: any(fact == "web count" for fact, _ in it.differences))
 
@@ -198,11 +199,10 @@ class Promises:
 
     def workers_are_a_limit(self):
         # An old and a new process of wardkeep both send requests, and a program goes on with what its caller has left.
-        handovers = self.spans(lambda it: any(done.step.kind in ("upgrade", "apply") for done in it.done))
         for note in self.processes.noted("begin"):
             process = self.processes.by_pid[note["pid"]]
             is_limited = process.project == "shop" and process.role == "web" and self.project.workers
-            is_excused = overlaps(handovers + self.web_troubles, note["at"] - AFTERMATH_SECONDS, note["at"])
+            is_excused = overlaps(self.handovers + self.web_troubles, note["at"] - AFTERMATH_SECONDS, note["at"])
             if is_limited and note["at_once"] > self.project.workers and not is_excused:
                 yield "a copy gets more requests than it has workers", note["at"], f"{note['at_once']} at once"
 
@@ -216,6 +216,9 @@ class Promises:
     def harm_is_told(self):
         visits = [it for it in self.requests if it.project == "shop" and it.kind in ("read", "impatient read")]
 
+        done = [it for played in self.rounds for it in played.done]
+        starts = self.outages() + [(it.began, it.ended) for it in done if it.step.kind in ("upgrade", "apply")]
+
         def is_harmful(since):
             outcomes = [it.outcome for it in visits if since <= it.ended < since + 5]
             return outcomes and outcomes.count("answered") <= len(outcomes) / 2
@@ -223,7 +226,7 @@ class Promises:
         for look in self.looks:
             since = look.began - HARM_SECONDS
             # A process knows nothing of the callers before its start.
-            is_new = any(since < started < look.ended + READY_SECONDS for _, started in self.outages())
+            is_new = any(since < started < look.ended + READY_SECONDS for _, started in starts)
             if look.exit or is_new or overlaps(self.web_stopped, since, look.ended):
                 continue
             if all(is_harmful(since + offset) for offset in range(0, HARM_SECONDS + 5, 5)):
@@ -258,7 +261,7 @@ class Promises:
         overwritten = self.spans(
             lambda it: self.project.layout == "in place" and it.meanwhile.differs("web release", "file release")
         )
-        causes = self.troubles + self.outages() + self.unsettled + overwritten
+        causes = self.troubles + self.outages() + self.web_stopped + self.unsettled + overwritten
         known = set()
         for look in self.looks:
             alarms = {(alarm["kind"], alarm["subject"]): alarm["text"] for alarm in look.document.get("alarms", [])}
@@ -285,6 +288,9 @@ class Promises:
             outcome = lines.get(it.trace_id(), {}).get("wardkeep.outcome")
             if outcome is None:
                 yield "the access log lacks a request", it.ended, f"a {it.kind} that was {it.outcome}"
+            elif it.detail == "left" and overlaps(self.handovers + self.outages(), it.began, it.ended):
+                # Its grace may have ended at the same moment.
+                continue
             elif (outcome == "answered") != (it.outcome == "answered" or bool(CALLERS_MISTAKE.match(it.detail))):
                 detail = f"a {it.kind} that was {it.outcome} ({it.detail}) is logged as {outcome}"
                 yield "the access log disagrees with a caller", it.ended, detail
@@ -319,6 +325,8 @@ class Promises:
             can_undo = None not in asked["previous release"] and asked["web runs"] == {True} and not others
             return kind != "undo" or not can_undo or True in asked["file broken"]
 
+        if kind == "undo" and self.project.layout == "in place":
+            return True
         has_other_file = self.project.layout == "file behind link" and "a link has moved" in done.result.text
         if kind == "deploy" and (has_other_file or True in asked["file broken"]):
             return True
@@ -372,10 +380,11 @@ class Promises:
                 yield f"a process of {process.role} is stopped for no reason", ended, str(process.pid)
 
     def had_reason(self, played, process):
-        if process.role == "web" and played.meanwhile.may_be_flawed("web"):
+        asked = played.meanwhile
+        if process.role == "web" and (asked.may_be_flawed("web") or True in asked["still restarting"]):
             return True
         acted = [it.step for it in played.done if it.result and it.result.exit not in REFUSALS]
-        return any(played.meanwhile.may_restart(step, process.role) for step in acted)
+        return any(asked.may_restart(step, process.role) for step in acted)
 
     def strangers_are_refused(self):
         for it in self.requests:

@@ -18,6 +18,7 @@ import pathlib
 import subprocess
 import sys
 import tempfile
+import threading
 import time
 import traceback
 
@@ -28,6 +29,9 @@ import plan
 ISOLATED = ["unshare", "--map-root-user", "--net", "--pid", "--fork", "--mount-proc", "--kill-child"]
 ISOLATED += ["sh", "-c", 'ip link set lo up && "$@"; exit $?', "sh"]
 HISTORY_SECONDS = 1800
+# A start takes much CPU, so histories begin one after the other.
+START_SECONDS = 2
+next_start = threading.Lock()
 
 
 def play_here(args):
@@ -56,6 +60,8 @@ def play_here(args):
 
 
 def play(args, seed, only):
+    with next_start:
+        time.sleep(START_SECONDS)
     with tempfile.TemporaryDirectory(prefix="history-") as temporary:
         home = pathlib.Path(temporary)
         if args.keep:
