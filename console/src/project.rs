@@ -179,7 +179,8 @@ pub fn find() -> Option<Found> {
     for folder in real.ancestors() {
         let name =
             named.ancestors().find(|it| it.canonicalize().is_ok_and(|it| it == folder)).unwrap_or(folder);
-        let places = [Some(folder.join(FOLDER)), links::remembered(name)];
+        let link = links::moved_from(folder);
+        let places = [Some(folder.join(FOLDER)), links::remembered(link.as_deref().unwrap_or(name))];
         let files = Vec::from_iter(places.iter().flatten().filter_map(|data| open_address(data, folder)));
 
         if let Some(file) =

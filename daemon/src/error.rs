@@ -180,7 +180,7 @@ pub enum SupervisorError {
     #[error("the node violated the protocol: {0}")]
     Protocol(String),
     /// A requested change has not taken effect in time.
-    #[error("{what} was requested, but has not taken effect within {waited:?}")]
+    #[error("{what} was requested, but has not taken effect within {waited:.0?}")]
     NotSeen {
         /// The change.
         what: String,

@@ -12,7 +12,7 @@ use wardkeep_server::wire::CRASHES_OF_A_LOOP;
 
 use crate::{
     format::{id_prefix, quoted, short_duration, some},
-    names::path,
+    names::{path, short_name},
 };
 
 /// A ward that mostly runs for longer does its work between its crashes. Kubernetes forgets a crash after this time, too.
@@ -43,14 +43,20 @@ pub(crate) fn crash_loop(ward: &Ward, now: DateTime<Utc>) -> Option<String> {
 }
 
 /// Describes a ward that has failed and that nothing restarts, unless an operator has stopped it since.
-pub(crate) fn final_failure(ward: &Ward) -> Option<String> {
+pub(crate) fn final_failure(ward: &Ward, all: &[Ward]) -> Option<String> {
     if ward.state() != WardState::Stopped || ward.held {
         return None;
     }
     let why = &ward.crashes.as_ref()?.why;
     let path = path(ward);
+    // Such a ward cannot start until this one has succeeded.
+    let starts_after_it = |other: &Ward| {
+        let mut after = other.spec.iter().flat_map(|spec| &spec.after);
+        after.any(|it| *it == path || it == short_name(ward) && other.node == ward.node)
+    };
+    let or_accept = if all.iter().any(starts_after_it) { "" } else { ", or accept that with `ward stop`" };
     Some(format!(
-        "{path} has failed, and is not restarted: {why}{}; run it again with `wardkeep ward start {}`, or accept that with `ward stop`",
+        "{path} has failed, and is not restarted: {why}{}; run it again with `wardkeep ward start {}`{or_accept}",
         last_error(ward),
         quoted(&path)
     ))
@@ -62,7 +68,10 @@ pub(crate) fn last_error(ward: &Ward) -> String {
 
 #[cfg(test)]
 mod tests {
-    use wardkeep_proto::{duration, timestamp, v1::Crashes};
+    use wardkeep_proto::{
+        duration, timestamp,
+        v1::{Crashes, WardSpec},
+    };
 
     use super::*;
 
@@ -95,8 +104,11 @@ mod tests {
     #[test]
     fn a_failure_without_a_restart_counts_until_an_operator_stops_the_ward() {
         let ward = crashed_after(&[1], WardState::Stopped);
-        assert!(final_failure(&ward).unwrap().contains("ImportError"));
-        assert_eq!(final_failure(&Ward { held: true, ..ward.clone() }), None);
-        assert_eq!(final_failure(&Ward { crashes: None, ..ward }), None);
+        assert!(final_failure(&ward, &[]).unwrap().contains("ImportError"));
+        let spec = WardSpec { after: vec![path(&ward)], ..WardSpec::default() };
+        let later = Ward { spec: Some(spec), ..Ward::default() };
+        assert!(!final_failure(&ward, &[later]).unwrap().contains("ward stop"));
+        assert_eq!(final_failure(&Ward { held: true, ..ward.clone() }, &[]), None);
+        assert_eq!(final_failure(&Ward { crashes: None, ..ward }, &[]), None);
     }
 }

@@ -502,7 +502,8 @@ impl Findings {
             return;
         }
         self.problems.extend(crashes::crash_loop(ward, now).map(|text| it.is("crash_loop", text)));
-        self.problems.extend(crashes::final_failure(ward).map(|text| it.is("ward_failed", text)));
+        self.problems
+            .extend(crashes::final_failure(ward, &fleet.wards).map(|text| it.is("ward_failed", text)));
         if let Some(growth) = &ward.memory_growth {
             self.notices.push(it.is("memory", grows(&path, growth)));
         }

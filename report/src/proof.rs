@@ -7,7 +7,7 @@ use std::{
 
 use wardkeep_proto::{
     fields::SHAPE,
-    protocol::http::is_http,
+    protocol::http::{is_http, routes},
     v1::{DependencyUse, Deploy, DifferenceKind, FieldTrial, MethodTrial, SchemaChange, TrialCalls},
 };
 use wardkeep_server::{
@@ -152,10 +152,8 @@ fn coverage(deploy: &Deploy) -> Vec<String> {
         let requests = count(coverage.unknown_sessions, "request");
         lines.push(format!("Not compared: {requests} whose session or token the new process has refused."));
     }
-    let trials = deploy.targets.iter().flat_map(|target| &target.trial);
-    let skipped = BTreeSet::from_iter(trials.flat_map(|trial| &trial.skipped_routes));
-    if !skipped.is_empty() {
-        let routes = one_line(&list(skipped, MAX_NAMED));
+    if !deploy.skipped_routes.is_empty() {
+        let routes = one_line(&list(deploy.skipped_routes.iter().map(|it| routes::display(it)), MAX_NAMED));
         lines.push(format!("Skipped, because a reply has taken as long as a long poll: {routes}. To compare a page anyway, name it in --requests."));
     }
     lines.extend(coverage.writes.map(|writes| match writes {

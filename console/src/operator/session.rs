@@ -48,6 +48,9 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(3);
 /// A supervisor that hands over ends its calls within a second. One that fails later is frozen, or cannot be reached.
 const ENDS_WITHIN: Duration = Duration::from_millis(1_500);
 
+/// On a busy machine, the successor of `up` may need so long before it answers.
+const SLOW_UPGRADE: Duration = Duration::from_secs(10);
+
 /// Largest reply that is accepted.
 pub const MAX_REPLY_BYTES: usize = 64 << 20;
 
@@ -163,7 +166,7 @@ impl Session {
         Ok((operator, fleet))
     }
 
-    /// Reads once more if the supervisor has ended meanwhile. In an upgrade of `up`, its port stays open for the next one.
+    /// Reads again if the supervisor has ended meanwhile. In an upgrade of `up`, its port stays open for the next one.
     ///
     /// # Errors
     /// That of the last try.
@@ -172,11 +175,18 @@ impl Session {
         F: Future<Output = Result<T, Failure>>,
     {
         let began = Instant::now();
-        let has_ended = |it: &Failure| it.exit == Exit::Unreachable || it.code == "SHUTTING_DOWN";
-        match Box::pin(read()).await {
-            Err(failure) if has_ended(&failure) && began.elapsed() < ENDS_WITHIN => Box::pin(read()).await,
-            other => other,
+        let has_ended =
+            |it: &Failure| it.exit == Exit::Unreachable && !it.is_handshake() || it.code == "SHUTTING_DOWN";
+        let mut result = Box::pin(read()).await;
+        if result.as_ref().is_err_and(has_ended) && began.elapsed() < ENDS_WITHIN {
+            result = Box::pin(read()).await;
         }
+        let patience = self.timeout.min(SLOW_UPGRADE);
+        while result.as_ref().is_err_and(has_ended) && began.elapsed() < patience && self.project_is_up() {
+            tokio::time::sleep(FIRST_PAUSE).await;
+            result = Box::pin(read()).await;
+        }
+        result
     }
 
     /// Makes a change. If it is refused because `up` is being upgraded, waits for that and makes it then.
@@ -228,6 +238,21 @@ impl Session {
         match &self.project {
             Some(Found::Down(folder) | Found::NeverUp(folder)) => Some(not_up(folder)),
             Some(Found::Up(_)) | None => None,
+        }
+    }
+
+    /// Whether the supervisor is that of this folder's `up`, and that process is alive.
+    pub fn project_is_up(&self) -> bool {
+        matches!(&self.project, Some(Found::Up(address)) if project::supervisor().as_ref() == Some(address))
+    }
+
+    /// Returns if the supervisor was that of this folder's `up`, and that has ended.
+    pub async fn until_project_is_down(&self) {
+        if !matches!(self.project, Some(Found::Up(_))) {
+            return std::future::pending().await;
+        }
+        while self.project_is_up() {
+            tokio::time::sleep(LONGEST_PAUSE).await;
         }
     }
 

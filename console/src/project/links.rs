@@ -18,6 +18,13 @@ pub fn current_dir() -> Option<PathBuf> {
     named.filter(|it| it.canonicalize().is_ok_and(|it| it == real)).or(Some(real))
 }
 
+/// The link through which the user's shell has entered this folder, if that now leads to another release beside it.
+pub(super) fn moved_from(folder: &Path) -> Option<PathBuf> {
+    let link = env::var_os("PWD").map(PathBuf::from).filter(|it| it.is_absolute() && it.is_symlink())?;
+    let is_beside = link.canonicalize().ok()?.parent() == folder.parent();
+    (is_beside && !folder.join(FOLDER).exists()).then_some(link)
+}
+
 fn has_link(folder: &Path) -> bool {
     folder.ancestors().any(Path::is_symlink)
 }

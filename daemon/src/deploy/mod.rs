@@ -197,6 +197,9 @@ fn add_up(deploy: &mut Deploy) {
     (deploy.shadow, deploy.canary) =
         (sum(trials().flat_map(|it| &it.shadow)), sum(trials().flat_map(|it| &it.canary)));
     deploy.coverage = trials().filter_map(|it| it.coverage).reduce(add_coverage);
+    deploy.skipped_routes = trials().flat_map(|it| it.skipped_routes.clone()).collect();
+    deploy.skipped_routes.sort_unstable();
+    deploy.skipped_routes.dedup();
     if let Some(compared) = trials().find(|it| it.schemas_compared) {
         deploy.schemas_compared = true;
         deploy.schema_changes.clone_from(&compared.schema_changes);

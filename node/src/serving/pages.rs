@@ -5,10 +5,7 @@ use std::{
     time::Duration,
 };
 
-use http::{
-    HeaderMap, Method,
-    header::{ACCEPT, HOST},
-};
+use http::{HeaderMap, Method, header::HOST};
 use wardkeep_proto::{
     affinity::Affinity,
     headers::CALLER,
@@ -67,10 +64,10 @@ struct Poll {
 
 /// Whether a browser is about to show the reply. That is no long poll, however long it takes.
 pub(super) fn is_navigation(visit: &Visit) -> bool {
-    visit
-        .headers
-        .get(ACCEPT)
-        .is_some_and(|types| types.as_bytes().starts_with(b"text/html,application/xhtml"))
+    let begins =
+        |name, with: &[u8]| visit.headers.get(name).is_some_and(|it| it.as_bytes().starts_with(with));
+    // Browsers send the first only with TLS.
+    begins("sec-fetch-mode", b"navigate") || begins("accept", b"text/html,application/xhtml")
 }
 
 /// Whether a request is that of a certain user. `affinity` and `envelope` are what the proxy has said about it.

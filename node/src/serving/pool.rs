@@ -583,6 +583,7 @@ impl Pool {
             return;
         }
         let text = format!("{worker}: {}", killed.what());
+        tracing::warn!(ward = %self.run.incarnation.ward, "{}", wardkeep_proto::text::clean(&text));
         let exit = Some(Box::new(v1::CopyExit { copy: worker.number, text, ..Default::default() }));
         self.tell(WardEvent::Copies { slot: self.run.incarnation.slot, copies: self.reported.clone(), exit });
     }
@@ -606,7 +607,7 @@ impl Pool {
         let then = if self.outlook.restarts_in_place { "" } else { ", and is replaced" };
         exit.text = format!("{name} has failed{then}: {what:.400}");
         if ready_since.is_none() {
-            self.failed_start = Some(format!("new copies fail to start: {what:.400}"));
+            self.failed_start = Some(format!("new copies fail to start: {what:.400}; the node keeps trying"));
         } else {
             self.last_failures = [Some(now), self.last_failures[0]];
             if self.copies_keep_failing() {

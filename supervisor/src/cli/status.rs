@@ -115,6 +115,10 @@ fn not_running(failure: Failure, session: &Session) -> Failure {
         return Failure::new(Exit::NotRunning, format!("not running: {}", not_up.message));
     }
     let address = &session.supervisor;
+    if session.project_is_up() {
+        let message = format!("`up` runs, but does not answer at {address}; if that lasts, restart it");
+        return Failure::new(Exit::NotRunning, message);
+    }
     let place = if address.starts_with("https://") { " there" } else { "" };
     let message = format!(
         "not running: nothing answers at {address}; start one{place} with `wardkeep serve supervisor`, or name another with --supervisor"
@@ -137,6 +141,8 @@ fn headline(session: &Session, fleet: &Fleet, alarms: &[Alarm], notices: &[&str]
         }
         [] if notices.is_empty() => format!("{size}: all well{aside}"),
         [] => format!("{size}: nothing is wrong{aside}; worth a look:"),
+        // Its node has said goodbye, and no longer counts.
+        [only] if only.finding.kind == "stopping" => only.finding.text.clone(),
         [only] => format!("{size}: {}{aside}", only.finding.text),
         several => format!("{size}: {} things are wrong{aside}", several.len()),
     };

@@ -70,6 +70,10 @@ pub(super) async fn follow(session: &Session, seen: &watch::Sender<Deploy>) -> R
     };
     tokio::select! {
         ended = follow => ended,
+        () = session.until_project_is_down() => {
+            let why = "`up` has ended during the deploy; when it runs again, `wardkeep status` shows how that has ended";
+            Err(Failure::new(Exit::Unreachable, why))
+        }
         _ = tokio::signal::ctrl_c() => {
             let what = match seen.borrow().asks_until {
                 Some(_) => "interrupted; the changes are not accepted, so the deploy stops in a few seconds".to_owned(),

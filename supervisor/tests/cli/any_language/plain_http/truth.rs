@@ -156,3 +156,59 @@ async fn the_access_log_has_requests_that_were_cut_or_unreadable_and_outlives_lo
     })
     .await;
 }
+
+#[tokio::test]
+async fn each_program_gets_its_whole_grace_at_a_shutdown() {
+    with_folder(async |folder| {
+        let script = "trap 'sleep 7; echo >>finished; exit' TERM; echo >>begun; sleep 600 & wait";
+        let workers = ["a", "b", "c", "d"].map(|name| script_ward(name, script, "grace = '15s'"));
+        folder.write(&(folder.web_ward("app", "") + &workers.concat()));
+        let (mut up, _) = folder.up_web("", 1).await;
+        until(|| folder.site.lines("begun").len() == 4).await;
+
+        up.signal(Signal::SIGTERM);
+        until(|| folder.site.lines("finished").len() >= 2).await;
+        assert!(up.ended().await.success());
+        assert_eq!(folder.site.lines("finished").len(), 4);
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_deploy_names_the_page_that_it_has_skipped() {
+    with_folder(async |folder| {
+        folder.write(&folder.web_ward("app", ""));
+        let (_up, web) = folder.up_web("", 1).await;
+        web.ok("GET /shop").await;
+        web.ok("GET /save?2.1").await;
+        let report = folder.ok("deploy app -y --expect-change *:@latency").await;
+        assert!(report.contains("as long as a long poll: GET /save."), "{report}");
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_deploy_does_not_wait_for_an_up_that_has_ended() {
+    with_folder(async |folder| {
+        folder.write(&folder.web_ward("app", "release_command = ['sh', '-c', 'touch begun; sleep 600']"));
+        let (up, _) = folder.up_web("", 1).await;
+        let kill = async {
+            folder.until_exists("begun").await;
+            up.killed().await;
+        };
+        tokio::join!(folder.fails("deploy app -y", 5, "`up` has ended"), kill);
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_route_that_is_never_answered_is_kept_apart_from_others() {
+    with_folder(async |folder| {
+        folder.write(&folder.web_ward("app", ""));
+        let (_up, web) = folder.up_web("", 1).await;
+        folder.site.write("slow", "");
+        let visit = async || _ = timeout(Duration::from_secs(2), web.ask("GET /search")).await;
+        with_visitor(visit, folder.shows("requests -o jsonl", r#""route":"GET /search""#)).await;
+    })
+    .await;
+}

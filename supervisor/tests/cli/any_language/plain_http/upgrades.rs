@@ -321,6 +321,13 @@ async fn a_rejected_release_does_not_start_when_up_itself_runs_behind_the_link()
         assert!(up.ended().await.success());
         let (_up, web) = start().await;
         web.ok("GET /pid").await;
+
+        // A shell stays in the folder to which the link led when it entered.
+        fs::remove_file(path("current")).unwrap();
+        symlink("r1", path("current")).unwrap();
+        let mut list = folder.command("ward ls");
+        let listed = list.current_dir(path("r2")).env("PWD", path("current")).output().await.unwrap();
+        assert!(listed.status.success(), "{listed:?}");
     })
     .await;
 }
