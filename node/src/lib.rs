@@ -68,8 +68,13 @@ pub use wardkeep_steward::{Backoff, Escalate, GroupSpec, Restart, Strategy};
 
 #[doc(hidden)]
 pub use crate::{
-    attempts::in_flight::AttemptsInFlight, deprecated::*, overload::worker_queue::WorkerQueue,
-    process::containers, reexec::socket_of_systemd, upgrader::Upgrader, ward::rules::DeployRules,
+    attempts::in_flight::AttemptsInFlight,
+    deprecated::*,
+    overload::worker_queue::WorkerQueue,
+    process::containers,
+    reexec::{has_socket_of_systemd, socket_of_systemd},
+    upgrader::Upgrader,
+    ward::rules::DeployRules,
 };
 pub use crate::{
     builder::NodeBuilder,

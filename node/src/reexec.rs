@@ -204,7 +204,15 @@ pub fn socket_of_systemd() -> Result<Option<TcpListener>, String> {
     let Some(listener) = passed.or_else(|| Some(files::take_named(name)?.into())) else { return Ok(None) };
     files::keep(name, &listener).map_err(wrong)?;
     listener.set_nonblocking(true).map_err(wrong)?;
+    HAS_SOCKET_OF_SYSTEMD.store(true, Relaxed);
     Ok(Some(listener))
+}
+
+static HAS_SOCKET_OF_SYSTEMD: AtomicBool = AtomicBool::new(false);
+
+/// Whether [`socket_of_systemd`] has found one. It stays open through a restart.
+pub fn has_socket_of_systemd() -> bool {
+    HAS_SOCKET_OF_SYSTEMD.load(Relaxed)
 }
 
 /// The listening socket that this process has inherited from its previous image or from systemd. Only the

@@ -22,8 +22,6 @@ const STRANGER: HeaderValue = HeaderValue::from_static("stranger");
 /// What an entrance has in place of the settings of a proxy.
 pub struct Entrance {
     pub listener: TcpListener,
-    /// systemd keeps the listener open through a restart.
-    pub is_of_systemd: bool,
     /// The node opens connections to its programs on them, so they have to last as long as the node.
     pub threads: Arc<Threads>,
     /// The node in the same process.

@@ -213,16 +213,14 @@ pub async fn run(
     let is_shared = guard.as_ref().is_some_and(|tls| tls.identity().role() == Role::Proxy);
     let address = file.listen.as_deref().unwrap_or(PROXY_ADDRESS);
     let cannot_listen = |source| ServerError::CannotListen { address: address.to_owned(), source };
-    let mut has_socket_of_systemd = entrance.as_ref().is_some_and(|it| it.is_of_systemd);
     let (listener, threads, own_node, attempts, compose) = match entrance {
-        Some(Entrance { listener, threads, node, attempts, compose, .. }) => {
+        Some(Entrance { listener, threads, node, attempts, compose }) => {
             (listener, threads, Some(node), Some(attempts), compose)
         }
         None => {
             // Callers of HTTP reach only what the user has named for them.
             let what = if file.is_http() { "HTTP" } else { "gRPC" };
             let inherited = wardkeep_node::socket_of_systemd().map_err(NodeError::Misconfigured)?;
-            has_socket_of_systemd = inherited.is_some();
             let listener =
                 listen(what, address, inherited, file.insecure || is_shared || file.is_http()).await?;
             (listener, Arc::new(Threads::start().map_err(cannot_listen)?), None, None, None)
@@ -299,7 +297,9 @@ pub async fn run(
     }
     let quick_stop = match file.grace {
         None if compose.is_some() => Some(QuickStop::new(channel.clone(), quick_stop::IN_CONTAINER)),
-        None if has_socket_of_systemd => Some(QuickStop::new(channel.clone(), quick_stop::WITH_SOCKET)),
+        None if wardkeep_node::has_socket_of_systemd() => {
+            Some(QuickStop::new(channel.clone(), quick_stop::WITH_SOCKET))
+        }
         _ => None,
     };
     if let Some(compose) = compose {

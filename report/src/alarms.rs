@@ -23,6 +23,7 @@ use crate::{
     graph::{Edge, Graph, Slowness, Vertex, VertexKind, without_node},
     names::{name_of, short_name},
     problems::{About, Finding, Findings, findings},
+    proxies::Loss,
     services::{latency, percent},
     words::{state_phrase, ward_state},
 };
@@ -90,13 +91,14 @@ impl<'a> Diagnosis<'a> {
         let kinds = Vec::from_iter(
             own.iter().map(|all| Vec::from_iter(all.iter().map(|it| findings.problems[*it].kind))),
         );
-        let trail = Trail::follow(&graph, &kinds);
+        let losses = Loss::by_vertex(fleet, &graph);
+        let trail = Trail::follow_with_losses(&graph, &kinds, &losses);
         let (mut reasons, mut affected) = (BTreeMap::new(), BTreeMap::<usize, Vec<usize>>::new());
         for cause in &trail.causes {
             let vertex = &graph.vertices[cause.vertex];
             let first = own[cause.vertex].first().copied().or_else(|| lost_node(vertex, fleet, &findings));
             let first = first.unwrap_or_else(|| {
-                findings.problems.push(as_callers_see_it(&graph, &trail, cause));
+                findings.problems.push(as_callers_see_it(&graph, &trail, cause, losses.get(&cause.vertex)));
                 findings.problems.len() - 1
             });
             let problem = |index: &usize| findings.problems[*index].clone();
@@ -203,7 +205,7 @@ fn lost_node(vertex: &Vertex<'_>, fleet: &Fleet, findings: &Findings) -> Option<
 }
 
 /// The problem of a cause that has none by itself.
-fn as_callers_see_it(graph: &Graph<'_>, trail: &Trail, cause: &Cause) -> Finding {
+fn as_callers_see_it(graph: &Graph<'_>, trail: &Trail, cause: &Cause, loss: Option<&Loss<'_>>) -> Finding {
     let vertex = &graph.vertices[cause.vertex];
     let (name, it) = (&vertex.name, About::Service(vertex.name.clone()));
     if let Some(ward) = vertex.wards.iter().find(|ward| keeps_crashing(ward)) {
@@ -225,7 +227,7 @@ fn as_callers_see_it(graph: &Graph<'_>, trail: &Trail, cause: &Cause) -> Finding
     }
     let edges = trail.witnesses[cause.vertex].iter().map(|index| &graph.edges[*index]);
     let witness = edges.filter(|edge| !edge.calls.is_empty()).min_by_key(|edge| symptom(edge));
-    let (kind, text) = match (witness, vertex.loss, vertex.slowness()) {
+    let (kind, text) = match (witness, loss, vertex.slowness()) {
         (Some(edge), ..) => harm(graph, edge),
         (None, Some(loss), _) => ("loses_requests", loss.sentence()),
         (None, None, Some(slowness)) => ("slower", is_slow(vertex, &slowness)),

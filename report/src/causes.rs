@@ -3,7 +3,10 @@
 //! A trail begins at a service that has a problem or loses requests at a proxy, and at one that [harms](harm) its callers. It follows each edge that
 //! [explains] the trouble, and the service at its end is then in trouble, too. Where no edge does, it has found a cause.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use chrono::{DateTime, TimeDelta, Utc};
 use wardkeep_proto::{
@@ -15,6 +18,7 @@ use wardkeep_server::wire::to_duration;
 
 use crate::{
     graph::{Edge, Graph, Slowness, Vertex, VertexKind},
+    proxies::Loss,
     services::{is_up, sum},
 };
 
@@ -131,10 +135,10 @@ pub(crate) fn is_missing(vertex: &Vertex<'_>) -> bool {
 
 impl Trouble {
     /// `kinds` are those of its problems.
-    fn of(vertex: &Vertex<'_>, kinds: &[&str]) -> Self {
+    fn of(vertex: &Vertex<'_>, kinds: &[&str], loss: Option<&Loss<'_>>) -> Self {
         let service = vertex.service();
         let mut trouble = Self {
-            takes: vertex.slowness().map(|it| it.takes).or_else(|| vertex.loss?.patience()),
+            takes: vertex.slowness().map(|it| it.takes).or_else(|| loss?.patience()),
             is_busy: kinds.iter().any(|kind| matches!(*kind, "overload" | "copies")),
             is_down: kinds.iter().any(|kind| kind.starts_with("ward_") || *kind == "crash_loop")
                 || is_missing(vertex),
@@ -268,6 +272,14 @@ fn explains(edge: &Edge<'_>, dependency: &Vertex<'_>, has_problem: bool, trouble
 impl Trail {
     /// `problems` has the kinds of the problems of each vertex.
     pub fn follow(graph: &Graph<'_>, problems: &[Vec<&str>]) -> Self {
+        Self::follow_with_losses(graph, problems, &BTreeMap::new())
+    }
+
+    pub(crate) fn follow_with_losses(
+        graph: &Graph<'_>,
+        problems: &[Vec<&str>],
+        losses: &BTreeMap<usize, Loss<'_>>,
+    ) -> Self {
         let size = graph.vertices.len();
         let mut trail = Self {
             troubles: vec![None; size],
@@ -275,9 +287,9 @@ impl Trail {
             witnesses: vec![BTreeSet::new(); size],
             causes: Vec::new(),
         };
-        let own = |vertex: usize| Trouble::of(&graph.vertices[vertex], &problems[vertex]);
-        let is_in_trouble =
-            |vertex: &usize| !problems[*vertex].is_empty() || graph.vertices[*vertex].loss.is_some();
+        let own =
+            |vertex: usize| Trouble::of(&graph.vertices[vertex], &problems[vertex], losses.get(&vertex));
+        let is_in_trouble = |vertex: &usize| !problems[*vertex].is_empty() || losses.contains_key(vertex);
         let mut open = Vec::from_iter((0..size).filter(is_in_trouble));
         let mut harmful = Vec::new();
         for (index, edge) in graph.edges.iter().enumerate().filter(|(_, edge)| edge.from != edge.to) {

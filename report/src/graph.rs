@@ -15,7 +15,6 @@ use wardkeep_server::wire::{MAX_FAILURE_RATE, to_duration};
 use crate::{
     format::one_line,
     names::{path, short_name},
-    proxies::Loss,
     services::{Service, method_name, methods, sum},
 };
 
@@ -37,8 +36,6 @@ pub struct Vertex<'a> {
     pub name: String,
     pub kind: VertexKind,
     pub wards: Vec<&'a Ward>,
-    /// The worst that a proxy reports, if that is more than the service may fail.
-    pub(crate) loss: Option<Loss<'a>>,
 }
 
 /// `from` and `to` are indexes of vertices.
@@ -179,20 +176,11 @@ impl<'a> Graph<'a> {
             }
         }
         let indexes: BTreeMap<_, _> = wards.keys().copied().zip(0..).collect();
-        let mut vertices = Vec::from_iter(wards.into_iter().map(|((kind, name), wards)| Vertex {
+        let vertices = Vec::from_iter(wards.into_iter().map(|((kind, name), wards)| Vertex {
             name: one_line(name),
             kind,
             wards,
-            loss: None,
         }));
-        for loss in Loss::all(fleet) {
-            let find = |kind| indexes.get(&(kind, loss.requests.ward.as_str()));
-            let Some(index) = find(VertexKind::Ward).or_else(|| find(VertexKind::Outside)) else { continue };
-            let vertex = &mut vertices[*index];
-            if loss.share() > vertex.loss.map_or(vertex.max_failure_rate(), |known| known.share()) {
-                vertex.loss = Some(loss);
-            }
-        }
         let index = |name: &'a str| indexes.get(&(VertexKind::Ward, name)).copied();
         let mut edges: BTreeMap<_, _> =
             edges.into_iter().map(|((from, to), calls)| ((indexes[&from], indexes[&to]), calls)).collect();

@@ -1,6 +1,6 @@
 //! What proxies say about their callers, and about the nodes that they call.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use wardkeep_proto::{
     requests::time,
@@ -9,6 +9,7 @@ use wardkeep_proto::{
 
 use crate::{
     format::{id_prefix, list, some},
+    graph::{Graph, VertexKind},
     names::name_of,
     services::{latency, percent},
 };
@@ -26,14 +27,31 @@ pub fn place(proxy: &Proxy) -> String {
 
 /// The requests to one service that the callers of one proxy keep losing.
 #[derive(Clone, Copy)]
-pub struct Loss<'a> {
+pub(crate) struct Loss<'a> {
     proxy: &'a Proxy,
-    pub(crate) requests: &'a LostRequests,
+    requests: &'a LostRequests,
 }
 
 impl<'a> Loss<'a> {
-    pub(crate) fn all(fleet: &'a Fleet) -> impl Iterator<Item = Self> {
-        fleet.proxies.iter().flat_map(|proxy| proxy.lost.iter().map(move |requests| Self { proxy, requests }))
+    /// The worst that a proxy reports for each vertex, if that is more than its service may fail.
+    pub(crate) fn by_vertex(fleet: &'a Fleet, graph: &Graph<'_>) -> BTreeMap<usize, Self> {
+        let mut worst = BTreeMap::new();
+        for proxy in &fleet.proxies {
+            for requests in &proxy.lost {
+                let find =
+                    |kind| graph.vertices.iter().position(|it| it.kind == kind && it.name == requests.ward);
+                let Some(index) = find(VertexKind::Ward).or_else(|| find(VertexKind::Outside)) else {
+                    continue;
+                };
+                let loss = Self { proxy, requests };
+                if loss.share()
+                    > worst.get(&index).map_or(graph.vertices[index].max_failure_rate(), Self::share)
+                {
+                    worst.insert(index, loss);
+                }
+            }
+        }
+        worst
     }
 
     fn lost(&self) -> u64 {
@@ -41,7 +59,7 @@ impl<'a> Loss<'a> {
         failed.saturating_add(denied).saturating_add(abandoned)
     }
 
-    pub(crate) fn share(&self) -> f64 {
+    fn share(&self) -> f64 {
         self.lost() as f64 / self.requests.requests.max(1) as f64
     }
 

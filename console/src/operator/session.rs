@@ -64,8 +64,6 @@ pub struct Session {
     pub out: Out,
     /// Address of the supervisor.
     pub supervisor: String,
-    /// `None` if the user has named a supervisor.
-    project: Option<Found>,
     /// How long to wait for an answer, or for a change to take effect.
     pub timeout: Duration,
     /// The user has chosen it.
@@ -74,6 +72,13 @@ pub struct Session {
     pub tls_dir: PathBuf,
     /// The nodes of the directory by their addresses, once it was read. With TLS, each has to prove its name.
     pub node_names: OnceLock<HashMap<String, String>>,
+}
+
+/// The project in whose folder this process was started. It is not looked for if the user has named a supervisor.
+static PROJECT: OnceLock<Option<Found>> = OnceLock::new();
+
+fn own_project() -> Option<&'static Found> {
+    PROJECT.get()?.as_ref()
 }
 
 fn not_up(folder: &Path) -> Failure {
@@ -91,15 +96,15 @@ impl Session {
     /// Fails if the address of the supervisor is not valid.
     pub fn new(global: &Global) -> Result<Self, Failure> {
         let tls_dir = global.tls_dir.clone().unwrap_or_else(wardkeep_tls::default_dir);
-        let project = if global.supervisor.is_none() { project::find() } else { None };
-        let supervisor = match &project {
+        let project =
+            if global.supervisor.is_none() { PROJECT.get_or_init(project::find).as_ref() } else { None };
+        let supervisor = match project {
             Some(Found::Up(address)) => address.clone(),
             _ => global.supervisor.clone().unwrap_or_else(|| default_supervisor(&tls_dir)),
         };
         Ok(Self {
             out: Out::new(global.output),
             supervisor: addresses(&supervisor, has_certificate(&tls_dir))?,
-            project,
             timeout: global.timeout,
             timeout_is_given: global.timeout_is_given,
             tls_dir,
@@ -222,7 +227,7 @@ impl Session {
         if address != self.supervisor {
             return self.connect(address).await;
         }
-        match &self.project {
+        match own_project() {
             Some(Found::Down(folder)) => Err(not_up(folder)),
             // A machine that has joined a fleet means that one.
             Some(Found::NeverUp(folder)) if joined_supervisor(&self.tls_dir).is_none() => {
@@ -235,7 +240,7 @@ impl Session {
 
     /// What to say if no supervisor can be reached, if that is because the project of this folder is not up.
     pub fn project_is_not_up(&self) -> Option<Failure> {
-        match &self.project {
+        match own_project() {
             Some(Found::Down(folder) | Found::NeverUp(folder)) => Some(not_up(folder)),
             Some(Found::Up(_)) | None => None,
         }
@@ -243,12 +248,12 @@ impl Session {
 
     /// Whether the supervisor is that of this folder's `up`, and that process is alive.
     pub fn project_is_up(&self) -> bool {
-        matches!(&self.project, Some(Found::Up(address)) if project::supervisor().as_ref() == Some(address))
+        matches!(own_project(), Some(Found::Up(address)) if project::supervisor().as_ref() == Some(address))
     }
 
     /// Returns if the supervisor was that of this folder's `up`, and that has ended.
     pub async fn until_project_is_down(&self) {
-        if !matches!(self.project, Some(Found::Up(_))) {
+        if !matches!(own_project(), Some(Found::Up(_))) {
             return std::future::pending().await;
         }
         while self.project_is_up() {

@@ -155,8 +155,7 @@ impl Up {
             None => None,
         };
         let inherited = socket_activation::listener().map_err(ServeError::Usage)?;
-        let is_of_systemd = inherited.is_some();
-        let mut callers_wait = is_of_systemd && first_process::is_this();
+        let mut callers_wait = inherited.is_some() && first_process::is_this();
         let listener = match inherited {
             Some(listener) => listener,
             None => open_entrance(self.args.listen.as_ref().or(settings.proxy.listen.as_ref())).await?,
@@ -196,7 +195,6 @@ impl Up {
             let (info, service) = node.in_process();
             let entrance = Entrance {
                 listener,
-                is_of_systemd,
                 threads: threads.clone(),
                 node: (info.into(), service),
                 attempts: node.attempts_in_flight(),
