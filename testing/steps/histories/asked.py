@@ -102,9 +102,14 @@ class Asked:
             return changed
         if result.exit in REFUSALS or (result.exit and self["up"] == {False}):
             return self
-        if step.kind == "deploy" and result.exit in (1, 8):
+        if step.kind == "deploy" and result.exit:
             changed.stop_deploy()
-            return changed
+            if result.exit in (1, 8):
+                # One that could not begin has judged nothing.
+                return self.or_else(changed) if "cannot go on" in result.text else changed
+            passed = self.copy()
+            passed.pass_deploy()
+            return self.or_else(changed).or_else(passed)
 
         changed.carry_out(step)
         if step.kind in ("start ward", "kill program"):

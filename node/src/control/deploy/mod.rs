@@ -124,7 +124,9 @@ impl ControlLoop {
         if part.role() == Role::Candidate && stage == Stage::Roll {
             return self.admit(part);
         }
-        if !is_known && stage != Stage::Prepare && stage != Stage::Back {
+        // A new supervisor begins a trial again. If this node has restarted too, its files may have any release by now. IDs sort by time.
+        let began_before_boot = part.order.attempt > 1 && part.order.deploy < self.setup.info.boot_id;
+        if !is_known && (stage != Stage::Prepare || began_before_boot) && stage != Stage::Back {
             return Err("it has restarted".to_owned());
         }
         match part.role() {

@@ -71,7 +71,7 @@ pub(super) async fn follow(session: &Session, seen: &watch::Sender<Deploy>) -> R
     tokio::select! {
         ended = follow => ended,
         () = session.until_project_is_down() => {
-            let why = "`up` has ended during the deploy; when it runs again, `wardkeep status` shows how that has ended";
+            let why = "`up` has ended during the deploy; start it, and see `wardkeep status`";
             Err(Failure::new(Exit::Unreachable, why))
         }
         _ = tokio::signal::ctrl_c() => {

@@ -188,15 +188,19 @@ async fn a_deploy_names_the_page_that_it_has_skipped() {
 }
 
 #[tokio::test]
-async fn a_deploy_does_not_wait_for_an_up_that_has_ended() {
+async fn a_deploy_ends_with_its_up_and_does_not_go_on_with_other_files() {
     with_folder(async |folder| {
-        folder.write(&folder.web_ward("app", "release_command = ['sh', '-c', 'touch begun; sleep 600']"));
+        folder.write(&folder.web_ward("app", ""));
         let (up, _) = folder.up_web("", 1).await;
+        folder.site.write("web.py", "import time; open('begun', 'w'); time.sleep(600)");
         let kill = async {
             folder.until_exists("begun").await;
             up.killed().await;
         };
         tokio::join!(folder.fails("deploy app -y", 5, "`up` has ended"), kill);
+
+        let _up = folder.up_web("", 1).await;
+        folder.shows("events", "node main cannot go on: it has restarted").await;
     })
     .await;
 }
