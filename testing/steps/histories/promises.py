@@ -19,6 +19,8 @@ HARM_SECONDS = 30
 AFTERMATH_SECONDS = 20
 # A copy takes calls so long after it has opened its port.
 READY_SECONDS = 3
+# Ten times as long as a read usually takes.
+SLOW_SECONDS = 0.1
 # A request with such an error counts as answered.
 CALLERS_MISTAKE = re.compile("4(?!29)|UNAUTHENTICATED|PERMISSION_DENIED|NOT_FOUND")
 SHED = re.compile("503|RESOURCE_EXHAUSTED")
@@ -117,7 +119,8 @@ class Promises:
                 yield "a request to the other project fails", it.ended, f"{it.outcome}: {it.detail}"
             if SHED.match(it.detail) and overlaps(self.database_slow, it.began, it.ended):
                 continue
-            if it.project == "shop" and not self.may_fail(it.kind == "read", it.began, it.ended):
+            has_failed_slowly = it.detail.startswith(("500", "INTERNAL")) and it.ended - it.began > SLOW_SECONDS
+            if it.project == "shop" and not self.may_fail(it.kind == "read" and not has_failed_slowly, it.began, it.ended):
                 yield f"a {it.kind} fails", it.ended, f"after {it.ended - it.began:.1f} s, {it.outcome}: {it.detail}"
 
     def sessions_stay(self):
