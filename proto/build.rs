@@ -31,6 +31,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         .boxed(".wardkeep.v1.Error.failed_call")
         .boxed(".wardkeep.v1.NodeInfo.upgrades")
         .boxed(".wardkeep.v1.Ward.crashes")
+        .boxed(".wardkeep.v1.Ward.last_exit_error")
         .boxed(".wardkeep.v1.WardChange.crashes")
         .boxed(".wardkeep.v1.Event.releases")
         .boxed(".wardkeep.v1.Event.deploy");

@@ -286,6 +286,8 @@ pub(crate) fn ward(ward: &mut v1::Ward) {
     ward.crashes.as_deref_mut().into_iter().for_each(crashes);
     ward.copies.iter_mut().for_each(copies);
     id(&mut ward.last_error_id);
+    // Only the supervisor sets it.
+    ward.last_exit_error = None;
     ward.results.iter_mut().for_each(results);
     ward.dependencies.iter_mut().for_each(dependencies);
 }

@@ -510,6 +510,8 @@ impl NodeRecord {
         }
         if let Some(error) = change.exit.as_ref().and_then(|exit| exit.error.as_ref()) {
             ward.last_error_id.clone_from(&error.id);
+            let brief = v1::Error { id: error.id.clone(), what: error.what.clone(), ..Default::default() };
+            ward.last_exit_error = Some(Box::new(brief));
         }
     }
 }

@@ -15,13 +15,10 @@ use wardkeep_console::operator::{
     out::Out,
     session::Session,
 };
-use wardkeep_proto::v1::{GetErrorRequest, Ward};
+use wardkeep_proto::v1::Ward;
 use wardkeep_report::{format::one_line, names::path};
 
 use crate::cli::args::Change;
-
-const ERROR_LOOKS: u32 = 10;
-const ERROR_PAUSE: Duration = Duration::from_millis(50);
 
 /// A successful change.
 pub(crate) struct Made {
@@ -139,17 +136,10 @@ pub(crate) fn grace(ward: &Ward) -> Duration {
 }
 
 /// Says so if an incarnation has ended badly during a change, for example because it was killed after its grace.
-pub(crate) async fn note_new_error(session: &Session, before: &Ward, after: Option<&Ward>) {
-    let Some(after) = after.filter(|it| it.last_error_id != before.last_error_id) else { return };
-    let Ok(mut operator) = session.operator().await else { return };
-
-    // The node sends its errors a moment after the change.
-    for _ in 0..ERROR_LOOKS {
-        let request = session.request(GetErrorRequest { id: after.last_error_id.clone() });
-        if let Ok(error) = session.answer(&session.supervisor, operator.get_error(request)).await {
-            return session.out.note(&one_line(&format!("{}: {}", path(after), error.what)));
-        }
-        tokio::time::sleep(ERROR_PAUSE).await;
+pub(crate) fn note_new_error(session: &Session, before: &Ward, after: Option<&Ward>) {
+    let Some(after) = after.filter(|it| it.last_exit_error != before.last_exit_error) else { return };
+    if let Some(error) = &after.last_exit_error {
+        session.out.note(&one_line(&format!("{}: {}", path(after), error.what)));
     }
 }
 

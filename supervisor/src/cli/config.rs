@@ -173,7 +173,7 @@ pub(crate) async fn run(session: &Session, command: &ConfigCommand) -> Result<Ex
             let (_, now) = session.fleet().await?;
             for before in restarts {
                 let after = now.wards.iter().find(|it| path(it) == path(before));
-                change::note_new_error(session, before, after).await;
+                change::note_new_error(session, before, after);
             }
         }
         let restarted = match (outcome.restarts.len(), change.detach) {

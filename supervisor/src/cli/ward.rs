@@ -192,7 +192,7 @@ async fn change_wards(session: &Session, action: Action, target: &WardTarget) ->
             format!("{path}: {verb} requested")
         } else {
             let effect = effect(action, &outcome)?;
-            change::note_new_error(&session, ward, outcome.after.as_ref()).await;
+            change::note_new_error(&session, ward, outcome.after.as_ref());
             format!("{path}: {effect}")
         };
         let [before, after] = [outcome.before, outcome.after].map(|ward| ward.as_ref().map(documents::ward));

@@ -107,7 +107,8 @@ async fn a_shutdown_lets_a_migration_finish() {
 #[tokio::test]
 async fn a_kill_after_the_grace_is_told_apart_from_a_clean_stop() {
     with_folder(async |folder| {
-        let busy = script_ward("busy", "trap '' TERM; touch begun; sleep 600", "grace = '500ms'");
+        let script = "mkdir crashed && exit 1; trap '' TERM; touch begun; sleep 600";
+        let busy = script_ward("busy", script, "grace = '500ms'");
         folder.write(&[folder.web_ward("app", ""), busy, script_ward("idle", "exec sleep 600", "")].concat());
         let _up = folder.up_web("", 1).await;
         folder.until_exists("begun").await;
