@@ -145,7 +145,7 @@ async fn main() -> Result<(), Failure> {
         let hangs = tokio::spawn(call(channel.clone(), "/probe.Probe/Hang", id));
         has_begun.recv().await;
         let decided = Instant::now();
-        let attempts = vec![AttemptRef { call_id: id.as_bytes().to_vec(), attempt: 1, has_lost: false }];
+        let attempts = vec![AttemptRef { call_id: id.as_bytes().to_vec(), attempt: 1 }];
         let reply = replica.withdraw(WithdrawRequest { attempts }).await?.into_inner();
         answered.push(decided.elapsed());
         if reply.attempts.first().map(|end| end.fate()) != Some(Fate::Running) {

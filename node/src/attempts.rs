@@ -28,6 +28,7 @@ use tonic::{Request, Response, Status};
 use uuid::Uuid;
 use wardkeep_proto::{
     Error, duration,
+    headers::LOSERS,
     requests::{Kept, Run},
     sync::Mutex,
     v1::{self, replica_server},
@@ -344,6 +345,8 @@ impl replica_server::Replica for Replica {
         &self,
         request: Request<v1::WithdrawRequest>,
     ) -> Result<Response<v1::WithdrawReply>, Status> {
+        let losers = request.metadata().as_ref().get(LOSERS);
+        let losers: usize = losers.and_then(|it| it.to_str().ok()?.parse().ok()).unwrap_or_default();
         let named = request.into_inner().attempts;
         if named.len() > MAX_PER_REQUEST {
             let what = format!(
@@ -352,12 +355,12 @@ impl replica_server::Replica for Replica {
             );
             return Err(Error::from(NodeError::BadRequest(what)).into());
         }
-        let attempts = named.iter().map(|named| {
+        let attempts = named.iter().enumerate().map(|(place, named)| {
             // An invalid ID becomes the nil ID, which no call has: the reply says that the attempt is
             // unknown.
             let id = Uuid::from_slice(&named.call_id).unwrap_or_default();
             let name = (id, named.attempt);
-            if named.has_lost { self.0.withdraw_loser(name) } else { self.0.withdraw(name) }
+            if place < losers { self.0.withdraw_loser(name) } else { self.0.withdraw(name) }
         });
         Ok(Response::new(v1::WithdrawReply { attempts: attempts.collect() }))
     }

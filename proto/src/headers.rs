@@ -98,6 +98,9 @@ pub const ALLOWANCE: HeaderName = HeaderName::from_static("wardkeep-allowance");
 /// In the head of a failed reply: how many servers have begun the call and lost it. They count towards the attempts of its sender.
 pub const LOST: HeaderName = HeaderName::from_static("wardkeep-lost");
 
+/// In a withdrawal: so many of its first attempts have lost to another attempt of their call.
+pub const LOSERS: HeaderName = HeaderName::from_static("wardkeep-losers");
+
 /// How many attempts a proxy has made for a call. Sent in the head.
 pub const ATTEMPTS: HeaderName = HeaderName::from_static("wardkeep-attempts");
 

@@ -14,8 +14,8 @@ use tokio::{
 use tonic::body::Body;
 use tower::Service;
 use uuid::Uuid;
-use wardkeep_proto::error::Code;
 use wardkeep_proto::v1::{AttemptEnd, AttemptRef, Fate, WithdrawRequest, replica_client::ReplicaClient};
+use wardkeep_proto::{error::Code, headers::LOSERS};
 
 use crate::{
     Cost,
@@ -52,6 +52,7 @@ pub(crate) struct Withdrawals(mpsc::Sender<Pending>);
 #[derive(Debug)]
 struct Pending {
     attempt: AttemptRef,
+    has_lost: bool,
     answer: oneshot::Sender<Option<Cost>>,
 }
 
@@ -73,9 +74,9 @@ impl Withdrawals {
     /// Returns what the attempt had cost when the member ended it. Its stream then ends by itself. `None`
     /// means that you must reset the stream: the member could not be reached, or does not know the attempt.
     pub(crate) fn withdraw(&self, call_id: Uuid, attempt: u32, has_lost: bool) -> BoxFuture<Option<Cost>> {
-        let attempt = AttemptRef { call_id: call_id.as_bytes().to_vec(), attempt, has_lost };
+        let attempt = AttemptRef { call_id: call_id.as_bytes().to_vec(), attempt };
         let (answer, answered) = oneshot::channel();
-        let queued = self.0.try_send(Pending { attempt, answer });
+        let queued = self.0.try_send(Pending { attempt, has_lost, answer });
         Box::pin(async move {
             queued.ok()?;
             answered.await.ok()?
@@ -107,8 +108,7 @@ where
         if batch.len() >= BUSY_BATCH {
             next += BATCH_PAUSE;
         }
-        let attempts = batch.iter_mut().map(|pending| std::mem::take(&mut pending.attempt)).collect();
-        let reply = pin!(member.withdraw(WithdrawRequest { attempts }));
+        let reply = pin!(member.withdraw(request_for(&mut batch)));
         match timeout(ANSWER_TIMEOUT, reply).await {
             Ok(Ok(reply)) => {
                 // The member answers in the order of the request.
@@ -124,6 +124,17 @@ where
         }
         batch.clear();
     }
+}
+
+/// Puts the losers first, and takes the names out of the batch.
+fn request_for(batch: &mut [Pending]) -> tonic::Request<WithdrawRequest> {
+    batch.sort_by_key(|pending| !pending.has_lost);
+    let losers = batch.partition_point(|pending| pending.has_lost);
+    let attempts = batch.iter_mut().map(|pending| std::mem::take(&mut pending.attempt)).collect();
+
+    let mut request = tonic::Request::new(WithdrawRequest { attempts });
+    request.metadata_mut().as_mut().insert(LOSERS, losers.into());
+    request
 }
 
 fn read(end: &AttemptEnd) -> Option<Cost> {
@@ -214,6 +225,18 @@ mod tests {
         assert_eq!(member.came.lock().unwrap().last(), Some(&(BATCH_PAUSE, 2)));
         drop(withdrawals);
         runs.join_next().await.unwrap().unwrap();
+    }
+
+    #[test]
+    fn a_request_begins_with_the_losers_and_counts_them() {
+        let mut batch = [1, 2, 3].map(|attempt| Pending {
+            attempt: AttemptRef { call_id: Vec::new(), attempt },
+            has_lost: attempt == 3,
+            answer: oneshot::channel().0,
+        });
+        let request = request_for(&mut batch);
+        assert_eq!(request.metadata().get(LOSERS.as_str()).unwrap(), "1");
+        assert_eq!(Vec::from_iter(request.get_ref().attempts.iter().map(|it| it.attempt)), [3, 1, 2]);
     }
 
     #[tokio::test(start_paused = true)]

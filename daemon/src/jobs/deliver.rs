@@ -432,8 +432,7 @@ async fn call(channel: Replicated, job: &v1::Job, message: Vec<u8>) -> Result<Ou
 async fn withdraw(channel: Replicated, job: &v1::Job) {
     let call_id = Uuid::parse_str(&job.call_id).unwrap_or_default().as_bytes().to_vec();
     // Its run, and the call that waits for it or has not begun it yet.
-    let attempts =
-        [0, 1].map(|attempt| v1::AttemptRef { call_id: call_id.clone(), attempt, has_lost: false }).into();
+    let attempts = [0, 1].map(|attempt| v1::AttemptRef { call_id: call_id.clone(), attempt }).into();
     let withdrawn = async { ReplicaClient::new(channel).withdraw(v1::WithdrawRequest { attempts }).await };
     if let Ok(Err(status)) = timeout(WITHDRAW_TIMEOUT, withdrawn).await {
         tracing::warn!(

@@ -91,11 +91,9 @@ impl Caller {
     }
 
     pub async fn withdraw(&self, names: &[(Uuid, u32)]) -> Vec<v1::AttemptEnd> {
-        let attempts = names.iter().map(|(id, attempt)| v1::AttemptRef {
-            call_id: id.as_bytes().to_vec(),
-            attempt: *attempt,
-            has_lost: false,
-        });
+        let attempts = names
+            .iter()
+            .map(|(id, attempt)| v1::AttemptRef { call_id: id.as_bytes().to_vec(), attempt: *attempt });
         let request = v1::WithdrawRequest { attempts: attempts.collect() };
         let mut reply = self.call("/wardkeep.v1.Replica/Withdraw", &request, &[]).await;
         let mut data = BytesMut::new();

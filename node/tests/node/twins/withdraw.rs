@@ -192,11 +192,8 @@ async fn thousands_are_withdrawn_at_once_and_their_connection_goes_on() {
         }
         insides.dropped.reaches(1_000).await;
         let too_many: Vec<_> = (0..1_025).map(|attempt| (id, attempt)).collect();
-        let attempts = too_many.iter().map(|(id, n)| v1::AttemptRef {
-            call_id: id.as_bytes().to_vec(),
-            attempt: *n,
-            has_lost: false,
-        });
+        let attempts =
+            too_many.iter().map(|(id, n)| v1::AttemptRef { call_id: id.as_bytes().to_vec(), attempt: *n });
         let request = v1::WithdrawRequest { attempts: attempts.collect() };
         let end = caller.call("/wardkeep.v1.Replica/Withdraw", &request, &[]).await.end().await;
         assert_eq!(failure(&end), (Code::InvalidArgument, "BAD_REQUEST".to_owned()));
