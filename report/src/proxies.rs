@@ -8,10 +8,10 @@ use wardkeep_proto::{
 };
 
 use crate::{
-    format::{id_prefix, list, some},
+    format::{id_prefix, list, one_line, some},
     graph::{Graph, VertexKind},
     names::name_of,
-    services::{latency, percent},
+    services::{latency, percent, short_method},
 };
 
 /// A node that restarts is back sooner, or the supervisor has noticed that it is gone.
@@ -69,12 +69,16 @@ impl<'a> Loss<'a> {
     }
 
     pub(crate) fn sentence(&self) -> String {
-        let LostRequests { ward, requests, status, .. } = self.requests;
+        let LostRequests { ward, requests, status, abandoned_path, .. } = self.requests;
         let status = status.clone().unwrap_or_default();
         let id = some(&status.error_id).map(|id| format!(" [error {}]", id_prefix(id))).unwrap_or_default();
         let why = match (self.patience(), some(&status.error)) {
             (Some(waited), _) => {
-                format!("callers give up after {}; see `wardkeep requests --failed`", latency(waited))
+                let waited = latency(waited);
+                let route = one_line(&short_method(abandoned_path));
+                format!(
+                    "callers give up after {waited}, the last one at {route}; see `wardkeep requests --failed`"
+                )
             }
             (None, Some(error)) => format!("{error}{id}"),
             (None, None) => "see `wardkeep requests --failed`".to_owned(),

@@ -139,6 +139,7 @@ pub(crate) fn errors(received: &mut v1::ErrorRecords) {
         proxy.lost.truncate(MOST_DEPENDENCIES);
         for lost in &mut proxy.lost {
             id(&mut lost.ward);
+            sentence(&mut lost.abandoned_path);
             if let Some(status) = &mut lost.status {
                 id(&mut status.error_id);
                 sentence(&mut status.error);

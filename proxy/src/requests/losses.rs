@@ -1,14 +1,15 @@
 //! Whether the callers of a service keep losing requests. Pure: callers pass the time.
 //!
 //! A request is lost if it fails, or if its caller gives up. Visitors also leave long polls, and that is no loss. So a caller has
-//! given up only if the route is known to be much quicker, if the request was still in a queue, or if a timeout has ended it.
+//! given up only if the route is known to be much quicker, if the request was still in a queue, if a timeout has ended it, if it was
+//! for a browser's page, or if the service answers nothing at all.
 
 use std::{
     collections::{BTreeMap, VecDeque},
     time::Duration,
 };
 
-use wardkeep_proto::{duration, v1};
+use wardkeep_proto::{duration, load::hash, v1};
 
 /// Requests are counted in so many slices of this length.
 const SLICE: Duration = Duration::from_secs(5);
@@ -44,7 +45,19 @@ pub(super) enum Ending {
     Left {
         waited: Duration,
         queued: Duration,
+        /// A browser was going to show the reply, so it is no long poll.
+        is_page: bool,
     },
+}
+
+/// Why a caller has left.
+enum Departure {
+    GaveUp,
+    /// It has given up, or has left a long poll.
+    InDoubt,
+    /// The route takes long by its nature, or its callers expect that.
+    LongPoll,
+    ChangedItsMind,
 }
 
 #[derive(Default)]
@@ -70,17 +83,25 @@ impl Route {
         }
     }
 
-    /// Returns whether the caller has given up. `others_are_answered` is about all routes of the service.
-    fn left(&mut self, waited: Duration, others_are_answered: bool) -> bool {
+    fn left(&mut self, waited: Duration, is_page: bool) -> Departure {
         let alike = self.departures.iter().filter(|it| it.abs_diff(waited) < waited.mul_f64(TIMEOUT_JITTER));
-        let is_timeout = alike.count() >= DEPARTURES / 2 && TIMEOUTS.contains(&waited);
+        let is_timeout = alike.count() >= DEPARTURES / 2;
         self.departures.truncate(DEPARTURES - 1);
         self.departures.push_front(waited);
         self.row = Default::default();
 
-        let may_be_poll = others_are_answered && waited > SHORTEST_POLL;
-        let is_long_by_nature = self.longest.map_or(may_be_poll, |longest| longest > waited * 3);
-        self.usual.is_some_and(|usual| waited > usual * 2) || is_timeout && !is_long_by_nature
+        let may_be_poll = self.longest.is_none() && waited > SHORTEST_POLL;
+        if self.usual.is_some_and(|usual| waited > usual * 2) {
+            Departure::GaveUp
+        } else if waited < TIMEOUTS.start {
+            Departure::ChangedItsMind
+        } else if self.longest > Some(waited * 3) || waited >= TIMEOUTS.end && !is_page {
+            Departure::LongPoll
+        } else if is_page || is_timeout && !may_be_poll {
+            Departure::GaveUp
+        } else {
+            Departure::InDoubt
+        }
     }
 }
 
@@ -91,11 +112,13 @@ struct Slice {
     failed: u64,
     denied: u64,
     abandoned: u64,
+    /// They count as abandoned until the service answers something, or turns out to have long polls.
+    in_doubt: u64,
 }
 
 impl Slice {
     fn lost(&self) -> u64 {
-        self.failed + self.denied + self.abandoned
+        self.failed + self.denied + self.abandoned + self.in_doubt
     }
 }
 
@@ -108,27 +131,27 @@ pub(super) struct Losses {
     last_loss_at: Duration,
     answers_since_loss: u64,
     abandoned_after: Duration,
+    abandoned_path: String,
     status: Option<v1::ReplyStatus>,
 }
 
 impl Losses {
-    /// `route` is any number that is the same for the requests of a route.
-    pub(super) fn count(&mut self, now: Duration, route: u64, ending: Ending) {
+    pub(super) fn count(&mut self, now: Duration, path: &str, ending: Ending) {
         if self.slices.back().is_none_or(|slice| now >= slice.began + SLICE) {
             self.slices.retain(|slice| is_recent(slice, now));
             self.slices.push_back(Slice { began: now, ..Slice::default() });
         }
-        let has_answers = self.slices.iter().any(|slice| slice.answered > 0);
         let Some(slice) = self.slices.back_mut() else { return };
-        let has_room = self.routes.len() < MAX_ROUTES || self.routes.contains_key(&route);
-        let route = self.routes.entry(if has_room { route } else { 0 }).or_default();
+        let key = hash(path.as_bytes());
+        let has_room = self.routes.len() < MAX_ROUTES || self.routes.contains_key(&key);
+        let route = self.routes.entry(if has_room { key } else { 0 }).or_default();
 
         match ending {
             Ending::Answered(took) => {
                 route.answered(took);
                 slice.answered += 1;
                 self.answers_since_loss += 1;
-                return;
+                return self.drop_doubts();
             }
             Ending::Failed(status) => {
                 slice.failed += 1;
@@ -138,18 +161,25 @@ impl Losses {
                 slice.denied += 1;
                 self.status = Some(status);
             }
-            Ending::Left { waited, queued } => {
-                let has_given_up =
-                    waited >= SHORTEST_WAIT && (route.left(waited, has_answers) || queued > waited / 2);
-                if !has_given_up {
-                    return;
+            Ending::Left { waited, .. } if waited < SHORTEST_WAIT => return,
+            Ending::Left { waited, queued, is_page } => {
+                let departure = route.left(waited, is_page);
+                match if queued > waited / 2 { Departure::GaveUp } else { departure } {
+                    Departure::GaveUp => slice.abandoned += 1,
+                    Departure::InDoubt => slice.in_doubt += 1,
+                    Departure::LongPoll => return self.drop_doubts(),
+                    Departure::ChangedItsMind => return,
                 }
-                slice.abandoned += 1;
                 self.abandoned_after = waited;
+                path.clone_into(&mut self.abandoned_path);
             }
         }
         self.last_loss_at = now;
         self.answers_since_loss = 0;
+    }
+
+    fn drop_doubts(&mut self) {
+        self.slices.iter_mut().for_each(|slice| slice.in_doubt = 0);
     }
 
     /// `None` unless losses have lasted, and go on. The ward is left empty.
@@ -168,7 +198,8 @@ impl Losses {
             requests,
             failed: sum(|it| it.failed),
             denied: sum(|it| it.denied),
-            abandoned: sum(|it| it.abandoned),
+            abandoned: sum(|it| it.abandoned + it.in_doubt),
+            abandoned_path: self.abandoned_path.clone(),
             abandoned_after: Some(duration(self.abandoned_after)),
             status: self.status.clone(),
         })
@@ -183,8 +214,8 @@ fn is_recent(slice: &Slice, now: Duration) -> bool {
 mod tests {
     use super::*;
 
-    const PAGE: u64 = 1;
-    const POLL: u64 = 2;
+    const PAGE: &str = "page";
+    const POLL: &str = "updates";
 
     /// Ten requests a second.
     #[derive(Default)]
@@ -195,7 +226,7 @@ mod tests {
 
     impl Site {
         /// `request` gets a random number from 0 to 1. Returns the share of requests that is reported as lost.
-        fn play(&mut self, seconds: u32, request: impl Fn(f64) -> (u64, Ending)) -> f64 {
+        fn play(&mut self, seconds: u32, request: impl Fn(f64) -> (&'static str, Ending)) -> f64 {
             let mut dice = fastrand::Rng::with_seed(0);
             for _ in 0..seconds * 10 {
                 self.now += Duration::from_millis(100);
@@ -213,7 +244,7 @@ mod tests {
     }
 
     fn left(seconds: f64) -> Ending {
-        Ending::Left { waited: Duration::from_secs_f64(seconds), queued: Duration::ZERO }
+        Ending::Left { waited: Duration::from_secs_f64(seconds), queued: Duration::ZERO, is_page: false }
     }
 
     #[test]
@@ -243,21 +274,38 @@ mod tests {
 
     #[test]
     fn short_timeouts_count_on_a_page_that_has_never_answered_beside_others_that_do() {
-        const REPORT: u64 = 3;
+        const REPORT: &str = "report";
         let half = Site::default()
             .play(25, |dice| if dice < 0.5 { (REPORT, left(2.0)) } else { (PAGE, answered(0.1)) });
         assert!((0.4..0.6).contains(&half), "{half}");
     }
 
     #[test]
+    fn everybody_who_leaves_a_service_that_answers_nothing_has_given_up() {
+        let mut site = Site::default();
+        site.play(1, |_| (PAGE, answered(0.1)));
+        assert!(site.play(20, |dice| ("other page", left(1.0 + dice * 10.0))) > 0.9);
+        assert_eq!(site.play(1, |_| (PAGE, answered(0.1))), 0.0);
+    }
+
+    #[test]
+    fn people_who_leave_a_browsers_page_have_given_up_also_if_it_has_never_answered() {
+        let leave = |waited| Ending::Left { waited, queued: Duration::ZERO, is_page: true };
+        let half = Site::default().play(25, |dice| {
+            if dice < 0.5 { ("shop", leave(SLICE.mul_f64(1.0 + dice * 10.0))) } else { (PAGE, answered(0.1)) }
+        });
+        assert!((0.4..0.6).contains(&half), "{half}");
+    }
+
+    #[test]
     fn people_who_leave_a_queue_have_given_up() {
-        let in_queue = |waited| Ending::Left { waited, queued: waited };
+        let in_queue = |waited| Ending::Left { waited, queued: waited, is_page: false };
         assert_eq!(Site::default().play(20, |dice| (PAGE, in_queue(SLICE.mul_f64(1.0 + dice)))), 1.0);
     }
 
     #[test]
     fn visitors_who_leave_long_polls_lose_nothing() {
-        let sites: [fn(f64) -> (u64, Ending); 5] = [
+        let sites: [fn(f64) -> (&'static str, Ending); 5] = [
             |dice| (POLL, left(1.0 + dice * 20.0)),
             |_| (POLL, left(30.0)),
             |dice| if dice < 0.1 { (PAGE, answered(0.01)) } else { (POLL, left(10.0)) },

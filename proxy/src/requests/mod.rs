@@ -24,7 +24,6 @@ use wardkeep_config::proxy::{AccessLogFormat, ProxyFile};
 use wardkeep_node::AttemptsInFlight;
 use wardkeep_proto::{
     error::Code,
-    load::hash,
     machine_name,
     patterns::ANY_SERVICE,
     protocol::http::ward_of,
@@ -97,7 +96,7 @@ impl Records {
         let attempts = if record.places() > 1 { record.attempt_messages() } else { Vec::new() };
         let service = record.service();
         let ending = record.ending();
-        let route = hash(record.call_path().unwrap_or_default().as_bytes());
+        let path = record.call_path().unwrap_or_default();
 
         let mut state = self.state.lock();
         // Callers can make up the names of gRPC services.
@@ -107,7 +106,7 @@ impl Records {
             totals::count(&mut counts.totals, record.outcome(), &attempts);
             totals::count_observed(&mut counts.totals, record.would_have);
             if let Some(ending) = ending {
-                counts.losses.count(record.ended() - self.started, route, ending);
+                counts.losses.count(record.ended() - self.started, path, ending);
             }
         };
         match state.services.get_mut(service) {

@@ -51,6 +51,8 @@ pub(super) struct Record {
     pub(super) is_denied: bool,
     /// The proxy has closed its connection at the end of the grace.
     pub(super) is_cut_off: bool,
+    /// A browser is going to show the reply.
+    pub(super) is_page: bool,
 }
 
 impl Keep for Record {
@@ -83,6 +85,7 @@ impl Record {
             has_rights_of_proxy: false,
             is_denied: false,
             is_cut_off: false,
+            is_page: false,
         }
     }
 
@@ -138,7 +141,8 @@ impl Record {
                 return None;
             }
             let waited = self.took();
-            return Some(Ending::Left { waited, queued: requests::queued(waited, &self.attempt_messages()) });
+            let queued = requests::queued(waited, &self.attempt_messages());
+            return Some(Ending::Left { waited, queued, is_page: self.is_page });
         }
         match self.outcome() {
             // The program's own rate limit, like a 429.

@@ -16,6 +16,7 @@ use wardkeep_proto::{
     error::{Code, ERROR_ID_KEY, read_headers},
     headers::{GRPC_STATUS, TRACEPARENT, find_header},
     new_id, prefix,
+    protocol::http::visit::is_navigation,
     requests::Attempt,
     sync::Mutex,
     tls::Caller,
@@ -70,6 +71,7 @@ impl Records {
         let mut record = Record::new(target);
         record.has_rights_of_proxy =
             self.own_node.is_none() && request.extensions().get::<Caller>().is_none();
+        record.is_page = is_navigation(request.headers());
         if let Some(id) = text(TRACEPARENT).and_then(|text| text.get(3..35)) {
             id.clone_into(&mut record.trace_id);
         }

@@ -15,7 +15,12 @@ use tonic::{Status, body::Body};
 use wardkeep_proto::{
     affinity::Affinity,
     headers::{ALLOWANCE, COPY, GRPC_STATUS, SHADOW, find_header},
-    protocol::http::{assets, envelope::Part, is_excepted, status_in, visit::Visit},
+    protocol::http::{
+        assets,
+        envelope::Part,
+        is_excepted, status_in,
+        visit::{Visit, is_navigation},
+    },
 };
 use wardkeep_server::{
     upstream::{Failure, Request as HttpRequest, Subscription},
@@ -28,7 +33,7 @@ use crate::{
     serving::{
         copies::{Copies, Lease},
         headers::prepare,
-        pages::{LONG_POLL, is_navigation, is_personal},
+        pages::{LONG_POLL, is_personal},
         upstream::Fault,
     },
     ward::WardContext,
@@ -130,7 +135,8 @@ impl Call {
 
         let now = copies.now();
         let is_whole = reply.body().size_hint().exact().is_some();
-        if now - begun >= LONG_POLL && !Visit::of(first.clone()).is_some_and(|it| is_navigation(&it)) {
+        if now - begun >= LONG_POLL && !Visit::of(first.clone()).is_some_and(|it| is_navigation(&it.headers))
+        {
             copies.pages.lock().has_waited(first.path(), now);
         } else if is_whole
             && copies.pages.lock().takes_look(now)

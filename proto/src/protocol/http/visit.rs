@@ -7,7 +7,7 @@ use super::{
     items,
     routes::fold,
 };
-use crate::affinity::COOKIE_PREFIX;
+use crate::{affinity::COOKIE_PREFIX, headers::find_header};
 
 /// A header or a parameter with one of these in its name has a credential.
 const CREDENTIALS: [&str; 10] =
@@ -64,6 +64,15 @@ fn has_word(text: &str, wanted: &[&str]) -> bool {
 /// Whether an address has a word that is usual for long polls.
 pub fn names_long_poll(address: &str) -> bool {
     has_word(address, &POLL_WORDS)
+}
+
+/// Whether a browser is about to show the reply. That is no long poll, however long it takes.
+pub fn is_navigation(request: &HeaderMap) -> bool {
+    const FETCH_MODE: header::HeaderName = header::HeaderName::from_static("sec-fetch-mode");
+    let begins =
+        |name, with: &[u8]| find_header(request, &name).is_some_and(|it| it.as_bytes().starts_with(with));
+    // Browsers send the first only with TLS.
+    begins(FETCH_MODE, b"navigate") || begins(header::ACCEPT, b"text/html,application/xhtml")
 }
 
 fn is_credential(name: &str) -> bool {
