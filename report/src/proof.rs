@@ -7,7 +7,7 @@ use std::{
 
 use wardkeep_proto::{
     fields::SHAPE,
-    protocol::http::{is_http, routes},
+    protocol::http::{is_http, routes, visit::names_long_poll},
     v1::{DependencyUse, Deploy, DifferenceKind, FieldTrial, MethodTrial, SchemaChange, TrialCalls},
 };
 use wardkeep_server::{
@@ -154,7 +154,12 @@ fn coverage(deploy: &Deploy) -> Vec<String> {
     }
     if !deploy.skipped_routes.is_empty() {
         let routes = one_line(&list(deploy.skipped_routes.iter().map(|it| routes::display(it)), MAX_NAMED));
-        lines.push(format!("Skipped, because a reply has taken as long as a long poll: {routes}. To compare a page anyway, name it in --requests."));
+        // `--requests` refuses the others.
+        let can_be_named = deploy.skipped_routes.iter().any(|it| !names_long_poll(it));
+        let advice = if can_be_named { " To compare a slow page anyway, name it in --requests." } else { "" };
+        lines.push(format!(
+            "Skipped, because their addresses or times are those of long polls: {routes}.{advice}"
+        ));
     }
     lines.extend(coverage.writes.map(|writes| match writes {
         0 => "No write was tried.".to_owned(),

@@ -34,7 +34,7 @@ const MAX_POLLS: usize = 256;
 const EQUAL_REPLIES: u32 = 3;
 
 /// Most skipped routes that a deploy names.
-const MAX_NAMED: usize = 8;
+pub(crate) const MAX_NAMED_ROUTES: usize = 8;
 
 const MAX_ASSET_FOLDERS: usize = 16;
 
@@ -62,12 +62,9 @@ struct Poll {
     quick_replies: (u64, u32),
 }
 
-/// Whether a browser is about to show the reply. That is no long poll, however long it takes.
-pub(super) fn is_navigation(visit: &Visit) -> bool {
-    let begins =
-        |name, with: &[u8]| visit.headers.get(name).is_some_and(|it| it.as_bytes().starts_with(with));
-    // Browsers send the first only with TLS.
-    begins("sec-fetch-mode", b"navigate") || begins("accept", b"text/html,application/xhtml")
+/// How a deploy names a path that it skips.
+pub(crate) fn route_of(path: &str) -> String {
+    prefix(&fold(&Method::GET, path), crate::results::MAX_NAME).to_owned()
 }
 
 /// Whether a request is that of a certain user. `affinity` and `envelope` are what the proxy has said about it.
@@ -121,7 +118,7 @@ impl Pages {
     /// A request for this path has taken as long as a [long poll](LONG_POLL).
     pub(super) fn has_waited(&mut self, path: &str, now: Duration) {
         self.public.retain(|(_, it)| it.path() != path);
-        let route = prefix(&fold(&Method::GET, path), crate::results::MAX_NAME).to_owned();
+        let route = route_of(path);
         let path = hash(path.as_bytes());
         self.polls.retain(|it| it.path != path);
         self.polls.truncate(MAX_POLLS - 1);
@@ -153,7 +150,7 @@ impl Pages {
     pub(super) fn routes_of_long_polls(&self, now: Duration) -> Vec<String> {
         BTreeSet::from_iter(self.polls(now).map(|it| &it.route))
             .into_iter()
-            .take(MAX_NAMED)
+            .take(MAX_NAMED_ROUTES)
             .cloned()
             .collect()
     }

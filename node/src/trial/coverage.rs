@@ -1,11 +1,15 @@
 //! The distinct requests of a trial, and an example of each group of differences.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 
-use wardkeep_proto::v1::{self, DifferenceExample, FieldTrial};
+use wardkeep_proto::{
+    protocol::http::visit::Visit,
+    v1::{self, DifferenceExample, FieldTrial},
+};
 use wardkeep_server::deploys::differences::{Group, MAX_EXAMPLES};
 
 use super::{Tap, compare::Sample};
+use crate::serving::pages::{MAX_NAMED_ROUTES, route_of};
 
 /// Counting stops at so many distinct requests, and at so many groups.
 const MAX_REQUESTS: usize = 10_000;
@@ -22,12 +26,20 @@ pub(super) struct Coverage {
     pub(super) is_incomplete: bool,
     pub(super) writes: u64,
     pub(super) unknown_sessions: u64,
+    /// Their addresses are those of long polls.
+    skipped_routes: BTreeSet<String>,
 }
 
 impl Coverage {
     pub(super) fn answered(&mut self, request: u64, is_page: bool) {
         if self.answered.len() < MAX_REQUESTS && self.answered.insert(request) {
             self.pages += u32::from(is_page);
+        }
+    }
+
+    pub(super) fn skipped(&mut self, visit: &Visit) {
+        if self.skipped_routes.len() < MAX_NAMED_ROUTES {
+            self.skipped_routes.insert(route_of(visit.path()));
         }
     }
 
@@ -41,6 +53,7 @@ impl Coverage {
     }
 
     pub(super) fn report(&mut self, trial: &mut v1::Trial) {
+        trial.skipped_routes.extend(self.skipped_routes.iter().cloned());
         trial.examples = std::mem::take(&mut self.unsent_examples);
         trial.coverage = Some(v1::Coverage {
             distinct_requests: self.answered.len() as u32,

@@ -105,6 +105,9 @@ impl Tap {
         place: Place,
     ) -> Response<Body> {
         let (visit, request) = envelopes::open(request).await;
+        if let Some(poll) = visit.as_ref().filter(|it| it.is_long_poll()) {
+            self.state.lock().coverage.skipped(poll);
+        }
         let rules = self.sides.old.record.rules.load_full();
         let visit = visit
             .filter(|it| it.first.is_last && !is_excepted(&rules.once, it.path()) && !self.is_long_poll(it));

@@ -22,7 +22,7 @@ async fn callers_who_give_up_are_an_alarm_until_they_get_replies_again() {
         let owner = async {
             folder.site.write("slow", "");
             up.out.says("callers give up after").await;
-            folder.fails("status", 1, "app loses").await;
+            folder.fails("status", 1, "the last one at GET /search").await;
 
             fs::remove_file(folder.site.path("slow")).unwrap();
             folder.shows("status", "all well").await;
@@ -176,14 +176,15 @@ async fn each_program_gets_its_whole_grace_at_a_shutdown() {
 }
 
 #[tokio::test]
-async fn a_deploy_names_the_page_that_it_has_skipped() {
+async fn a_deploy_names_the_routes_that_it_has_skipped() {
     with_folder(async |folder| {
         folder.write(&folder.web_ward("app", ""));
         let (_up, web) = folder.up_web("", 1).await;
         web.ok("GET /shop").await;
         web.ok("GET /save?2.1").await;
-        let report = folder.ok("deploy app -y --expect-change *:@latency").await;
-        assert!(report.contains("as long as a long poll: GET /save."), "{report}");
+        let poll = async || _ = web.ask("GET /shop?timeout=1").await;
+        let report = with_visitor(poll, folder.ok("deploy app -y --expect-change *:@latency")).await;
+        assert!(report.contains("those of long polls: GET /save, GET /shop."), "{report}");
     })
     .await;
 }
