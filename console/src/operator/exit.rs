@@ -85,6 +85,11 @@ impl Failure {
         self.message.contains(wardkeep_tls::HANDSHAKE_FAILED)
     }
 
+    /// Whether the supervisor has ended, or is about to. In an upgrade, another one follows at its port.
+    pub fn is_end_of_supervisor(&self) -> bool {
+        self.exit == Exit::Unreachable && !self.is_handshake() || self.code == "SHUTTING_DOWN"
+    }
+
     /// A failure that this program found itself.
     pub fn new(exit: Exit, message: impl Into<String>) -> Self {
         Self {

@@ -180,8 +180,7 @@ impl Session {
         F: Future<Output = Result<T, Failure>>,
     {
         let began = Instant::now();
-        let has_ended =
-            |it: &Failure| it.exit == Exit::Unreachable && !it.is_handshake() || it.code == "SHUTTING_DOWN";
+        let has_ended = Failure::is_end_of_supervisor;
         let mut result = Box::pin(read()).await;
         if result.as_ref().is_err_and(has_ended) && began.elapsed() < ENDS_WITHIN {
             result = Box::pin(read()).await;

@@ -2,6 +2,7 @@
 
 use prost_reflect::{DynamicMessage, MethodDescriptor};
 use serde_json::json;
+use tokio::time::{Duration, Instant, sleep};
 use wardkeep_console::operator::{
     exit::{Exit, Failure},
     session::Session,
@@ -18,6 +19,9 @@ use crate::cli::{
     method::{find, in_directory, split},
     protobuf::types::Types,
 };
+
+/// A supervisor that hands over may still answer for a moment.
+const UPGRADE_PAUSE: Duration = Duration::from_millis(200);
 
 pub(super) async fn run(session: &Session, client: Client, args: &JobAddArgs) -> Result<Exit, Failure> {
     let (service, name) = split(&args.method)?;
@@ -46,6 +50,21 @@ pub(super) async fn run(session: &Session, client: Client, args: &JobAddArgs) ->
     }
     let request = types.request(&method, &request(session, &args.json).await?).await?;
     add_one(session, client, args, job_of(args, id, &method, &request), Some(&method)).await
+}
+
+/// Waits on if `up` is upgraded meanwhile.
+async fn until_ended(session: &Session, client: &Client, id: &str) -> Result<v1::JobRecord, Failure> {
+    let deadline = Instant::now() + session.timeout;
+    loop {
+        let failure = match get(session, client.clone(), id, true).await {
+            Err(failure) if failure.is_end_of_supervisor() && Instant::now() < deadline => failure,
+            other => return other,
+        };
+        sleep(UPGRADE_PAUSE).await;
+        if session.through_upgrade(|| get(session, client.clone(), id, false)).await.is_err() {
+            return Err(failure);
+        }
+    }
 }
 
 /// Adds one job, and waits for its end if the user wants that.
@@ -86,7 +105,7 @@ async fn add_one(
         return session.out.result(&document, [&id], &format!("{id}\n"));
     }
     session.out.progress(&format!("(waiting for job {id}; it goes on if you stop waiting)"));
-    match get(session, client.clone(), &id, true).await {
+    match until_ended(session, &client, &id).await {
         Ok(ended) => show::one(session, ended).await,
         Err(failure) => {
             // Its state says more than that nobody has answered in time.

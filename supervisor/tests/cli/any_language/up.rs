@@ -352,7 +352,12 @@ async fn commands_wait_for_an_upgrade() {
             }
             is_over.set(true);
         };
-        tokio::join!(upgrades, repeat("job add test.Work/Once {}"), repeat("call test.Work/Do {}"));
+        tokio::join!(
+            upgrades,
+            repeat("job add test.Work/Once {}"),
+            repeat("job add test.Work/Once {} --in 2s --wait"),
+            repeat("call test.Work/Do {}")
+        );
     })
     .await;
 }
