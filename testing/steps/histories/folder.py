@@ -55,7 +55,8 @@ class Folder:
         self.unit = threading.RLock()
         self.editor = threading.RLock()
         self.env = {name: os.environ[name] for name in ("PATH", "WARDKEEP_CI_RUN") if name in os.environ}
-        self.env |= {"HOME": str(home), "PWD": str(self.cwd), "WARDKEEP_TLS_DIR": str(self.root / "tls")}
+        self.env |= {"HOME": str(home), "TMPDIR": str(home)}
+        self.env |= {"PWD": str(self.cwd), "WARDKEEP_TLS_DIR": str(self.root / "tls")}
 
         (self.root / "logs").mkdir(parents=True)
         shutil.copy(HERE / "shop.proto", self.root)

@@ -27,7 +27,7 @@ import plan
 
 # `sh` is process 1 in there, and collects orphans. When it ends, the kernel ends all that is left.
 ISOLATED = ["unshare", "--map-root-user", "--net", "--pid", "--fork", "--mount-proc", "--kill-child"]
-ISOLATED += ["sh", "-c", 'ip link set lo up && "$@"; exit $?', "sh"]
+ISOLATED += ["sh", "-c", 'ip link set lo up && mount -t tmpfs none /dev/shm && "$@"; exit $?', "sh"]
 HISTORY_SECONDS = 1800
 # A start takes much CPU, so histories begin one after the other.
 START_SECONDS = 2
