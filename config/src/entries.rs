@@ -371,7 +371,7 @@ mod tests {
         assert_eq!(
             listed,
             [
-                "labels.a  -> b (restart the node: wardkeep node restart)",
+                "labels.a not set -> b (restart the node: wardkeep node restart)",
                 "name the machine's -> n (restart the node: wardkeep node restart)"
             ]
         );

@@ -130,7 +130,10 @@ pub fn sentence(change: &ConfigChange) -> String {
     } else {
         let of = if noun.is_empty() { String::new() } else { format!("{noun} {name}: ") };
         let how = match change.action() {
-            _ if !(before.is_empty() && after.is_empty()) => format!("{before} -> {after}"),
+            _ if !(before.is_empty() && after.is_empty()) => {
+                let [before, after] = [before, after].map(|it| if it.is_empty() { "not set" } else { it });
+                format!("{before} -> {after}")
+            }
             ConfigAction::Added => "is new".to_owned(),
             ConfigAction::Removed => "is gone".to_owned(),
             ConfigAction::Changed | ConfigAction::Unspecified => "has changed".to_owned(),
@@ -214,7 +217,7 @@ mod tests {
                 "ward a: command [\"x\"] -> [\"y\"] (restarts)",
                 "ward a: grace 5s -> 10s",
                 "+ ward new",
-                "group g: intensity  -> 3",
+                "group g: intensity not set -> 3",
                 "- ward older",
                 "- ward old",
             ]
