@@ -217,6 +217,9 @@ mod tests {
     const PAGE: &str = "page";
     const POLL: &str = "updates";
 
+    /// Its path, and how it has ended.
+    type Request = (&'static str, Ending);
+
     /// Ten requests a second.
     #[derive(Default)]
     struct Site {
@@ -226,7 +229,7 @@ mod tests {
 
     impl Site {
         /// `request` gets a random number from 0 to 1. Returns the share of requests that is reported as lost.
-        fn play(&mut self, seconds: u32, request: impl Fn(f64) -> (&'static str, Ending)) -> f64 {
+        fn play(&mut self, seconds: u32, request: impl Fn(f64) -> Request) -> f64 {
             let mut dice = fastrand::Rng::with_seed(0);
             for _ in 0..seconds * 10 {
                 self.now += Duration::from_millis(100);
@@ -305,7 +308,7 @@ mod tests {
 
     #[test]
     fn visitors_who_leave_long_polls_lose_nothing() {
-        let sites: [fn(f64) -> (&'static str, Ending); 5] = [
+        let sites: [fn(f64) -> Request; 5] = [
             |dice| (POLL, left(1.0 + dice * 20.0)),
             |_| (POLL, left(30.0)),
             |dice| if dice < 0.1 { (PAGE, answered(0.01)) } else { (POLL, left(10.0)) },

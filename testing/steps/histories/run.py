@@ -96,7 +96,7 @@ def shrink(args, threads):
     numbers = args.only or [step.number for step in plan.generate(args.seed)[1]]
     best = play(args, args.seed, numbers)
     if not best["new"]:
-        return best
+        sys.exit(f"Seed {args.seed} has kept its promises this time, so its fault depends on timing. Try again.")
     what = best["new"][0]["what"]
 
     parts = 2
