@@ -120,7 +120,8 @@ class Promises:
             if SHED.match(it.detail) and overlaps(self.database_slow, it.began, it.ended):
                 continue
             has_failed_slowly = it.detail.startswith(("500", "INTERNAL")) and it.ended - it.began > SLOW_SECONDS
-            if it.project == "shop" and not self.may_fail(it.kind == "read" and not has_failed_slowly, it.began, it.ended):
+            is_retried = it.kind == "read" and not has_failed_slowly
+            if it.project == "shop" and not self.may_fail(is_retried, it.began, it.ended):
                 yield f"a {it.kind} fails", it.ended, f"after {it.ended - it.began:.1f} s, {it.outcome}: {it.detail}"
 
     def sessions_stay(self):
