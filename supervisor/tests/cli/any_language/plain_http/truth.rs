@@ -22,6 +22,7 @@ async fn callers_who_give_up_are_an_alarm_until_they_get_replies_again() {
         let owner = async {
             folder.site.write("slow", "");
             up.out.says("callers give up after").await;
+            folder.fails("status", 1, "app loses").await;
             folder.fails("status", 1, "the last one at GET /search").await;
 
             fs::remove_file(folder.site.path("slow")).unwrap();
