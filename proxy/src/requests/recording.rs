@@ -68,10 +68,11 @@ impl Records {
         let is_trusted = |peer| self.trusted_proxies.iter().any(|it| it.contains(&peer));
         let text = |name| find_header(request.headers(), &name)?.to_str().ok();
 
+        let is_page = matches!(target, Target::Http { .. }) && is_navigation(request.headers());
         let mut record = Record::new(target);
         record.has_rights_of_proxy =
             self.own_node.is_none() && request.extensions().get::<Caller>().is_none();
-        record.is_page = is_navigation(request.headers());
+        record.is_page = is_page;
         if let Some(id) = text(TRACEPARENT).and_then(|text| text.get(3..35)) {
             id.clone_into(&mut record.trace_id);
         }

@@ -56,7 +56,8 @@ pub(super) async fn run(session: &Session, client: Client, args: &JobAddArgs) ->
 async fn until_ended(session: &Session, client: &Client, id: &str) -> Result<v1::JobRecord, Failure> {
     let deadline = Instant::now() + session.timeout;
     loop {
-        let failure = match get(session, client.clone(), id, true).await {
+        let rest = Session { timeout: deadline.saturating_duration_since(Instant::now()), ..session.clone() };
+        let failure = match get(&rest, client.clone(), id, true).await {
             Err(failure) if failure.is_end_of_supervisor() && Instant::now() < deadline => failure,
             other => return other,
         };
