@@ -177,6 +177,8 @@ struct Method {
     recent: [Recent; 2],
     /// Of its answers, in seconds. 0: there was none.
     median: f64,
+    /// How long its latest answer took.
+    latest_answer: Option<Duration>,
 }
 
 #[derive(Debug)]
@@ -249,6 +251,21 @@ impl<K: Clone + Ord> Siblings<K> {
     pub fn called(&mut self, now: Time, member: &K, method: &str, calls: u64, failures: u64) {
         let count = Count { bad: failures.min(calls) as f64, calls: calls as f64 };
         self.add(now..now, member, method, Symptom::Failures, count);
+    }
+
+    /// Notes how long a member took for an answer, whether or not that says something about its speed.
+    pub fn answered(&mut self, now: Time, member: &K, method: &str, took: Duration) {
+        if let Some(method) = self.method(now, member, method) {
+            method.latest_answer = Some(took);
+        }
+    }
+
+    /// Whether the latest answer of each sibling took longer than this. Then they would have missed such a deadline,
+    /// too, and have only had more patient callers.
+    pub fn others_need_longer(&self, member: &K, method: &str, time: Duration) -> bool {
+        let others = self.members.iter().filter(|(other, _)| *other != member);
+        let quickest = others.filter_map(|(_, other)| other.methods.get(method)?.latest_answer).min();
+        quickest.is_some_and(|took| took > time)
     }
 
     /// Whether a call that has taken this long counts against its member.

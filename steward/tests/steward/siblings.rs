@@ -263,3 +263,19 @@ fn slow_calls_convict_only_if_they_have_begun_after_the_suspicion() {
     let of_old_polls = standing_after_slow_calls(|second| Duration::from_secs(second - 55));
     assert!(matches!(of_old_polls, Standing::Suspected(_)), "{of_old_polls:?}");
 }
+
+#[test]
+fn a_deadline_is_too_short_only_while_each_sibling_needs_longer() {
+    let (deadline, slow, quick) = (Duration::from_secs(1), Duration::from_secs(5), Duration::from_millis(10));
+    let mut siblings = Siblings::default();
+    siblings.answered(Duration::ZERO, &0, "/s/Get", quick);
+    assert!(!siblings.others_need_longer(&0, "/s/Get", deadline), "nothing is known of them");
+
+    siblings.answered(Duration::ZERO, &1, "/s/Get", slow);
+    siblings.answered(Duration::ZERO, &2, "/s/Get", slow);
+    assert!(siblings.others_need_longer(&0, "/s/Get", deadline));
+    assert!(!siblings.others_need_longer(&0, "/s/List", deadline));
+
+    siblings.answered(Duration::ZERO, &2, "/s/Get", quick);
+    assert!(!siblings.others_need_longer(&0, "/s/Get", deadline));
+}

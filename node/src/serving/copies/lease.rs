@@ -108,6 +108,7 @@ impl Lease {
         let says_something = |it: &Outcome| !streams || matches!(it, Outcome::Answered | Outcome::Failed);
         let Some(outcome) = outcome(worked).filter(says_something) else { return };
         let took = answered.unwrap_or(worked);
+        let is_late = matches!(outcome, Outcome::Late(_));
         let outcome = self.worker.state().results.add(outcome, took);
         if let (Outcome::Answered, Some((request, 2..))) = (outcome, request) {
             self.copies.mark_overtaken(request, took);
@@ -120,6 +121,12 @@ impl Lease {
             && self.worker.state().calls.get(&self.key).is_some_and(|call| call.is_overtaken);
         let now = self.copies.now();
         let mut siblings = self.copies.siblings.lock();
+        if outcome == Outcome::Answered {
+            siblings.answered(now, &number, &method, took);
+        }
+        if is_late && outcome == Outcome::Failed && siblings.others_need_longer(&number, &method, took) {
+            return;
+        }
         let is_slow = is_timed && (is_overtaken || siblings.is_slow(&method, took));
         let is_bad = outcome == Outcome::Failed || is_slow;
         if is_bad && !self.worker.state().bad_sessions.counts(session) {
