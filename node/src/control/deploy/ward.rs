@@ -70,7 +70,11 @@ impl ControlLoop {
                     None => self.prepare(part, None, None)?,
                 }
             }
-            Stage::Start => self.continue_start(part)?,
+            Stage::Start => {
+                // The stage before may have replaced copies. Its progress is not that of the candidate.
+                part.progress = None;
+                self.continue_start(part)?;
+            }
             stage @ (Stage::Shadow | Stage::Canary) => {
                 let mode = if stage == Stage::Shadow { Mode::Shadow } else { Mode::Canary };
                 if let Some(pool) = self.hosted(&name)?.pool().filter(|_| mode == Mode::Canary) {

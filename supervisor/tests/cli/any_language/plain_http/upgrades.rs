@@ -2,7 +2,10 @@
 
 use std::os::unix::fs::{PermissionsExt as _, symlink};
 
-use nix::sys::signal::Signal;
+use nix::{
+    sys::signal::{Signal, kill},
+    unistd::Pid,
+};
 
 use super::{healing::under_load, *};
 
@@ -328,6 +331,38 @@ async fn a_rejected_release_does_not_start_when_up_itself_runs_behind_the_link()
         let mut list = folder.command("ward ls");
         let listed = list.current_dir(path("r2")).env("PWD", path("current")).output().await.unwrap();
         assert!(listed.status.success(), "{listed:?}");
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_deploy_waits_for_its_migration_also_if_it_had_to_replace_a_copy_first() {
+    with_folder(async |folder| {
+        let path = |name: &str| folder.site.path(name);
+        let migration = "release_command = ['sh', '-c', 'sleep 3; exit 3']";
+        folder
+            .write(&folder.web_ward("app", &format!("dir = '{}'\ncopies = 2\n{migration}", path("current"))));
+        for release in ["r1", "r2"] {
+            fs::create_dir(path(release)).unwrap();
+            folder
+                .site
+                .write(&format!("{release}/web.py"), &format!("{}# {release}", include_str!("web.py")));
+        }
+        symlink("r1", path("current")).unwrap();
+        let (_up, web) = folder.up_web("", 2).await;
+        let mut seen = std::collections::BTreeSet::new();
+        while seen.len() < 2 {
+            seen.insert(web.ok("GET /pid").await);
+        }
+
+        fs::remove_file(path("current")).unwrap();
+        symlink("r2", path("current")).unwrap();
+        kill(Pid::from_raw(seen.first().unwrap().parse().unwrap()), Signal::SIGKILL).unwrap();
+        while seen.len() < 3 {
+            seen.insert(web.ok("GET /pid").await);
+        }
+
+        folder.fails("deploy app -y --allow-unproven --within 1s", 1, "release_command: sh").await;
     })
     .await;
 }
