@@ -196,10 +196,11 @@ class Asked:
     def apply(self):
         self["copies"] = self["file copies"]
         self["log"] = self["file log"]
+        read_before = self["secret"]
         self["secret"] = self["file secret"]
         for ward in self.project.wards():
             # A new release alone may count as a change, or not.
-            may_stay = self[f"{ward} secret"] & self["file secret"]
+            may_stay = (self[f"{ward} secret"] | read_before) & self["file secret"]
             before = self[f"{ward} release"]
             self.take_files(ward)
             if may_stay:
@@ -252,6 +253,10 @@ class Asked:
         asked = self.copy()
         for ward in filter(self.may_be_flawed, self.project.wards()):
             asked.may_take_files(ward)
+        if self.may_be_flawed("web") and None in self["deployed"]:
+            # No copy of it may ever have been ready, so it has no release to keep.
+            asked["web release"] |= self["file release"]
+            asked["web secret"] |= self["file secret"]
         if True in self["still restarting"]:
             restarted = asked.copy()
             restarted.take_files("web")
@@ -322,7 +327,8 @@ def narrowed(asked, seen):
     if asked["web release"] == asked["file release"] and not asked.may_be_flawed("web"):
         asked["still restarting"] = {False}
     if seen["web"] and not asked.may_be_flawed("web") and asked["still restarting"] == {False}:
-        asked["copies"] = {len(seen["web"])}
+        count = len(seen["web"])
+        asked["copies"] = {count} if count in asked["copies"] else asked["copies"] | {count}
     return asked
 
 

@@ -120,7 +120,8 @@ class Promises:
             if SHED.match(it.detail) and overlaps(self.database_slow, it.began, it.ended):
                 continue
             has_failed_slowly = it.detail.startswith(("500", "INTERNAL")) and it.ended - it.began > SLOW_SECONDS
-            is_retried = it.kind == "read" and not has_failed_slowly
+            have_retries_failed = overlaps(self.database_slow, it.began - AFTERMATH_SECONDS, it.ended)
+            is_retried = it.kind == "read" and not has_failed_slowly and not have_retries_failed
             if it.project == "shop" and not self.may_fail(is_retried, it.began, it.ended):
                 yield f"a {it.kind} fails", it.ended, f"after {it.ended - it.began:.1f} s, {it.outcome}: {it.detail}"
 
@@ -199,7 +200,11 @@ class Promises:
                 yield f"{fact} is not as asked", played.settled, detail
 
     def age_of_service(self, played):
-        return "before the first deploy" if played.before["deployed"] == {None} else "after a deploy"
+        earlier = [it for before in self.rounds if before.began < played.began for it in before.done]
+        results = [it.result for it in earlier if it.step.kind == "deploy" and it.result]
+        was_judged = any(it.exit in (0, 1, 8) and "cannot go on" not in it.text for it in results)
+        is_deployed = was_judged and played.before["deployed"] != {None}
+        return "after a deploy" if is_deployed else "before the first deploy"
 
     def workers_are_a_limit(self):
         # An old and a new process of wardkeep both send requests, and a program goes on with what its caller has left.
