@@ -54,6 +54,8 @@ services:
       <<: *telemetry
       WARDKEEP_SUPERVISOR: https://supervisor:7400
       WARDKEEP_TOKEN_FILE: /join/token
+      # For what it needs to start without the supervisor.
+      XDG_STATE_HOME: /data/state
     volumes: ["join:/join:ro"]
     depends_on: {build-code-search: *done, tls-init: *done}
     restart: unless-stopped

@@ -13,6 +13,7 @@ use wardkeep_proto::{
     sync::Mutex,
     text::clean,
     tls::{ClientTls, Connector, Tls, boxed},
+    v1,
 };
 
 use crate::{
@@ -39,6 +40,8 @@ use crate::{
 pub struct ReplicatedBuilder {
     members: Vec<(Member, Option<AnyChannel>)>,
     directory: Option<(String, String)>,
+    stored_directory: v1::DirectoryView,
+    is_joined_entrance: bool,
     dial: Option<Connector>,
     tls: Option<Arc<dyn Tls>>,
     member_tls: Option<Arc<dyn ClientTls>>,
@@ -159,10 +162,24 @@ impl ReplicatedBuilder {
     /// supervisors that share a store, separate their addresses with commas. The supervisor also gets the errors
     /// that the channel makes itself, so that `wardkeep error show` finds them.
     ///
-    /// If the directory cannot be reached, the last view stays in use. Calls made before the first view wait
-    /// for it, for at most the [connect timeout](Self::connect_timeout).
+    /// If the directory cannot be reached, or does not hear a node, the channel asks the nodes themselves. Calls made
+    /// before the first view wait for it, for at most the [connect timeout](Self::connect_timeout).
     pub fn directory(mut self, uri: &str, service: &str) -> Self {
         self.directory = Some((uri.to_owned(), service.to_owned()));
+        self
+    }
+
+    /// Begins with what an earlier process has [stored](Replicated::directory_to_store).
+    #[doc(hidden)]
+    pub fn stored_directory(mut self, stored: v1::DirectoryView) -> Self {
+        self.stored_directory = stored;
+        self
+    }
+
+    /// For the entrance of a machine that has joined: leaves out the nodes that would not know its callers for strangers.
+    #[doc(hidden)]
+    pub fn joined_entrance(mut self) -> Self {
+        self.is_joined_entrance = true;
         self
     }
 
@@ -355,6 +372,8 @@ impl ReplicatedBuilder {
             };
         };
         let supervisors = Supervisors::parse(&uri)?;
+        let stored = std::mem::take(&mut self.stored_directory);
+        let is_joined_entrance = self.is_joined_entrance;
         let reports = Arc::new(ErrorReports::default());
         let replicated =
             Replicated { errors: Some((reports.clone(), reports.clone().recorder())), ..self.assemble() };
@@ -383,6 +402,8 @@ impl ReplicatedBuilder {
             uri,
             service,
             roster: replicated.roster.clone(),
+            stored,
+            is_joined_entrance,
         };
         if !tasks.run(follower.follow()) {
             return Err(ConfigError::NoRuntime.into());

@@ -105,6 +105,12 @@ impl Replicated {
         self.roster.has_left_directory.cancel();
     }
 
+    /// What a later process needs to find the nodes without the directory. It is empty until they are known.
+    #[doc(hidden)]
+    pub fn directory_to_store(&self) -> watch::Receiver<v1::DirectoryView> {
+        self.roster.to_store.subscribe()
+    }
+
     /// Whether the directory has answered, and names have been looked up.
     #[doc(hidden)]
     pub fn knows_members(&self) -> bool {

@@ -25,7 +25,7 @@ pub use crate::file::Given;
 use crate::{
     file::{
         self, ConcurrencyValue, ConcurrencyWord, GoodExit, GroupEntry, HistoryEntry, LaunchEntry, MAX_OUTPUT,
-        MIN_HISTORY_BYTES, MIN_MEMORY_WINDOW, NodeFile, OutputEntry, RateEntry, ServiceEntry, StopTo,
+        MIN_HISTORY_BYTES, MIN_MEMORY_WINDOW, NodeFile, OutputEntry, Place, RateEntry, ServiceEntry, StopTo,
         SupervisorFile, TenantEntry, WardEntry,
     },
     launch::{COMMAND_TIMEOUT, Launch, LaunchKind, SOCKET, check_shared},
@@ -493,6 +493,9 @@ impl WardEntry {
         ward = with(ward, self.start_timeout, ProcessWard::start_timeout);
         ward = with(ward, self.grace, ProcessWard::grace);
         ward = ward.after(&self.after).safe(&self.safe).idempotent(&self.idempotent);
+        if self.place == Place::HereAfterOthers {
+            ward = ward.waits_without_limit();
+        }
         ward = ward.once(&self.once).hosts(&self.hosts).sticky(self.sticky);
         ward = ward.deploy_rules(self.deploy_rules().map_err(|what| format!("ward {}: {what}", self.name))?);
         ward = with(ward, self.quarantine_retry, ProcessWard::quarantine_retry);
@@ -670,14 +673,18 @@ impl NodeFile {
     /// Fails with what is wrong, and where.
     pub fn configuration(&self, given: Given<'_>) -> Result<NodeConfig, Invalid> {
         self.check_own(given)?;
-        let config = NodeConfig {
-            groups: groups(&self.group)?,
-            wards: convert(("ward", "wards"), &self.ward, |entry| &entry.name, WardEntry::ward)?,
-            entries: self.entries(given)?,
+        let groups = groups(&self.group)?;
+        let if_here = |entry: &WardEntry| {
+            entry.check_nodes()?;
+            (entry.place != Place::Elsewhere).then(|| entry.ward()).transpose()
         };
+        let wards = convert(("ward", "wards"), &self.ward, |entry| &entry.name, if_here)?;
+        let (positions, wards): (Vec<usize>, _) =
+            (0..).zip(wards).filter_map(|(position, ward)| Some((position, ward?))).unzip();
+        let config = NodeConfig { groups, wards, entries: self.entries(given)? };
         config
             .check_order()
-            .map_err(|error| Invalid { entry: Some(("ward", error.ward)), what: error.what })?;
+            .map_err(|error| Invalid { entry: Some(("ward", positions[error.ward])), what: error.what })?;
         Ok(config)
     }
 }

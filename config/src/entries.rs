@@ -52,7 +52,7 @@ pub const ON_CHANGE: [(&str, ConfigEffect, &[&str]); 27] = [
     ("ward", Restarts, &["success_exit_status", "serve", "recycle", "stall_timeout"]),
     ("ward", Restarts, &["user", "proxy"]),
     ("ward", Refused, &["dedupe", "allow", "allow_method"]),
-    ("ward", Live, &["copies", "output", "group", "restart", "manual_start", "significant"]),
+    ("ward", Live, &["copies", "output", "group", "restart", "manual_start", "significant", "nodes"]),
     ("ward", Live, &["after", "quarantine_retry", "max_failure_rate", "replace_failing", "replace_frozen"]),
     ("ward", Live, &["safe", "idempotent", "once", "hosts", "sticky"]),
     ("ward", Live, &["accept_changes", "keep_old_assets", "release_command", "release_timeout"]),
@@ -247,7 +247,7 @@ impl NodeFile {
         });
         let own = Entry::new("", "").notes("", "restart the node: wardkeep node restart", "");
         let own = with_keys(own, "node", &values(self)?, &unset).overriding(given);
-        let entries = self.group.iter().map(group).chain(self.ward.iter().map(ward));
+        let entries = self.group.iter().map(group).chain(self.wards_here().map(ward));
         std::iter::once(Ok(own)).chain(entries).collect()
     }
 }

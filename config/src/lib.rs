@@ -12,6 +12,7 @@ pub mod file;
 pub mod input;
 mod interpolate;
 pub mod launch;
+mod placement;
 mod program;
 pub mod protobuf;
 pub mod proxy;
@@ -32,6 +33,7 @@ use toml::{
     de::{DeTable, DeValue},
 };
 use wardkeep_node::NodeConfig;
+use wardkeep_proto::machine_name;
 use wardkeep_report::format::capital_m;
 use wardkeep_server::log_queue;
 
@@ -57,14 +59,30 @@ pub fn node(path: &Path, given: Given<'_>) -> Result<(NodeFile, NodeConfig), Str
 
 /// The same for a file whose text has been read already.
 pub fn node_in(path: &Path, text: &str, given: Given<'_>) -> Result<(NodeFile, NodeConfig), String> {
-    let parse = |text: &str| interpolate::node_file(text, &|name| std::env::var(name).ok());
+    node_named(path, text, given, &|file| {
+        file.name.as_deref().unwrap_or("{hostname}").replace("{hostname}", machine_name())
+    })
+}
+
+/// The same for a node whose name may come from elsewhere. The name decides which wards it runs.
+pub fn node_named(
+    path: &Path,
+    text: &str,
+    given: Given<'_>,
+    name: &dyn Fn(&NodeFile) -> String,
+) -> Result<(NodeFile, NodeConfig), String> {
+    let parse = |text: &str| {
+        let mut file = interpolate::node_file(text, &|name| std::env::var(name).ok())?;
+        file.place_on(&name(&file));
+        Ok(file)
+    };
     let (file, configuration) = load(path, text, parse, |file: &NodeFile| file.configuration(given))?;
     warn_of_env_files(&file)?;
     Ok((file, configuration))
 }
 
 fn warn_of_env_files(file: &NodeFile) -> Result<(), String> {
-    for ward in &file.ward {
+    for ward in file.wards_here() {
         for warning in ward.program()?.env_file_warnings() {
             warn(&format!("ward {}: env_file: {warning}", ward.name));
         }

@@ -132,6 +132,9 @@ pub struct ProxyFile {
     /// For `up`: the HTTP wards of its own file that its entrance serves.
     #[serde(skip)]
     pub own_http_wards: Vec<String>,
+    /// Where it keeps the directory, for a start without the supervisor.
+    #[serde(skip)]
+    pub directory_file: Option<PathBuf>,
     /// It also listens on the ports of compose services, which may speak HTTP.
     #[serde(skip)]
     pub(crate) has_labelled_ports: bool,

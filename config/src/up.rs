@@ -8,7 +8,12 @@ use toml::{
     de::{DeTable, Deserializer, ValueDeserializer},
 };
 use wardkeep_node::NodeConfig;
-use wardkeep_proto::{patterns::ANY_SERVICE, v1::ConfigEffect};
+use wardkeep_proto::{
+    machine_name,
+    patterns::ANY_SERVICE,
+    protocol::http,
+    v1::{self, ConfigEffect},
+};
 use wardkeep_server::config_diff::{Entry, PROXY};
 
 use crate::{
@@ -23,6 +28,33 @@ use crate::{
 
 /// Its name in the folder of a project.
 pub const FILE: &str = "wardkeep.toml";
+
+/// The node of the first machine. Not the name of the machine: that changes with each container, and is the default of the next node.
+const FIRST_NODE: &str = "main";
+
+/// What a `wardkeep up` is in its fleet.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum Machine {
+    /// It has no TLS, so there are no others.
+    #[default]
+    Alone,
+    /// Others can join it.
+    First,
+    /// With the name of its node.
+    Joined(String),
+}
+
+impl Machine {
+    /// The name of its node. `name` in the file is that of the first machine.
+    pub fn node(&self, file: &NodeFile) -> String {
+        match self {
+            Self::Alone | Self::First => {
+                file.name.as_deref().unwrap_or(FIRST_NODE).replace("{hostname}", machine_name())
+            }
+            Self::Joined(name) => name.clone(),
+        }
+    }
+}
 
 /// Where the settings come from. `config apply` and `deploy` read them again.
 #[derive(Clone, Debug, Default)]
@@ -55,6 +87,11 @@ impl Source {
     /// # Errors
     /// Fails with one line: the file, the line number if there is one, and what is wrong.
     pub fn read(&self) -> Result<Settings, String> {
+        self.read_for(&Machine::Alone)
+    }
+
+    /// The same for one of several machines.
+    pub fn read_for(&self, machine: &Machine) -> Result<Settings, String> {
         let text = self.file.as_deref().map(input::file).transpose()?.unwrap_or_default();
         // Relative paths would still lead to the old folder, so the new file cannot be applied.
         if let Some((file, named)) = self.file.as_ref().zip(self.named_file.as_ref())
@@ -67,11 +104,16 @@ impl Source {
                 file.display()
             ));
         }
-        self.parse(&text, &text)
+        self.parse_for(machine, &text, &text)
     }
 
     /// `[proxy]` comes from `proxy_text`. That is an earlier text of the file if a change to that table has failed.
     pub fn parse(&self, text: &str, proxy_text: &str) -> Result<Settings, String> {
+        self.parse_for(&Machine::Alone, text, proxy_text)
+    }
+
+    /// The same for one of several machines.
+    pub fn parse_for(&self, machine: &Machine, text: &str, proxy_text: &str) -> Result<Settings, String> {
         let path = self.file.as_deref().unwrap_or(Path::new(FILE));
         let at_line = |wrong: String| format!("{}:{wrong}", path.display());
         let parse = |text| DeTable::parse(text).map_err(|error| at_line(explain(text, &error)));
@@ -99,6 +141,7 @@ impl Source {
             }
             proxy.has_labelled_ports = true;
         }
+        node.place_on(&machine.node(&node));
         let of_node = node.configuration(&self.given).map_err(|wrong| match self.ward {
             Some(_) if wrong.entry.is_some_and(|(kind, _)| kind == "ward") => wrong.to_string(),
             _ => located(path, text, None, &wrong),
@@ -113,6 +156,8 @@ impl Source {
             entry.key(format!("proxy.{key}"), ConfigEffect::Live, value.to_string())
         };
         of_supervisor.entries.push(proxy_keys.iter().fold(entry, with_key).overriding(&self.given));
+        let may_have_others = *machine != Machine::Alone || supervisor.store_secret_file.is_some();
+        add_rules_of_fleet(&mut of_supervisor, may_have_others, &node, &proxy);
         warn_of_values(path, text);
         warn_of_env_files(&node)?;
         Ok(Settings { node: (node, of_node), supervisor: (supervisor, of_supervisor), proxy })
@@ -152,6 +197,35 @@ impl Source {
         }
         file.shown.as_deref_mut().map_or(Ok(()), |shown| self.add_flags(shown, services))
     }
+}
+
+/// Tells the supervisor where wards are to run, and what the entrances of other machines may serve.
+fn add_rules_of_fleet(
+    config: &mut SupervisorConfig,
+    may_have_others: bool,
+    node: &NodeFile,
+    proxy: &ProxyFile,
+) {
+    let mut entry = Entry::new("", "fleet");
+    config.limits.placements = node.placements();
+    for v1::Placement { ward, nodes } in &config.limits.placements {
+        entry = entry.key(format!("nodes of {ward}"), ConfigEffect::Live, nodes.join(", "));
+    }
+    if may_have_others {
+        let is_http_ward = |name: &&String| proxy.own_http_wards.contains(name);
+        let of_grpc = proxy.services.iter().filter(|name| !proxy.is_http() && !is_http_ward(name)).cloned();
+        let of_http = if proxy.is_http() && !proxy.services.is_empty() {
+            &proxy.services
+        } else {
+            &proxy.own_http_wards
+        };
+        let names = of_http.iter().map(|ward| http::service(ward)).chain(of_grpc).collect();
+        let all_grpc = !proxy.is_http() && proxy.services.is_empty();
+        config.limits.public_services = Some(v1::PublicServices { names, all_grpc });
+        // `[proxy]` has an entry of its own, but a ward can become public by its `hosts`.
+        entry = entry.key("public HTTP wards", ConfigEffect::Live, format!("[{}]", of_http.join(", ")));
+    }
+    config.entries.push(entry);
 }
 
 /// Chooses the HTTP wards that the entrance serves: those in `services`, or else those with `hosts`, or else the only one.

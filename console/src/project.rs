@@ -36,6 +36,12 @@ const WEB: &str = "web";
 /// Has a file for each link to that web UI that has not been used yet.
 const LINKS: &str = "links";
 
+/// Has the certificate of the node of a machine that has joined the fleet of another one.
+const JOINED: &str = "joined";
+
+/// Has the certificate of the supervisor of such a machine, if that stands by.
+const STANDBY: &str = "standby";
+
 /// Other commands lock the file for a moment to see whether it is free.
 const LOCK_TRIES: usize = 10;
 const LOCK_PAUSE: Duration = Duration::from_millis(20);
@@ -120,6 +126,14 @@ impl Project {
         fs::read_link(link).unwrap_or_else(|_| file.to_owned())
     }
 
+    pub fn joined_dir(&self) -> PathBuf {
+        self.path(JOINED)
+    }
+
+    pub fn standby_dir(&self) -> PathBuf {
+        self.path(STANDBY)
+    }
+
     pub fn links(&self) -> PathBuf {
         self.path(LINKS)
     }
@@ -178,8 +192,24 @@ pub enum Found {
     NeverUp(PathBuf),
 }
 
+/// Like [`Project::joined_dir`], for a project that need not be open.
+pub fn joined_dir(folder: &Path) -> PathBuf {
+    links::remembered(folder).unwrap_or_else(|| folder.join(FOLDER)).join(JOINED)
+}
+
+/// The folder with the certificate of the project that is up here, if its machine has joined the fleet of another one.
+pub(crate) fn own_certificate() -> Option<PathBuf> {
+    let (Found::Up(_), Some(data)) = find_with_data()? else { return None };
+    [STANDBY, JOINED].map(|name| data.join(name)).into_iter().find(|dir| wardkeep_tls::has_certificate(dir))
+}
+
 /// The project of the current folder, or of the nearest one above it.
 pub fn find() -> Option<Found> {
+    Some(find_with_data()?.0)
+}
+
+/// Also returns the data of a project that is up.
+fn find_with_data() -> Option<(Found, Option<PathBuf>)> {
     let named = current_dir()?;
     let real = env::current_dir().ok()?;
     for folder in real.ancestors() {
@@ -187,24 +217,26 @@ pub fn find() -> Option<Found> {
             named.ancestors().find(|it| it.canonicalize().is_ok_and(|it| it == folder)).unwrap_or(folder);
         let link = links::moved_from(folder);
         let places = [Some(folder.join(FOLDER)), links::remembered(link.as_deref().unwrap_or(name))];
-        let files = Vec::from_iter(places.iter().flatten().filter_map(|data| open_address(data, folder)));
+        let files = Vec::from_iter(
+            places.iter().flatten().filter_map(|data| Some((data, open_address(data, folder)?))),
+        );
 
-        if let Some(file) =
-            files.iter().find(|it| matches!(it.try_lock_shared(), Err(TryLockError::WouldBlock)))
+        if let Some((data, file)) =
+            files.iter().find(|(_, it)| matches!(it.try_lock_shared(), Err(TryLockError::WouldBlock)))
         {
             return match io::read_to_string(file).unwrap_or_default().strip_suffix('\n') {
-                Some(address) => Some(Found::Up(address.to_owned())),
+                Some(address) => Some((Found::Up(address.to_owned()), Some(data.to_path_buf()))),
                 // It could not write its address, and `status` has to tell of the disk.
                 None if fstatvfs(file).is_ok_and(|disk| disk.blocks_available() == 0) => None,
-                None => Some(Found::Down(name.to_owned())),
+                None => Some((Found::Down(name.to_owned()), None)),
             };
         }
         if !files.is_empty() {
-            return Some(Found::Down(name.to_owned()));
+            return Some((Found::Down(name.to_owned()), None));
         }
         // `up --docker` keeps its data apart from its file.
         if folder.join(FILE).is_file() && !Path::new(IN_CONTAINER).join(FOLDER).is_dir() {
-            return Some(Found::NeverUp(name.to_owned()));
+            return Some((Found::NeverUp(name.to_owned()), None));
         }
     }
     None

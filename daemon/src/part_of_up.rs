@@ -9,7 +9,6 @@ use tokio::{
     time::{Instant, timeout_at},
 };
 use wardkeep_proto::v1;
-use wardkeep_report::upgrades::is_part_of_up;
 
 /// Nodes connect to a new supervisor within 2 s. One that has not after this time is missing indeed.
 const NODES_CONNECT_WITHIN: Duration = Duration::from_secs(3);
@@ -20,16 +19,18 @@ const OWN_NODE_CONNECTS_WITHIN: Duration = Duration::from_secs(15);
 #[derive(Clone)]
 pub(crate) struct PartOfUp {
     started: Instant,
+    own_node: String,
     directory: watch::Receiver<Arc<v1::DirectoryView>>,
     stop_waits_for: watch::Receiver<String>,
 }
 
 impl PartOfUp {
     pub(crate) fn new(
+        own_node: String,
         directory: watch::Receiver<Arc<v1::DirectoryView>>,
         stop_waits_for: watch::Receiver<String>,
     ) -> Self {
-        Self { started: Instant::now(), directory, stop_waits_for }
+        Self { started: Instant::now(), own_node, directory, stop_waits_for }
     }
 
     /// Empty unless `up` shuts down.
@@ -38,8 +39,8 @@ impl PartOfUp {
     }
 
     pub(crate) async fn until_own_node_is_known(mut self) {
-        let is_listed =
-            self.directory.wait_for(|view| view.members.iter().flat_map(|it| &it.node).any(is_part_of_up));
+        let is_own = |member: &v1::Member| member.node.as_ref().is_some_and(|it| it.name == self.own_node);
+        let is_listed = self.directory.wait_for(|view| view.members.iter().any(is_own));
         _ = timeout_at(self.started + OWN_NODE_CONNECTS_WITHIN, is_listed).await;
     }
 

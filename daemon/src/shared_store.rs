@@ -16,7 +16,7 @@ use wardkeep_proto::{
     tls::{Server, connector},
     v1::{self, directory_client::DirectoryClient, operator_client::OperatorClient},
 };
-use wardkeep_server::{error_buffer::ErrorBuffer, peer::supervisor_connector};
+use wardkeep_server::{config_diff, error_buffer::ErrorBuffer, peer::supervisor_connector};
 use wardkeep_tls::authority::{AuthorityFile, Secret};
 
 use crate::{
@@ -98,7 +98,7 @@ impl SharedStore {
         Self { lease: length.clamp(*LEASES.start(), *LEASES.end()), ..self }
     }
 
-    /// Sets the `host:port` at which other supervisors reach this one. Default: the address that it listens on, with the
+    /// Sets the `host:port` or `host` at which others reach this one. Default: the address that it listens on, with the
     /// name of the machine if it listens on all.
     #[must_use]
     pub fn advertise(self, address: impl Into<String>) -> Self {
@@ -164,6 +164,7 @@ impl SharedStore {
         };
         match opened {
             Ok(term) => {
+                take_edits_of_file(lasting).await;
                 tracing::info!(target: "wardkeep::shared_store", epoch = lease.epoch(), "this supervisor leads");
                 term.run(lasting, until).await
             }
@@ -190,6 +191,20 @@ impl SharedStore {
         )?;
         let request_key = key.unwrap_or_default();
         Ok(Term { epoch: lease.epoch(), history, jobs: Some(jobs), request_key, lease: Some(lease.clone()) })
+    }
+}
+
+/// `config apply` reaches only the leader. So the supervisor in `up` reads its file again before it leads, or a failover would
+/// bring old access rules back.
+async fn take_edits_of_file(lasting: &Lasting) {
+    let Some(file) = lasting.file.clone().filter(|_| lasting.up.is_some()) else { return };
+    let Ok(Ok(mut now)) = spawn_blocking(move || (file.read)()).await else { return };
+    let before = lasting.config().entries;
+    if config_diff::refusal(&config_diff::diff(&before, &now.entries)).is_none() {
+        // Only a successor applies those.
+        now.entries.retain(|entry| !entry.is("", config_diff::PROXY));
+        now.entries.extend(before.into_iter().filter(|entry| entry.is("", config_diff::PROXY)));
+        lasting.config.send_replace(now);
     }
 }
 

@@ -234,7 +234,7 @@ impl<L: Listener> Supervisor<L> {
         let open_to = access::open_to(address, builder.insecure).filter(|_| builder.certificates.is_none());
         let view = watch::Sender::default();
         let lasting = Lasting {
-            up: builder.stop_waits_for.map(|it| PartOfUp::new(view.subscribe(), it)),
+            up: builder.stop_waits_for.map(|it| PartOfUp::new(builder.own_node, view.subscribe(), it)),
             view,
             config: watch::Sender::new(builder.settings),
             file: builder.config,
@@ -362,6 +362,8 @@ fn advertised(given: Option<&str>, listens: SocketAddr, has_tls: bool) -> String
         None if listens.ip().is_unspecified() => format!("{}:{}", machine_name(), listens.port()),
         None => listens.to_string(),
     };
+    let has_port = place.contains(':') && !place.ends_with(']');
+    let place = if has_port { place } else { format!("{place}:{}", listens.port()) };
     let place = wardkeep_proto::endpoint::without_ipv4_brackets(&place);
     format!("{}://{place}", if has_tls { "https" } else { "http" })
 }
@@ -375,8 +377,11 @@ pub fn local_uri(address: SocketAddr) -> String {
 /// The gRPC services of the supervisor, and what sets its health.
 fn services(lasting: &Lasting, stop: &CancellationToken) -> Result<(Health, Relay), Error> {
     let health = Health::default();
-    let certificates =
-        api::certificates::Api { certificates: lasting.certificates.clone(), stop: stop.clone() };
+    let certificates = api::certificates::Api {
+        certificates: lasting.certificates.clone(),
+        stop: stop.clone(),
+        leadership: lasting.leadership.subscribe(),
+    };
     let watch = directory::Watch { view: lasting.view.subscribe(), watchers: lasting.watchers.clone() };
     let own = Services::new()
         .with(health.clone())
@@ -384,7 +389,7 @@ fn services(lasting: &Lasting, stop: &CancellationToken) -> Result<(Health, Rela
         .with(CertificatesServer::new(certificates))
         .reflecting_for(
             &[wardkeep_proto::FILE_DESCRIPTOR_SET],
-            |name| name != v1::replica_server::SERVICE_NAME,
+            |name| ![v1::replica_server::SERVICE_NAME, v1::offers_server::SERVICE_NAME].contains(&name),
             Arc::new(Vec::new),
         )?
         .recording(lasting.error_buffer.clone());

@@ -61,7 +61,7 @@ impl AllowList {
             && alike.all(|(_, patterns)| includes(patterns, caller))
             && match self.0.get("") {
                 Some(patterns) => includes(patterns, caller),
-                None => Allowed::of(WARDS).includes(Some(caller.role())),
+                None => caller.is_up() || Allowed::of(WARDS).includes(Some(caller.role())),
             }
     }
 }

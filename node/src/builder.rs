@@ -5,6 +5,7 @@ use std::{
     convert::Infallible,
     fmt,
     net::{SocketAddr, TcpListener as StdListener},
+    path::Path,
     sync::{Arc, atomic::AtomicBool},
 };
 
@@ -21,9 +22,11 @@ use wardkeep_proto::{
     context::ServedBy,
     descriptors::Methods,
     identity::{Identity, Role},
-    machine_name, new_id, timestamp,
-    tls::Tls,
-    v1::{self, replica_server::ReplicaServer},
+    machine_name, new_id,
+    supervisors::Supervisors,
+    timestamp,
+    tls::{Tls, is_loopback},
+    v1::{self, offers_server::OffersServer, replica_server::ReplicaServer},
 };
 use wardkeep_server::{
     accepting_compressed,
@@ -44,8 +47,12 @@ use wardkeep_steward::GroupSpec;
 use crate::{
     attempts::{AttemptRegistry, Replica},
     config::{ConfigFile, NodeConfig},
-    control::{Leadership, RuntimeWatch, Setup, Snapshots, Symbolizer, Tracebacks, check_ward, session},
+    control::{
+        Leadership, RuntimeWatch, Setup, Snapshots, Symbolizer, Tracebacks, check_ward, offers::Offers,
+        session,
+    },
     error::NodeError,
+    kept::{Kept, OwnRules},
     node::{Node, NodeHandle, OWNER_REQUEST_QUEUE},
     overload::{ConfiguredLimits, Tenants},
     process::{inheritance::Inheritance, output_files},
@@ -76,6 +83,8 @@ pub struct NodeBuilder {
     insecure: bool,
     restartable: bool,
     is_part_of_up: bool,
+    /// What the file of `wardkeep up` has for its supervisor.
+    limits_of_file: v1::CallLimits,
     notifies_systemd: bool,
     check_flag: Option<&'static str>,
     audience: Audience,
@@ -276,6 +285,9 @@ impl NodeBuilder {
 
     /// Sets the folder in which the node keeps the outcome of deploys. Default: `nodes` in systemd's `StateDirectory`,
     /// in `$XDG_STATE_HOME/wardkeep` or in `~/.local/state/wardkeep`.
+    ///
+    /// It also keeps the access rules of its supervisor there, and which wards an operator has stopped. A node that has
+    /// no file and whose supervisor is on loopback does that only if you set a folder.
     pub fn state_dir(mut self, dir: impl Into<std::path::PathBuf>) -> Self {
         self.state_dir = Some(dir.into());
         self
@@ -321,6 +333,20 @@ impl NodeBuilder {
     #[doc(hidden)]
     pub fn part_of_up(mut self) -> Self {
         self.is_part_of_up = true;
+        self
+    }
+
+    /// That `wardkeep up` has joined the fleet of another one.
+    #[doc(hidden)]
+    pub fn joined(mut self) -> Self {
+        self.info.joined = true;
+        self
+    }
+
+    /// What the supervisor is expected to say, because it has the same file.
+    #[doc(hidden)]
+    pub fn limits_of_file(mut self, limits: v1::CallLimits) -> Self {
+        self.limits_of_file = limits;
         self
     }
 
@@ -403,6 +429,12 @@ impl NodeBuilder {
         if self.supervisor.is_some() && self.wards.len() > wire::MOST_WARDS {
             return Err(NodeError::TooManyWards { node: self.info.name, most: wire::MOST_WARDS }.into());
         }
+        let keeps_word = self.keeps_word_of_supervisor();
+        let with_rules = |ward: &Ward| ward.access_rules().map(|rules| (ward.name().to_owned(), rules));
+        let own_rules = OwnRules {
+            wards: self.wards.iter().filter_map(with_rules).collect(),
+            of_supervisor: self.limits_of_file,
+        };
         let supervisor = self
             .supervisor
             .map(|uri| session::Supervisor::new(&uri, self.dial, self.tls.clone()))
@@ -421,7 +453,14 @@ impl NodeBuilder {
         let calls = Arc::new(AttemptRegistry::default());
         let attempts = calls.clone();
         let replica = accepting_compressed!(ReplicaServer::new(Replica(calls.clone())));
-        let built_in = Services::new().with(health.clone()).with(replica);
+        let (owner_requests, inbox) = mpsc::channel(OWNER_REQUEST_QUEUE);
+        let mut built_in = Services::new().with(health.clone()).with(replica);
+        // Strangers must not learn the names of wards.
+        let serves_offers =
+            supervisor.is_some() && (self.tls.is_some() || self.audience == Audience::Trusted);
+        if serves_offers {
+            built_in = built_in.with(OffersServer::new(Offers::new(owner_requests.clone())));
+        }
         let routes = RouteTable::new(self.info.name.clone(), built_in, self.descriptors.clone());
         routes.lead_to(wards.iter().map(|(ward, route)| (ward, route.as_ref())))?;
 
@@ -458,13 +497,14 @@ impl NodeBuilder {
         }
         let info = v1::NodeInfo {
             deploys: true,
+            serves_offers,
+            takes_joined_entrances: self.tls.is_some(),
             boot_id: boot.to_string(),
             pid: first_process::pid(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             started_at: predecessor.map_or_else(|| Some(timestamp(Utc::now())), |it| it.started_at),
             ..self.info
         };
-        let (owner_requests, inbox) = mpsc::channel(OWNER_REQUEST_QUEUE);
         let (snapshots, snapshot) = Snapshots::new();
         let handle = NodeHandle { owner_requests, snapshot, address };
         let mut host = WardTable::new(
@@ -475,6 +515,15 @@ impl NodeBuilder {
             call_limits,
             self.info.observes,
         );
+        if keeps_word {
+            let (kept, limits) = Kept::read(&state, &own_rules);
+            host.home.limits.obey(limits);
+            host.kept = kept;
+            // A successor gets the holds from its predecessor.
+            if predecessor.is_none() {
+                host.hold_stopped_wards();
+            }
+        }
         host.state = state;
         if let Some(dir) = self.output_dir.map(|dir| dir.join(&*name)) {
             output_files::check(&dir).map_err(NodeError::Misconfigured)?;
@@ -511,6 +560,18 @@ impl NodeBuilder {
             hooks: self.hooks,
         });
         Ok(Node { setup, listener, router, limits: self.limits, tls: self.tls, handle })
+    }
+
+    /// Whether it is the same node at its next start. One with only a name, beside its supervisor, is mostly part of a test.
+    fn keeps_word_of_supervisor(&self) -> bool {
+        #[cfg(any(test, feature = "testing"))]
+        if self.hooks.is_simulated {
+            return false;
+        }
+        let Some(Ok(supervisors)) = self.supervisor.as_deref().map(Supervisors::parse) else { return false };
+        self.state_dir.is_some()
+            || Path::new(&self.info.config_file).is_file()
+            || !is_loopback(supervisors.first())
     }
 
     /// Moves each ward behind those that it starts after.
@@ -617,6 +678,7 @@ impl Node {
             insecure: false,
             restartable: false,
             is_part_of_up: false,
+            limits_of_file: v1::CallLimits::default(),
             notifies_systemd: false,
             check_flag: None,
             audience: Audience::Trusted,

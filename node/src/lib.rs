@@ -35,6 +35,7 @@ mod deprecated;
 mod error;
 mod fatal_requests;
 mod handover;
+mod kept;
 mod losers;
 mod node;
 #[doc(hidden)]

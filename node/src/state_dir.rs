@@ -95,6 +95,10 @@ impl StateFile {
         (is_own && io::copy(&mut file, &mut bytes).is_ok()).then_some(bytes)
     }
 
+    pub(crate) fn exists(&self) -> bool {
+        self.path.as_ref().is_some_and(|path| path.exists())
+    }
+
     /// Replaces the file as a whole. On a slow disk, it returns before that is done.
     pub(crate) fn write(&self, bytes: &[u8]) {
         if let Some(path) = &self.path {

@@ -42,6 +42,14 @@ pub const OTHER_USER: HeaderName = HeaderName::from_static("wardkeep-other-user"
 #[doc(hidden)]
 pub const ENTRANCE: HeaderName = HeaderName::from_static("wardkeep-entrance");
 
+/// The value of [`ENTRANCE`] on a machine that has joined with `wardkeep up --join`.
+#[doc(hidden)]
+pub const JOINED_ENTRANCE: &str = "joined";
+
+/// On a call that a standby passes on, or that a node shadows: its caller is the node of a `wardkeep up`.
+#[doc(hidden)]
+pub const CALLER_IS_UP: HeaderName = HeaderName::from_static("wardkeep-caller-is-up");
+
 /// `1` says that the HTTP request in this envelope may be hedged, repeated and shadowed.
 #[doc(hidden)]
 pub const SAFE: HeaderName = HeaderName::from_static("wardkeep-safe");

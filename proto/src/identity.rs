@@ -2,7 +2,11 @@
 //!
 //! See the [SPIFFE standard](https://github.com/spiffe/spiffe/blob/main/standards/SPIFFE-ID.md).
 
-use std::{fmt, str::FromStr};
+use std::{
+    fmt,
+    hash::{Hash, Hasher},
+    str::FromStr,
+};
 
 /// What a peer is there for. It decides which methods the peer may call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -75,11 +79,25 @@ pub struct BadIdentity(String);
 /// assert_eq!(node.uri().parse(), Ok(node));
 /// # Ok::<_, wardkeep_proto::identity::BadIdentity>(())
 /// ```
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, Eq)]
 pub struct Identity {
     domain: String,
     role: Role,
     name: String,
+    /// A right that it has. It is no part of who it is.
+    is_up: bool,
+}
+
+impl PartialEq for Identity {
+    fn eq(&self, other: &Self) -> bool {
+        self.domain == other.domain && self.role == other.role && self.name == other.name
+    }
+}
+
+impl Hash for Identity {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        (&self.domain, self.role, &self.name).hash(state);
+    }
 }
 
 impl Identity {
@@ -92,7 +110,20 @@ impl Identity {
         let in_domain = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || ".-_".contains(c);
         check("domain", domain, domain_length, in_domain, "lower-case letters, digits, '.', '-' and '_'")?;
         check("name", name, name_length, in_name, "letters, digits, '.', '-' and '_'")?;
-        Ok(Self { domain: domain.to_owned(), role, name: name.to_owned() })
+        Ok(Self { domain: domain.to_owned(), role, name: name.to_owned(), is_up: false })
+    }
+
+    /// Whether it is the node of a `wardkeep up`. Such a node may also see the fleet, call wards without `allow`, and
+    /// pass on the calls of its entrance.
+    pub fn is_up(&self) -> bool {
+        self.is_up
+    }
+
+    /// The same identity, with or without the rights of [`is_up`](Self::is_up). Only a node can have them.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_up(self, is_up: bool) -> Self {
+        Self { is_up: is_up && self.role == Role::Node, ..self }
     }
 
     /// All identities of a domain are known to the same authority. SPIFFE calls it trust domain.

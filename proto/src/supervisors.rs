@@ -14,8 +14,8 @@ use tower::{BoxError, ServiceExt as _, service_fn};
 
 use crate::{
     Error,
-    endpoint::{BadAddress, address, node_endpoint, port, tcp_connector, tls_endpoint},
-    tls::{Connector, bare_host, boxed, encrypts},
+    endpoint::{BadAddress, address, is_tls, node_endpoint, port, tcp_connector, tls_endpoint},
+    tls::{Connector, Server, Tls, bare_host, boxed, connector, encrypts},
 };
 
 /// The service whose gRPC health says what a supervisor does: `SERVING` if it leads, `NOT_SERVING` if it stands by, and
@@ -79,6 +79,28 @@ impl Supervisors {
     /// All addresses.
     pub fn all(&self) -> &[Uri] {
         &self.all
+    }
+
+    /// These, and those that the machine with this certificate [has been told of](Tls::supervisors). Addresses with
+    /// `http://` get none added.
+    #[must_use]
+    pub fn and_those_of(&self, tls: &dyn Tls) -> Self {
+        if !is_tls(&self.first) {
+            return self.clone();
+        }
+        let learned = tls.supervisors().into_iter().filter_map(|text| address(&text).ok());
+        let others = learned.filter(|uri| is_tls(uri) && !self.all.contains(uri));
+        Self { first: self.first.clone(), all: self.all.iter().cloned().chain(others).collect() }
+    }
+
+    /// An encrypting connector to the best of these [and the others](Self::and_those_of), as they are known at each
+    /// connection.
+    pub fn learning_connector(&self, tls: Arc<dyn Tls>) -> Connector {
+        let this = self.clone();
+        Connector::new(service_fn(move |only: Uri| {
+            let encrypting = connector(tls.clone(), Server::Supervisor);
+            this.and_those_of(&*tls).connector(encrypting, true).oneshot(only)
+        }))
     }
 
     /// Whether a process that has a certificate encrypts its connections to them. They all have the same scheme.

@@ -37,6 +37,11 @@ pub trait Tls: fmt::Debug + Send + Sync + 'static {
 
     /// Gets new certificates from the supervisor for as long as it is polled. Without a channel, it opens one.
     fn keep_renewed(&self, supervisor: Option<Channel>) -> BoxFuture<'static, Infallible>;
+
+    /// The addresses of the supervisors that this machine has been told of.
+    fn supervisors(&self) -> Vec<String> {
+        Vec::new()
+    }
 }
 
 /// Encrypts connections to servers whose certificates are not from the fleet's authority. Callers limit how long a
@@ -69,13 +74,18 @@ pub fn bare_host(uri: &Uri) -> &str {
     uri.host().unwrap_or_default().trim_matches(['[', ']'])
 }
 
+/// Whether an address is one that only this machine reaches.
+pub fn is_loopback(uri: &Uri) -> bool {
+    let host = bare_host(uri);
+    host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
+}
+
 /// Whether a process that has a certificate encrypts its connection to this address.
 ///
 /// # Errors
 /// Fails for `http://` on another machine: a wrong address must not turn encryption off.
 pub fn encrypts(uri: &Uri) -> Result<bool, String> {
-    let host = bare_host(uri);
-    if is_tls(uri) || host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback()) {
+    if is_tls(uri) || is_loopback(uri) {
         return Ok(is_tls(uri));
     }
     Err(format!("{uri} is not encrypted; with a certificate, use https:// for other machines"))

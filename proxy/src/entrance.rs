@@ -64,7 +64,7 @@ pub(super) fn mark_if_foreign(request: &mut Request<Body>) {
 }
 
 /// Names the caller to the nodes. A stranger cannot set any header of ours.
-pub(super) fn identify(request: &mut Request<Body>) {
+pub(super) fn identify(request: &mut Request<Body>, is_joined: bool) {
     let identity = request.extensions().get::<Caller>().and_then(Caller::identity);
     let name = identity.and_then(|identity| identity.uri().parse().ok());
     let is_envelope = is_http(request.uri().path());
@@ -75,5 +75,8 @@ pub(super) fn identify(request: &mut Request<Body>) {
         ours.into_iter().for_each(|name| _ = sent.remove(name));
     }
     sent.insert(headers::ON_BEHALF_OF, name.unwrap_or(STRANGER));
-    sent.insert(headers::ENTRANCE, HeaderValue::from_static("1"));
+    sent.insert(
+        headers::ENTRANCE,
+        HeaderValue::from_static(if is_joined { headers::JOINED_ENTRANCE } else { "1" }),
+    );
 }

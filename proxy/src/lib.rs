@@ -4,7 +4,8 @@
 //! nodes which methods may be repeated. [`health`] and [`reflection`] answer for all of them.
 //! [`threads`] serve the calls, [`queues`] hold them for declared workers,
 //! [`http`] translates plain HTTP, [`web`] translates for browsers, [`requests`] keeps records, and [`metrics`] counts. [`way_out`] is the same proxy in a node, and
-//! [`entrance`] in `wardkeep up`, where compose services have [`labelled`] ports. [`handover`] is its part of an upgrade.
+//! [`entrance`] in `wardkeep up`, where compose services have [`labelled`] ports. [`handover`] is its part of an upgrade,
+//! and [`stored_directory`] of a start without the supervisor.
 //!
 //! This crate is an internal part of `wardkeep` and changes with it. Do not depend on it directly.
 #![forbid(unsafe_code)]
@@ -28,6 +29,7 @@ mod requests;
 mod route;
 #[cfg(any(test, feature = "testing"))]
 pub mod simulated;
+mod stored_directory;
 mod threads;
 mod way_out;
 mod web;
@@ -199,6 +201,7 @@ pub async fn run(
     file.unused_keys().for_each(|line| tracing::warn!(target: "wardkeep::proxy", "{line}"));
     let identity = tls.as_ref().map(Tls::identity);
     let is_entrance = entrance.is_some();
+    let is_joined = is_entrance && identity.as_ref().is_some_and(|it| it.role() == Role::Node);
     let is_open = !is_entrance && (file.insecure || file.web_listen.is_some() || file.is_http());
     if let Some(identity) =
         identity.as_ref().filter(|it| is_open && !matches!(it.role(), Role::Client | Role::Proxy))
@@ -236,7 +239,8 @@ pub async fn run(
         [service] if !file.takes_http() => service,
         _ => "",
     };
-    let assignment = assignment(&file, own_node.as_ref().map(|(node, _)| node));
+    let own_member = own_node.as_ref().map(|(node, _)| node);
+    let assignment = assignment(&file, own_member);
     let mut channel = channel.keep_members().observer(metrics.clone());
     if file.health_checks != Some(false) {
         channel = channel.check_health();
@@ -245,12 +249,17 @@ pub async fn run(
         let records = records.clone();
         channel = channel
             .directory(directory, only)
+            .stored_directory(stored_directory::read(file.directory_file.as_deref(), own_member))
             .records(Arc::new(move |query, members| records.find(query, members)));
+    }
+    if is_joined {
+        channel = channel.joined_entrance();
     }
     let (stop, calls) = (CancellationToken::new(), directory.map(|_| Arc::<CopyCalls>::default()));
     let standalone = Standalone {
         is_shared,
         is_entrance,
+        is_joined,
         has_tls: guard.is_some(),
         calls: calls.clone(),
         records: Some(records.clone()),
@@ -331,6 +340,7 @@ pub async fn run(
         () = shutdown => {}
         () = upgrade::retired() => {}
         () = learner.run() => {}
+        never = stored_directory::keep(file.directory_file.clone(), &channel) => match never {},
         () = report(&channel, calls.as_deref(), &records) => {}
         () = systemd::report("", || ready(())), if !is_entrance => {}
     }

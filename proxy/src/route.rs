@@ -102,6 +102,8 @@ pub(super) struct Standalone {
     pub(super) is_shared: bool,
     /// It is the [entrance] of `wardkeep up`.
     pub(super) is_entrance: bool,
+    /// That has joined the fleet of another machine.
+    pub(super) is_joined: bool,
     pub(super) has_tls: bool,
     /// Counts its calls for the supervisor, if it has one.
     pub(super) calls: Option<Arc<CopyCalls>>,
@@ -190,7 +192,7 @@ impl Router {
         recording: &Recording,
     ) -> Response<Body> {
         if self.standalone.is_entrance {
-            entrance::identify(&mut envelope);
+            entrance::identify(&mut envelope, self.standalone.is_joined);
         }
         envelope.extensions_mut().clear();
         let send = |envelope| self.queues.send(&self.channel, envelope, recording);
@@ -267,7 +269,7 @@ impl Router {
             request.headers_mut().remove(name);
         }
         if self.standalone.is_entrance && !is_for_us {
-            entrance::identify(request);
+            entrance::identify(request, self.standalone.is_joined);
             return Ok(());
         }
         if self.standalone.is_entrance && self.standalone.has_tls {
@@ -294,7 +296,7 @@ impl Router {
     async fn admit(&self, service: &str) -> Result<(), Refusal> {
         let is_listed = self.services.iter().any(|listed| listed == service);
         if !is_listed && !self.services.is_empty()
-            || service == v1::replica_server::SERVICE_NAME
+            || [v1::replica_server::SERVICE_NAME, v1::offers_server::SERVICE_NAME].contains(&service)
             // Only the proxy makes envelopes. A caller's own could have any host and any headers.
             || ward_of(service).is_some()
             || self.standalone.is_entrance && service.starts_with("wardkeep.v1.")

@@ -1,8 +1,11 @@
 //! The proxy behind the `WARDKEEP_PROXY` of a node's programs. All of them share it. It starts when the first one connects.
 
-use std::{convert::Infallible, net::SocketAddr, sync::Arc, time::Duration};
+use std::{convert::Infallible, net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
 
-use futures_util::{FutureExt as _, future::BoxFuture};
+use futures_util::{
+    FutureExt as _,
+    future::{BoxFuture, join},
+};
 use tokio::{
     net::{TcpListener, TcpStream},
     sync::OnceCell,
@@ -24,6 +27,7 @@ use super::{
     Parts,
     http::{Assignment, Front},
     route::{Router, Standalone},
+    stored_directory,
     threads::Threads,
 };
 
@@ -34,6 +38,8 @@ pub struct WayOut {
     /// The node itself.
     own: Member,
     directory: Option<String>,
+    /// Where it keeps that.
+    directory_file: Option<PathBuf>,
     tls: Option<Credentials>,
     observes: bool,
     started: OnceCell<Started>,
@@ -56,11 +62,23 @@ impl WayOut {
         tls: Option<Credentials>,
         observes: bool,
     ) -> Arc<Self> {
+        Self::keeping_directory(name, address, directory, None, tls, observes)
+    }
+
+    /// The same for one that also finds other nodes after a start without the supervisor.
+    pub fn keeping_directory(
+        name: String,
+        address: SocketAddr,
+        directory: Option<String>,
+        directory_file: Option<PathBuf>,
+        tls: Option<Credentials>,
+        observes: bool,
+    ) -> Arc<Self> {
         let address = reachable(address);
         // Without TLS, the call would have the rights of the node's user, and not those of its certificate.
         let uri = format!("{}://{address}", if tls.is_some() { "https" } else { "http" });
         let own = v1::NodeInfo { name, uri, ..Default::default() }.into();
-        Arc::new(Self { own, directory, tls, observes, started: OnceCell::new() })
+        Arc::new(Self { own, directory, directory_file, tls, observes, started: OnceCell::new() })
     }
 
     fn start(&self) -> Result<Started, BoxError> {
@@ -68,7 +86,10 @@ impl WayOut {
         file.observe = self.observes;
         let (mut channel, mut given) = super::check(&file, self.tls.is_some())?;
         match &self.directory {
-            Some(directory) => channel = channel.directory(directory, ""),
+            Some(directory) => {
+                let stored = stored_directory::read(self.directory_file.as_deref(), Some(&self.own));
+                channel = channel.directory(directory, "").stored_directory(stored);
+            }
             None => given.members.push(self.own.clone()),
         }
         let Parts { router, learner } = Parts::new(
@@ -83,6 +104,7 @@ impl WayOut {
         upgrade::before_handover(move |_| channel.leave_directory());
         let front = Front::new(router.clone(), &learner.channel, Assignment::WayOut, Default::default());
         let (own, has_directory) = (self.own.clone(), self.directory.is_some());
+        let directory_file = self.directory_file.clone();
         let learn = async move {
             let fall_back = async {
                 sleep(DIRECTORY_TIMEOUT).await;
@@ -90,7 +112,10 @@ impl WayOut {
                     tracing::warn!(target: "wardkeep::proxy::way_out", %error, "programs cannot call the wards of their own node without a supervisor");
                 }
             };
-            tokio::join!(learner.run(), fall_back);
+            tokio::select! {
+                _ = join(learner.run(), fall_back) => {}
+                never = stored_directory::keep(directory_file, &learner.channel) => match never {},
+            }
         };
         let _learning = AbortOnDropHandle::new(tokio::runtime::Handle::current().spawn(learn));
         Ok(Started { router, front, threads: Threads::start()?, _learning })

@@ -6,7 +6,10 @@ use chrono::{DateTime, SecondsFormat, TimeDelta, Utc};
 use prost_types::Timestamp;
 use wardkeep_proto::{
     date,
-    v1::{DeployStage, Fleet, JobState, Leadership, MemoryGrowth, Node, Restart, Ward, WardState},
+    v1::{
+        DeployStage, Fleet, JobState, Leadership, MemoryGrowth, Node, NodeInfo, Placement, Restart, Ward,
+        WardState,
+    },
 };
 use wardkeep_steward::{INTENSITY, PERIOD};
 
@@ -114,6 +117,7 @@ pub fn findings(fleet: &Fleet) -> Findings {
     found.jobs(fleet, now(fleet));
     found.schedules(fleet, now(fleet));
     found.deploys(fleet);
+    found.machines(fleet);
     if let Some(supervisor) = &fleet.supervisor {
         found
             .notices
@@ -183,6 +187,31 @@ impl Findings {
         if seen.standbys.is_empty() {
             self.notices
                 .push(it.is("standby", "no supervisor stands by; start another with the same --store"));
+        }
+    }
+
+    /// What only a `wardkeep up` on several machines can have.
+    fn machines(&mut self, fleet: &Fleet) {
+        let names = Vec::from_iter(fleet.nodes.iter().map(name_of));
+        for Placement { ward, nodes } in fleet.supervisor.iter().flat_map(|it| &it.placements) {
+            let unknown = Vec::from_iter(nodes.iter().map(String::as_str).filter(|it| !names.contains(it)));
+            if !unknown.is_empty() {
+                let (unknown, known) = (list(unknown, 5), list(names.iter().copied(), 5));
+                let text = format!(
+                    "ward {ward} is to run on {unknown}, but the nodes are {known}; let that machine join, or change `nodes`"
+                );
+                self.problems.push(About::Service(ward.clone()).is("placement", text));
+            }
+        }
+
+        let connected = || fleet.nodes.iter().filter(|it| it.attending).filter_map(|it| it.info.as_ref());
+        if connected().any(|it| it.joined) {
+            for NodeInfo { name, .. } in connected().filter(|it| !it.takes_joined_entrances) {
+                let text = format!(
+                    "node {name} gets no calls from the entrances of machines that have joined; it needs a certificate, and wardkeep 0.1.3"
+                );
+                self.notices.push(About::Node(name.clone()).is("not_for_joined", text));
+            }
         }
     }
 

@@ -61,6 +61,7 @@ pub const TABLE: &[(&str, Allowed)] = &[
     ("/wardkeep.v1.BulkJobs/ChangeJobs", CHANGE),
     ("/wardkeep.v1.Deploys/StartDeploy", CHANGE),
     ("/wardkeep.v1.DeployReviews/ReviewDeploy", CHANGE),
+    ("/wardkeep.v1.Offers/GetOffers", ALL),
     ("/wardkeep.v1.Operator/GetError", LOOK),
     ("/wardkeep.v1.Operator/GetFleet", LOOK),
     ("/wardkeep.v1.Operator/GetTrends", LOOK),
@@ -111,6 +112,7 @@ impl Allowed {
         match caller {
             Caller::Unknown(why) => Err(Denied::unknown(request.extensions(), path, why)),
             Caller::Known { identity, .. } if roles.contains(&identity.role()) => Ok(()),
+            Caller::Known { identity, .. } if identity.is_up() && roles.contains(&Viewer) => Ok(()),
             Caller::Known { identity, .. } if roles.is_empty() => {
                 Err(Denied::known(identity, path, "there is no such method"))
             }

@@ -22,6 +22,7 @@
 pub mod access;
 pub mod boxed_service;
 #[doc(hidden)]
+pub mod checksum;
 pub mod config_diff;
 #[doc(hidden)]
 pub mod connections;
@@ -51,6 +52,7 @@ pub mod message_size;
 #[doc(hidden)]
 pub mod metrics;
 #[doc(hidden)]
+pub mod offers;
 pub mod panics;
 pub mod peer;
 #[doc(hidden)]

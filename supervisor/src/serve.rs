@@ -27,7 +27,15 @@ use wardkeep_daemon::{
     waiting,
 };
 use wardkeep_node::{Node, NodeBuilder, Upgrader, signalled, telemetry::LogFormat};
-use wardkeep_proto::{Error, endpoint::without_ipv4_brackets, identity::Role, machine_name, tls::Tls};
+use wardkeep_proto::{
+    Error,
+    endpoint::without_ipv4_brackets,
+    identity::Role,
+    load::hash,
+    machine_name,
+    supervisors::Supervisors,
+    tls::{Tls, is_loopback},
+};
 use wardkeep_proxy as proxy;
 use wardkeep_server::{
     panics,
@@ -46,7 +54,10 @@ pub use self::upgrade::parent::continue_if_parent;
 #[doc(hidden)]
 pub use crate::deprecated::serve::*;
 use crate::{
-    cli::args::{self, LogArgs, ProxyArgs, ServeNode, ServeSupervisor, VERSION},
+    cli::{
+        args::{self, LogArgs, ProxyArgs, ServeNode, ServeSupervisor, StoreArgs, VERSION},
+        store_pointer,
+    },
     orphans,
 };
 
@@ -197,9 +208,13 @@ async fn bind_supervisor(
     let advertise = args.advertise.or(file.advertise);
     let mut authority = AuthorityFile::of(&args.tls_dir);
     let mut default = config::file::SUPERVISOR_ADDRESS.to_owned();
-    if let Some(url) = args.store.store.or(file.store) {
-        let password_file = args.store.store_password_file.or(file.store_password_file);
-        let mut store = SharedStore::at(&url, password_file.as_deref())?;
+    let shared = StoreArgs {
+        store: args.store.store.or(file.store),
+        store_password_file: args.store.store_password_file.or(file.store_password_file),
+        store_secret_file: args.store.store_secret_file.or(file.store_secret_file),
+    };
+    if let Some(url) = &shared.store {
+        let mut store = SharedStore::at(url, shared.store_password_file.as_deref())?;
         let meanwhile = || {
             let own =
                 Credentials::open(&args.tls_dir).ok().filter(|it| it.identity().role() == Role::Supervisor);
@@ -215,7 +230,7 @@ async fn bind_supervisor(
         }
         store = with(store, file.lease, SharedStore::lease);
         store = with(store, advertise.clone(), SharedStore::advertise);
-        let secret_file = args.store.store_secret_file.or(file.store_secret_file);
+        let secret_file = &shared.store_secret_file;
         let local =
             std::mem::replace(&mut authority, store.authority(&args.tls_dir, secret_file.as_deref())?);
         if local.exists() && !authority.exists() {
@@ -238,7 +253,16 @@ async fn bind_supervisor(
             authority.read().as_ref().map_or(config::file::SUPERVISOR_ADDRESS, |it| it.address()),
             advertise.as_deref(),
         );
+        let is_shared = shared.store.is_some() && authority.exists();
         builder = builder.tls_of(authority)?;
+        if !is_shared {
+            store_pointer::remove(&args.tls_dir);
+        } else if let Err(error) = store_pointer::write(&args.tls_dir, &shared) {
+            tracing::warn!(
+                "`wardkeep tls` needs --store, because {} cannot be written: {error}",
+                args.tls_dir.display()
+            );
+        }
     }
     if args.public_metrics || file.public_metrics {
         builder = builder.public_metrics();
@@ -303,9 +327,16 @@ pub fn node(args: ServeNode, log_args: &LogArgs) -> LocalBoxFuture<'_, Result<()
             ("insecure", args.insecure),
             ("observe", args.observe),
         ]);
+        let (of_flag, tls_dir, is_insecure) = (args.name.clone(), args.tls_dir.clone(), args.insecure);
+        let name_of = move |file: &NodeFile| {
+            let own = Credentials::open(&tls_dir).ok().map(|it| it.identity());
+            let certified = own.filter(|it| it.role() == Role::Node && !is_insecure && !file.insecure);
+            let name = of_flag.as_deref().or(file.name.as_deref()).or(certified.as_ref().map(|it| it.name()));
+            name.unwrap_or("{hostname}").replace("{hostname}", machine_name())
+        };
         let (mut file, configuration) = match &args.config {
             Some(path) => upgrade::text_at_start(path)
-                .and_then(|text| config::node_in(path, &text, &given))
+                .and_then(|text| config::node_named(path, &text, &given, &name_of))
                 .map_err(ServeError::Usage)?,
             None => Default::default(),
         };
@@ -340,7 +371,9 @@ pub fn node(args: ServeNode, log_args: &LogArgs) -> LocalBoxFuture<'_, Result<()
         if let Some(path) = args.config {
             let read = absolute(&path);
             let name = read.display().to_string();
-            builder = builder.configured(name, configuration, move || Ok(config::node(&read, &given)?.1));
+            builder = builder.configured(name, configuration, move || {
+                Ok(config::node_named(&read, &config::input::file(&read)?, &given, &name_of)?.1)
+            });
         }
         if args.insecure || file.insecure {
             builder = builder.insecure();
@@ -353,7 +386,16 @@ pub fn node(args: ServeNode, log_args: &LogArgs) -> LocalBoxFuture<'_, Result<()
         }
         let mut node = builder.bind(&listen).await?;
         upgrades.node = Some(Upgrader::of(&mut node, VERSION));
-        node.give_way_out(proxy::WayOut::new(name, node.local_addr(), supervisors, tls, file.observe));
+        let directory_file = supervisors.as_deref().and_then(|it| directory_file(it, &[&name]));
+        let address = node.local_addr();
+        node.give_way_out(proxy::WayOut::keeping_directory(
+            name,
+            address,
+            supervisors,
+            directory_file,
+            tls,
+            file.observe,
+        ));
         let handle = node.handle();
         let serving = run_with_reload(node.run_until(shutdown), async || handle.reload().await);
         let taking_over = upgrade::until_adopted(&handle).then(|()| take_over());
@@ -361,6 +403,18 @@ pub fn node(args: ServeNode, log_args: &LogArgs) -> LocalBoxFuture<'_, Result<()
         drop(telemetry);
         Ok(result?)
     })
+}
+
+/// Where a proxy keeps the directory of these supervisors. `owner` tells it from the other proxies of this user. Nodes on
+/// one machine with their supervisor come and go with it, and their ports are used again.
+fn directory_file(supervisors: &str, owner: &[&str]) -> Option<PathBuf> {
+    if is_loopback(Supervisors::parse(supervisors).ok()?.first()) {
+        return None;
+    }
+    // systemd lists the folders of `StateDirectory=`.
+    let of_unit = std::env::var_os("STATE_DIRECTORY").and_then(|all| std::env::split_paths(&all).next());
+    let name = hash([&[supervisors], owner].concat().join("\0").as_bytes());
+    Some(of_unit.or_else(wardkeep_console::project::state_dir)?.join(format!("directories/{name:016x}")))
 }
 
 /// A node with the keys of its file that no flag overrides.
@@ -467,6 +521,8 @@ pub fn proxy(
         let is_alone = file.is_http() && file.services.is_empty() && file.directory.is_none();
         let (directory, tls) = if is_alone { (None, None) } else { (directory, tls) };
         let directory = directory.as_deref().or(file.members.is_empty().then_some(DEFAULT_SUPERVISOR));
+        let owner = [file.listen.as_deref().unwrap_or_default(), &file.services.join(",")];
+        file.directory_file = directory.and_then(|it| directory_file(it, &owner));
         let serving = Box::pin(proxy::run(file, channel, directory, tls, None, shutdown_signal()));
         let result = upgrades.during(&(), serving).await;
         drop(telemetry);

@@ -18,6 +18,10 @@ use x509_cert::{
 
 use crate::error::TlsError;
 
+/// The organisational unit in the subject of a node that [is part of `wardkeep up`](Identity::is_up). Earlier releases
+/// ignore it, while they would refuse a new role.
+pub(crate) const UNIT_OF_UP: &str = "wardkeep-up";
+
 /// What a certificate says about its owner. Reading it does not check its signature.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Details {
@@ -50,9 +54,11 @@ impl Details {
                 _ => Err("its certificate needs exactly one URI, such as spiffe://DOMAIN/role/client/NAME"
                     .to_owned()),
             };
+        let unit_of_up = format!("OU={UNIT_OF_UP}");
+        let is_up = certificate.subject.0.iter().any(|part| part.to_string() == unit_of_up);
         let key = &certificate.subject_public_key_info;
         Some(Self {
-            identity,
+            identity: identity.map(|it: Identity| it.with_up(is_up)),
             hosts: names.iter().filter_map(host).collect(),
             from: certificate.validity.not_before.to_system_time(),
             until: certificate.validity.not_after.to_system_time(),

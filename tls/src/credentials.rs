@@ -25,13 +25,16 @@ use tower::retry::backoff::Backoff as _;
 use wardkeep_proto::{
     Error,
     checked::Checked,
-    endpoint::reconnect_backoff,
+    endpoint::{reconnect_backoff, tls_endpoint},
     hooked_io::Hooked,
     identity::Identity,
     supervisors::Supervisors,
     sync::Mutex,
     tls::{Accepted, Caller, Io, Server, Tls, connector},
-    v1::{CertificateFiles, RenewRequest, certificates_client::CertificatesClient},
+    v1::{
+        CertificateFiles, RenewReply, RenewRequest, SupervisorAddresses,
+        certificates_client::CertificatesClient,
+    },
 };
 
 use crate::{
@@ -40,6 +43,7 @@ use crate::{
     files::{self, AUTHORITIES, CERTIFICATE, KEY, REVOKED, Stamp},
     loaded::Loaded,
     revocable::Revocable,
+    supervisors,
     verify::{ServerCheck, explained, revoked_keys},
 };
 
@@ -72,6 +76,7 @@ struct State {
     unusable: Option<String>,
     /// Why files from the supervisor could not be stored.
     not_stored: Option<String>,
+    supervisors: Vec<String>,
 }
 
 fn stamps(dir: &Path) -> [Stamp; 4] {
@@ -145,7 +150,14 @@ impl Credentials {
         }
         let stamps = stamps(&dir);
         let loaded = Arc::new(Loaded::new(&dir, files::read_public(&dir)?)?);
-        let state = State { loaded, stamps, next_look: Instant::now(), unusable: None, not_stored: None };
+        let state = State {
+            loaded,
+            stamps,
+            next_look: Instant::now(),
+            unusable: None,
+            not_stored: None,
+            supervisors: supervisors::read(&dir),
+        };
         Ok(Self(Arc::new(Inner { dir, state: Mutex::new(state), renewing: Default::default() })))
     }
 
@@ -207,7 +219,9 @@ impl Credentials {
     pub async fn renew(&self, supervisor: &Channel) -> Result<(), TlsError> {
         // The second request tells the supervisor that the new files have arrived.
         for _ in 0..2 {
-            let Some(files) = ask(supervisor, self.report(false)).await? else { break };
+            let reply = ask(supervisor, self.report(false)).await?;
+            self.learn(reply.supervisors).await;
+            let Some(files) = reply.files else { break };
             self.store(files).await?;
         }
         Ok(())
@@ -221,14 +235,33 @@ impl Credentials {
                 sleep(LOOK_INTERVAL).await;
             }
         };
-        let files = tokio::select! {
-            files = ask(supervisor, report.clone()) => files?,
-            () = changed => None,
+        let reply = tokio::select! {
+            reply = ask(supervisor, report.clone()) => reply?,
+            () = changed => return Ok(()),
         };
-        match files {
+        self.learn(reply.supervisors).await;
+        match reply.files {
             Some(files) => self.store(files).await,
             None => Ok(()),
         }
+    }
+
+    /// They are used also if they cannot be stored.
+    async fn learn(&self, named: Option<SupervisorAddresses>) {
+        let Some(named) = named else { return };
+        let all = supervisors::merged(named.addresses, &self.supervisors());
+        self.state().supervisors.clone_from(&all);
+        let dir = self.0.dir.clone();
+        if let Ok(Err(error)) = spawn_blocking(move || supervisors::write(&dir, &all)).await {
+            tracing::warn!("a restart will forget the other supervisors: {error}");
+        }
+    }
+
+    /// A channel to the supervisor that this machine has joined, or to another one that shares its store.
+    fn channel_to_joined(&self) -> Option<Channel> {
+        let joined = Supervisors::parse(&files::joined_supervisor(&self.0.dir)?).ok()?;
+        let endpoint = tls_endpoint(&joined.first().to_string()).ok()?;
+        Some(endpoint.connect_with_connector_lazy(joined.learning_connector(Arc::new(self.clone()))))
     }
 
     async fn renew_over(&self, supervisor: &Channel) -> Infallible {
@@ -257,6 +290,7 @@ impl Credentials {
             trust_hash: trust_hash(&loaded.files.authorities, &loaded.files.revoked),
             problem: self.problem().unwrap_or_default(),
             wait,
+            supervisors: Some(SupervisorAddresses { addresses: self.supervisors() }),
         }
     }
 
@@ -321,9 +355,9 @@ impl Credentials {
     }
 }
 
-async fn ask(supervisor: &Channel, report: RenewRequest) -> Result<Option<CertificateFiles>, TlsError> {
+async fn ask(supervisor: &Channel, report: RenewRequest) -> Result<RenewReply, TlsError> {
     match timeout(RENEW_TIMEOUT, CertificatesClient::new(Checked(supervisor.clone())).renew(report)).await {
-        Ok(Ok(reply)) => Ok(reply.into_inner().files),
+        Ok(Ok(reply)) => Ok(reply.into_inner()),
         Ok(Err(status)) => Err(TlsError::Supervisor(Error::from_status(&status).to_string())),
         Err(_) => Err(TlsError::Supervisor("the supervisor does not answer".to_owned())),
     }
@@ -382,13 +416,15 @@ impl Tls for Credentials {
                 return this.renew_over(&supervisor).await;
             }
             let _only_one = this.0.renewing.lock().await;
-            match files::joined_supervisor(&this.0.dir)
-                .and_then(|uri| this.channel(&uri, Server::Supervisor).ok())
-            {
+            match this.channel_to_joined() {
                 Some(supervisor) => this.renew_over(&supervisor).await,
                 // The certificate is not from `wardkeep join`, so something else renews it.
                 None => pending().await,
             }
         })
+    }
+
+    fn supervisors(&self) -> Vec<String> {
+        self.0.state.lock().supervisors.clone()
     }
 }

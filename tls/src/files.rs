@@ -21,6 +21,8 @@ pub(crate) const AUTHORITIES: &str = "ca.crt";
 pub(crate) const REVOKED: &str = "revoked";
 /// The address of the supervisor that this machine has joined.
 pub(crate) const SUPERVISOR: &str = "supervisor";
+/// The addresses of all supervisors that it has been told of, one in each line. Optional.
+pub(crate) const SUPERVISORS: &str = "supervisors";
 
 pub(crate) const PUBLIC: u32 = 0o644;
 pub(crate) const SECRET: u32 = 0o600;

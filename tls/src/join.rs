@@ -20,7 +20,7 @@ use crate::{
     certificate::new_key,
     credentials::Credentials,
     error::TlsError,
-    files::{self, KEY, PUBLIC, SECRET, SUPERVISOR},
+    files::{self, KEY, PUBLIC, SECRET, SUPERVISOR, SUPERVISORS},
     token::Token,
     verify::ServerCheck,
 };
@@ -35,6 +35,30 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 /// The outer error is one of this machine: the name is not valid, or the files cannot be written. The inner one is that
 /// of the call: the supervisor cannot be reached, is not the one of the token, or refuses.
 pub async fn join(
+    token: &Token,
+    name: &str,
+    hosts: &[String],
+    dir: &Path,
+) -> Result<Result<Credentials, Status>, Error> {
+    join_as(false, token, name, hosts, dir).await
+}
+
+/// Like [`join`], for the node of `wardkeep up`.
+///
+/// # Errors
+/// Like [`join`].
+#[doc(hidden)]
+pub async fn join_as_up(
+    token: &Token,
+    name: &str,
+    hosts: &[String],
+    dir: &Path,
+) -> Result<Result<Credentials, Status>, Error> {
+    join_as(true, token, name, hosts, dir).await
+}
+
+async fn join_as(
+    up: bool,
     token: &Token,
     name: &str,
     hosts: &[String],
@@ -64,6 +88,7 @@ pub async fn join(
         hosts: hosts.to_vec(),
         public_key: key.der_bytes().to_vec(),
         signature: key.sign(token.secret.as_bytes()).map_err(TlsError::from)?,
+        up,
     });
     request.set_timeout(TIMEOUT);
     let issued = match CertificatesClient::new(Checked(channel)).join(request).await {
@@ -72,6 +97,8 @@ pub async fn join(
     };
     let _lock = files::lock(dir)?;
     files::write(&dir.join(SUPERVISOR), &format!("{supervisor}\n"), PUBLIC)?;
+    // They may be those of another fleet.
+    _ = std::fs::remove_file(dir.join(SUPERVISORS));
     files::write(&dir.join(KEY), &key.serialize_pem(), SECRET)?;
     files::write_public(dir, &issued)?;
     Ok(Ok(Credentials::open(dir)?))

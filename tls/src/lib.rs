@@ -28,6 +28,7 @@ mod join;
 mod loaded;
 mod members;
 mod revocable;
+mod supervisors;
 mod token;
 mod verify;
 
@@ -36,7 +37,7 @@ pub use crate::{
     credentials::Credentials,
     error::TlsError,
     files::{default_dir, has_certificate, joined_supervisor, read_secret},
-    join::{join, join_if_needed},
+    join::{join, join_as_up, join_if_needed},
     members::MemberTls,
     token::Token,
     verify::HANDSHAKE_FAILED,

@@ -148,6 +148,12 @@ impl Members {
         patterns::is_declared(offers.map(|it| (&*it.service, it.ready, &it.repeatable[..])), path)
     }
 
+    /// It has no connection yet.
+    pub(crate) fn new_link(&self, member: &Member) -> Arc<Subchannel> {
+        let custom = self.channels.get(&(member.name.clone(), member.uri.clone()));
+        Arc::new(Subchannel::new(member, custom.cloned(), &self.wiring))
+    }
+
     /// Replaces the members. This must not run twice at the same time. Only the roster calls it.
     pub(crate) fn replace(&self, members: Vec<Member>) {
         let now = Instant::now();
@@ -158,14 +164,7 @@ impl Members {
         let mut peers = Vec::with_capacity(members.len());
         for member in members {
             let before = known.remove(&key(&member));
-            let link = match before {
-                Some(peer) => peer.link.clone(),
-                None => Arc::new(Subchannel::new(
-                    &member,
-                    self.channels.get(&key(&member)).cloned(),
-                    &self.wiring,
-                )),
-            };
+            let link = before.map_or_else(|| self.new_link(&member), |peer| peer.link.clone());
             if before.is_some_and(|peer| has_returned(&peer.member, &member)) {
                 link.health.lock().returned(self.wiring.since_created(now));
             }

@@ -128,6 +128,10 @@ impl Dialer {
             None if is_tls(uri) && self.dial.is_none() => return Err(ConnectError(NO_CERTIFICATE.into())),
             None => None,
         };
+        let supervisors = match (&self.supervisors, &tls) {
+            (Some(given), Some(tls)) => Some(given.and_those_of(&**tls)),
+            (given, _) => given.clone(),
+        };
         let accepted = Arc::new(AtomicBool::new(false));
         let connector = self.connector(tls, accepted.clone());
         let connect = async |address: Uri| {
@@ -135,7 +139,7 @@ impl Dialer {
             Connection::open(io.into_inner(), self.cancels.per_second, self.tasks.clone()).await
         };
         let opening = async {
-            let best = match &self.supervisors {
+            let best = match &supervisors {
                 Some(supervisors) => supervisors.best(connector.clone(), self.dial.is_none()).await?,
                 None => None,
             };

@@ -1,13 +1,16 @@
 //! Keeps the members of a channel up to date.
 //!
 //! They come from the user's list and from a [`directory`]. [`dns`] looks up the names in the list, and [`health`] checks
-//! its servers, with results in [`checks`]. [`list`] makes one list of all that.
+//! its servers, with results in [`checks`]. [`nodes`] are asked where the directory may be wrong, and [`listing`] says
+//! who counts. [`list`] makes one list of all that.
 
 mod checks;
 pub(crate) mod directory;
 mod dns;
 mod health;
 pub(crate) mod list;
+mod listing;
+mod nodes;
 
 use std::{sync::Arc, time::Duration};
 
@@ -16,7 +19,7 @@ use tokio::{
     time::{Instant, timeout},
 };
 use tokio_util::sync::CancellationToken;
-use wardkeep_proto::sync::Mutex;
+use wardkeep_proto::{sync::Mutex, v1};
 
 use self::{
     checks::{Awaited, WAIT_FOR_REST},
@@ -37,6 +40,8 @@ pub(crate) struct Roster {
     pub(crate) members: Arc<Members>,
     pub(crate) source: watch::Sender<Source>,
     pub(crate) has_left_directory: CancellationToken,
+    /// What a later process needs to find the nodes without the directory.
+    pub(crate) to_store: watch::Sender<v1::DirectoryView>,
     checks_health: bool,
     /// Set once the task runs that looks up names. Notified when there may be new ones.
     names: Mutex<Option<Arc<Notify>>>,
@@ -51,6 +56,7 @@ impl Roster {
             members,
             source,
             has_left_directory: CancellationToken::new(),
+            to_store: watch::Sender::default(),
             checks_health,
             names: Mutex::default(),
         });

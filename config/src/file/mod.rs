@@ -21,7 +21,7 @@ pub use self::{
 pub(crate) use self::{
     limits::{ConcurrencyValue, ConcurrencyWord},
     supervisor::{MIN_HISTORY_BYTES, MIN_MEMORY_WINDOW},
-    ward::{GoodExit, MAX_OUTPUT, OutputEntry, StopTo},
+    ward::{GoodExit, MAX_OUTPUT, OutputEntry, Place, StopTo},
 };
 
 /// Keys that flags or environment variables set. The values in the file are ignored for them.

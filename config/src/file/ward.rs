@@ -108,6 +108,12 @@ pub struct WardEntry {
     /// The wards that it waits for before each start. A change applies from its next start.
     #[serde(default)]
     pub(crate) after: Vec<String>,
+    /// The nodes on which it runs, if several have this file. `after` waits for it there. Default: all.
+    #[serde(default)]
+    pub(crate) nodes: Vec<String>,
+    /// What follows from `nodes` on this node.
+    #[serde(skip)]
+    pub(crate) place: Place,
     /// Whether it is tried again after it has given up. Default: `true`.
     pub(crate) quarantine_retry: Option<bool>,
     /// The share of its calls that it may fail without an alarm. Needs `serve`. Default: `0.1`.
@@ -294,4 +300,15 @@ pub(crate) enum StopTo {
 
 fn serve_schema(generator: &mut SchemaGenerator) -> Schema {
     json_schema!({ "anyOf": [{ "type": "boolean" }, generator.subschema_for::<ServeEntry>()] })
+}
+
+/// What a ward of the file is for the node that has read it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Place {
+    #[default]
+    Here,
+    /// It runs here, after a ward that runs elsewhere.
+    HereAfterOthers,
+    /// Nothing that it names has to exist on this machine.
+    Elsewhere,
 }

@@ -16,6 +16,7 @@ use wardkeep_proto::{
     checked::Checked,
     endpoint::{tcp_connector, tls_endpoint},
     error::Code,
+    identity::Role,
     machine_name,
     supervisors::Supervisors,
     tls::{Server, boxed, connector},
@@ -121,7 +122,24 @@ impl Session {
 
     /// Completes and checks an address that the user has typed.
     pub fn address(&self, text: &str) -> Result<String, Failure> {
-        address(text, has_certificate(&self.tls_dir))
+        address(text, has_certificate(&self.certificate_dir()))
+    }
+
+    /// Where the certificate is that this command uses. In a project that has joined a fleet, it is that of the machine,
+    /// unless the user has an operator's.
+    pub fn certificate_dir(&self) -> PathBuf {
+        let Some(Found::Up(_)) = own_project() else { return self.tls_dir.clone() };
+        let Some(of_project) = project::own_certificate() else { return self.tls_dir.clone() };
+        let has_more_rights = match (Credentials::open(&self.tls_dir), Credentials::open(&of_project)) {
+            (Ok(user), Ok(machine)) => {
+                user.identity().role() == Role::Operator
+                    && machine.identity().role() == Role::Node
+                    && user.identity().domain() == machine.identity().domain()
+            }
+            // Another user cannot read the machine's key.
+            (user, _) => user.is_ok(),
+        };
+        if has_more_rights { self.tls_dir.clone() } else { of_project }
     }
 
     /// The certificate for a connection to this address. `None` if it needs none.
@@ -129,7 +147,7 @@ impl Session {
     /// # Errors
     /// Fails if there is none, or its files cannot be used.
     pub fn credentials(&self, address: &str) -> Result<Option<Credentials>, Failure> {
-        let credentials = address.starts_with("https://").then(|| Credentials::open(&self.tls_dir));
+        let credentials = address.starts_with("https://").then(|| Credentials::open(self.certificate_dir()));
         credentials.transpose().map_err(|why| Failure::usage(format!("cannot use TLS: {why}")))
     }
 
@@ -273,7 +291,17 @@ impl Session {
         let is_ours = address == self.supervisor;
         let credentials = self.credentials(address)?;
         let not_an_address = |_| Failure::usage(format!("{address} is not an address: use http://HOST:PORT"));
-        let addresses = Supervisors::parse(address).map_err(|bad| not_an_address(bad.into()))?;
+        let mut addresses = Supervisors::parse(address).map_err(|bad| not_an_address(bad.into()))?;
+        // Who names another supervisor means that one.
+        let is_joined = || {
+            joined_supervisor(&self.certificate_dir()).is_some_and(|it| address.trim_end_matches('/') == it)
+        };
+        if let Some(own) = &credentials
+            && is_ours
+            && (matches!(own_project(), Some(Found::Up(_))) || is_joined())
+        {
+            addresses = addresses.and_those_of(own);
+        }
         let server = match self.node_names.get().and_then(|names| names.get(address)) {
             _ if is_ours => Server::Supervisor,
             Some(name) => Server::Node(name.clone()),

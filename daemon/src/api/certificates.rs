@@ -5,10 +5,20 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use tokio::time::{Instant, sleep};
+use futures_util::FutureExt as _;
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep},
+};
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
-use wardkeep_proto::{Error, identity::Role, tls::Caller, v1};
+use wardkeep_proto::{
+    Error,
+    endpoint::{address, is_tls},
+    identity::Role,
+    tls::Caller,
+    v1,
+};
 use wardkeep_server::access::Denied;
 use wardkeep_tls::{Details, TlsError, authority::Authority};
 
@@ -26,6 +36,22 @@ pub(crate) struct Api {
     pub(crate) certificates: Option<Arc<Certificates>>,
     /// Ends the waits of callers.
     pub(crate) stop: CancellationToken,
+    pub(crate) leadership: watch::Receiver<v1::Leadership>,
+}
+
+/// As many as a machine remembers.
+const MOST_SUPERVISORS: usize = 16;
+
+/// All supervisors of the store, if the caller does not know one of them.
+fn news_of_supervisors(
+    seen: &v1::Leadership,
+    known: Option<&v1::SupervisorAddresses>,
+) -> Option<v1::SupervisorAddresses> {
+    let known = &known?.addresses;
+    let all = std::iter::once(&seen.leader).chain(seen.standbys.iter().map(|standby| &standby.address));
+    let is_usable = |text: &&String| address(text).is_ok_and(|uri| is_tls(&uri));
+    let addresses = Vec::from_iter(all.filter(is_usable).take(MOST_SUPERVISORS).cloned());
+    addresses.iter().any(|it| !known.contains(it)).then_some(v1::SupervisorAddresses { addresses })
 }
 
 fn refused(why: &str) -> Status {
@@ -88,6 +114,7 @@ impl v1::certificates_server::Certificates for Api {
             certificates.with_file(move |file| file.change(now, note)).await.map_err(Error::from)?;
         }
         let (begun, mut authority) = (Instant::now(), certificates.authority.subscribe());
+        let mut leadership = self.leadership.clone();
         loop {
             // The supervisor's own certificate is renewed on its disk.
             let current =
@@ -99,12 +126,15 @@ impl v1::certificates_server::Certificates for Api {
                 .map_err(Error::from)?
                 .flatten();
             let left = LONGEST_WAIT.saturating_sub(begun.elapsed());
-            if files.is_some() || !request.wait || left.is_zero() {
-                return Ok(Response::new(v1::RenewReply { files }));
+            let news = |seen: &v1::Leadership| news_of_supervisors(seen, request.supervisors.as_ref());
+            let supervisors = news(&leadership.borrow_and_update());
+            if files.is_some() || supervisors.is_some() || !request.wait || left.is_zero() {
+                return Ok(Response::new(v1::RenewReply { files, supervisors }));
             }
             tokio::select! {
                 () = self.stop.cancelled() => return Ok(Response::new(v1::RenewReply::default())),
                 _ = authority.changed() => {}
+                true = leadership.wait_for(|seen| news(seen).is_some()).map(|seen| seen.is_ok()) => {}
                 () = sleep(used.renew_at().duration_since(now).unwrap_or(left).min(left)) => {}
             }
         }

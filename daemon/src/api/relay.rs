@@ -20,7 +20,7 @@ use tonic::{
 };
 use tower::ServiceExt as _;
 use wardkeep_proto::{
-    headers::{FORWARDED_FOR, ON_BEHALF_OF},
+    headers::{CALLER_IS_UP, FORWARDED_FOR, ON_BEHALF_OF},
     identity::{Identity, Role as CertifiedRole},
     sync::Mutex,
     tls::{Caller, Connector},
@@ -246,8 +246,10 @@ fn name_caller(request: &mut Request<Body>) {
         .extensions()
         .get::<Caller>()
         .map(|caller| caller.identity().map(|it| it.uri()).unwrap_or_default());
+    let is_up = request.extensions().get().and_then(Caller::identity).is_some_and(|it| it.is_up());
     let empty = || HeaderValue::from_static("");
     let headers = request.headers_mut();
+    headers.extend(is_up.then(|| (CALLER_IS_UP, HeaderValue::from_static("1"))));
     headers.insert(FORWARDED_FOR, from.unwrap_or_else(empty));
     // An empty identity is not valid, so such a call is denied.
     headers
@@ -261,6 +263,7 @@ const LOCAL_USER: &str = "local";
 pub(crate) fn accept_forwarded(request: &mut Request<Body>, is_open: bool) {
     let (from, on_behalf_of) =
         (request.headers_mut().remove(FORWARDED_FOR), request.headers_mut().remove(ON_BEHALF_OF));
+    let is_up = request.headers_mut().remove(CALLER_IS_UP).is_some();
     let is_from_node = service_of(request) == v1::stewardship_server::SERVICE_NAME;
     let extensions = request.extensions_mut();
     let is_trusted = match extensions.get::<Caller>() {
@@ -288,7 +291,9 @@ pub(crate) fn accept_forwarded(request: &mut Request<Body>, is_open: bool) {
         }
         Some(name) => {
             extensions.insert(match name.parse::<Identity>() {
-                Ok(identity) => Caller::Known { identity: identity.into(), key: Default::default() },
+                Ok(identity) => {
+                    Caller::Known { identity: identity.with_up(is_up).into(), key: Default::default() }
+                }
                 Err(_) => Caller::Unknown("it calls on behalf of an identity that is not valid".into()),
             });
         }

@@ -15,6 +15,7 @@
 pub(crate) mod book;
 mod callers;
 mod evidence;
+mod files;
 #[cfg(test)]
 mod fleet_simulation;
 mod kept_release;
@@ -244,6 +245,9 @@ fn go_on(deploy: &mut Deploy, now: DateTime<Utc>) -> Result<(), Stop> {
     let (stage, current) = plan.kind.next(deploy.stage(), deploy.current as usize, deploy.targets.len());
     if deploy.stage() == Stage::Prepare {
         order_targets(deploy);
+        if plan.kind == Kind::Ward {
+            files::check_all_have_them(deploy).map_err(|why| Stop(Outcome::Aborted, why))?;
+        }
     }
     if stage == Stage::End && !plan.watch.is_zero() {
         deploy.watch_until = Some(timestamp(now + plan.watch));

@@ -7,7 +7,7 @@ use wardkeep_proto::{
     Error,
     v1::{self, steward_message::Kind as Down},
 };
-use wardkeep_steward::{Cause, Event};
+use wardkeep_steward::{Cause, Event, WardId};
 
 use crate::{fleet::messages::Claim, history::pending::PendingCommand};
 
@@ -40,4 +40,6 @@ pub(crate) struct Requester {
     pub(crate) resumed: bool,
     /// Set if a launcher reports that the process of this node has ended.
     pub(crate) exited_node: Option<String>,
+    /// Set if the operator stops this ward.
+    pub(crate) stopped_ward: Option<WardId>,
 }

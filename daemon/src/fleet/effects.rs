@@ -182,8 +182,16 @@ impl Fleet {
                 self.outbox.hold(&ward.node, &ward.ward, quarantined);
                 let (tries, after) = self.steward.next_try(&ward, self.now()).unzip();
                 let (tries, retry_after) = (tries.unwrap_or_default(), after.map(duration));
-                let hold =
-                    v1::HoldWard { incarnation, quarantined, tries, retry_after, ..Default::default() };
+                // A ward that has finished is held, too. It runs again when its node restarts.
+                let by_operator = requester.stopped_ward.as_ref() == Some(&ward);
+                let hold = v1::HoldWard {
+                    incarnation,
+                    quarantined,
+                    tries,
+                    retry_after,
+                    by_operator,
+                    ..Default::default()
+                };
                 self.command_hold(&ward, latest, hold);
             }
             Action::Release { ward, incarnation } => {

@@ -392,6 +392,7 @@ impl Fleet {
             history: Some(self.outbox.status()),
             config_file: self.settings.file.as_ref().map(|file| file.path.clone()).unwrap_or_default(),
             open_to: self.settings.open_to.to_owned(),
+            placements: self.settings.config.limits.placements.clone(),
             // Jobs and certificates are filled in when somebody asks.
             ..Default::default()
         };

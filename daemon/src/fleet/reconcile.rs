@@ -174,7 +174,7 @@ fn resume_restart(intent: PendingCommand, ward: WardId, known: &v1::Ward) -> Opt
     };
     Some(Decision::Step {
         event,
-        requester: Requester { actor: intent.actor, resumed: true, exited_node: None },
+        requester: Requester { actor: intent.actor, resumed: true, ..Requester::default() },
     })
 }
 

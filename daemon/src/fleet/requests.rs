@@ -92,7 +92,8 @@ impl Fleet {
                 return Ok(None);
             }
         };
-        self.step_for(event, &Requester { actor, ..Requester::default() });
+        let stopped_ward = if let Event::StopWard { ward, .. } = &event { Some(ward.clone()) } else { None };
+        self.step_for(event, &Requester { actor, stopped_ward, ..Requester::default() });
         Ok(None)
     }
 

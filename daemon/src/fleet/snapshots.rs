@@ -9,6 +9,7 @@ use std::{
 use tokio::{sync::watch, time::Instant};
 use wardkeep_proto::v1;
 use wardkeep_report::releases;
+use wardkeep_server::offers;
 
 /// Minimum interval between snapshots in which only work counters have changed. Changes of state are
 /// published sooner.
@@ -111,54 +112,23 @@ fn directory_members(fleet: &v1::Fleet, before: &v1::DirectoryView) -> Vec<v1::M
             let healthy = node.verdict() == v1::Verdict::Healthy;
             let ready = healthy && node.attending && !node.draining;
             let wards = wards.get(info.name.as_str()).into_iter().flatten();
-            let takes_calls = |ward: &v1::Ward| ready && !withheld.iter().any(|it| std::ptr::eq(*it, ward));
-            let offers = wards.flat_map(|ward| offers(ward, takes_calls(ward), &methods)).collect();
+            let offers = wards.flat_map(|ward| {
+                let withheld = withheld.iter().any(|it| std::ptr::eq(*it, *ward));
+                offers::of_ward(ward, ready && !withheld, &methods)
+                    .map(move |it| v1::Offer { withheld, ..it })
+            });
+            let is_silent = !node.attending || node.suspected || node.verdict() == v1::Verdict::Unreachable;
             Some(v1::Member {
                 ready,
-                offers,
+                offers: offers.collect(),
                 node: Some(info.clone()),
                 suspected: node.suspected,
                 unresponsive: !healthy,
                 draining: node.attending && node.draining,
+                unheard: is_silent && !node.left,
             })
         })
         .collect()
-}
-
-/// `methods` are those of all wards.
-fn offers(ward: &v1::Ward, takes_calls: bool, methods: &BTreeSet<&str>) -> impl Iterator<Item = v1::Offer> {
-    let up = ward.state() == v1::WardState::Running && ward.verdict() == v1::Verdict::Healthy;
-    // Copies go on while their ward restarts.
-    let up = ward.copies.as_ref().map_or(up, |copies| {
-        copies.ready > 0 || copies.containers.as_ref().is_some_and(|containers| containers.hold_calls)
-    });
-    ward.spec.iter().flat_map(move |spec| {
-        spec.services.iter().map(move |service| v1::Offer {
-            service: service.clone(),
-            ward: spec.name.clone(),
-            incarnation: ward.incarnation,
-            ready: takes_calls && up,
-            suspected: ward.suspected,
-            missing_methods: missing_methods(spec, service, methods),
-            copies: ward.copies.as_ref().map_or(0, |copies| copies.ready),
-            repeatable: [&spec.safe[..], &spec.idempotent].concat(),
-            once: spec.once.clone(),
-            hosts: spec.hosts.clone(),
-            sticky: spec.sticky,
-            running: takes_calls && ward.state() == v1::WardState::Running,
-        })
-    })
-}
-
-/// The methods of a service that only other wards have. One that does not describe the service may have them all.
-fn missing_methods(spec: &v1::WardSpec, service: &str, all: &BTreeSet<&str>) -> Vec<String> {
-    if spec.methods.is_empty() {
-        return Vec::new();
-    }
-    let prefix = format!("/{service}/");
-    let own: HashSet<_> = spec.methods.iter().filter_map(|path| path.strip_prefix(&prefix)).collect();
-    let known = all.range(prefix.as_str()..).map_while(|path| path.strip_prefix(&prefix));
-    known.filter(|method| !own.is_empty() && !own.contains(method)).map(str::to_owned).collect()
 }
 
 /// Removes the wards of nodes that left on purpose, and the groups that have no other members.

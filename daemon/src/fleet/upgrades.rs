@@ -18,25 +18,29 @@ impl Fleet {
         Ok(())
     }
 
-    /// Has `wardkeep up` apply changes to `[proxy]`.
+    /// Has each `wardkeep up` apply the changes to `[proxy]`.
     pub(super) fn apply_to_proxy(
         &mut self,
         changes: &[v1::ConfigChange],
         wanted: &ConfigRequest,
     ) -> Result<(), SupervisorError> {
-        let mut connected = self.nodes.values().filter(|record| record.session.is_some());
-        let own = connected.find(|record| upgrades::is_part_of_up(&record.info));
-        let not_yet =
-            || SupervisorError::Unfit("[proxy] cannot change while `up` starts; try again".to_owned());
-        let node = own.ok_or_else(not_yet)?.info.name.clone();
-        self.check_up_is_not_upgrading()?;
-        self.check_upgradable(&node)?;
-
-        for change in changes {
-            let text = format!("applying {}: {}", sentence(change), wanted.cause.reason);
-            self.record_event(EventKind::Operator, &node, text, &wanted.actor);
+        let of_up = self.nodes.values().map(|record| &record.info).filter(|it| upgrades::is_part_of_up(it));
+        let nodes = Vec::from_iter(of_up.filter_map(|it| self.reachable_node(&it.name).ok()));
+        if nodes.is_empty() {
+            return Err(SupervisorError::Unfit(
+                "[proxy] cannot change while `up` starts; try again".to_owned(),
+            ));
         }
-        self.command(&node, Kind::Upgrade(v1::UpgradeOrder { same_program: true }), &wanted.cause);
+        self.check_up_is_not_upgrading()?;
+        nodes.iter().try_for_each(|node| self.check_upgradable(node))?;
+
+        for node in &nodes {
+            for change in changes {
+                let text = format!("applying {}: {}", sentence(change), wanted.cause.reason);
+                self.record_event(EventKind::Operator, node, text, &wanted.actor);
+            }
+            self.command(node, Kind::Upgrade(v1::UpgradeOrder { same_program: true }), &wanted.cause);
+        }
         Ok(())
     }
 

@@ -31,6 +31,9 @@ pub struct SupervisorBuilder {
     /// Set in `wardkeep up`. It is empty until that shuts down.
     #[doc(hidden)]
     pub stop_waits_for: Option<tokio::sync::watch::Receiver<String>>,
+    /// In `wardkeep up`: the name of the node in this process.
+    #[doc(hidden)]
+    pub own_node: String,
     pub(super) certificates: Option<Arc<Certificates>>,
     #[doc(hidden)]
     pub join_secrets: Vec<crate::join_secrets::JoinSecret>,
@@ -65,6 +68,7 @@ impl Supervisor {
             public_metrics: false,
             notifies_systemd: false,
             stop_waits_for: None,
+            own_node: String::new(),
             certificates: None,
             join_secrets: Vec::new(),
             config: None,

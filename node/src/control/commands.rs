@@ -72,6 +72,9 @@ impl ControlLoop {
                         host.hold(hold.slot, hold.incarnation, hold.quarantined, retry)
                     }
                 };
+                if hold.by_operator && held.is_ok() {
+                    host.keep_stopped(hold.slot, true);
+                }
                 self.publish();
                 held
             }

@@ -150,6 +150,7 @@ impl ControlLoop {
         if let Some(releases) = self.setup.host.releases(slot) {
             releases.remove();
         }
+        self.setup.host.keep_stopped(slot, false);
         self.setup.host.dismiss(slot);
         self.tell_own_steward(Event::WardLeft { ward: WardId::new(self.name(), ward) });
         self.send(Up::WardLeft(v1::WardLeft { slot }));

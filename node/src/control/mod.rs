@@ -20,6 +20,7 @@ pub(crate) mod hooks;
 pub(crate) mod leadership;
 pub(crate) mod maintenance;
 pub(crate) mod members;
+pub(crate) mod offers;
 pub(crate) mod output;
 pub(crate) mod report;
 pub(crate) mod runtime;
@@ -140,7 +141,7 @@ impl ControlLoop {
                 None => return Ok(()),
                 Some(rules) => {
                     if let Some(rules) = rules? {
-                        self.setup.host.home.obey(rules);
+                        self.obey(rules);
                         (self.died, is_answered) = (None, true);
                     }
                 }
@@ -208,6 +209,10 @@ impl ControlLoop {
             }
             OwnerRequest::Remove(ward, answer) => self.remove(&ward, answer),
             OwnerRequest::Upgrade(step) => Box::pin(self.take_upgrade_step(step)).await,
+            OwnerRequest::Offers(answer) => {
+                let Setup { info, host, draining, .. } = &*self.setup;
+                let _ = answer.send(offers::member(info, host.view(), draining.load(Relaxed)));
+            }
             OwnerRequest::Reload(None) => self.reload(),
             OwnerRequest::Reload(Some(answer)) => self.reload_for(answer),
             #[cfg(any(test, feature = "testing"))]
@@ -250,12 +255,18 @@ impl ControlLoop {
                     }));
                 }
                 Some(Down::Legacy(legacy)) => self.inherit(&legacy),
-                Some(Down::Rules(rules)) => self.setup.host.home.obey(rules),
+                Some(Down::Rules(rules)) => self.obey(rules),
                 Some(Down::Ping(v1::Ping { id })) => self.send(Up::Pong(v1::Pong { id })),
                 // A kind of message that this version does not know.
                 None => {}
             },
         }
+    }
+
+    fn obey(&mut self, rules: v1::RequestRules) {
+        let limits = rules.limits.clone().unwrap_or_default();
+        self.setup.host.home.obey(rules);
+        self.setup.host.kept.keep_limits(&limits);
     }
 
     /// Puts the supervisor in charge, unless the node has seen a higher epoch.
@@ -277,7 +288,7 @@ impl ControlLoop {
         #[cfg(any(test, feature = "testing"))]
         self.setup.hooks.obeyed(welcome.epoch);
         if let Some(rules) = &welcome.rules {
-            self.setup.host.home.obey(rules.clone());
+            self.obey(rules.clone());
         }
         self.setup.host.home.asks_to_replace.store(welcome.replaces_copies, Relaxed);
         self.died = None;

@@ -31,7 +31,7 @@ use wardkeep_proto::{
     checked::Checked,
     endpoint::{endpoint, is_tls, reconnect_backoff, tls_endpoint},
     supervisors::Supervisors,
-    tls::{Connector, Io, Server, Tls, connector},
+    tls::{Connector, Io, Tls},
     v1::{
         ClaimNameRequest, DeadProcess, NodeInfo, NodeMessage, RequestRules, StewardMessage,
         node_message::Kind as Up, stewardship_client::StewardshipClient,
@@ -125,7 +125,7 @@ impl Supervisor {
     pub(crate) fn new(text: &str, dial: Option<Connector>, tls: Option<Arc<dyn Tls>>) -> Result<Self, Error> {
         let addresses = Supervisors::parse(text)?;
         let (first, looks_up) = (addresses.first().to_string(), dial.is_none());
-        let (endpoint, dial) = match &tls {
+        let (endpoint, connector) = match &tls {
             Some(tls) if addresses.are_encrypted().map_err(NodeError::Misconfigured)? => {
                 if dial.is_some() {
                     return Err(NodeError::Misconfigured(
@@ -133,9 +133,12 @@ impl Supervisor {
                     )
                     .into());
                 }
-                (tls_endpoint(&first)?, connector(tls.clone(), Server::Supervisor))
+                (tls_endpoint(&first)?, addresses.learning_connector(tls.clone()))
             }
-            _ => (endpoint(&first)?, dial.unwrap_or_else(peer::supervisor_connector)),
+            _ => (
+                endpoint(&first)?,
+                addresses.connector(dial.unwrap_or_else(peer::supervisor_connector), looks_up),
+            ),
         };
         // `attend` gives up sooner.
         let endpoint = endpoint
@@ -143,7 +146,7 @@ impl Supervisor {
             .http2_keep_alive_interval(PING_INTERVAL)
             .keep_alive_timeout(2 * PATIENCE.1)
             .keep_alive_while_idle(true);
-        Ok(Self { endpoint, connector: addresses.connector(dial, looks_up), addresses, tls })
+        Ok(Self { endpoint, connector, addresses, tls })
     }
 
     /// Host and port of the first address.

@@ -46,6 +46,8 @@ pub(crate) enum OwnerRequest {
     /// Apply the configuration file, and say whether it was accepted.
     Reload(Option<Answer>),
     Upgrade(UpgradeStep),
+    /// Say what the node offers to clients.
+    Offers(oneshot::Sender<v1::Member>),
     /// Pass an event, such as an operator's request, to the node's own steward.
     #[cfg(any(test, feature = "testing"))]
     Ask(wardkeep_steward::Event),

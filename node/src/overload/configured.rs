@@ -5,7 +5,10 @@ use std::{collections::HashMap, sync::Arc};
 
 use arc_swap::{ArcSwap, ArcSwapOption, Guard};
 use tokio::sync::watch;
-use wardkeep_proto::v1::{self, rate::Most};
+use wardkeep_proto::{
+    protocol::http::ward_of,
+    v1::{self, rate::Most},
+};
 use wardkeep_server::wire::to_duration;
 
 use super::tenants::{Rate, TenantLimits, TenantTable, Tenants};
@@ -20,6 +23,8 @@ pub(crate) struct ConfiguredLimits {
     tenants: ArcSwapOption<TenantTable>,
     /// Who may call wards, by their names, as far as the supervisor's file says.
     pub(crate) allow: ArcSwap<HashMap<String, AllowList>>,
+    /// `None`: the supervisor has not said what its entrance serves.
+    public_services: ArcSwapOption<v1::PublicServices>,
     /// What the supervisor says.
     file: watch::Sender<v1::CallLimits>,
 }
@@ -34,6 +39,13 @@ impl ConfiguredLimits {
 
     pub(crate) fn tenants(&self) -> Guard<Option<Arc<TenantTable>>> {
         self.tenants.load()
+    }
+
+    /// Whether the entrance of a machine that has joined may serve this service.
+    pub(crate) fn is_public(&self, service: &str) -> bool {
+        self.public_services.load().as_ref().is_none_or(|public| {
+            public.all_grpc && ward_of(service).is_none() || public.names.iter().any(|it| it == service)
+        })
     }
 
     /// Tells when the limits of a service ward have changed.
@@ -63,6 +75,7 @@ impl ConfiguredLimits {
                 (service.ward.clone(), rules)
             });
             self.allow.store(Arc::new(allow.collect()));
+            self.public_services.store(now.public_services.clone().map(Arc::new));
             *before = now;
             true
         });

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use http::Request;
 use tonic::body::Body;
 use wardkeep_proto::{
-    headers::{ENTRANCE, ON_BEHALF_OF, OTHER_USER, find_header},
+    headers::{CALLER_IS_UP, ENTRANCE, JOINED_ENTRANCE, ON_BEHALF_OF, OTHER_USER, find_header},
     identity::{Identity, Role},
     protocol::grpc::{is_about_server, method_of},
     tls::Caller,
@@ -13,6 +13,7 @@ use wardkeep_proto::{
 use wardkeep_server::{
     access::{Allowed, Denied},
     peer::Peer,
+    well_formed::service_of,
 };
 
 use crate::{
@@ -28,7 +29,10 @@ pub(crate) fn identity(request: &Request<Body>) -> Option<&Arc<Identity>> {
 
 /// An extension of a request that has come through the entrance of `wardkeep up`.
 #[derive(Clone, Copy)]
-struct Public;
+struct Public {
+    /// That machine has joined the fleet of another one.
+    is_joined: bool,
+}
 
 /// If the supervisor, a proxy or a shadowed call is on behalf of somebody else, makes that one the caller.
 pub(crate) fn delegate(request: &mut Request<Body>) {
@@ -44,19 +48,38 @@ pub(crate) fn delegate(request: &mut Request<Body>) {
     request.headers_mut().remove(ON_BEHALF_OF);
     // Others could use it to call wards that are only for operators. Without TLS, those are open anyway.
     let is_supervisor = |caller: &Caller| caller.identity().is_some_and(|it| it.role() == Role::Supervisor);
-    if request.headers_mut().remove(ENTRANCE).is_some()
-        && request.extensions().get().is_none_or(is_supervisor)
+    let is_up = identity(request).is_some_and(|it| it.is_up());
+    let entrance = request.headers_mut().remove(ENTRANCE);
+    let is_shadowed = request.extensions().get::<Shadowed>().is_some();
+    let named = named.map(|it| it.with_up(is_shadowed && request.headers().contains_key(CALLER_IS_UP)));
+    // A supervisor of 0.1.2 renews a certificate without the rights of `up`. Its visitors must not count as that node.
+    if entrance.is_some() && !is_up && identity(request).is_some_and(|it| it.role() == Role::Node) {
+        let why =
+            "its entrance lacks the rights of `up`; join again with a token from `wardkeep tls token --up`";
+        request.extensions_mut().insert(Caller::Unknown(why.into()));
+        return;
+    }
+    if let Some(entrance) = entrance
+        && (is_up || request.extensions().get().is_none_or(is_supervisor))
     {
-        request.extensions_mut().insert(Public);
-        if named.is_none() {
-            let why = "the ward has `allow`, and the caller has shown no certificate to the proxy";
+        let is_joined = is_up || entrance == JOINED_ENTRANCE;
+        request.extensions_mut().insert(Public { is_joined });
+        let refusal = match &named {
+            None => Some("the ward has `allow`, and the caller has shown no certificate to the proxy"),
+            Some(named) if is_joined && named.role() != Role::Client => {
+                Some("the ward has `allow`, and a machine that has joined can call only on behalf of clients")
+            }
+            Some(_) => None,
+        };
+        if let Some(why) = refusal {
             request.extensions_mut().insert(Caller::Unknown(why.into()));
             return;
         }
     }
     let key = match request.extensions().get::<Caller>() {
         Some(Caller::Known { identity, key }) if identity.role() == Role::Supervisor => key.clone(),
-        Some(Caller::Known { key, .. }) if request.extensions().get::<Shadowed>().is_some() => key.clone(),
+        Some(Caller::Known { key, .. }) if is_shadowed => key.clone(),
+        Some(Caller::Known { key, .. }) if request.extensions().get::<Public>().is_some() => key.clone(),
         Some(Caller::Known { identity, key }) if identity.role() == Role::Proxy => {
             if named.as_ref().is_some_and(|named| named.role() != Role::Client) {
                 request
@@ -94,6 +117,10 @@ pub(crate) fn check(
     match (target, caller) {
         (Some(RouteTarget::BuiltIn(_)), _) => Allowed::of(path).check(caller, request),
         _ if is_about_server(path) => Allowed::of(path).check(caller, request),
+        _ if !is_served_by_first_entrance(request, configured) => {
+            let why = "the entrance of the first machine does not serve it; give all machines the same file";
+            Err(Denied::unknown(request.extensions(), path, why))
+        }
         (None, _) if is_public() => Ok(()),
         (Some(RouteTarget::Ward(route)), _) if is_public() && !has_rules(route, configured) => Ok(()),
         (_, Caller::Unknown(why)) => Err(Denied::unknown(request.extensions(), path, why)),
@@ -110,6 +137,12 @@ pub(crate) fn check(
         // The caller hears that there is no such service.
         (None, Caller::Known { .. }) => Ok(()),
     }
+}
+
+/// A machine that has joined must expose no more than that entrance, whatever its own file says.
+fn is_served_by_first_entrance(request: &Request<Body>, configured: &ConfiguredLimits) -> bool {
+    let is_joined = request.extensions().get::<Public>().is_some_and(|it| it.is_joined);
+    !is_joined || configured.is_public(service_of(request))
 }
 
 fn has_rules(route: &Route, configured: &ConfiguredLimits) -> bool {
@@ -159,5 +192,65 @@ mod tests {
             assert!(!may_call(stranger, &rules, &[]) && !may_call(stranger, &[], &rules));
         }
         assert!(may_call(Peer::User(0), &rules, &rules));
+    }
+}
+
+#[cfg(test)]
+mod tests_of_entrances {
+    use wardkeep_proto::{descriptors::Methods, v1};
+
+    use super::*;
+    use crate::ward::service::ServiceDescription;
+
+    fn who(role: Role, name: &str) -> Identity {
+        Identity::new("fleet", role, name).unwrap()
+    }
+
+    /// The first machine serves only `shop.Cart`. `visitor` is whom an entrance names.
+    fn may_call(caller: &Identity, visitor: Option<&str>, service: &str, allow: Option<&str>) -> bool {
+        let rule = |caller: &str| v1::AccessRule { method: String::new(), callers: vec![caller.to_owned()] };
+        let description = ServiceDescription { allow: Vec::from_iter(allow.map(rule)), ..Default::default() };
+        let target = RouteTarget::Ward(Route::new("w".into(), &description, &Methods::default()).unwrap());
+        let configured = ConfiguredLimits::default();
+        let public = v1::PublicServices { names: vec!["shop.Cart".to_owned()], all_grpc: false };
+        configured.obey(v1::CallLimits { public_services: Some(public), ..Default::default() });
+
+        let mut request = Request::post(format!("/{service}/Get"));
+        if let Some(visitor) = visitor {
+            request = request.header(ENTRANCE, "1").header(ON_BEHALF_OF, visitor);
+        }
+        let caller = Caller::Known { identity: caller.clone().into(), key: Arc::default() };
+        let mut request = request.extension(caller).body(Body::empty()).unwrap();
+        delegate(&mut request);
+        check(&request, Some(&target), &configured).is_ok()
+    }
+
+    #[test]
+    fn a_visitor_of_a_joined_machine_is_a_stranger_and_reaches_only_what_the_first_one_serves() {
+        let up = who(Role::Node, "b").with_up(true);
+        assert!(may_call(&up, Some("stranger"), "shop.Cart", None));
+        assert!(!may_call(&up, Some("stranger"), "shop.Cart", Some("node/*")));
+        assert!(!may_call(&up, Some("stranger"), "shop.Admin", None));
+    }
+
+    #[test]
+    fn a_joined_machine_passes_on_clients_but_no_operators() {
+        let up = who(Role::Node, "b").with_up(true);
+        assert!(may_call(&up, Some(&who(Role::Client, "app").uri()), "shop.Cart", Some("client/app")));
+        for role in [Role::Operator, Role::Supervisor, Role::Node] {
+            assert!(!may_call(&up, Some(&who(role, "eve").uri()), "shop.Cart", Some("*")), "{role}");
+        }
+    }
+
+    #[test]
+    fn the_programs_of_up_call_wards_without_allow_and_other_nodes_gain_nothing() {
+        let node = who(Role::Node, "b");
+        let up = node.clone().with_up(true);
+        assert!(may_call(&up, None, "shop.Admin", None));
+        assert!(!may_call(&up, None, "shop.Admin", Some("operator/*")));
+        assert!(!may_call(&node, None, "shop.Cart", None));
+        assert!(!may_call(&node, Some("stranger"), "shop.Cart", None));
+        assert!(!may_call(&node, Some("stranger"), "shop.Cart", Some("node/*")));
+        assert!(!may_call(&node, Some(&who(Role::Client, "app").uri()), "shop.Cart", Some("client/app")));
     }
 }

@@ -11,8 +11,11 @@ use std::{
 use arc_swap::ArcSwap;
 use tonic::server::NamedService as _;
 use wardkeep_proto::{
-    Error, descriptors::Methods, patterns::ANY_SERVICE, protocol::http::ward_of,
-    v1::replica_server::ReplicaServer,
+    Error,
+    descriptors::Methods,
+    patterns::ANY_SERVICE,
+    protocol::http::ward_of,
+    v1::{offers_server::SERVICE_NAME as OFFERS, replica_server::ReplicaServer},
 };
 use wardkeep_server::{boxed_service::BoxedService, error::ServerError, services::Services};
 
@@ -113,7 +116,8 @@ impl RouteTable {
         descriptors.extend(wards.clone().flat_map(|(ward, _)| ward.described()));
         let served =
             BTreeSet::from_iter(wards.clone().flat_map(|(ward, _)| ward.services()).map(String::as_str));
-        let is_served = |name: &str| served.contains(name) || self.built_in.contains_key(name);
+        let is_served =
+            |name: &str| served.contains(name) || self.built_in.contains_key(name) && name != OFFERS;
         let programs = wards.clone().filter(|(ward, _)| ward.serve().is_some() && !ward.is_http());
         let programs = Vec::from_iter(programs.filter_map(|(_, route)| route.cloned()));
         let running =

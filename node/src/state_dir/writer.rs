@@ -114,7 +114,9 @@ fn change_on_disk(path: &Path, content: Option<&[u8]>) -> io::Result<()> {
     let mut file = File::options().write(true).create_new(true).mode(0o600).open(&new)?;
     file.write_all(bytes)?;
     file.sync_data()?;
-    fs::rename(new, path)
+    fs::rename(new, path)?;
+    // Otherwise a loss of power could bring the old file back.
+    File::open(path.parent().unwrap_or(path))?.sync_all()
 }
 
 #[cfg(test)]

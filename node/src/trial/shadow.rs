@@ -155,7 +155,10 @@ impl Tap {
         sent.insert(headers::GRPC_ACCEPT_ENCODING, HeaderValue::from_static("identity"));
         serving::prepare(sent, &context);
         if self.sides.needs_caller {
-            sent.insert(headers::ON_BEHALF_OF, context.caller()?.uri().parse().ok()?);
+            let caller = context.caller()?;
+            sent.insert(headers::ON_BEHALF_OF, caller.uri().parse().ok()?);
+            sent.remove(headers::CALLER_IS_UP);
+            sent.extend(caller.is_up().then(|| (headers::CALLER_IS_UP, HeaderValue::from_static("1"))));
         }
         Some(copy)
     }

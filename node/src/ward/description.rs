@@ -132,6 +132,14 @@ impl Ward {
         Ok(Some(route))
     }
 
+    /// `None` if it answers no calls.
+    pub(crate) fn access_rules(&self) -> Option<Vec<v1::AccessRule>> {
+        match (&self.work, self.serve()) {
+            (Work::Service(_, service), _) => Some(service.allow.clone()),
+            (_, serve) => Some(ServiceDescription::of_program(serve?).allow),
+        }
+    }
+
     /// See [`ServiceWard::descriptors`].
     pub(crate) fn described(&self) -> Vec<&[u8]> {
         match &self.work {
@@ -229,6 +237,7 @@ impl Ward {
             &*self.rules;
         v1::WardSpec {
             after: after.clone(),
+            waits_without_limit: self.rules.waits_without_limit,
             ready_when_done: self.is_ready_when_done(),
             stays_quarantined: !quarantine_retry,
             max_failure_rate: self.answers_calls().then_some(*max_failure_rate),
@@ -320,6 +329,12 @@ macro_rules! common_settings {
             /// ```
             pub fn after(self, wards: impl IntoIterator<Item: Into<String>>) -> Self {
                 self.set_rules(|rules| rules.after.extend(wards.into_iter().map(Into::into)))
+            }
+
+            /// Lets it wait for a ward of another node as for one of its own, while that node is connected.
+            #[doc(hidden)]
+            pub fn waits_without_limit(self) -> Self {
+                self.set_rules(|rules| rules.waits_without_limit = true)
             }
 
             /// Sets whether the ward is tried again when it is quarantined: after 10 s, then at doubling pauses of up

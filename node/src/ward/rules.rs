@@ -21,6 +21,8 @@ use crate::ward::Ward;
 pub(crate) struct Rules {
     /// `WARD`, or `NODE/WARD`.
     pub(crate) after: Vec<String>,
+    /// Also for those of other nodes.
+    pub(crate) waits_without_limit: bool,
     pub(crate) quarantine_retry: bool,
     pub(crate) max_failure_rate: f64,
     pub(crate) replace_failing: bool,
@@ -66,6 +68,7 @@ impl Rules {
         static DEFAULT: LazyLock<Arc<Rules>> = LazyLock::new(|| {
             Arc::new(Rules {
                 after: Vec::new(),
+                waits_without_limit: false,
                 quarantine_retry: true,
                 max_failure_rate: MAX_FAILURE_RATE,
                 replace_failing: true,

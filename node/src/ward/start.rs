@@ -29,6 +29,10 @@ impl WardTable {
         if hosted.leaving || hosted.control.is_some() || hosted.number != after {
             return Err(hosted.other_incarnation(after));
         }
+        if hosted.held {
+            self.keep_stopped(slot, false);
+        }
+        let hosted = self.get(slot)?;
         hosted.number += 1;
         (hosted.held, hosted.quarantined, hosted.failed, hosted.outdated) = (false, false, false, false);
         hosted.phase = Phase::Starting;

@@ -137,7 +137,23 @@ impl WardTable {
             return Err(hosted.other_incarnation(incarnation));
         }
         (hosted.held, hosted.quarantined) = (false, false);
+        self.keep_stopped(slot, false);
         Ok(())
+    }
+
+    /// Notes on disk whether an operator has stopped a ward.
+    pub(crate) fn keep_stopped(&mut self, slot: u32, is_stopped: bool) {
+        if let Some(name) = self.name(slot) {
+            self.kept.set_stopped(&name, is_stopped);
+        }
+    }
+
+    /// Holds the wards that an operator has stopped before this start of the node.
+    pub(crate) fn hold_stopped_wards(&mut self) {
+        let (held, gone): (Vec<_>, Vec<_>) =
+            self.kept.stopped().cloned().partition(|it| self.slot(it).is_some());
+        gone.iter().for_each(|name| self.kept.set_stopped(name, false));
+        self.hold_as_before(&Vec::from_iter(held.into_iter().map(|name| (name, Held::Stopped))));
     }
 
     /// Whether a stop by force would cut work off: the ward has calls in progress, or its work is of another kind.

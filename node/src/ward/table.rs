@@ -16,6 +16,7 @@ use wardkeep_steward::GroupSpec;
 
 use crate::{
     error::NodeError,
+    kept::Kept,
     overload::ConfiguredLimits,
     process::Tail,
     serving::{Offer, Order},
@@ -27,6 +28,7 @@ use crate::{
 pub(crate) struct WardTable {
     pub(crate) home: Arc<Home>,
     pub(crate) state: StateDir,
+    pub(crate) kept: Kept,
     /// The folder for the output of this node's programs.
     output_dir: Option<PathBuf>,
     /// Ordered by slot, which is also the start order.
@@ -76,6 +78,7 @@ impl WardTable {
         Self {
             home,
             state: StateDir::default(),
+            kept: Kept::default(),
             output_dir: None,
             wards,
             next_slot,

@@ -85,6 +85,7 @@ pub fn ward_rules(node: &str, spec: &v1::WardSpec) -> steward::WardRules {
     let mut rules = steward::WardRules::default();
     rules.after = spec.after.iter().map(id).collect();
     (rules.ready_when_done, rules.stays_quarantined) = (spec.ready_when_done, spec.stays_quarantined);
+    rules.waits_without_limit = spec.waits_without_limit;
     rules
 }
 

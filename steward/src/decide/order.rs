@@ -85,7 +85,9 @@ impl Steward {
 
     /// The end of a wait for a ward of another node, or for one that does not exist.
     fn wait_ends(&self, id: &WardId, on: &WardId, since: Time) -> Option<Time> {
-        (on.node != id.node || !self.wards.contains(on)).then(|| since.saturating_add(START_PATIENCE))
+        let has_no_limit = self.rules.get(id).is_some_and(|rules| rules.waits_without_limit);
+        let is_as_own = on.node == id.node || has_no_limit && self.ready(&on.node);
+        (!is_as_own || !self.wards.contains(on)).then(|| since.saturating_add(START_PATIENCE))
     }
 
     /// When a ward that waits has to look again at the latest. `None` if it does not wait.

@@ -15,6 +15,8 @@ pub struct WardRules {
     pub ready_when_done: bool,
     /// If the ward or its group is quarantined, it is not tried again.
     pub stays_quarantined: bool,
+    /// It waits for a ward of another node as for one of its own, for as long as that node is connected.
+    pub waits_without_limit: bool,
 }
 
 /// A member of a group, or what is quarantined as a whole.

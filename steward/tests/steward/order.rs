@@ -117,6 +117,24 @@ fn a_wait_for_a_ward_of_another_node_ends_and_a_restart_does_not_wait_for_a_node
 }
 
 #[test]
+fn a_ward_may_wait_without_a_limit_for_as_long_as_the_other_node_is_connected() {
+    let mut rules = after(&[WardId::new("far", "store")]);
+    rules.waits_without_limit = true;
+    let alone = || world(with_rules(vec![("api", rules.clone())]), vec![WardSpec::new("api")]);
+    let mut lonely = alone();
+    lonely.run(START_PATIENCE);
+    assert_eq!(lonely.commands(), ["+api"]);
+
+    let mut joined =
+        alone().with_node("far", vec![WardSpec { manual_start: true, ..WardSpec::new("store") }]);
+    joined.run(START_PATIENCE * 3);
+    assert_eq!(waits_for(&joined, "api").as_deref(), Some("far/store"));
+    joined.step(Event::StartWard { ward: WardId::new("far", "store"), cause: because("asked") });
+    joined.run(ms(100));
+    assert_eq!(joined.commands(), ["+store", "+api"]);
+}
+
+#[test]
 fn wards_never_wait_for_each_other_whatever_their_settings() {
     let mut world =
         in_group(Strategy::RestForOne, with_rules(vec![("a", after(&[id("c")]))]), &["a", "b", "c"]);

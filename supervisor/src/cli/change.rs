@@ -15,8 +15,12 @@ use wardkeep_console::operator::{
     out::Out,
     session::Session,
 };
-use wardkeep_proto::v1::Ward;
-use wardkeep_report::{format::one_line, names::path};
+use wardkeep_proto::v1::{Fleet, Ward};
+use wardkeep_report::{
+    format::one_line,
+    names::{name_of, path},
+    releases::is_reachable,
+};
 
 use crate::cli::args::Change;
 
@@ -133,6 +137,19 @@ pub(crate) async fn in_batches(
 /// How long a ward may take to stop.
 pub(crate) fn grace(ward: &Ward) -> Duration {
     wardkeep_server::wire::to_duration(ward.spec.as_ref().and_then(|spec| spec.grace)).unwrap_or_default()
+}
+
+/// The nodes that should be connected, and are not or do not answer.
+pub(crate) fn missing_nodes(fleet: &Fleet) -> Vec<&str> {
+    let expected = fleet.nodes.iter().filter(|node| !node.left).map(name_of);
+    expected.filter(|name| !is_reachable(fleet, name)).collect()
+}
+
+/// For a change of the whole fleet that goes on without them.
+pub(crate) fn name_missing_nodes<'a>(session: &Session, names: impl IntoIterator<Item = &'a str>) {
+    for name in names {
+        session.out.note(&one_line(&format!("left out: {name} is missing")));
+    }
 }
 
 /// Says so if an incarnation has ended badly during a change, for example because it was killed after its grace.

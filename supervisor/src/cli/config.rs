@@ -14,6 +14,7 @@ use wardkeep_proto::v1::{ConfigEffect, ConfigOutcome, ConfigRequest, Fleet, Node
 use wardkeep_report::{
     format::{count, one_line, some},
     names::{name_of, path, short_name},
+    releases::is_reachable,
     upgrades::is_part_of_up,
     words::word,
 };
@@ -107,6 +108,9 @@ pub(crate) async fn run(session: &Session, command: &ConfigCommand) -> Result<Ex
         });
         session.answer(&session.supervisor, operator.clone().apply_config(request)).await
     };
+    if targets.is_empty() {
+        change::name_missing_nodes(session, change::missing_nodes(&fleet));
+    }
     let mut outcomes = Vec::new();
     for target in choose(&fleet, targets)? {
         // Check all files before any target is changed.
@@ -154,12 +158,11 @@ pub(crate) async fn run(session: &Session, command: &ConfigCommand) -> Result<Ex
         } else {
             apply(session, target, false).await?
         };
-        if outcome.changes.iter().any(is_of_proxy)
-            && !change.detach
-            && let Some(node) =
-                fleet.nodes.iter().find(|it| it.attending && it.info.as_ref().is_some_and(is_part_of_up))
-        {
-            super::upgrade::wait(session, node).await?;
+        if outcome.changes.iter().any(is_of_proxy) && !change.detach {
+            let of_up = fleet.nodes.iter().filter(|it| it.info.as_ref().is_some_and(is_part_of_up));
+            for node in of_up.filter(|it| is_reachable(&fleet, name_of(it))) {
+                super::upgrade::wait(session, node).await?;
+            }
         }
         for scaled in outcome.changes.iter().filter(|it| it.noun == "ward" && it.key == "copies") {
             if let Ok(wanted) = scaled.after.parse()
@@ -224,7 +227,7 @@ fn choose(fleet: &Fleet, wanted: &[String]) -> Result<Vec<String>, Failure> {
         let own = fleet.supervisor.as_ref().is_some_and(|supervisor| !supervisor.config_file.is_empty());
         targets.extend(own.then(|| SUPERVISOR.to_owned()));
         let file = |node: &&Node| node.info.as_ref().is_some_and(|info| !info.config_file.is_empty());
-        let nodes = fleet.nodes.iter().filter(|node| node.attending).filter(file);
+        let nodes = fleet.nodes.iter().filter(|node| is_reachable(fleet, name_of(node))).filter(file);
         targets.extend(nodes.map(|node| name_of(node).to_owned()));
         if targets.is_empty() {
             let none = "neither the supervisor nor a connected node has a configuration file";

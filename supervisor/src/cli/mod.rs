@@ -36,6 +36,7 @@ pub(crate) mod select;
 pub(crate) mod state_dir;
 pub(crate) mod status;
 pub(crate) mod store;
+pub(crate) mod store_pointer;
 pub(crate) mod tls;
 mod upgrade;
 pub(crate) mod ward;

@@ -1,4 +1,6 @@
-//! `node`: list, show, restart, drain, undrain and forget nodes.
+//! `node`: list, show, restart, drain, undrain, forget and [remove] nodes.
+
+mod remove;
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -18,6 +20,7 @@ use wardkeep_proto::{
 use wardkeep_report::{
     format::{count, now, short_id},
     names::{self, name_of, wards_of},
+    upgrades::is_part_of_up,
 };
 use wardkeep_server::wire::EXTRA_STOP_TIME;
 
@@ -51,6 +54,10 @@ pub(crate) async fn run(session: &Session, command: &NodeCommand) -> Result<Exit
         }
         NodeCommand::Drain { node, change, drain } => (Action::Drain, one(node), change, drain),
         NodeCommand::Undrain { node, change } => (Action::Undrain, one(node), change, &none),
+        NodeCommand::Remove { node, reason, yes, drain } => {
+            let change = Change { reason: reason.clone(), detach: false, yes: *yes };
+            return remove::run(session, node, &change, drain).await;
+        }
         NodeCommand::Forget { nodes, left: _, change } => (Action::Forget, nodes.as_slice(), change, &none),
     };
     change_nodes(session, action, nodes, change, drain, pace).await
@@ -101,17 +108,13 @@ async fn change_nodes(
         return Err(Failure::usage("--drain-timeout must be shorter than --timeout (or pass --detach)"));
     }
     let (operator, fleet) = session.fleet_to_change().await?;
-    // Without names (`--all`, `--left`): all connected nodes or, for `forget`, all nodes that have left.
-    let (is_selected, none): (fn(&&Node) -> bool, _) = match action {
-        Action::Forget => (|node| node.left, "no node has left"),
-        _ => (|node| node.attending, "no node is connected to the supervisor"),
-    };
-    let mut nodes: Vec<&Node> = match wanted {
-        [] => fleet.nodes.iter().filter(is_selected).collect(),
-        names => names.iter().map(|name| resolve::node(&fleet, name)).collect::<Result<_, _>>()?,
+    let mut nodes: Vec<&Node> = match (wanted, action) {
+        ([], Action::Forget) => fleet.nodes.iter().filter(|node| node.left).collect(),
+        ([], _) => all_to_restart(session, &fleet)?,
+        (names, _) => names.iter().map(|name| resolve::node(&fleet, name)).collect::<Result<_, _>>()?,
     };
     if nodes.is_empty() {
-        return Err(Failure::new(Exit::NotFound, none));
+        return Err(Failure::new(Exit::NotFound, "no node has left"));
     }
     let mut seen = BTreeSet::new();
     nodes.retain(|node| seen.insert(name_of(node)));
@@ -162,6 +165,32 @@ async fn change_nodes(
         Ok(Made { line, before, after })
     })
     .await
+}
+
+/// The nodes of `restart --all`. It names those that it skips.
+fn all_to_restart<'a>(session: &Session, fleet: &'a Fleet) -> Result<Vec<&'a Node>, Failure> {
+    let missing = change::missing_nodes(fleet);
+    // A launcher can restart a node that does not answer.
+    let is_able =
+        |node: &&Node| node.attending && (!missing.contains(&name_of(node)) || !node.launcher.is_empty());
+    let connected = fleet.nodes.iter().filter(is_able);
+    let (of_up, nodes): (Vec<_>, Vec<_>) =
+        connected.partition(|node| node.info.as_ref().is_some_and(is_part_of_up));
+    let why =
+        "it is part of `wardkeep up`; use `wardkeep upgrade` for a new wardkeep, or `wardkeep ward restart`";
+    let skipped = Vec::from_iter(of_up.iter().map(|node| name_of(node)));
+    match (nodes.is_empty(), skipped.is_empty()) {
+        (true, true) => return Err(Failure::new(Exit::NotFound, "no node is connected to the supervisor")),
+        (true, false) => {
+            return Err(Failure::usage(format!("{}: not restarted, because {why}", resolve::list(skipped))));
+        }
+        (false, _) => {
+            skipped.iter().for_each(|name| session.out.note(&format!("left out: {name}, because {why}")))
+        }
+    }
+    let is_skipped = |name: &&str| !nodes.iter().any(|node| name_of(node) == *name);
+    change::name_missing_nodes(session, missing.iter().copied().filter(is_skipped));
+    Ok(nodes)
 }
 
 /// Waits until a node has no calls in progress. Says how many are left if that takes too long.

@@ -26,7 +26,7 @@ use wardkeep_tls::authority::{AuthorityFile, Secret};
 
 use crate::cli::{
     args::{StoreArgs, StoreCommand, TransferArgs},
-    state_dir,
+    state_dir, store_pointer,
 };
 
 /// Opens the shared store, if one is named, and finds the certificate authority.
@@ -37,13 +37,30 @@ pub(crate) async fn open(
     session: &Session,
     args: &StoreArgs,
 ) -> Result<(Option<SharedStore>, AuthorityFile), Failure> {
-    let Some(url) = &args.store else { return Ok((None, AuthorityFile::of(&session.tls_dir))) };
+    open_for(&session.tls_dir, args).await
+}
+
+/// The certificate authority: in the store that is named, or else where the supervisor of this machine has it.
+///
+/// # Errors
+/// Fails if the store cannot be used.
+pub(crate) async fn authority(session: &Session, args: &StoreArgs) -> Result<AuthorityFile, Failure> {
+    let dir = session.certificate_dir();
+    match store_pointer::read(&dir).map_err(Failure::usage) {
+        Ok(Some(used)) if args.store.is_none() => Ok(open_for(&dir, &used).await?.1),
+        Err(failure) if args.store.is_none() => Err(failure),
+        _ => Ok(open(session, args).await?.1),
+    }
+}
+
+async fn open_for(tls_dir: &Path, args: &StoreArgs) -> Result<(Option<SharedStore>, AuthorityFile), Failure> {
+    let Some(url) = &args.store else { return Ok((None, AuthorityFile::of(tls_dir))) };
     let failed = |error: Error| match error.reason() {
         "STORE" => Failure::new(Exit::Failed, error.to_string()),
         _ => Failure::usage(error.to_string()),
     };
     let store = SharedStore::open(url, args.store_password_file.as_deref()).await.map_err(failed)?;
-    let authority = store.authority(&session.tls_dir, args.store_secret_file.as_deref()).map_err(failed)?;
+    let authority = store.authority(tls_dir, args.store_secret_file.as_deref()).map_err(failed)?;
     Ok((Some(store), authority))
 }
 

@@ -5,11 +5,14 @@ use std::time::{Duration, SystemTime};
 
 use serde_json::json;
 use tokio::time::timeout;
-use wardkeep_console::operator::{
-    exit::{Exit, Failure},
-    resolve,
-    session::{Session, actor},
-    table::Table,
+use wardkeep_console::{
+    operator::{
+        exit::{Exit, Failure},
+        resolve,
+        session::{Session, actor},
+        table::Table,
+    },
+    project::{self, Found},
 };
 use wardkeep_proto::{identity::Role, machine_name};
 use wardkeep_tls::{
@@ -25,6 +28,14 @@ use crate::cli::{
 
 const DAY: Duration = Duration::from_secs(86_400);
 
+/// Whom a token is for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Holder<'a> {
+    Role(&'a str),
+    /// `wardkeep up --join`.
+    Up,
+}
+
 /// Runs a subcommand of `tls`.
 ///
 /// # Errors
@@ -32,12 +43,14 @@ const DAY: Duration = Duration::from_secs(86_400);
 pub(crate) async fn run(session: &Session, command: &TlsCommand, store: &StoreArgs) -> Result<Exit, Failure> {
     let file = &match command {
         TlsCommand::Status => AuthorityFile::of(&session.tls_dir),
-        _ => store::open(session, store).await?.1,
+        TlsCommand::Init { .. } => store::open(session, store).await?.1,
+        _ => store::authority(session, store).await?,
     };
     match command {
         TlsCommand::Init { name, lifetime, token } => init(session, file, name, *lifetime, token),
-        TlsCommand::Token { role, name, token: args } => {
-            token(session, file, role, name.as_deref(), args, "")
+        TlsCommand::Token { role, up, name, token: args } => {
+            let holder = if *up { Holder::Up } else { Holder::Role(role) };
+            token(session, file, holder, name.as_deref(), args, "")
         }
         TlsCommand::Ls => ls(session, file),
         TlsCommand::Revoke { id } => revoke(session, file, id),
@@ -55,7 +68,7 @@ pub(crate) async fn run(session: &Session, command: &TlsCommand, store: &StoreAr
 }
 
 /// Fails unless there is an authority.
-fn existing(file: &AuthorityFile) -> Result<&AuthorityFile, Failure> {
+pub(super) fn existing(file: &AuthorityFile) -> Result<&AuthorityFile, Failure> {
     Some(file).filter(|file| file.exists()).ok_or_else(|| {
         let why = match file.path().parent() {
             Some(dir) if dir == file.dir() => format!(
@@ -69,7 +82,7 @@ fn existing(file: &AuthorityFile) -> Result<&AuthorityFile, Failure> {
     })
 }
 
-fn change<T>(
+pub(super) fn change<T>(
     file: &AuthorityFile,
     change: impl FnOnce(&mut Authority, SystemTime) -> Result<T, TlsError>,
 ) -> Result<T, Failure> {
@@ -92,16 +105,19 @@ fn init(
     let now = SystemTime::now();
     let is_new = file.create(&Authority::new(name, lifetime, now)?, now)?;
     let state = if is_new { "Created the authority" } else { "The authority exists already:" };
-    let lines = [
-        format!("{state} {}. Back it up, and keep it secret.", file.path().display()),
+    let next = if matches!(project::find(), Some(Found::Up(_) | Found::Down(_))) {
+        "Start or restart `wardkeep up`. Then `wardkeep tls token --up` prints the command for another machine. \
+         The line below is only for one that runs `wardkeep serve node`."
+    } else {
         "Start or restart `wardkeep serve supervisor`. Then run the line below on the machine of a node. \
          `wardkeep tls token` prints one for each further machine."
-            .to_owned(),
-    ];
+    };
+    let lines =
+        [format!("{state} {}. Back it up, and keep it secret.", file.path().display()), next.to_owned()];
     token(
         session,
         file,
-        Role::Node.name(),
+        Holder::Role(Role::Node.name()),
         None,
         args,
         &lines.map(|line| session.out.paragraph(&line, 0) + "\n").concat(),
@@ -112,7 +128,7 @@ fn init(
 fn token(
     session: &Session,
     file: &AuthorityFile,
-    role: &str,
+    holder: Holder<'_>,
     name: Option<&str>,
     args: &TokenArgs,
     preamble: &str,
@@ -122,6 +138,10 @@ fn token(
         return Err(Failure::usage("--ttl must be between a second and a year"));
     }
     let until = SystemTime::now() + ttl;
+    let role = match holder {
+        Holder::Role(role) => role,
+        Holder::Up => Role::Node.name(),
+    };
     let grant =
         Grant { role: role.to_owned(), name: name.map(str::to_owned), until, reusable: args.ttl.is_some() };
     let token = change(file, |authority, _| {
@@ -130,14 +150,21 @@ fn token(
         } else {
             authority.token(grant, &actor())?
         };
+        if holder == Holder::Up {
+            authority.give_to_up(&token);
+        }
         args.token_file.iter().try_for_each(|file| token.write(file)).map(|()| token.to_string())
     })?;
     let (token, argument) = match &args.token_file {
         Some(file) => (None, format!("--token-file {}", file.display())),
         None => (Some(token.clone()), token),
     };
-    let command =
-        format!("wardkeep join {argument}{}", name.map(|name| format!(" --name {name}")).unwrap_or_default());
+    let named = |flag| name.map(|name| format!(" {flag} {name}")).unwrap_or_default();
+    let command = match holder {
+        Holder::Role(_) => format!("wardkeep join {argument}{}", named("--name")),
+        Holder::Up if token.is_some() => format!("wardkeep up --join {argument}{}", named("--node-name")),
+        Holder::Up => format!("wardkeep up {argument}{}", named("--node-name")),
+    };
     let document =
         json!({ "schema": "wardkeep.tls-token/v1", "token": token, "command": command, "until": utc(until) });
     session.out.result(&document, token, &format!("{preamble}{command}\n"))
@@ -150,14 +177,16 @@ fn ls(session: &Session, file: &AuthorityFile) -> Result<Exit, Failure> {
             _ if member.until < now => "expired",
             true => "old authority",
             false if authority.is_ephemeral(name) => "ephemeral",
+            false if authority.is_up(name) => "up",
             false => "",
         };
         [name.clone(), "certificate".to_owned(), utc(member.until), note.to_owned()]
     });
     let tokens = authority.tokens(now).map(|(id, Grant { role, name, until, reusable })| {
         let note = format!(
-            "for {role}/{}, {}",
+            "for {role}/{}{}, {}",
             name.as_deref().unwrap_or("*"),
+            if authority.is_token_for_up(id) { " of up" } else { "" },
             if *reusable { "reusable" } else { "once" }
         );
         [id.to_owned(), "token".to_owned(), utc(*until), note]
@@ -202,11 +231,12 @@ fn finish_rotation(session: &Session, file: &AuthorityFile, force: bool) -> Resu
 }
 
 async fn renew(session: &Session, file: &AuthorityFile) -> Result<Exit, Failure> {
-    let credentials = Credentials::open(&session.tls_dir)?;
+    let dir = session.certificate_dir();
+    let credentials = Credentials::open(&dir)?;
     let before = credentials.details();
     if file.exists() {
         change(file, |_, _| Ok(()))?;
-    } else if joined_supervisor(&session.tls_dir).is_some() {
+    } else if joined_supervisor(&dir).is_some() {
         ask_for_renewal(session, &credentials).await?;
     } else {
         return Err(Failure::usage("this certificate is from your own authority; renew it there"));
@@ -227,7 +257,7 @@ async fn ask_for_renewal(session: &Session, credentials: &Credentials) -> Result
 }
 
 async fn status(session: &Session) -> Result<Exit, Failure> {
-    let dir = &session.tls_dir;
+    let dir = &session.certificate_dir();
     let exit = if has_certificate(dir) { Exit::Failed } else { Exit::NotFound };
     let credentials = Credentials::open(dir).map_err(|why| Failure::new(exit, why.to_string()))?;
     // Only the supervisor knows whether it was revoked.

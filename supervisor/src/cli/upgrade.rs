@@ -69,7 +69,12 @@ pub(super) async fn run(session: &Session, names: &[String], change: &Change) ->
 fn choose<'a>(session: &Session, fleet: &'a Fleet, names: &[String]) -> Result<Vec<&'a Node>, Failure> {
     let named =
         names.iter().map(|name| resolve::node(fleet, name).map(name_of)).collect::<Result<Vec<_>, _>>()?;
-    let is_meant = |node: &&Node| if named.is_empty() { !node.left } else { named.contains(&name_of(node)) };
+    let missing = if named.is_empty() { change::missing_nodes(fleet) } else { Vec::new() };
+    let is_meant = |node: &&Node| match named[..] {
+        [] => !node.left && !missing.contains(&name_of(node)),
+        _ => named.contains(&name_of(node)),
+    };
+    change::name_missing_nodes(session, missing.iter().copied());
     let (mut able, unable): (Vec<_>, Vec<_>) =
         fleet.nodes.iter().filter(is_meant).partition(|it| state(it).is_some());
 
@@ -80,11 +85,17 @@ fn choose<'a>(session: &Session, fleet: &'a Fleet, names: &[String]) -> Result<V
         }
         session.out.note(&format!("left out: {why}"));
     }
+    if able.is_empty() && !missing.is_empty() {
+        return Err(Failure::new(Exit::Failed, "no node is connected; see `wardkeep status`"));
+    }
     if able.is_empty() {
         return Err(Failure::new(Exit::NotFound, "there are no nodes; to upgrade a proxy, send it SIGUSR2"));
     }
     // The others have to connect again after the upgrade of their supervisor.
-    able.sort_by_key(|node| node.info.as_ref().is_some_and(upgrades::is_part_of_up));
+    let leader = fleet.supervisor.as_ref().map(|it| &it.machine);
+    able.sort_by_key(|node| {
+        node.info.as_ref().map(|it| (upgrades::is_part_of_up(it), Some(&it.machine) == leader, !it.joined))
+    });
     Ok(able)
 }
 

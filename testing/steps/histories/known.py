@@ -4,7 +4,6 @@ import re
 
 # A sentence about each fault, and a pattern for "WHAT: DETAIL" of the promises that it breaks.
 KNOWN = {
-    "with TLS, a program cannot call a public ward": "^the worker's call to web fails with TLS: 403",
     "workers stay on their release after a deploy, unseen": "^`status` hides that another ward runs another release",
     "before the first deploy, a new copy starts what is in the files": (
         "^(web (release|secret) is not as asked|`status` hides that the copies of web).* before the first deploy"

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use wardkeep_proto::identity::{Identity, Role};
 
 use crate::{
-    certificate::{Details, hash, new_key},
+    certificate::{Details, UNIT_OF_UP, hash, new_key},
     error::TlsError,
 };
 
@@ -110,6 +110,9 @@ impl Root {
         params.subject_alt_names.push(SanType::URI(identity.uri().try_into()?));
         // RFC 5280 allows 64 characters.
         params.distinguished_name.push(DnType::CommonName, format!("{:.64}", identity.to_string()));
+        if identity.is_up() {
+            params.distinguished_name.push(DnType::OrganizationalUnitName, UNIT_OF_UP);
+        }
         params.is_ca = IsCa::ExplicitNoCa;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = match identity.role() {

@@ -60,6 +60,9 @@ pub struct Authority {
     /// The keys in `tokens`, `members` and `revoked` of those that are [ephemeral](Self::ephemeral_token).
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     ephemeral: BTreeSet<String>,
+    /// The tokens that are [for `wardkeep up`](Self::give_to_up), and the keys of the members that have its rights.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    up: BTreeSet<String>,
     /// What the supervisor has not put into its history yet, oldest first.
     pub changes: VecDeque<Change>,
 }
@@ -138,6 +141,7 @@ impl Authority {
             members,
             revoked,
             ephemeral: BTreeSet::new(),
+            up: BTreeSet::new(),
             changes,
         })
     }
@@ -174,6 +178,28 @@ impl Authority {
         self.ephemeral.contains(name)
     }
 
+    /// Whether the member with this role and name has the [rights of `wardkeep up`](Identity::is_up).
+    pub fn is_up(&self, name: &str) -> bool {
+        self.members.get(name).is_some_and(|member| self.up.contains(&member.key))
+    }
+
+    /// Whether the token with this ID is [for `wardkeep up`](Self::give_to_up).
+    pub fn is_token_for_up(&self, id: &str) -> bool {
+        self.tokens.keys().any(|hash| token_id(hash) == id && self.up.contains(hash))
+    }
+
+    /// Makes a token one for `wardkeep up --join`. A node that joins with it gets [further rights](Identity::is_up).
+    pub fn give_to_up(&mut self, token: &Token) {
+        self.up.insert(hash(token.secret.as_bytes()));
+    }
+
+    /// Gives these rights to the member that uses this certificate. It gets them with its next renewal, which is due now.
+    pub fn make_up(&mut self, used: &Details) {
+        if self.member(used).is_some() {
+            self.up.insert(used.key.clone());
+        }
+    }
+
     /// Whether the machine with this role and name has joined, and was not revoked.
     pub fn is_member(&self, name: &str) -> bool {
         self.members.contains_key(name)
@@ -204,6 +230,8 @@ impl Authority {
         self.ephemeral.retain(|key| {
             self.tokens.contains_key(key) || self.members.contains_key(key) || self.revoked.contains_key(key)
         });
+        let keys = BTreeSet::from_iter(self.members.values().map(|member| &member.key));
+        self.up.retain(|hash| self.tokens.contains_key(hash) || keys.contains(hash));
     }
 
     /// Forgets ephemeral members and their revoked keys when they have no valid certificate left.
@@ -296,9 +324,18 @@ impl Authority {
         now: SystemTime,
     ) -> Result<CertificateFiles, TlsError> {
         let grant = self.grant(&request.secret, now)?.clone();
-        let identity = Identity::new(&self.domain(), grant.role.parse()?, &request.name)?;
-        let name = identity.to_string();
         let token = hash(request.secret.as_bytes());
+        match (self.up.contains(&token), request.up) {
+            (true, false) => return refuse("this token is for `wardkeep up --join`"),
+            (false, true) => {
+                return refuse("this token is not for `up`; create one with `wardkeep tls token --up`");
+            }
+            (true, true) | (false, false) => {}
+        }
+        let identity = Identity::new(&self.domain(), grant.role.parse()?, &request.name)?.with_up(request.up);
+        let name = identity.to_string();
+        let flag = if request.up { "--node-name" } else { "--name" };
+        let kind = if request.up { "--up".to_owned() } else { format!("--role {}", grant.role) };
         let is_ephemeral = self.ephemeral.contains(&token);
         if is_ephemeral {
             self.trim_ephemeral(now);
@@ -306,13 +343,13 @@ impl Authority {
         let may_replace = is_ephemeral && self.is_ephemeral(&name);
         match &grant.name {
             Some(only) if *only != request.name => {
-                return refuse(format!("this token is only for --name {only}"));
+                return refuse(format!("this token is only for {flag} {only}"));
             }
             None if !may_replace && self.members.get(&name).is_some_and(|member| now < member.until) => {
                 return refuse(format!(
-                    "{name} has joined already; choose another --name, or replace it with a token from \
-                     `wardkeep tls token --role {} --name {}`",
-                    grant.role, request.name
+                    "{name} has joined already; choose another {flag}, or replace it with a token from \
+                     `wardkeep tls token {kind} --name {}`",
+                    request.name
                 ));
             }
             _ if self.is_full() => {
@@ -337,6 +374,9 @@ impl Authority {
         let Some(Details { key, until, .. }) = issued else {
             return refuse("the key must be a new one of the curve P-256, and must sign the secret");
         };
+        if request.up {
+            self.up.insert(key.clone());
+        }
         let replaced = self.members.insert(name.clone(), Member { key, hosts, until, has_old_root: false });
         if let Some(replaced) = replaced {
             self.revoke_key(&name, replaced);
@@ -423,8 +463,10 @@ impl Authority {
                 "the authority does not know this certificate; get a new one with `wardkeep join`",
             );
         };
-        if self.is_due(used, now) {
-            let identity = Identity::new(&self.domain(), identity.role(), identity.name())?;
+        // The rights do not come from `used`: nobody has checked its signature.
+        let is_up = self.up.contains(&member.key);
+        if self.is_due(used, now) || is_up && !identity.is_up() {
+            let identity = Identity::new(&self.domain(), identity.role(), identity.name())?.with_up(is_up);
             return Ok(Some(self.files(self.root.sign(
                 &identity,
                 &member.hosts,

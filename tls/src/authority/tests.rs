@@ -29,7 +29,7 @@ fn secret(authority: &mut Authority, name: Option<&str>, reusable: bool) -> Stri
 fn request(secret: &str, name: &str) -> JoinRequest {
     let key = new_key().unwrap();
     let (public_key, signature) = (key.der_bytes().to_vec(), key.sign(secret.as_bytes()).unwrap());
-    JoinRequest { secret: secret.into(), name: name.into(), hosts: Vec::new(), public_key, signature }
+    JoinRequest { secret: secret.into(), name: name.into(), public_key, signature, ..Default::default() }
 }
 
 fn join(authority: &mut Authority, request: &JoinRequest) -> Result<CertificateFiles, String> {
@@ -192,4 +192,52 @@ fn pods_whose_certificates_have_expired_are_forgotten_and_machines_are_not() {
     assert_eq!(new.revoked, "");
     let names: Vec<_> = authority.members(day(40)).map(|(name, _)| name.as_str()).collect();
     assert_eq!(names, ["node/machine", "node/new"]);
+}
+
+fn secret_for_up(authority: &mut Authority) -> String {
+    let grant = Grant { role: "node".into(), name: None, until: day(2), reusable: false };
+    let token = authority.token(grant, "eve").unwrap();
+    authority.give_to_up(&token);
+    token.secret
+}
+
+fn is_up(files: &CertificateFiles) -> bool {
+    details(files).identity.unwrap().is_up()
+}
+
+#[test]
+fn only_a_token_for_up_gives_its_rights_and_a_renewal_keeps_them() {
+    let mut authority = authority();
+    let (plain, for_up) = (secret(&mut authority, None, false), secret_for_up(&mut authority));
+    let as_up = |secret: &str, name: &str| JoinRequest { up: true, ..request(secret, name) };
+    assert!(join(&mut authority, &as_up(&plain, "a")).unwrap_err().contains("tls token --up"));
+    assert!(join(&mut authority, &request(&for_up, "b")).unwrap_err().contains("up --join"));
+
+    let node = join(&mut authority, &request(&plain, "a")).unwrap();
+    let up = join(&mut authority, &as_up(&for_up, "b")).unwrap();
+    authority.trim(day(3));
+    assert!(!is_up(&node) && !is_up(&renew(&authority, &node, day(20)).unwrap()));
+    assert!(is_up(&up) && is_up(&renew(&authority, &up, day(20)).unwrap()));
+    assert_eq!(verdict(&node, &up, day(1)), "node/b");
+
+    assert!(!is_up(&member(&mut authority, "b")), "the rights do not pass to the next holder of a name");
+    assert!(!authority.is_up("node/b"));
+}
+
+#[test]
+fn a_member_that_claims_the_rights_of_up_in_a_renewal_does_not_get_them() {
+    let mut authority = authority();
+    let mut claimed = details(&member(&mut authority, "a"));
+    claimed.identity = claimed.identity.map(|it| it.with_up(true));
+    assert!(!is_up(&authority.renew(&claimed, &[], day(20)).unwrap().unwrap()));
+}
+
+#[test]
+fn the_node_of_an_earlier_up_gets_its_rights_at_once_and_keeps_its_key() {
+    let mut authority = authority();
+    let before = member(&mut authority, "main");
+    authority.make_up(&details(&before));
+    let after = renew(&authority, &before, day(1)).unwrap();
+    assert!(is_up(&after) && after.revoked.is_empty());
+    assert_eq!(renew(&authority, &after, day(1)), None);
 }

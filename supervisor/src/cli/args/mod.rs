@@ -39,7 +39,7 @@ pub use crate::cli::args::{
     node::{DrainLimit, NodeCommand},
     requests::RequestsArgs,
     serve::{
-        AccessLogArgs, HttpArgs, LogArgs, LogFormat, MethodArgs, ProxyArgs, Serve, ServeNode,
+        AccessLogArgs, HttpArgs, JoiningArgs, LogArgs, LogFormat, MethodArgs, ProxyArgs, Serve, ServeNode,
         ServeSupervisor, UpArgs,
     },
     store::{StoreArgs, StoreCommand, TransferArgs},

@@ -69,6 +69,22 @@ pub enum NodeCommand {
         #[command(flatten)]
         change: Change,
     },
+    /// Take a machine out of the fleet for good: drain it, revoke its certificate, and forget it
+    #[command(after_help = "Run it on the machine of a supervisor. The machine may be dead.\n\n\
+        Example:\n  wardkeep node remove web3")]
+    Remove {
+        /// Name of the node, or a unique prefix
+        node: String,
+        /// Reason to record in the history
+        #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
+        reason: String,
+        /// Skip the confirmation prompt
+        #[arg(short = 'y', long)]
+        yes: bool,
+        /// Time limit of the drain.
+        #[command(flatten)]
+        drain: DrainLimit,
+    },
     /// Remove nodes that will not come back from the list
     #[command(after_help = "Only nodes that are missing or have left can be removed.\n\nExamples:\n  \
         wardkeep node forget scan\n  wardkeep node forget --left -y")]

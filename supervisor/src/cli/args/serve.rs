@@ -273,6 +273,9 @@ pub struct UpArgs {
     /// Run in a compose project, and make wards of its services that have a label such as wardkeep.http
     #[arg(long, conflicts_with_all = ["command", "protocol", "once", "safe", "idempotent"])]
     pub docker: bool,
+    /// How this machine joins a fleet.
+    #[command(flatten)]
+    pub joining: Box<JoiningArgs>,
     /// Address for callers. It may be public [default: 127.0.0.1:7600, or a free port]
     #[arg(long, value_name = "ADDR", env = "WARDKEEP_LISTEN", hide_env_values = true)]
     pub listen: Option<String>,
@@ -315,6 +318,23 @@ pub struct UpArgs {
     /// A server that listens where {port}, PORT or WARDKEEP_ADDRESS says [default: the wards of the file]
     #[arg(trailing_var_arg = true)]
     pub command: Vec<String>,
+}
+
+/// How the machine of `up` joins the fleet of another one.
+#[derive(Args, Clone, Debug, Default)]
+pub struct JoiningArgs {
+    /// Join the fleet of another machine, with a token from `wardkeep tls token --up`. Later starts need no token
+    #[arg(long, value_name = "TOKEN", group = "token", conflicts_with = "docker")]
+    pub join: Option<wardkeep_tls::Token>,
+    /// Join with the token in this file
+    #[arg(long, value_name = "FILE", group = "token", conflicts_with = "docker")]
+    pub token_file: Option<PathBuf>,
+    /// Name of the node that joins [default: the name of the machine]
+    #[arg(long, value_name = "NAME", requires = "token")]
+    pub node_name: Option<String>,
+    /// Join without asking whether programs that do not serve may run here, too
+    #[arg(short = 'y', long, requires = "token")]
+    pub yes: bool,
 }
 
 /// How the daemons log. Logs go to stderr.

@@ -24,13 +24,16 @@ pub enum TlsCommand {
     },
     /// Create a token with which a machine can join
     #[command(
-        after_help = "Examples:\n  wardkeep tls token\n  wardkeep tls token --role operator --name eve\n  \
+        after_help = "Examples:\n  wardkeep tls token --up\n  wardkeep tls token\n  wardkeep tls token --role operator --name eve\n  \
         wardkeep tls token --ttl 1h"
     )]
     Token {
         /// What the machine may do
         #[arg(long, default_value = "node", value_parser = ["node", "client", "operator", "viewer", "proxy"])]
         role: String,
+        /// For `wardkeep up --join`. The machine may also see the fleet, and call wards that have no `allow`
+        #[arg(long, conflicts_with_all = ["role", "ephemeral"])]
+        up: bool,
         /// The only name that can join with it. It replaces a machine with that name [default: any free name]
         #[arg(long)]
         name: Option<String>,

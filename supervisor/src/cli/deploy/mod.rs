@@ -19,6 +19,7 @@ use wardkeep_proto::{
     duration,
     v1::{Deploy, DeployOutcome, DeployRequest, DeployStage, Fleet, deploys_client::DeploysClient},
 };
+use wardkeep_report::format::quoted;
 use wardkeep_report::{
     containers, deploys,
     format::{count, one_line},
@@ -31,7 +32,7 @@ pub(crate) use self::document::document;
 use self::{follow::follow, report::report, requests::Supplied};
 use crate::cli::{
     args::DeployArgs,
-    change::{confirm, has_terminal},
+    change::{confirm, has_terminal, missing_nodes},
     method::split,
 };
 
@@ -62,7 +63,13 @@ pub(crate) async fn run(session: &Session, args: &DeployArgs) -> Result<Exit, Fa
         confirm(&args.change, action, std::slice::from_ref(&scope)).await?;
     }
     let http_requests = request.requests.len();
-    let mut deploy = start(session, request).await?;
+    let remedy = without_missing_nodes(&fleet, &request);
+    let mut deploy = start(session, request).await.map_err(|failure| match remedy {
+        Some(remedy) if failure.exit != Exit::Denied => {
+            Failure { message: failure.message.clone() + &remedy, ..failure }
+        }
+        _ => failure,
+    })?;
     if deploy.supplied_requests as usize != http_requests {
         session.out.note("this supervisor ignores --requests for HTTP; upgrade it");
     }
@@ -125,6 +132,20 @@ pub(crate) async fn ward(
             format!("ward {ward}: {}; the rest is not applied", one_line(&deploys::state(&deploy))),
         )),
     }
+}
+
+/// If some nodes of a deploy are missing: the end of a sentence, with the command that goes on without them.
+fn without_missing_nodes(fleet: &Fleet, request: &DeployRequest) -> Option<String> {
+    let missing = missing_nodes(fleet);
+    let nodes = fleet.wards.iter().filter(|it| short_name(it) == request.ward).map(|it| it.node.as_str());
+    let meant = nodes.filter(|node| request.nodes.is_empty() || request.nodes.iter().any(|it| it == node));
+    let (left_out, others): (Vec<_>, Vec<_>) = meant.partition(|node| missing.contains(node));
+    if request.undo || left_out.is_empty() || others.is_empty() {
+        return None;
+    }
+    let flags = String::from_iter(others.iter().map(|node| format!(" --node {}", quoted(node))));
+    let command = format!("wardkeep deploy {}{flags}", quoted(&request.ward));
+    Some(format!("; to go on without {}: {command}", left_out.join(", ")))
 }
 
 /// What the next `docker compose up -d` will do with the containers of a deploy.

@@ -4,7 +4,10 @@ use std::{convert::Infallible, future::pending, net::Ipv4Addr, sync::Arc, time::
 
 use tokio::{net::TcpListener, runtime::Handle, time::sleep};
 use tokio_util::sync::CancellationToken;
-use wardkeep_config::{containers::Services, up::Source};
+use wardkeep_config::{
+    containers::Services,
+    up::{Machine, Source},
+};
 use wardkeep_console::{operator::session::Session, project::Project, web};
 use wardkeep_containers::Compose;
 use wardkeep_node::{NodeConfig, NodeHandle};
@@ -26,6 +29,7 @@ pub(super) fn services(compose: &Arc<Compose>) -> Services {
 /// How the node reads its wards again. It does that on a thread that may block, and also at the beginning of a deploy.
 pub(super) fn reader(
     source: Source,
+    machine: Machine,
     compose: Option<Arc<Compose>>,
 ) -> impl Fn() -> Result<NodeConfig, String> {
     let runtime = Handle::current();
@@ -34,7 +38,7 @@ pub(super) fn reader(
             // The image may have been built a moment ago. If the engine is away, each ward says so.
             let _ = runtime.block_on(compose.look_at_images());
         }
-        Ok(source.read()?.node.1)
+        Ok(source.read_for(&machine)?.node.1)
     }
 }
 

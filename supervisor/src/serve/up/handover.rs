@@ -9,7 +9,7 @@ use std::{
 
 use tokio::task::spawn_blocking;
 use tokio_util::sync::CancellationToken;
-use wardkeep_config::up::{Settings, Source};
+use wardkeep_config::up::{Machine, Settings, Source};
 use wardkeep_console::project;
 use wardkeep_proto::v1::ConfigEffect;
 use wardkeep_server::{
@@ -36,6 +36,7 @@ pub(super) struct Handover {
     /// The folder of the store as it is named, and where that led at the start.
     data: OnceLock<(PathBuf, Option<PathBuf>)>,
     source: Source,
+    machine: Machine,
     proxy_text: String,
     /// Those with which the supervisor has started.
     entries: Vec<Entry>,
@@ -46,14 +47,19 @@ pub(super) struct Handover {
 
 impl Handover {
     /// Also returns the settings with which this process starts.
-    pub(super) fn read(source: &Source, working_folder: &Path) -> Result<(Self, Settings), String> {
+    pub(super) fn read(
+        source: &Source,
+        machine: &Machine,
+        working_folder: &Path,
+    ) -> Result<(Self, Settings), String> {
         let text = source.file.as_deref().map(text_at_start).transpose()?.unwrap_or_default();
         let proxy_text = files::take_text(PROXY_TEXT).unwrap_or_else(|| text.clone());
-        let settings = source.parse(&text, &proxy_text)?;
+        let settings = source.parse_for(machine, &text, &proxy_text)?;
         let handover = Self {
             working_folder: working_folder.to_owned(),
             data: OnceLock::new(),
             source: source.clone(),
+            machine: machine.clone(),
             proxy_text,
             entries: settings.supervisor.1.entries.clone(),
             printed: Printed::inherited(),
@@ -82,7 +88,9 @@ impl Daemon for Handover {
         }
 
         let source = self.source.clone();
-        let read = spawn_blocking(move || source.read().map(|settings| settings.supervisor.1.entries));
+        let machine = self.machine.clone();
+        let read =
+            spawn_blocking(move || source.read_for(&machine).map(|settings| settings.supervisor.1.entries));
         let mut changes = diff(&self.entries, &read.await.map_err(|error| error.to_string())??);
         changes.retain(|change| change.effect() == ConfigEffect::Refused);
         match changes.first() {

@@ -7,6 +7,7 @@ mod deploys;
 mod errors;
 mod fatal_requests;
 mod load;
+mod machines;
 mod members;
 mod plain_http;
 mod proxy;

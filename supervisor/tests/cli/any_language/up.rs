@@ -36,7 +36,7 @@ impl Folder {
         );
     }
 
-    fn ward(&self, args: &str, keys: &str) -> String {
+    pub(super) fn ward(&self, args: &str, keys: &str) -> String {
         format!("[[ward]]\nname = 'work'\ncommand = '{} -B worker.py {args}'\n{keys}\n", self.python)
     }
 

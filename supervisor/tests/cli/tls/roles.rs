@@ -92,6 +92,7 @@ async fn each_role_may_call_what_the_table_says_and_nothing_else() {
                     WARDS => (WHO, vec![&node]),
                     _ if row.starts_with("/grpc.") => (row, vec![&node, &supervisor]),
                     _ if row.starts_with("/wardkeep.v1.Replica/") => (row, vec![&node]),
+                    _ if row.starts_with("/wardkeep.v1.Offers/") => (row, vec![&node]),
                     _ => (row, vec![&supervisor]),
                 };
                 for server in servers {

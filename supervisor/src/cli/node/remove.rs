@@ -1,0 +1,108 @@
+//! `node remove`: drains a node, revokes its certificate, and forgets it.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+use wardkeep_console::operator::{
+    exit::{Exit, Failure},
+    resolve,
+    session::{Session, actor},
+};
+use wardkeep_proto::v1::{Fleet, Node, NodeRequest};
+use wardkeep_report::{
+    format::quoted,
+    names::{name_of, wards_of},
+    releases::is_reachable,
+    upgrades::is_part_of_up,
+};
+use wardkeep_server::wire::EXTRA_STOP_TIME;
+
+use super::{calls_end, describe};
+use crate::cli::{
+    args::{Change, DrainLimit, StoreArgs},
+    change::{self, Made, Operation, confirm},
+    documents, store, tls,
+};
+
+const LOOK_INTERVAL: Duration = Duration::from_millis(200);
+
+pub(super) async fn run(
+    session: &Session,
+    wanted: &str,
+    change: &Change,
+    drain: &DrainLimit,
+) -> Result<Exit, Failure> {
+    let (operator, fleet) = session.fleet_to_change().await?;
+    let found = resolve::node(&fleet, wanted)?;
+    let name = name_of(found);
+    check_removable(found, &fleet)?;
+    // Before the drain, so that a user without the right changes nothing.
+    let authority = store::authority(session, &StoreArgs::default()).await?;
+    if !tls::existing(&authority)?.read()?.is_member(&format!("node/{name}")) {
+        let (place, name) = (authority.path(), quoted(name));
+        let why = format!(
+            "{} has no certificate of node {name}; if that is revoked, run `wardkeep node forget {name}`",
+            place.display()
+        );
+        return Err(Failure::usage(why));
+    }
+    confirm(change, "drain, revoke and forget node", &[describe(found, &fleet)]).await?;
+
+    let request = || {
+        session.request(NodeRequest {
+            node: name.to_owned(),
+            reason: change.reason.clone(),
+            actor: actor(),
+            ..Default::default()
+        })
+    };
+    let operation = Operation::new("remove_node", "removing", change);
+    change::each(session, operation, &[name.to_owned()], async |_| {
+        let mut operator = operator.clone();
+        let mut line = format!("{name}: ");
+        if is_reachable(&fleet, name) {
+            session.answer(&session.supervisor, operator.drain_node(request())).await?;
+            let graces = wards_of(&fleet, name).iter().map(change::grace).max().unwrap_or_default();
+            let left =
+                calls_end(session, name, drain.drain_timeout.unwrap_or(graces + EXTRA_STOP_TIME)).await?;
+            line += &format!("drained{left}, ");
+            session.out.note(&format!("stop wardkeep on {name}: it goes on running its programs"));
+        }
+        tls::change(&authority, |authority, _| Ok(authority.revoke(&format!("node/{name}"), &actor())))?;
+        until_disconnected(session, name).await?;
+        session.answer(&session.supervisor, operator.forget_node(request())).await?;
+        Ok(Made { line: line + "revoked and forgotten", before: Some(documents::node(found)), after: None })
+    })
+    .await
+}
+
+fn check_removable(node: &Node, fleet: &Fleet) -> Result<(), Failure> {
+    let name = quoted(name_of(node));
+    let info = node.info.clone().unwrap_or_default();
+    let is_only_supervisor = fleet.supervisor.as_ref().is_none_or(|it| it.leadership.is_none());
+    let why = if !info.uri.starts_with("https://") {
+        format!("node {name} has no certificate to revoke; stop it, and run `wardkeep node forget {name}`")
+    } else if is_part_of_up(&info) && !info.joined && is_only_supervisor {
+        format!(
+            "the machine of node {name} has the only supervisor; to take it out of service, run `wardkeep node drain {name}`"
+        )
+    } else {
+        return Ok(());
+    };
+    Err(Failure::usage(why))
+}
+
+/// The supervisor closes the connections of a revoked certificate within seconds.
+async fn until_disconnected(session: &Session, name: &str) -> Result<(), Failure> {
+    let deadline = Instant::now() + session.timeout;
+    while session.fleet().await?.1.nodes.iter().any(|node| name_of(node) == name && node.attending) {
+        if Instant::now() >= deadline {
+            let why = format!(
+                "its certificate is revoked, but it is still connected; later, run `wardkeep node forget {name}`"
+            );
+            return Err(Failure::new(Exit::Timeout, why));
+        }
+        sleep(LOOK_INTERVAL).await;
+    }
+    Ok(())
+}

@@ -1,0 +1,94 @@
+//! Two projects of `wardkeep up` on loopback, as two machines of one fleet. `testing/steps/machines/` has real networks.
+
+use super::{
+    up::{Folder, with_folder},
+    *,
+};
+
+async fn start(folder: &Folder, args: &str) -> (Process, Client) {
+    let mut command = folder.command(format!("up --listen 127.0.0.1:0 {args}").trim());
+    let mut up = Process::start(command.stdout(Stdio::piped()).stderr(Stdio::null()));
+    let entrance = Client::to(format!("http://{}", up.out.word_after("call ").await));
+    (up, entrance)
+}
+
+/// Starts the first machine with this file. Returns the arguments with which the node `b` joins it.
+async fn start_first(first: &Folder, keys: &str) -> (Process, Client, String) {
+    first.write(keys);
+    first.ok(&format!("tls init --name {}", first.site.address)).await;
+    let (up, entrance) = start(first, "").await;
+    let command = first.ok("tls token --up --name b").await;
+    (up, entrance, command.trim().strip_prefix("wardkeep up ").unwrap().to_owned())
+}
+
+/// Waits until a stranger's call ends with this code.
+async fn until_calls_end(entrance: &Client, code: Code) {
+    while entrance.call("Do", "").await.err().map_or(Code::Ok, |status| status.code()) != code {
+        sleep(Duration::from_millis(50)).await;
+    }
+}
+
+async fn with_two_folders(test: impl AsyncFnOnce(&Folder, &Folder)) {
+    with_folder(async |first| with_folder(async |other| test(first, other).await).await).await;
+}
+
+#[tokio::test]
+async fn a_machine_that_joins_is_an_entrance_for_the_fleet_and_may_only_look() {
+    with_two_folders(async |first, other| {
+        let ward = first.ward("unix:{socket}", "serve = true\nnodes = ['main']");
+        let (_first, _, join) = start_first(first, &ward).await;
+        other.write(&format!("{ward}[[ward]]\nname = 'db'\ncommand = ['sleep', '600']"));
+        let (code, text) = other.run(&format!("up {join}")).await;
+        assert!(code == 2 && text.contains("its own db") && text.lines().count() == 1, "{text}");
+
+        let (_other, entrance) = start(other, &format!("{join} -y")).await;
+        until_calls_end(&entrance, Code::Ok).await;
+        while other.ok("ward ls -o name").await != "b/db\nmain/work\n" {}
+        assert_eq!(other.run("ward stop work -y").await.0, 7);
+
+        // Its own file would serve all services.
+        first.write(&format!("{ward}[proxy]\nservices = ['other.Service']"));
+        first.ok("config apply -y").await;
+        until_calls_end(&entrance, Code::Unauthenticated).await;
+
+        first.ok("node remove b -y").await;
+        assert_eq!(first.ok("node ls -o name").await, "main\n");
+        assert!(!first.ok("tls ls").await.contains("node/b"));
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_machine_restarts_without_the_supervisor_and_keeps_its_rules_and_its_stopped_wards() {
+    with_two_folders(async |first, other| {
+        let cron = "[[ward]]\nname = 'cron'\ncommand = ['sh', '-c', 'echo >> starts; exec sleep 600']\nnodes = ['b']\n";
+        let wards = format!("{cron}{}", first.ward("unix:{socket}", "serve = true\nnodes = ['b']"));
+        let (first_up, first_entrance, join) = start_first(first, &wards).await;
+        while !first.run("status").await.1.contains("is to run on b") {}
+        other.write(&wards);
+        let (up, _) = start(other, &join).await;
+        until_calls_end(&first_entrance, Code::Ok).await;
+        first.ok("ward stop cron -y").await;
+        first_up.killed().await;
+        up.killed().await;
+
+        let (up, entrance) = start(other, "").await;
+        until_calls_end(&entrance, Code::Ok).await;
+        assert_eq!(other.site.lines("starts").len(), 1);
+
+        // Only the first machine has this rule.
+        first.write(&format!("{wards}[[supervisor.service]]\nname = 'work'\nallow = ['client/web']"));
+        let (first_up, _) = start(first, "").await;
+        until_calls_end(&entrance, Code::Unauthenticated).await;
+        // The node answers this after it has stored the rule.
+        while first.run("ward start cron -y").await.0 != 0 {}
+        until(|| other.site.lines("starts").len() == 2).await;
+        first_up.killed().await;
+        up.killed().await;
+
+        let (_up, entrance) = start(other, &join).await;
+        until(|| other.site.lines("starts").len() == 3).await;
+        until_calls_end(&entrance, Code::Unauthenticated).await;
+    })
+    .await;
+}
