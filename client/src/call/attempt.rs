@@ -116,10 +116,13 @@ impl RunningAttempt {
     /// The outcome as the race sees it. Equal answers have the same number.
     pub(super) fn for_race(&self, outcome: &AttemptOutcome, answer: u32) -> Outcome {
         match outcome.for_race(answer) {
-            Outcome::Cut { .. } => Outcome::Cut { is_node: self.link.is_node() },
+            Outcome::Cut { .. } => Outcome::Cut {
+                is_node: self.link.is_node(),
+                is_silent: self.progress.sent.get().is_some_and(|sent| sent.has_met_silence()),
+            },
             // The member is well, and has left the repeat to us.
             Outcome::Refused { .. } if self.keeps_allowance && outcome.losses() == 1 => {
-                Outcome::Cut { is_node: false }
+                Outcome::Cut { is_node: false, is_silent: false }
             }
             other => other,
         }

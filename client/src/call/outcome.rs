@@ -184,7 +184,7 @@ pub(crate) fn lost(peer: &Peer, error: &(dyn StdError + 'static)) -> AttemptOutc
 /// Finds out what a transport error means for a call on that connection.
 pub(crate) fn loss(error: &(dyn StdError + 'static)) -> Outcome {
     const UNPROCESSED: Outcome = Outcome::Broken { unprocessed: true };
-    const CUT: Outcome = Outcome::Cut { is_node: false };
+    const CUT: Outcome = Outcome::Cut { is_node: false, is_silent: false };
     // Only this stream failed.
     const STREAM: Outcome = Outcome::Lost { never_sent: false };
     if find::<NotSent>(error).is_some() {

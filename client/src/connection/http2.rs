@@ -4,7 +4,10 @@
 //! complete at once gets a task, which ends with its call.
 
 use std::{
-    sync::{Arc, atomic::AtomicUsize},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst},
+    },
     task::{Context, Poll, Waker},
     time::Duration,
 };
@@ -45,6 +48,8 @@ pub(super) struct Connection {
     tasks: TaskTracker,
     pub(super) cancels: Mutex<Cancels>,
     opened: Instant,
+    /// It was closed because its server does not answer pings.
+    is_silent: Arc<AtomicBool>,
 }
 
 impl Connection {
@@ -67,8 +72,9 @@ impl Connection {
         };
         let settings = settings.map_err(|_| CLOSED)??;
         let cancels = Mutex::new(Cancels::new(cancels_per_second));
-        let connection = Self { requests, settings, tasks, cancels, opened: Instant::now() };
-        Ok((connection, Driver { connection: driven, pings, received }))
+        let is_silent = Arc::new(AtomicBool::new(false));
+        let driver = Driver { connection: driven, pings, received, is_silent: is_silent.clone() };
+        Ok((Self { requests, settings, tasks, cancels, opened: Instant::now(), is_silent }, driver))
     }
 
     /// How many calls may be in progress at a time. The server can change that.
@@ -137,6 +143,11 @@ impl SentRequest {
         self.connection.cancels.lock().answered(self.number, ours);
     }
 
+    /// Whether its connection was closed because the server does not answer pings.
+    pub(crate) fn has_met_silence(&self) -> bool {
+        self.connection.is_silent.load(SeqCst)
+    }
+
     /// Whether its stream may be reset now, `age` after it was sent. If so, the reset is counted.
     pub(crate) fn may_reset(&self, now: Instant, age: Duration) -> bool {
         let at = now.saturating_duration_since(self.connection.opened);
@@ -150,6 +161,7 @@ pub(super) struct Driver {
     pings: Option<PingPong>,
     /// Number of bytes that the server has sent.
     received: Arc<AtomicUsize>,
+    is_silent: Arc<AtomicBool>,
 }
 
 impl Driver {
@@ -159,9 +171,13 @@ impl Driver {
     /// # Errors
     /// Fails unless one of the two sides has closed the connection in order.
     pub(super) async fn run(self, pings: Pings, is_used: impl Fn() -> bool) -> Result<(), BoxError> {
-        let Self { connection, pings: ping_pong, received } = self;
+        let Self { connection, pings: ping_pong, received, is_silent } = self;
         let is_due = || pings == Pings::Quick || is_used();
-        let silent = until_silent(ping_pong, pings.times(), &received, is_due);
+        let silent = async {
+            until_silent(ping_pong, pings.times(), &received, is_due).await;
+            // Before the connection is dropped, which wakes its calls.
+            is_silent.store(true, SeqCst);
+        };
         select! {
             biased;
             ended = connection => Ok(ended?),

@@ -112,6 +112,8 @@ impl<M: Clone + PartialEq> Race<M> {
                 self.log.resends += 1;
                 Some(self.again(attempt))
             }
+            // The second try is used up, and this member is gone, too.
+            Outcome::Cut { is_silent: true, .. } if self.rules.repeatable => None,
             _ => Some(self.conclude()),
         }
     }

@@ -39,7 +39,7 @@ impl AttemptLog {
     pub(super) fn end(&mut self, attempt: u32, outcome: Outcome) {
         self.running.retain(|other| *other != attempt);
         self.ended.push((attempt, outcome));
-        self.losses += usize::from(matches!(outcome, Outcome::Cut { .. }));
+        self.losses += usize::from(matches!(outcome, Outcome::Cut { is_silent: false, .. }));
     }
 
     /// Number of attempts that count towards the policy's maximum. Those that were withdrawn, or that no member has begun, do not.
@@ -66,7 +66,7 @@ impl AttemptLog {
 
     /// Number of nodes that have died while they worked on this call.
     pub(super) fn deaths(&self) -> usize {
-        self.count(|outcome| outcome == Outcome::Cut { is_node: true })
+        self.count(|outcome| outcome == Outcome::Cut { is_node: true, is_silent: false })
     }
 
     /// Number of connections that have ended during this call, and for which it may be to blame.

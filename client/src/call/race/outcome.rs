@@ -28,7 +28,9 @@ pub(crate) enum Outcome {
     Broken { unprocessed: bool },
     /// The connection was lost for an unknown reason. The member may be dead or healthy. `is_node`: it is a
     /// wardkeep node. Those do not close connections with calls in progress, so it is probably dead.
-    Cut { is_node: bool },
+    /// `is_silent`: it has stopped answering pings. A process that a request kills closes its connections instead, so
+    /// its machine or the network has failed.
+    Cut { is_node: bool, is_silent: bool },
     /// The member does not accept this request, because its headers are too large. Other members would not
     /// either, so it is not sent again.
     Unfit,

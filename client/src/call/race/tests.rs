@@ -9,7 +9,7 @@ use crate::{
 
 const LOST: Outcome = Lost { never_sent: false };
 const UNSENT: Outcome = Lost { never_sent: true };
-const CUT: Outcome = Cut { is_node: false };
+const CUT: Outcome = Cut { is_node: false, is_silent: false };
 const BROKEN: Outcome = Broken { unprocessed: false };
 const GOOD: Outcome = Good { answer: 0 };
 const STEP: Duration = Duration::from_millis(10);
@@ -636,7 +636,7 @@ fn a_call_that_breaks_every_connection_is_sent_five_times_or_twice_if_servers_ma
 
 #[test]
 fn at_most_three_nodes_die_of_a_call_that_is_sent_to_three() {
-    const DIED: Outcome = Cut { is_node: true };
+    const DIED: Outcome = Cut { is_node: true, is_silent: false };
     let mut fatal = race(all(3), 5);
     fatal.begin();
     assert_eq!(ended(&mut fatal, 1, DIED), Wait);
@@ -656,6 +656,16 @@ fn at_most_three_nodes_die_of_a_call_that_is_sent_to_three() {
     assert_eq!(ended(&mut innocent, 1, DIED), Wait);
     assert_eq!(ended(&mut innocent, 2, refused(Code::Unavailable)), Start(1));
     assert_eq!(ended(&mut innocent, 3, GOOD), Deliver(3));
+}
+
+#[test]
+fn a_call_goes_to_the_third_node_if_two_machines_have_gone_silent() {
+    const SILENT: Outcome = Cut { is_node: true, is_silent: true };
+    let mut race = race(all(2), 3);
+    race.begin();
+    let decisions = [ended(&mut race, 1, SILENT), ended(&mut race, 2, SILENT)];
+    assert!(decisions.contains(&Start(1)) && !race.is_fatal(), "{decisions:?}");
+    assert_eq!(ended(&mut race, 3, GOOD), Deliver(3));
 }
 
 fn any_rules() -> impl Strategy<Value = Rules> {
@@ -688,7 +698,7 @@ fn any_outcome() -> impl Strategy<Value = Outcome> {
         4 => (code, pushback, any::<bool>()).prop_map(|(code, pushback, unbegun)| Refused { code, pushback, unbegun }),
         2 => any::<bool>().prop_map(|never_sent| Lost { never_sent }),
         1 => any::<bool>().prop_map(|unprocessed| Broken { unprocessed }),
-        1 => any::<bool>().prop_map(|is_node| Cut { is_node }),
+        1 => any::<(bool, bool)>().prop_map(|(is_node, is_silent)| Cut { is_node, is_silent }),
         1 => Just(Unfit),
     ]
 }
