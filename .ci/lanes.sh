@@ -12,6 +12,7 @@ readonly LANES=(
   "sites: http requests applications"
   "days: more_days"
   "histories: histories"
+  "machines: machines"
   "everyday: everyday"
   "compilers: docs package macos lean oldest bench api"
   "upgrade: upgrade"
