@@ -327,8 +327,8 @@ def narrowed(asked, seen):
     if asked["web release"] == asked["file release"] and not asked.may_be_flawed("web"):
         asked["still restarting"] = {False}
     if seen["web"] and not asked.may_be_flawed("web") and asked["still restarting"] == {False}:
-        count = len(seen["web"])
-        asked["copies"] = {count} if count in asked["copies"] else asked["copies"] | {count}
+        # A wrong count is not asked for from now on: the node goes on trying to mend it.
+        asked["copies"] = (asked["copies"] & {len(seen["web"])}) or asked["copies"]
     return asked
 
 
