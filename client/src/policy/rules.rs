@@ -127,7 +127,7 @@ pub(crate) struct Rules {
     pub(crate) repeatable: bool,
     /// Copies sent at once.
     pub(crate) first: usize,
-    /// The most copies. Those that were withdrawn, or never reached a member, do not count.
+    /// The most copies. Those that were withdrawn, never reached a member, or met a silent one do not count.
     pub(crate) most: usize,
     /// Copies go to at most this many members. Further ones are only asked when an attempt has failed.
     pub(crate) targets: usize,

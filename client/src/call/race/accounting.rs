@@ -64,7 +64,8 @@ impl<M: Clone + PartialEq> Race<M> {
             budget.count_for_throttle(is_success);
         }
         // A connection that reaches a limit says nothing about the members, and its resends have their own bound.
-        let says_nothing = outcome.is_unbegun() || matches!(outcome, Outcome::Broken { .. } | Outcome::Unfit);
+        let says_nothing =
+            !outcome.uses_an_attempt() || matches!(outcome, Outcome::Broken { .. } | Outcome::Unfit);
         if !self.is_budgeted() || says_nothing {
             return;
         }

@@ -98,6 +98,10 @@ impl<M: Clone + PartialEq> Race<M> {
     /// What follows a failed attempt of a session. `None` if its member is gone or leaving, so that another one may be asked.
     fn keep_session(&mut self, attempt: u32, outcome: Outcome) -> Option<Decision> {
         match outcome {
+            // Servers also end connections without leaving: when they are old, or for an upgrade in place.
+            Outcome::Broken { unprocessed: true } if self.log.count(|it| it == outcome) == 1 => {
+                Some(self.again(attempt))
+            }
             Outcome::Lost { never_sent: true }
             | Outcome::Broken { unprocessed: true }
             | Outcome::Refused { code: Code::Unavailable, unbegun: true, .. } => None,

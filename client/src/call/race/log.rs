@@ -42,10 +42,10 @@ impl AttemptLog {
         self.losses += usize::from(matches!(outcome, Outcome::Cut { is_silent: false, .. }));
     }
 
-    /// Number of attempts that count towards the policy's maximum. Those that were withdrawn, or that no member has begun, do not.
+    /// Number of attempts that count towards the policy's maximum. Those that were withdrawn do not.
     pub(super) fn counted(&self) -> usize {
         let counts = |(attempt, outcome): &&(u32, Outcome)| {
-            !outcome.is_unbegun() && !self.superseded.contains(attempt)
+            outcome.uses_an_attempt() && !self.superseded.contains(attempt)
         };
         self.running.len() + self.ended.iter().filter(counts).count()
     }

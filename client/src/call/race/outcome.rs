@@ -57,6 +57,12 @@ impl Outcome {
         self.is_unsent() || matches!(self, Self::Refused { unbegun: true, .. })
     }
 
+    /// Whether the attempt counts towards the policy's maximum and the retry budget. One at a silent member does not: its
+    /// machine or the network has failed, and any number of those may fail together.
+    pub(crate) fn uses_an_attempt(self) -> bool {
+        !self.is_unbegun() && !matches!(self, Self::Cut { is_silent: true, .. })
+    }
+
     /// Whether a node has denied the call before it reached a ward. That may be the fault of this one node: its clock is
     /// wrong, or it has not got the latest rules.
     pub(crate) fn is_denial(self) -> bool {

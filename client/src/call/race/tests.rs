@@ -10,6 +10,7 @@ use crate::{
 const LOST: Outcome = Lost { never_sent: false };
 const UNSENT: Outcome = Lost { never_sent: true };
 const CUT: Outcome = Cut { is_node: false, is_silent: false };
+const SILENT: Outcome = Cut { is_node: true, is_silent: true };
 const BROKEN: Outcome = Broken { unprocessed: false };
 const GOOD: Outcome = Good { answer: 0 };
 const STEP: Duration = Duration::from_millis(10);
@@ -660,12 +661,52 @@ fn at_most_three_nodes_die_of_a_call_that_is_sent_to_three() {
 
 #[test]
 fn a_call_goes_to_the_third_node_if_two_machines_have_gone_silent() {
-    const SILENT: Outcome = Cut { is_node: true, is_silent: true };
     let mut race = race(all(2), 3);
     race.begin();
     let decisions = [ended(&mut race, 1, SILENT), ended(&mut race, 2, SILENT)];
     assert!(decisions.contains(&Start(1)) && !race.is_fatal(), "{decisions:?}");
     assert_eq!(ended(&mut race, 3, GOOD), Deliver(3));
+}
+
+#[test]
+fn any_number_of_hedged_calls_leave_two_silent_machines() {
+    let (mut budget, stats) = (hedges(10), Stats::default());
+    let mut races = Vec::from_iter((0..50).map(|_| race(hedged(2), 3)));
+    for race in &mut races {
+        race.begin();
+        assert_eq!(due(race, 1), Start(1));
+    }
+    let mut fall_silent = |race: &mut Race<usize>, attempt| {
+        let event = Event::Ended(attempt, SILENT);
+        race.step(STEP * 2, event, &mut budget, &stats, |_| Condition::Healthy, |_| Default::default())
+    };
+    for race in &mut races {
+        assert_eq!([fall_silent(race, 1), fall_silent(race, 2)], [Start(1), Wait]);
+        assert_eq!(members(race, [1, 2, 3]), [0, 1, 2]);
+    }
+}
+
+#[test]
+fn a_hedged_call_that_two_nodes_have_lost_goes_to_no_third() {
+    const DIED: Outcome = Cut { is_node: true, is_silent: false };
+    let mut race = race(hedged(2), 3);
+    race.begin();
+    due(&mut race, 1);
+    assert_eq!([ended(&mut race, 1, DIED), ended(&mut race, 2, DIED)], [Wait, GiveUp]);
+}
+
+#[test]
+fn a_session_stays_if_its_member_only_ends_a_connection_and_moves_if_it_leaves() {
+    const UNPROCESSED: Outcome = Broken { unprocessed: true };
+    for rules in [Rules::once(FATAL), all(1)] {
+        for second in [UNPROCESSED, UNSENT] {
+            let mut race = race(Rules { session: Some(1), ..rules }, 2);
+            race.begin();
+            assert_eq!(ended(&mut race, 1, UNPROCESSED), Again(1));
+            assert_eq!(ended(&mut race, 2, second), Start(1));
+            assert_eq!(members(&race, [1, 2, 3]), [0, 0, 1]);
+        }
+    }
 }
 
 fn any_rules() -> impl Strategy<Value = Rules> {
@@ -782,7 +823,7 @@ proptest! {
                 Move::End(i, outcome, throttled) if !running.is_empty() => {
                     let attempt = running.remove(i.index(running.len()));
                     ends.push((attempt, outcome));
-                    if outcome.is_unbegun() { counted = counted.saturating_sub(1); }
+                    if !outcome.uses_an_attempt() { counted = counted.saturating_sub(1); }
                     race.ended(now, attempt, outcome, throttled)
                 }
                 Move::Begin(i) if !running.is_empty() => race.began(now, running[i.index(running.len())]),
