@@ -25,6 +25,8 @@ enum Source {
     Directory,
     /// The directory listed it when it was last reached.
     LostDirectory,
+    /// An earlier process has stored it, and no directory has been reached since.
+    Disk,
     /// It is from an earlier directory, or from disk. The present one has not listed it, perhaps because it has just started.
     Memory,
 }
@@ -33,7 +35,7 @@ struct Node {
     source: Source,
     /// The directory's latest word.
     listed: v1::Member,
-    /// Its latest word while it heard the node. `None`: it has not, since this process began.
+    /// Its latest word while it heard the node. `None`: it has not, or that was stored and cannot be relied on.
     heard: Option<v1::Member>,
     /// `None` until the first question of a doubt has ended.
     answer: Option<Answer>,
@@ -50,6 +52,11 @@ fn boot(member: &v1::Member) -> &str {
 
 fn uri(member: &v1::Member) -> &str {
     member.node.as_ref().map_or("", |node| &node.uri)
+}
+
+/// Without TLS, anything may be listening at its address by now.
+fn proves_its_identity(member: &v1::Member) -> bool {
+    uri(member).starts_with("https://")
 }
 
 /// As if the node and all its wards were ready, or none.
@@ -77,8 +84,7 @@ impl Node {
         if !self.is_in_doubt() || is_only_late {
             return Some(self.listed.clone());
         }
-        // Without TLS, anything may be listening at its address by now.
-        let is_surely_alive = self.answer == Some(Answer::Alive) && uri(&self.listed).starts_with("https://");
+        let is_surely_alive = self.answer == Some(Answer::Alive) && proves_its_identity(&self.listed);
         let member = match (&self.answer, &self.heard, self.source) {
             (Some(Answer::Offers(own)), ..) => self.as_it_says(own),
             (None, Some(heard), Source::LostDirectory) => heard.clone(),
@@ -119,8 +125,11 @@ pub(super) struct Listing {
 impl Listing {
     /// Begins with the nodes that an earlier process has [stored](Self::to_store).
     pub(super) fn from_stored(members: Vec<v1::Member>) -> Self {
-        let node =
-            |listed| Node { source: Source::LostDirectory, listed, heard: None, answer: None, silences: 0 };
+        let node = |listed: v1::Member| {
+            // Otherwise its sessions would move to the node that answers first.
+            let heard = proves_its_identity(&listed).then(|| listed.clone());
+            Node { source: Source::Disk, listed, heard, answer: None, silences: 0 }
+        };
         Self { nodes: members.into_iter().map(node).collect(), has_had_view: false }
     }
 
@@ -306,6 +315,25 @@ mod tests {
         assert_eq!(listing.members(), None);
         listing.take_answer(&info("b"), says(well("b")));
         assert_eq!(serving(&listing), ["b"]);
+    }
+
+    #[test]
+    fn a_stored_node_with_a_certificate_keeps_its_sessions_until_it_has_been_asked() {
+        let certified = v1::NodeInfo { uri: "https://b".to_owned(), ..info("b") };
+        let stored = vec![well("a"), v1::Member { node: Some(certified.clone()), ..well("b") }];
+        let missing = v1::Member { node: Some(certified.clone()), unheard: true, ..Default::default() };
+        for first_view in [None, Some(vec![well("a")]), Some(vec![well("a"), missing])] {
+            let mut listing = Listing::from_stored(stored.clone());
+            match first_view {
+                Some(view) => listing.take_view(view, true),
+                None => _ = listing.take_answer(&info("a"), says(well("a"))),
+            }
+            assert_eq!(serving(&listing), ["a", "b"]);
+            assert!(listing.members().unwrap()[1].suspected, "other calls go to the node that has answered");
+
+            listing.take_answer(&certified, Answer::Silence);
+            assert_eq!(serving(&listing), ["a"]);
+        }
     }
 
     #[test]
