@@ -148,7 +148,12 @@ impl Source {
         })?;
         proxy.protocol = self.protocol.or(proxy.protocol);
         assign_http_wards(&node.ward, &mut proxy).map_err(|wrong| format!("{}: {wrong}", path.display()))?;
-        let of_supervisor = supervisor.configuration(&self.given);
+        let mut given = self.given.clone();
+        if supervisor.data_dir.is_none() && supervisor.store.is_none() {
+            // `up` keeps the data in the project's folder.
+            given.push("data_dir");
+        }
+        let of_supervisor = supervisor.configuration(&given);
         let mut of_supervisor =
             of_supervisor.map_err(|wrong| located(path, text, Some("supervisor"), &wrong))?;
         let entry = Entry::new("", PROXY);
@@ -318,6 +323,14 @@ mod tests {
         );
         assert_eq!(node.ward[0].safe, ["Get*", "List*", "Find"]);
         assert_eq!(node.ward[0].serve.as_ref().unwrap().services, [ANY_SERVICE]);
+    }
+
+    #[test]
+    fn a_schedule_needs_no_data_dir() {
+        let schedule =
+            "[[supervisor.schedule]]\nname = 'tidy'\ncron = '0 3 * * *'\nmethod = 'shop.Cart/Tidy'";
+        let settings = read(schedule, Source::default()).unwrap();
+        assert_eq!(settings.supervisor.1.limits.schedules.len(), 1);
     }
 
     #[test]
