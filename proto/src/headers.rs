@@ -46,7 +46,7 @@ pub const ENTRANCE: HeaderName = HeaderName::from_static("wardkeep-entrance");
 #[doc(hidden)]
 pub const JOINED_ENTRANCE: &str = "joined";
 
-/// On a call that a standby passes on, or that a node shadows: its caller is the node of a `wardkeep up`.
+/// On a job, or a call that a standby passes on or a node shadows: its caller is the node of a `wardkeep up`.
 #[doc(hidden)]
 pub const CALLER_IS_UP: HeaderName = HeaderName::from_static("wardkeep-caller-is-up");
 

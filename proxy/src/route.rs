@@ -261,6 +261,7 @@ impl Router {
         for name in [
             headers::ON_BEHALF_OF,
             headers::CALLER,
+            headers::CALLER_IS_UP,
             headers::DELIVERY,
             headers::DETACHED,
             headers::TIED,

@@ -61,6 +61,7 @@ fn checked(mut job: v1::NewJob) -> Result<v1::NewJob, Error> {
         Err(_) => return refuse(format!("the ID {:?} is not a UUID", job.id)),
     }
     job.owner = access::caller().map(|caller| caller.uri()).unwrap_or_default();
+    job.owner_is_up = access::caller().is_some_and(|caller| caller.is_up());
     job.method = job.method.trim_start_matches('/').to_owned();
     let is_name =
         |part: &str| !part.is_empty() && part.chars().all(|c| c.is_ascii_alphanumeric() || "._".contains(c));

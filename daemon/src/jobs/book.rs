@@ -265,6 +265,7 @@ impl JobBook {
             method: new.method,
             key: new.key,
             owner: new.owner,
+            owner_is_up: new.owner_is_up,
             repeatable: new.repeatable,
             timeout: new.timeout,
             state: JobState::Waiting.into(),

@@ -409,6 +409,9 @@ async fn call(channel: Replicated, job: &v1::Job, message: Vec<u8>) -> Result<Ou
     if !job.owner.is_empty() {
         headers.insert("wardkeep-on-behalf-of", id(&job.owner)?);
     }
+    if job.owner_is_up {
+        headers.insert("wardkeep-caller-is-up", 1.into());
+    }
     if let Some(at) = date(job.scheduled_at) {
         headers.insert("wardkeep-scheduled-at", id(&at.to_rfc3339_opts(chrono::SecondsFormat::Secs, true))?);
     }

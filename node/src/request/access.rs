@@ -51,7 +51,9 @@ pub(crate) fn delegate(request: &mut Request<Body>) {
     let is_up = identity(request).is_some_and(|it| it.is_up());
     let entrance = request.headers_mut().remove(ENTRANCE);
     let is_shadowed = request.extensions().get::<Shadowed>().is_some();
-    let named = named.map(|it| it.with_up(is_shadowed && request.headers().contains_key(CALLER_IS_UP)));
+    let is_job = entrance.is_none() && request.extensions().get().is_some_and(is_supervisor);
+    let names_up = (is_shadowed || is_job) && request.headers().contains_key(CALLER_IS_UP);
+    let named = named.map(|it| it.with_up(names_up));
     // A supervisor of 0.1.2 renews a certificate without the rights of `up`. Its visitors must not count as that node.
     if entrance.is_some() && !is_up && identity(request).is_some_and(|it| it.role() == Role::Node) {
         let why =
@@ -239,6 +241,23 @@ mod tests_of_entrances {
         assert!(may_call(&up, Some(&who(Role::Client, "app").uri()), "shop.Cart", Some("client/app")));
         for role in [Role::Operator, Role::Supervisor, Role::Node] {
             assert!(!may_call(&up, Some(&who(role, "eve").uri()), "shop.Cart", Some("*")), "{role}");
+        }
+    }
+
+    #[test]
+    fn only_a_supervisor_can_say_that_the_owner_of_a_job_is_the_node_of_up() {
+        let is_up = |sender: Identity| {
+            let request = Request::post("/shop.Admin/Get")
+                .header(ON_BEHALF_OF, who(Role::Node, "b").uri())
+                .header(CALLER_IS_UP, "1");
+            let caller = Caller::Known { identity: sender.into(), key: Arc::default() };
+            let mut request = request.extension(caller).body(Body::empty()).unwrap();
+            delegate(&mut request);
+            identity(&request).is_some_and(|it| it.is_up())
+        };
+        assert!(is_up(who(Role::Supervisor, "a")));
+        for role in [Role::Node, Role::Proxy, Role::Client] {
+            assert!(!is_up(who(role, "eve")), "{role}");
         }
     }
 
