@@ -19,6 +19,7 @@ pub mod format;
 pub mod graph;
 pub mod names;
 pub mod narrative;
+mod placements;
 pub mod problems;
 pub mod proof;
 pub mod proxies;

@@ -6,10 +6,7 @@ use chrono::{DateTime, SecondsFormat, TimeDelta, Utc};
 use prost_types::Timestamp;
 use wardkeep_proto::{
     date,
-    v1::{
-        DeployStage, Fleet, JobState, Leadership, MemoryGrowth, Node, NodeInfo, Placement, Restart, Ward,
-        WardState,
-    },
+    v1::{DeployStage, Fleet, JobState, Leadership, MemoryGrowth, Node, NodeInfo, Restart, Ward, WardState},
 };
 use wardkeep_steward::{INTENSITY, PERIOD};
 
@@ -20,7 +17,7 @@ use crate::{
         rfc3339, short_duration, some,
     },
     names::{group_name, name_of, path, short_name},
-    proxies, releases, schedules,
+    placements, proxies, releases, schedules,
     services::{Service, services},
     upgrades::how_to_restart,
     words::{Tone, node_state, state_phrase, ward_state, word},
@@ -192,16 +189,9 @@ impl Findings {
 
     /// What only a `wardkeep up` on several machines can have.
     fn machines(&mut self, fleet: &Fleet) {
-        let names = Vec::from_iter(fleet.nodes.iter().map(name_of));
-        for Placement { ward, nodes } in fleet.supervisor.iter().flat_map(|it| &it.placements) {
-            let unknown = Vec::from_iter(nodes.iter().map(String::as_str).filter(|it| !names.contains(it)));
-            if !unknown.is_empty() {
-                let (unknown, known) = (list(unknown, 5), list(names.iter().copied(), 5));
-                let text = format!(
-                    "ward {ward} is to run on {unknown}, but the nodes are {known}; let that machine join, or change `nodes`"
-                );
-                self.problems.push(About::Service(ward.clone()).is("placement", text));
-            }
+        for placement in fleet.supervisor.iter().flat_map(|it| &it.placements) {
+            let it = About::Service(placement.ward.clone());
+            self.problems.extend(placements::problem(placement, fleet).map(|text| it.is("placement", text)));
         }
 
         let connected = || fleet.nodes.iter().filter(|it| it.attending).filter_map(|it| it.info.as_ref());
@@ -593,7 +583,10 @@ pub fn missing(node: &Node, now: DateTime<Utc>) -> String {
         return format!("node {name} is missing: it has not connected yet{output}");
     };
     let hint = if node.launcher.is_empty() {
-        format!("; if it will not come back: wardkeep node forget {}", quoted(name))
+        // `forget` would leave the certificate of its machine valid.
+        let has_joined = node.info.as_ref().is_some_and(|it| it.joined);
+        let command = if has_joined { "remove" } else { "forget" };
+        format!("; if it will not come back: wardkeep node {command} {}", quoted(name))
     } else {
         String::new()
     };

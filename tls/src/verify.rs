@@ -40,6 +40,7 @@ pub(crate) static PROVIDER: LazyLock<Arc<CryptoProvider>> =
 pub const HANDSHAKE_FAILED: &str = "TLS handshake failed";
 
 const NEW_ONE: &str = "get a new one with `wardkeep join`";
+const JOIN_AGAIN: &str = "join again with a token from `wardkeep tls token --up`";
 
 /// Whom a process trusts.
 #[derive(Clone, Debug)]
@@ -125,7 +126,8 @@ impl Trust {
             ));
         }
         if self.revoked.contains(&details.key) {
-            return Err(format!("the certificate of {identity} was revoked; {NEW_ONE}"));
+            let remedy = if identity.is_up() { JOIN_AGAIN } else { NEW_ONE };
+            return Err(format!("the certificate of {identity} was revoked; {remedy}"));
         }
         Ok((identity, details))
     }

@@ -20,6 +20,7 @@ use wardkeep_report::{
     format::one_line,
     names::{name_of, path},
     releases::is_reachable,
+    upgrades::is_part_of_up,
 };
 
 use crate::cli::args::Change;
@@ -149,6 +150,13 @@ pub(crate) fn missing_nodes(fleet: &Fleet) -> Vec<&str> {
 pub(crate) fn name_missing_nodes<'a>(session: &Session, names: impl IntoIterator<Item = &'a str>) {
     for name in names {
         session.out.note(&one_line(&format!("left out: {name} is missing")));
+    }
+}
+
+/// The same for machines of `up` that somebody has stopped. They come back as they were, unlike a container that has left.
+pub(crate) fn name_stopped_machines(session: &Session, fleet: &Fleet) {
+    for node in fleet.nodes.iter().filter(|it| it.left && it.info.as_ref().is_some_and(is_part_of_up)) {
+        session.out.note(&one_line(&format!("left out: {}, where `up` is stopped", name_of(node))));
     }
 }
 

@@ -110,6 +110,7 @@ pub(crate) async fn run(session: &Session, command: &ConfigCommand) -> Result<Ex
     };
     if targets.is_empty() {
         change::name_missing_nodes(session, change::missing_nodes(&fleet));
+        change::name_stopped_machines(session, &fleet);
     }
     let mut outcomes = Vec::new();
     for target in choose(&fleet, targets)? {

@@ -115,6 +115,13 @@ fn not_running(failure: Failure, session: &Session) -> Failure {
         return Failure::new(Exit::NotRunning, format!("not running: {}", not_up.message));
     }
     let address = &session.supervisor;
+    // The project's own supervisor is reached without TLS.
+    if session.project_is_up() && address.starts_with("https://") {
+        let message = format!(
+            "`up` runs here, but its supervisor does not answer at {address}; start that machine, and `up` on it"
+        );
+        return Failure::new(Exit::NotRunning, message);
+    }
     if session.project_is_up() {
         let message = format!("`up` runs, but does not answer at {address}; if that lasts, restart it");
         return Failure::new(Exit::NotRunning, message);

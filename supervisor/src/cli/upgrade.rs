@@ -75,6 +75,9 @@ fn choose<'a>(session: &Session, fleet: &'a Fleet, names: &[String]) -> Result<V
         _ => named.contains(&name_of(node)),
     };
     change::name_missing_nodes(session, missing.iter().copied());
+    if named.is_empty() {
+        change::name_stopped_machines(session, fleet);
+    }
     let (mut able, unable): (Vec<_>, Vec<_>) =
         fleet.nodes.iter().filter(is_meant).partition(|it| state(it).is_some());
 

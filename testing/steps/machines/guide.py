@@ -7,7 +7,7 @@ import sys
 import time
 
 from helpers import ROOT, until
-from lan import machines, notes, visit
+from lan import check_says, machines, notes, serves_from, step, visit
 
 GUIDE = (ROOT / "docs/guides/machines.md").read_text()
 WHOLE_FLEET = "3 nodes, 4 wards"
@@ -19,26 +19,6 @@ def blocks(language):
 
 def commands(block):
     return re.findall(r"(?m)^(\w)\$ (.*?)(?: +#.*)?$", block)
-
-
-def check_says(text, part):
-    assert part in " ".join(text.split()), f"{part!r} is not in\n{text}"
-
-
-def step(text):
-    print(f"{time.strftime('%T')} {text}", flush=True)
-
-
-def serves_from(entrance, names, release=None):
-    """Waits until visitors of this entrance reach exactly these machines."""
-    seen = []
-
-    def are_served():
-        seen[:] = [visit(entrance)[:2] for _ in range(30)]
-        is_right = all(status == 200 and release in (None, by.split()[2]) for status, by in seen)
-        return is_right and {by.split()[0] for _, by in seen} == set(names)
-
-    until(are_served, lambda: f"at {entrance.name}: {set(seen)}", 60, 1)
 
 
 def ticks_on(machine, seconds):
@@ -95,6 +75,7 @@ def try_mistakes(a, other):
     check_says(other.run(f"wardkeep up --join {token}", exits=2), "its own scheduler")
     plain = a.run("wardkeep tls token -o name").strip()
     check_says(other.run(f"wardkeep up --join {plain} -y", exits=2), "tls token --up")
+    check_says(other.run(f"wardkeep up --join {token} --node-name main -y", exits=2), "another --node-name")
 
     step("a name in `nodes` that no node has is a problem")
     file = a.project / "wardkeep.toml"
@@ -103,6 +84,26 @@ def try_mistakes(a, other):
     check_says(a.run("wardkeep status", exits=1), "is to run on mian")
     file.write_text(blocks("toml")[0])
     a.run("wardkeep config apply -y")
+    a.until_well(WHOLE_FLEET)
+
+
+def misplace_scheduler(a, c):
+    step("a ward on a wrong machine is a problem, and so is one whose machine was stopped")
+    file = blocks("toml")[0]
+    (c.project / "wardkeep.toml").write_text(file.replace('["main"]', '["c"]'))
+    a.run("wardkeep config apply -y")
+    a.until_status_says("only on main, but runs on c")
+    (a.project / "wardkeep.toml").write_text(file.replace('["main"]', '["c"]'))
+    a.run("wardkeep config apply -y")
+    a.until_well(WHOLE_FLEET)
+
+    command = c.stop("up")
+    a.until_status_says("scheduler runs nowhere")
+    for machine in a, c:
+        (machine.project / "wardkeep.toml").write_text(file)
+    for change in "config apply -y", "upgrade -y":
+        check_says(a.run(f"wardkeep {change}"), "left out: c, where `up` is stopped")
+    c.start("up", command)
     a.until_well(WHOLE_FLEET)
 
 
@@ -143,6 +144,7 @@ def lose_machines(a, b, c):
     step("a dead machine blocks no command for good")
     c.power_off()
     until(lambda: "c" in a.run("wardkeep node ls --state missing -o name").split(), "c to be missing")
+    a.until_status_says("wardkeep node remove c")
     check_says(a.run("wardkeep deploy web -y", exits=None), "wardkeep deploy web --node b --node main")
     check_says(a.run("wardkeep upgrade -y"), "left out: c is missing")
     c.power_on()
@@ -158,6 +160,7 @@ def lose_machines(a, b, c):
     serves_from(c, "b", "2")
     time.sleep(5)
     serves_from(b, "b", "2")
+    check_says(b.run("wardkeep status", exits=None), "start that machine")
     a.power_on()
     until(lambda: "c" in a.run("wardkeep node ls --state healthy -o name", exits=None).split(), a.log)
     a.run("wardkeep ward start c/web -y")
@@ -210,6 +213,7 @@ def remove(a, b, c):
     serves_from(b, "ab")
     assert "node/c" not in a.run("wardkeep tls ls")
     assert "c" not in {visit(it)[1].partition(" ")[0] for it in (a, b) for _ in range(20)}
+    check_says(a.run("wardkeep node remove b -y"), "b has the store's secret")
 
 
 def main():
@@ -217,6 +221,7 @@ def main():
         grow(a, b, c)
         try_rights(a, b)
         try_mistakes(a, db)
+        misplace_scheduler(a, c)
         deploy(a, b, c)
         change_and_upgrade(a, b, c)
         lose_machines(a, b, c)

@@ -14,6 +14,7 @@ import signal
 import subprocess
 import sys
 import tempfile
+import time
 
 from helpers import until
 
@@ -21,6 +22,8 @@ NAMESPACES = ["unshare", "--net", "--mount", "--uts", "--pid", "--fork", "--moun
 SHOP = pathlib.Path(__file__).with_name("shop.py")
 STORE = "postgres://wardkeep@10.0.0.4/fleet"
 NUMBERS = {"a": 1, "b": 2, "c": 3, "db": 4, "callers": 99}
+# Each machine that dies under a request may hold it for 10 s: 8 s of silence, and an attempt to connect.
+PATIENCE_SECONDS = 30
 cables = itertools.count()
 
 
@@ -140,6 +143,12 @@ class Machine:
 
         until(is_well, lambda: f"{self.name}: {status()}\n{self.log()}", 90, 1)
 
+    def until_status_says(self, part):
+        def status():
+            return " ".join(self.run("wardkeep status", exits=None).split())
+
+        until(lambda: part in status(), lambda: f"{part!r} is not in: {status()}", 30, 1)
+
     def start_postgresql(self):
         as_owner = f"setpriv --reuid postgres --regid postgres --clear-groups {max(glob.glob('/usr/lib/postgresql/*'))}"
         self.run(f"chmod 755 /srv; install -d -o postgres /srv/pg; {as_owner}/bin/initdb -N -U wardkeep /srv/pg")
@@ -153,13 +162,34 @@ def visit(machine, port=8080, host="shop", body=None, cookie=None):
     """Returns the status or the name of the failure, who has answered, and a new cookie if there is one."""
     headers = {"Host": host} | ({"Cookie": cookie} if cookie else {})
     try:
-        with contextlib.closing(http.client.HTTPConnection(machine.address, port, timeout=15)) as connection:
+        connection = http.client.HTTPConnection(machine.address, port, timeout=PATIENCE_SECONDS)
+        with contextlib.closing(connection):
             connection.request("GET" if body is None else "POST", "/", body, headers)
             reply = connection.getresponse()
             reply.read()
     except (OSError, http.client.HTTPException) as failure:
         return type(failure).__name__, "", None
     return reply.status, reply.getheader("X-By", ""), reply.getheader("Set-Cookie", "").partition(";")[0] or None
+
+
+def check_says(text, part):
+    assert part in " ".join(text.split()), f"{part!r} is not in\n{text}"
+
+
+def step(text):
+    print(f"{time.strftime('%T')} {text}", flush=True)
+
+
+def serves_from(entrance, names, release=None):
+    """Waits until visitors of this entrance reach exactly these machines."""
+    seen = []
+
+    def are_served():
+        seen[:] = [visit(entrance)[:2] for _ in range(30)]
+        is_right = all(status == 200 and release in (None, by.split()[2]) for status, by in seen)
+        return is_right and {by.split()[0] for _, by in seen} == set(names)
+
+    until(are_served, lambda: f"at {entrance.name}: {set(seen)}", 60, 1)
 
 
 @contextlib.contextmanager

@@ -10,7 +10,7 @@ import time
 
 import grpc
 from helpers import until
-from lan import STORE, notes, visit
+from lan import PATIENCE_SECONDS, STORE, notes, visit
 
 FILE = """
 [[ward]]
@@ -86,7 +86,7 @@ class Callers:
             return visit(machine, PORTS[front][0], body=str(next(self.ids)) if "write" in kind else None)[0]
         try:
             method = "/shop.Api/Write" if "write" in kind else "/shop.Api/Read"
-            channel.unary_unary(method)(str(next(self.ids)).encode(), timeout=15)
+            channel.unary_unary(method)(str(next(self.ids)).encode(), timeout=PATIENCE_SECONDS)
         except grpc.RpcError as error:
             return f"{error.code().name}: {error.details()[:100]}"
         return 200

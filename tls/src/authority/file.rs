@@ -69,7 +69,10 @@ impl AuthorityFile {
         self.replace(|known| match known {
             Some(known) if known.address() == authority.address() => Ok(None),
             Some(known) => {
-                let other = if self.shared.is_some() { "database" } else { "directory with --tls-dir" };
+                let other = match self.shared {
+                    Some(_) => "database",
+                    None => "directory with --tls-dir, or to start over, move this directory away",
+                };
                 let why = format!(
                     "this is the authority of {}; for a second one, name another {other}",
                     known.address()

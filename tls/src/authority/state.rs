@@ -26,6 +26,8 @@ use crate::{
 /// Every server has these, for programs on its own machine.
 const LOOPBACK: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 
+const INVALID_TOKEN: &str = "its token is used up, expired or revoked";
+
 const MOST_HOSTS: usize = 16;
 
 /// Most members and revoked keys together. Each machine gets all revoked keys in one message.
@@ -307,9 +309,7 @@ impl Authority {
     pub fn grant(&self, secret: &str, now: SystemTime) -> Result<&Grant, TlsError> {
         match self.tokens.get(&hash(secret.as_bytes())) {
             Some(grant) if now < grant.until => Ok(grant),
-            _ => refuse(
-                "its token is used up, expired or revoked; create another one with `wardkeep tls token`",
-            ),
+            _ => refuse(format!("{INVALID_TOKEN}; create another one with `wardkeep tls token`")),
         }
     }
 
@@ -323,7 +323,12 @@ impl Authority {
         from: IpAddr,
         now: SystemTime,
     ) -> Result<CertificateFiles, TlsError> {
-        let grant = self.grant(&request.secret, now)?.clone();
+        let grant = match self.grant(&request.secret, now) {
+            Err(_) if request.up => {
+                return refuse(format!("{INVALID_TOKEN}; create another one with `wardkeep tls token --up`"));
+            }
+            grant => grant?.clone(),
+        };
         let token = hash(request.secret.as_bytes());
         match (self.up.contains(&token), request.up) {
             (true, false) => return refuse("this token is for `wardkeep up --join`"),

@@ -32,7 +32,7 @@ pub(crate) use self::document::document;
 use self::{follow::follow, report::report, requests::Supplied};
 use crate::cli::{
     args::DeployArgs,
-    change::{confirm, has_terminal, missing_nodes},
+    change::{confirm, has_terminal, missing_nodes, name_stopped_machines},
     method::split,
 };
 
@@ -45,6 +45,9 @@ pub(crate) async fn run(session: &Session, args: &DeployArgs) -> Result<Exit, Fa
     let (mut request, scope) = request(&fleet, args)?;
     request.ask = !args.change.yes && !args.change.detach && !session.out.format.is_json() && has_terminal();
     expected::check(session, &fleet, &request).await?;
+    if request.nodes.is_empty() {
+        name_stopped_machines(session, &fleet);
+    }
     let mut supplied = None;
     // Those of HTTP go with the request.
     if request.requests.is_empty()
@@ -66,7 +69,7 @@ pub(crate) async fn run(session: &Session, args: &DeployArgs) -> Result<Exit, Fa
     let remedy = without_missing_nodes(&fleet, &request);
     let mut deploy = start(session, request).await.map_err(|failure| match remedy {
         Some(remedy) if failure.exit != Exit::Denied => {
-            Failure { message: failure.message.clone() + &remedy, ..failure }
+            Failure { message: failure.message.trim_end_matches('.').to_owned() + &remedy, ..failure }
         }
         _ => failure,
     })?;

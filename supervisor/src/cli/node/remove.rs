@@ -68,6 +68,11 @@ pub(super) async fn run(
             line += &format!("drained{left}, ");
             session.out.note(&format!("stop wardkeep on {name}: it goes on running its programs"));
         }
+        if has_supervisor(found, &fleet) {
+            session.out.note(&format!(
+                "{name} has the store's secret, so it still controls the fleet; change the database's password, and create a new authority"
+            ));
+        }
         tls::change(&authority, |authority, _| Ok(authority.revoke(&format!("node/{name}"), &actor())))?;
         until_disconnected(session, name).await?;
         session.answer(&session.supervisor, operator.forget_node(request())).await?;
@@ -90,6 +95,17 @@ fn check_removable(node: &Node, fleet: &Fleet) -> Result<(), Failure> {
         return Ok(());
     };
     Err(Failure::usage(why))
+}
+
+/// Whether the leader or a standby has the address of this node.
+fn has_supervisor(node: &Node, fleet: &Fleet) -> bool {
+    let host = |uri: &str| uri.rsplit_once(':').map(|(host, _)| host.to_owned());
+    let Some(leadership) = fleet.supervisor.as_ref().and_then(|it| it.leadership.as_ref()) else {
+        return false;
+    };
+    let Some(info) = node.info.as_ref().filter(|it| is_part_of_up(it)) else { return false };
+    let mut supervisors = leadership.standbys.iter().map(|it| &it.address).chain([&leadership.leader]);
+    supervisors.any(|address| host(address) == host(&info.uri))
 }
 
 /// The supervisor closes the connections of a revoked certificate within seconds.

@@ -104,12 +104,18 @@ pub(super) fn has_tls(machine: &Machine, settings: &Settings, tls_dir: &Path) ->
 pub(super) async fn join(
     args: &JoiningArgs,
     machine: &Machine,
-    file: &NodeFile,
+    settings: &Settings,
     project: &Project,
 ) -> Result<Option<Joined>, ServeError> {
     let Machine::Joined(name) = machine else { return Ok(None) };
+    let file = &settings.node.0;
     let dir = project.joined_dir();
     if let Some(token) = new_token(args, &dir).map_err(ServeError::Usage)? {
+        // Only with a shared store can another machine take the place of the first.
+        if *name == Machine::First.node(file) && settings.supervisor.0.store.is_none() {
+            let why = format!("cannot join: the first machine is node {name}; choose another --node-name");
+            return Err(ServeError::Usage(why));
+        }
         let before = Joined::open(&dir).ok().filter(|it| it.name() == *name);
         if before.is_none() && !args.yes {
             ask_about_workers(file).await.map_err(ServeError::Usage)?;

@@ -94,7 +94,7 @@ pub fn up(args: UpArgs, global: Global, log_args: &LogArgs) -> LocalBoxFuture<'_
         project.notices.iter().for_each(|notice| print::say(notice));
         let joined = tokio::select! {
             biased;
-            joined = Box::pin(joining::join(&args.joining, &machine, &settings.node.0, &project)) => joined?,
+            joined = Box::pin(joining::join(&args.joining, &machine, &settings, &project)) => joined?,
             () = &mut first_signal => return Ok(()),
         };
         let up = Up {
