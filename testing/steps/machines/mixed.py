@@ -1,0 +1,119 @@
+"""A node and a proxy of an earlier release in a fleet of two `up`s: mixed.py WARDKEEP EARLIER_WARDKEEP"""
+
+import os
+import sys
+
+import grpc
+from helpers import until
+from lan import PATIENCE_SECONDS, check_says, machines, serves_from, step, visit
+from site_and_callers import FILE
+
+# The old proxy has the certificate of a client, and calls this ward.
+PRIVATE_WARD = """
+[[ward]]
+name = "orders"
+command = ["python3", "current/shop.py"]
+serve = { protocol = "http" }
+hosts = ["orders"]
+allow = ["client/*"]
+"""
+# `serve node` has to be told the services of a program without reflection.
+PROJECT = PRIVATE_WARD + FILE.replace("port = true", 'port = true, services = ["shop.Api"]')
+WHOLE_FLEET = "3 nodes, 12 wards"
+LEFT_OUT = "node c gets no calls from the entrances of machines that have joined"
+
+
+def install(machine, wardkeep):
+    machine.run(f"ln -sfn {wardkeep} /srv/bin/wardkeep")
+
+
+def calls_reach(entrance, names):
+    """Waits until gRPC calls at this entrance have reached exactly these machines. None may fail."""
+    seen = set()
+    with grpc.insecure_channel(f"{entrance.address}:8080") as channel:
+        read = channel.unary_unary("/shop.Api/Read")
+
+        def have_reached_all():
+            seen.update(read(b"", timeout=PATIENCE_SECONDS).decode().split()[0] for _ in range(30))
+            return seen == set(names)
+
+        until(have_reached_all, lambda: f"at {entrance.name}: {seen}", 60)
+
+
+def no_request_fails(*entrances):
+    for entrance in entrances:
+        statuses = {visit(entrance)[0] for _ in range(20)}
+        assert statuses == {200}, f"at {entrance.name}: {statuses}"
+
+
+def set_up(a, b, old_node, old_proxy):
+    step("the old node and the old proxy join")
+    for machine in a, b, old_node:
+        machine.add_release(1)
+        (machine.project / "wardkeep.toml").write_text(PROJECT)
+    a.run(f"wardkeep tls init --name {a.address}")
+    a.start("up", "wardkeep up")
+    a.until_well("1 node, 4 wards")
+    b.start("up", a.run("wardkeep tls token --up").strip())
+
+    (old_node.project / "node.toml").write_text(PROJECT.partition("[proxy]")[0])
+    old_node.run(f"wardkeep join {a.run('wardkeep tls token -o name').strip()} --name c")
+    old_node.start("node", "wardkeep serve node --config node.toml")
+    a.until_well(WHOLE_FLEET)
+
+    old_proxy.run(f"wardkeep join {a.run('wardkeep tls token --role client -o name').strip()}")
+    old_proxy.start("proxy", "wardkeep proxy --protocol http --service orders --listen 0.0.0.0:8080")
+
+
+def serve(a, b, old_proxy):
+    step("each entrance reaches the nodes that it may")
+    serves_from(a, "abc")
+    serves_from(old_proxy, "abc")
+    serves_from(b, "ab")
+    calls_reach(a, "abc")
+    calls_reach(b, "ab")
+    assert {visit(entrance, host="orders")[0] for entrance in (a, b) for _ in range(10)} == {403}
+    check_says(a.run("wardkeep status"), LEFT_OUT)
+
+    step("a job of a machine that has joined has that machine's rights")
+    b.run("wardkeep job add shop.Api/Write '{}' --wait")
+
+    step("commands reach the old node")
+    a.run("wardkeep ward stop c/orders -y")
+    serves_from(old_proxy, "ab")
+    a.run("wardkeep ward start c/orders -y")
+    serves_from(old_proxy, "abc")
+
+
+def lose_machines(a, b, old_node, old_proxy):
+    for victim in a, b, old_node:
+        step(f"{victim.name} loses its power")
+        victim.power_off()
+        no_request_fails(*(entrance for entrance in (old_proxy, a, b) if entrance.is_on))
+        victim.power_on()
+        a.until_well(WHOLE_FLEET)
+        serves_from(old_proxy, "abc")
+
+
+def upgrade(a, b, old_node, old_proxy, wardkeep):
+    step("after an upgrade in place, each entrance reaches each node")
+    install(old_node, wardkeep)
+    a.run("wardkeep upgrade -y")
+    for entrance in a, b, old_proxy:
+        serves_from(entrance, "abc")
+    until(lambda: "gets no calls" not in a.run("wardkeep status"), "the notice to end", 30)
+
+
+def main():
+    wardkeep, earlier = map(os.path.abspath, sys.argv[1:])
+    with machines(wardkeep, "a", "b", "c", "db") as (a, b, old_node, old_proxy):
+        install(old_node, earlier)
+        install(old_proxy, earlier)
+        set_up(a, b, old_node, old_proxy)
+        serve(a, b, old_proxy)
+        lose_machines(a, b, old_node, old_proxy)
+        upgrade(a, b, old_node, old_proxy, wardkeep)
+        step("the mixed fleet holds")
+
+
+main()
