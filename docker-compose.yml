@@ -50,7 +50,7 @@ services:
     image: wardkeep-code-search
     pull_policy: never
     command: [--path, scan, --name, "scan-{hostname}", --zone, a, --machine, machine-1, --listen, "0.0.0.0:7500"]
-    environment:
+    environment: &of-node
       <<: *telemetry
       WARDKEEP_SUPERVISOR: https://supervisor:7400
       WARDKEEP_TOKEN_FILE: /join/token
@@ -76,6 +76,7 @@ services:
   proxy:
     <<: *supervisor
     command: [proxy, --insecure, --token-file, /join/token]
+    environment: {<<: *telemetry, XDG_STATE_HOME: /data/state}
     ports: []
     stop_grace_period: 35s
     volumes: ["join-as-client:/join:ro"]
@@ -164,9 +165,8 @@ services:
     <<: *node
     profiles: [ha]
     environment:
-      <<: *telemetry
+      <<: *of-node
       WARDKEEP_SUPERVISOR: https://supervisors:7400
-      WARDKEEP_TOKEN_FILE: /join/token
     volumes: ["ha-join:/join:ro"]
     depends_on:
       build-code-search: *done

@@ -4,10 +4,10 @@
 #     testing/interop/docker/compose.sh
 #
 # Uses the existing images, or builds them with images.sh. First it tests the default supervisor, with two
-# nodes of one kind, and deploys a bad and a good image. Then it tests the supervisor that has access to the
-# engine's socket: containers that are killed or paused must be restarted, while calls still get answers, and one
-# that is stopped must stay so. Last, it pauses the leader of three supervisors. Each part ends with a second look when
-# all timers have run out. Stops with status 1 at the first failure.
+# nodes of one kind, deploys a bad and a good image, and restarts a node while the supervisor is stopped.
+# Then it tests the supervisor that has access to the engine's socket: containers that are killed or paused must be
+# restarted, while calls still get answers, and one that is stopped must stay so. Last, it pauses the leader of three
+# supervisors. Each part ends with a second look when all timers have run out. Stops with status 1 at the first failure.
 # Needs docker-compose or its plugin.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../../.."
@@ -91,6 +91,32 @@ call() {
   wardkeep call wardkeep.examples.v1.Search/Search "$QUERY" -n 3
 }
 
+call_sidecar() {
+  docker run --rm --network "container:$(container proxy)" --user 1000 \
+    wardkeep call wardkeep.examples.v1.Search/Search "$QUERY" --address http://127.0.0.1:7600
+}
+
+# Stops the supervisor, and restarts a node and the sidecar. In the end, only that node is left to answer.
+serve_without_supervisor() {
+  local restart others
+  compose stop --timeout 20 supervisor >/dev/null 2>&1
+  docker restart "$(container trigram)" >/dev/null &
+  restart=$!
+  while kill -0 "$restart" 2>/dev/null; do
+    call_sidecar >/dev/null || fail "a call, while the supervisor is stopped and a node restarts"
+  done
+  wait "$restart"
+  until_so "the node, restarted without the supervisor" \
+    docker exec "$(container trigram)" /wardkeep health --address http://127.0.0.1:7500
+  mapfile -t others < <(compose ps -q scan sqlite)
+  docker pause "${others[@]}" >/dev/null
+  until_so "a call that only the restarted node can answer" call_sidecar
+  docker restart "$(container proxy)" >/dev/null
+  until_so "a call through the sidecar, restarted without the supervisor" call_sidecar
+  docker unpause "${others[@]}" >/dev/null
+  docker start "$(compose ps -a -q supervisor)" >/dev/null
+}
+
 container() {
   compose ps -q "$1" | sed -n 1p
 }
@@ -127,8 +153,7 @@ supervisor=supervisor
 compose up --no-build --detach --scale scan=2 supervisor scan trigram sqlite proxy >/dev/null 2>&1 || fail "cannot start the cluster"
 until_so "four nodes, two of them alike" well 4
 until_so "a call" call
-until_so "a call through the sidecar, without a certificate" docker run --rm --network "container:$(container proxy)" --user 1000 \
-  wardkeep call wardkeep.examples.v1.Search/Search "$QUERY" --address http://127.0.0.1:7600
+until_so "a call through the sidecar, without a certificate" call_sidecar
 wardkeep status
 [[ $(wardkeep tls ls -o name | grep -c '^node/') == 4 ]] || fail "not all four nodes have a certificate"
 deploy "fn main, a hit that the old release does not have" >"$work/said" && fail "an image with other answers has passed"
@@ -138,6 +163,8 @@ deploy "no hit" || fail "a good image has not passed"
 docker restart "$candidate" >/dev/null
 until_so "the new node, admitted also after a restart" docker exec "$candidate" /wardkeep health --address http://127.0.0.1:7500
 docker stop "$candidate" >/dev/null && docker rm --volumes "$candidate" >/dev/null
+serve_without_supervisor
+until_so "four nodes, with the supervisor back" well 4
 stays_well 4
 compose stop --timeout 20 supervisor >/dev/null 2>&1
 compose rm --force supervisor >/dev/null 2>&1
