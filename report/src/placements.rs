@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     fn node(name: &str, part_of_up: bool) -> Node {
-        let upgrades = Some(UpgradeState { part_of_up, ..Default::default() });
+        let upgrades = Some(Box::new(UpgradeState { part_of_up, ..Default::default() }));
         let info = NodeInfo { name: name.to_owned(), upgrades, ..Default::default() };
         Node { info: Some(info), attending: true, ..Default::default() }
     }

@@ -18,6 +18,8 @@ STEPS = 14
 PAUSES = [0, 1, 3, 6, 12]
 # So long after its trouble has ended, an entrance may not have noticed that a machine is back.
 AFTERMATH_SECONDS = 15
+# A silent machine is given up within this time. Two that reset their connections sooner seem to be killed by a request.
+SILENCE_SECONDS = 9
 # What a partition drops: everything, the supervisor's traffic, or the calls.
 TRAFFIC = ["", "tcp dport 7400", "tcp dport 7500"]
 COMMANDS = ["wardkeep ward restart {}/web -y", "wardkeep ward restart {}/api -y", "wardkeep upgrade -y"]
@@ -37,6 +39,7 @@ class History:
         # Each has the machine that drops packets, the one that has sent them, and the traffic.
         self.partitions = []
         self.calm_from = 0
+        self.power_cuts = []
 
     def say(self, text):
         print(time.strftime("%T"), text, flush=True)
@@ -82,6 +85,7 @@ class History:
         self.say(f"{machine.name} loses its power")
         self.callers.disconnect(machine)
         machine.power_off()
+        self.power_cuts.append(time.monotonic())
         self.note_trouble()
 
     def power_on(self):
@@ -89,6 +93,8 @@ class History:
         if not dead:
             return
         machine = self.dice.choice(dead)
+        if len(self.power_cuts) >= 2 and self.power_cuts[-1] - self.power_cuts[-2] < SILENCE_SECONDS:
+            time.sleep(max(0, self.power_cuts[-1] + SILENCE_SECONDS - time.monotonic()))
         self.say(f"{machine.name} starts")
         machine.power_on()
         self.drop_packets()

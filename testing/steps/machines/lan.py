@@ -128,6 +128,7 @@ class Machine:
         release = self.project / f"releases/{number}"
         release.mkdir(parents=True)
         shutil.copy(SHOP, release)
+        shutil.copy(SHOP.with_suffix(".proto"), release)
         self.run(f"ln -sfn releases/{number} current")
 
     def until_well(self, size):

@@ -17,8 +17,7 @@ serve = { protocol = "http" }
 hosts = ["orders"]
 allow = ["client/*"]
 """
-# `serve node` has to be told the services of a program without reflection.
-PROJECT = PRIVATE_WARD + FILE.replace("port = true", 'port = true, services = ["shop.Api"]')
+PROJECT = PRIVATE_WARD + FILE
 WHOLE_FLEET = "3 nodes, 12 wards"
 LEFT_OUT = "node c gets no calls from the entrances of machines that have joined"
 
@@ -34,7 +33,7 @@ def calls_reach(entrance, names):
         read = channel.unary_unary("/shop.Api/Read")
 
         def have_reached_all():
-            seen.update(read(b"", timeout=PATIENCE_SECONDS).decode().split()[0] for _ in range(30))
+            seen.update(read(b"", timeout=PATIENCE_SECONDS)[2:].decode().split()[0] for _ in range(30))
             return seen == set(names)
 
         until(have_reached_all, lambda: f"at {entrance.name}: {seen}", 60)

@@ -40,12 +40,15 @@ class Page(http.server.BaseHTTPRequestHandler):
 def serve_grpc():
     import grpc
 
+    # The message `Text` of shop.proto: a tag, a length and the text.
+    reply = bytes([0x0A, len(WHO)]) + WHO.encode()
+
     def read(_request, _context):
-        return WHO.encode()
+        return reply
 
     def write(request, _context):
         note("write " + request.decode())
-        return WHO.encode()
+        return reply
 
     handle = grpc.unary_unary_rpc_method_handler
     service = grpc.method_handlers_generic_handler("shop.Api", {"Read": handle(read), "Write": handle(write)})

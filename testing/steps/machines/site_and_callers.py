@@ -29,7 +29,7 @@ sticky = true
 [[ward]]
 name = "api"
 command = ["python3", "current/shop.py", "grpc"]
-serve = { port = true }
+serve = { port = true, proto = ["current/shop.proto"] }
 safe = ["*/Read"]
 
 [proxy]
