@@ -36,6 +36,7 @@ pub struct Keys {
     pub keep_old_assets: Option<Duration>,
     pub release_command: Option<Vec<String>>,
     pub release_timeout: Option<Duration>,
+    pub release_with: Option<String>,
 }
 
 /// A compose service that is a ward.
@@ -64,7 +65,8 @@ fn parsed<T: serde::de::DeserializeOwned>(table: toml::Table) -> Result<T, Strin
 impl Keys {
     /// Says in one line what cannot work.
     pub fn check(&self, service: &str) -> Result<(), String> {
-        let checked = self.entry(service, None)?.ward();
+        let entry = self.entry(service, None)?;
+        let checked = entry.check_release_with(&[]).and_then(|()| entry.ward());
         checked.map(drop).map_err(|why| why.trim_start_matches(&format!("ward {service}: ")).to_owned())
     }
 
@@ -79,6 +81,7 @@ impl Keys {
         entry.keep_old_assets = self.keep_old_assets.or(entry.keep_old_assets);
         entry.release_command = self.release_command.clone().or(entry.release_command);
         entry.release_timeout = self.release_timeout.or(entry.release_timeout);
+        entry.release_with = self.release_with.clone().or(entry.release_with);
         let serve = entry.serve.get_or_insert_default();
         serve.protocol = self.protocol;
         serve.http2 |= self.http2;

@@ -498,6 +498,7 @@ impl WardEntry {
         }
         ward = ward.once(&self.once).hosts(&self.hosts).sticky(self.sticky);
         ward = ward.deploy_rules(self.deploy_rules().map_err(|what| format!("ward {}: {what}", self.name))?);
+        ward = with(ward, self.release_with.as_deref(), ProcessWard::release_with);
         ward = with(ward, self.quarantine_retry, ProcessWard::quarantine_retry);
         ward = with(ward, self.max_failure_rate, ProcessWard::max_failure_rate);
         ward = with(ward, self.replace_failing, ProcessWard::replace_failing);
@@ -531,6 +532,30 @@ impl WardEntry {
         })
     }
 
+    /// The service may be in the file of another node.
+    pub(crate) fn check_release_with(&self, all: &[Self]) -> Result<(), String> {
+        let Some(name) = &self.release_with else { return Ok(()) };
+        wire::check_name("ward", name)
+            .map_err(|_| format!("release_with has {name:.40?}; write the name of a ward"))?;
+        if *name == self.name {
+            return Err("release_with names the ward itself; name the program that serves".to_owned());
+        }
+        if self.release_command.is_some() {
+            return Err(format!(
+                "release_command belongs to {name}, which it is released with; move it there"
+            ));
+        }
+
+        let Some(service) = all.iter().find(|it| it.name == *name) else { return Ok(()) };
+        if let Some(other) = &service.release_with {
+            return Err(format!("release_with names {name}, which is released with {other}; name that one"));
+        }
+        if service.serve.is_none() || service.is_only_watched() {
+            return Err(format!("release_with names {name}, which does not serve, so it cannot be deployed"));
+        }
+        Ok(())
+    }
+
     /// Applies the settings for memory, stopping, exit statuses, output and probes.
     fn settings(&self, mut program: Program) -> Result<Program, String> {
         let wrong = |error: wardkeep_proto::Error| error.what().to_owned();
@@ -560,7 +585,9 @@ impl WardEntry {
             (true, true) => program.speaks(Protocol::Http2),
             (true, false) => program.speaks(Protocol::Http1),
             (false, true) => return Err("serve has `http2`, which needs protocol = \"http\"".to_owned()),
-            (false, false) if self.is_only_watched() => program.speaks(Protocol::None),
+            (false, false) if self.is_only_watched() || self.is_background() => {
+                program.speaks(Protocol::None)
+            }
             (false, false) => program,
         };
         program = with(program, self.serve.as_ref().and_then(|serve| serve.workers), Program::workers);
@@ -584,7 +611,6 @@ impl WardEntry {
     fn serve(&self) -> Result<Option<Serve>, String> {
         let Some(entry) = &self.serve else {
             let keys = [
-                ("copies", self.copies.is_some()),
                 ("recycle", self.recycle.is_some()),
                 ("dedupe", self.dedupe.is_some()),
                 ("allow", self.allow.is_some()),
@@ -597,8 +623,16 @@ impl WardEntry {
                 ("accept_changes", !self.accept_changes.is_empty()),
                 ("release_command", self.release_command.is_some()),
             ];
-            let set = keys.into_iter().find(|(_, is_set)| *is_set);
-            return set.map_or(Ok(None), |(key, _)| Err(format!("{key} needs `serve = true`")));
+            if let Some((key, _)) = keys.into_iter().find(|(_, is_set)| *is_set) {
+                return Err(format!("{key} needs `serve = true`"));
+            }
+            let copies = self.copies.unwrap_or(1);
+            if copies > 1 && self.restart != Restart::Permanent {
+                return Err(
+                    "copies are for a program that keeps running; remove them, or `restart`".to_owned()
+                );
+            }
+            return Ok(self.is_background().then(|| Serve { copies, ..Serve::default() }));
         };
         let listen = match (&entry.address, entry.port) {
             (Some(_), true) => return Err("serve has `address` and `port`; use one of the two".to_owned()),
@@ -676,6 +710,9 @@ impl NodeFile {
         let groups = groups(&self.group)?;
         let if_here = |entry: &WardEntry| {
             entry.check_nodes()?;
+            // A label must not make the file of all other services invalid.
+            let others = if entry.engine.is_some() { &[] } else { &self.ward[..] };
+            entry.check_release_with(others).map_err(|what| format!("ward {}: {what}", entry.name))?;
             (entry.place != Place::Elsewhere).then(|| entry.ward()).transpose()
         };
         let wards = convert(("ward", "wards"), &self.ward, |entry| &entry.name, if_here)?;

@@ -46,11 +46,11 @@ pub const ON_CHANGE: [(&str, ConfigEffect, &[&str]); 27] = [
     ("notify", Live, &["command", "after", "pause", "timeout"]),
     ("tenant", Live, &["share", "concurrency", "rates"]),
     ("queue", Live, &["concurrency", "rate", "key_rate", "tries", "try_timeout", "keep"]),
-    ("schedule", Live, &["method", "request", "cron", "time_zone", "queue", "repeatable"]),
+    ("schedule", Live, &["method", "ward", "request", "cron", "time_zone", "queue", "repeatable"]),
     ("service", Live, &["concurrency", "queue", "priority", "allow", "allow_method"]),
     ("ward", Restarts, &["command", "env", "dir", "notify", "probe", "stop_signal", "stop_to"]),
     ("ward", Restarts, &["success_exit_status", "serve", "recycle", "stall_timeout"]),
-    ("ward", Restarts, &["user", "proxy"]),
+    ("ward", Restarts, &["user", "proxy", "release_with"]),
     ("ward", Refused, &["dedupe", "allow", "allow_method"]),
     ("ward", Live, &["copies", "output", "group", "restart", "manual_start", "significant", "nodes"]),
     ("ward", Live, &["after", "quarantine_retry", "max_failure_rate", "replace_failing", "replace_frozen"]),
@@ -158,7 +158,12 @@ fn ward(entry: &WardEntry) -> Result<Entry, String> {
     });
     let shown = Entry::new("ward", &entry.name).notes("is started", "", "is stopped");
     let shown = with_keys(shown, "ward", &keys, &unset);
-    let pulse = if entry.serve.is_some() {
+    let shown = if entry.serve.is_some() || entry.is_background() {
+        shown
+    } else {
+        shown.key("copies", Restarts, "not set")
+    };
+    let pulse = if entry.serve.is_some() || entry.is_background() {
         "ward that serves"
     } else if entry.notify {
         "ward with notify"
@@ -200,9 +205,11 @@ fn hashed(value: &impl Hash) -> String {
 }
 
 fn schedule(entry: &ScheduleEntry) -> Result<Entry, String> {
-    let v1::Schedule { name, method, request, cron, time_zone, queue, repeatable } = entry.schedule()?;
+    let v1::Schedule { name, method, request, cron, time_zone, queue, repeatable, ward } =
+        entry.schedule()?;
     let keys = json!({
         "method": method,
+        "ward": ward,
         "request": hashed(&request),
         "cron": cron,
         "time_zone": time_zone,

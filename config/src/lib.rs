@@ -13,6 +13,7 @@ pub mod input;
 mod interpolate;
 pub mod launch;
 mod placement;
+pub mod procfile;
 mod program;
 pub mod protobuf;
 pub mod proxy;

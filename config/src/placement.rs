@@ -1,5 +1,6 @@
 //! `nodes`: several nodes have one file, and some of its wards run on only some of them.
 
+use wardkeep_node::Restart;
 use wardkeep_proto::v1;
 use wardkeep_server::wire;
 
@@ -50,7 +51,8 @@ impl NodeFile {
 
     /// The wards that neither serve nor have `nodes`. Each machine that joins runs one more of them.
     pub fn unplaced_workers(&self) -> Vec<&str> {
-        let unplaced = self.ward.iter().filter(|ward| ward.serve.is_none() && ward.nodes.is_empty());
+        let starts = self.ward.iter().filter(|ward| !ward.manual_start || ward.restart == Restart::Permanent);
+        let unplaced = starts.filter(|ward| ward.serve.is_none() && ward.nodes.is_empty());
         unplaced.map(|ward| ward.name.as_str()).collect()
     }
 }

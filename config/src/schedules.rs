@@ -19,26 +19,32 @@ use crate::{queues, value_schemas};
 /// Most schedules. Their states are in each snapshot of the fleet.
 pub(crate) const MOST_SCHEDULES: usize = 200;
 
+/// The state of a schedule is stored with a queue. This one has those that start wards, and no jobs of theirs.
+const QUEUE_OF_WARDS: &str = "wardkeep.wards";
+
 /// A `[[schedule]]` in a supervisor's file.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ScheduleEntry {
     /// The name of the schedule.
     pub(crate) name: String,
-    /// The method to call, as `package.Service/Method`.
-    method: String,
+    /// The method to call, as `package.Service/Method`. Set this or `ward`.
+    method: Option<String>,
+    /// The ward to start, on one of the nodes that have it.
+    pub(crate) ward: Option<String>,
     /// The request, as a table or as JSON. Default: empty.
     #[serde(default)]
     #[schemars(schema_with = "value_schemas::any")]
     request: Option<Value>,
-    /// When to add a job, as a cron line: minute, hour, day, month, weekday. With six fields, the second
+    /// When it runs, as a cron line: minute, hour, day, month, weekday. With six fields, the second
     /// comes first.
     cron: String,
     /// The time zone of `cron`, such as `"Europe/Berlin"`. Default: `"UTC"`.
     time_zone: Option<String>,
     /// The queue of its jobs. Default: the method's service.
     queue: Option<String>,
-    /// A job may run more than once. Default: as the method's `idempotency_level` says.
+    /// A job may run more than once. A ward may start while its last run is on a node that does not answer. Default: as the
+    /// method's `idempotency_level` says, or `false`.
     #[serde(default)]
     repeatable: bool,
 }
@@ -56,36 +62,60 @@ impl ScheduleEntry {
     pub(super) fn schedule(&self) -> Result<v1::Schedule, String> {
         check_name("schedule", &self.name)?;
         let wrong = |what: &str| format!("schedule {}: {what}", self.name);
-        let method = self.method.trim_start_matches('/');
-        let is_name = |part: &str| {
-            !part.is_empty() && part.chars().all(|c| c.is_ascii_alphanumeric() || "._".contains(c))
-        };
-        let parts = method.split_once('/').filter(|(service, name)| is_name(service) && is_name(name));
-        let (service, _) =
-            parts.ok_or_else(|| wrong(&format!("method is {method:?}; write package.Service/Method")))?;
-        let request = match &self.request {
-            None => Json::Object(Default::default()),
-            Some(Value::String(text)) => serde_json::from_str(text).map_err(|why| {
-                wrong(&format!("request is no JSON ({why}); write a table such as {{ kind = \"daily\" }}"))
-            })?,
-            Some(other) => json(other),
+        let work = match (&self.method, &self.ward) {
+            (Some(method), None) => self.of_method(method.trim_start_matches('/')),
+            (None, Some(ward)) => self.of_ward(ward),
+            (Some(_), Some(_)) => Err("ward and method exclude each other; remove one".to_owned()),
+            (None, None) => Err("it needs a ward to start, or a method to call".to_owned()),
         };
         let schedule = v1::Schedule {
             name: self.name.clone(),
-            method: method.to_owned(),
-            request: request.to_string(),
             cron: self.cron.clone(),
             time_zone: self.time_zone.clone().unwrap_or_else(|| "UTC".into()),
-            queue: self.queue.clone().unwrap_or_else(|| service.to_owned()),
             repeatable: self.repeatable,
+            ..work.map_err(|what| wrong(&what))?
         };
-        let queue = v1::ChangeQueueRequest { name: schedule.queue.clone(), ..Default::default() };
-        queues::check(&queue).map_err(|what| wrong(&format!("queue: {what}")))?;
+
         // From the past, so that a file stays valid after the last run of a schedule with a year.
         let first = Timetable::of(&schedule).map_err(|what| wrong(&what))?.after(DateTime::UNIX_EPOCH);
         first
             .map(|_| schedule)
             .ok_or_else(|| wrong("cron names a day that no month has; correct the day or the month"))
+    }
+
+    fn of_ward(&self, ward: &str) -> Result<v1::Schedule, String> {
+        check_name("ward", ward)
+            .map_err(|_| format!("ward is {ward:.40?}; write its name, without a node"))?;
+        if self.request.is_some() || self.queue.is_some() {
+            return Err("request and queue are for a method; remove them".to_owned());
+        }
+        Ok(v1::Schedule { ward: ward.to_owned(), queue: QUEUE_OF_WARDS.to_owned(), ..Default::default() })
+    }
+
+    fn of_method(&self, method: &str) -> Result<v1::Schedule, String> {
+        let is_name = |part: &str| {
+            !part.is_empty() && part.chars().all(|c| c.is_ascii_alphanumeric() || "._".contains(c))
+        };
+        let parts = method.split_once('/').filter(|(service, name)| is_name(service) && is_name(name));
+        let (service, _) =
+            parts.ok_or_else(|| format!("method is {method:?}; write package.Service/Method"))?;
+        let request = match &self.request {
+            None => Json::Object(Default::default()),
+            Some(Value::String(text)) => serde_json::from_str(text).map_err(|why| {
+                format!("request is no JSON ({why}); write a table such as {{ kind = \"daily\" }}")
+            })?,
+            Some(other) => json(other),
+        };
+
+        let queue = self.queue.clone().unwrap_or_else(|| service.to_owned());
+        let change = v1::ChangeQueueRequest { name: queue.clone(), ..Default::default() };
+        queues::check(&change).map_err(|what| format!("queue: {what}"))?;
+        Ok(v1::Schedule {
+            method: method.to_owned(),
+            request: request.to_string(),
+            queue,
+            ..Default::default()
+        })
     }
 }
 

@@ -7,7 +7,7 @@ use toml::{
     Spanned,
     de::{DeTable, Deserializer, ValueDeserializer},
 };
-use wardkeep_node::NodeConfig;
+use wardkeep_node::{NodeConfig, Program, Restart};
 use wardkeep_proto::{
     machine_name,
     patterns::ANY_SERVICE,
@@ -19,6 +19,7 @@ use wardkeep_server::config_diff::{Entry, PROXY};
 use crate::{
     NodeFile, SupervisorFile,
     containers::{self, Labelled, Services},
+    convert::Invalid,
     explain,
     file::{SupervisorConfig, WardEntry},
     input, interpolate, line, located,
@@ -141,6 +142,8 @@ impl Source {
             }
             proxy.has_labelled_ports = true;
         }
+        run_by_schedules(&mut node, &supervisor)
+            .map_err(|wrong| located(path, text, Some("supervisor"), &wrong))?;
         node.place_on(&machine.node(&node));
         let of_node = node.configuration(&self.given).map_err(|wrong| match self.ward {
             Some(_) if wrong.entry.is_some_and(|(kind, _)| kind == "ward") => wrong.to_string(),
@@ -202,6 +205,52 @@ impl Source {
         }
         file.shown.as_deref_mut().map_or(Ok(()), |shown| self.add_flags(shown, services))
     }
+}
+
+/// A ward that a schedule names does not start with its node, and is not restarted when it ends.
+fn run_by_schedules(node: &mut NodeFile, supervisor: &SupervisorFile) -> Result<(), Invalid> {
+    for (place, schedule) in supervisor.schedule.iter().enumerate() {
+        let Some(name) = &schedule.ward else { continue };
+        let wrong = |what| Invalid {
+            entry: Some(("schedule", place)),
+            what: format!("schedule {}: {what}", schedule.name),
+        };
+        let ward = node.ward.iter_mut().find(|it| it.name == *name);
+        let ward =
+            ward.ok_or_else(|| wrong(format!("ward is {name:.40?}, but no [[ward]] has that name")))?;
+        if ward.serve.is_some() || ward.copies.is_some() {
+            return Err(wrong(format!("ward {name} has `serve` or `copies`; name one that runs once")));
+        }
+
+        ward.manual_start = true;
+        if ward.restart == Restart::Permanent {
+            ward.restart = Restart::Temporary;
+        }
+    }
+    node.shown.as_deref_mut().map_or(Ok(()), |shown| run_by_schedules(shown, supervisor))
+}
+
+/// The program of one ward, and the service that it is released with. It needs nothing of what other wards name.
+///
+/// # Errors
+/// Fails with one line, also if the file has no such ward.
+pub fn program_of(
+    path: &Path,
+    ward: &str,
+    variable: &dyn Fn(&str) -> Option<String>,
+) -> Result<(Program, Option<String>), String> {
+    let text = input::file(path)?;
+    let at_line = |wrong: String| format!("{}:{wrong}", path.display());
+    let mut table = DeTable::parse(&text).map_err(|error| at_line(explain(&text, &error)))?;
+    table.get_mut().remove("proxy");
+    table.get_mut().remove("supervisor");
+    let node = interpolate::node_table(&text, table, variable).map_err(at_line)?;
+
+    let Some(entry) = node.ward.iter().find(|it| it.name == ward) else {
+        let names = Vec::from_iter(node.ward.iter().map(|it| it.name.as_str())).join(", ");
+        return Err(format!("{} has no ward {ward:?}; it has {names}", path.display()));
+    };
+    Ok((entry.program()?, entry.release_with.clone()))
 }
 
 /// Tells the supervisor where wards are to run, and what the entrances of other machines may serve.

@@ -18,7 +18,7 @@ pub enum Protocol {
 }
 
 /// What only a shell would understand.
-const SHELL: &[char] = &['|', '&', ';', '<', '>', '(', ')', '$', '`', '*', '?', '~', '#', '\n'];
+pub(crate) const SHELL: &[char] = &['|', '&', ';', '<', '>', '(', ')', '$', '`', '*', '?', '~', '#', '\n'];
 
 /// A program and its arguments: a list, or one text that is split as a shell would split it.
 pub(super) fn command<'de, D: Deserializer<'de>, T: From<Vec<String>>>(

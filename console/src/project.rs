@@ -1,6 +1,7 @@
 //! The folder `.wardkeep` of a project that `wardkeep up` runs: its data, and how other commands find it.
 
 mod links;
+pub mod started;
 
 use std::{
     env,
@@ -21,7 +22,7 @@ use wardkeep_server::upgrade::files;
 
 pub use self::links::current_dir;
 
-const FOLDER: &str = ".wardkeep";
+pub const FOLDER: &str = ".wardkeep";
 const FILE: &str = "wardkeep.toml";
 
 /// Has the address of the supervisor. It counts only while it is locked, so a process that was killed leaves nothing behind.
@@ -200,7 +201,10 @@ pub fn joined_dir(folder: &Path) -> PathBuf {
 /// The folder with the certificate of the project that is up here, if its machine has joined the fleet of another one.
 pub(crate) fn own_certificate() -> Option<PathBuf> {
     let (Found::Up(_), Some(data)) = find_with_data()? else { return None };
-    [STANDBY, JOINED].map(|name| data.join(name)).into_iter().find(|dir| wardkeep_tls::has_certificate(dir))
+    [STANDBY, JOINED]
+        .map(|name| data.dir.join(name))
+        .into_iter()
+        .find(|dir| wardkeep_tls::has_certificate(dir))
 }
 
 /// The project of the current folder, or of the nearest one above it.
@@ -208,8 +212,15 @@ pub fn find() -> Option<Found> {
     Some(find_with_data()?.0)
 }
 
-/// Also returns the data of a project that is up.
-fn find_with_data() -> Option<(Found, Option<PathBuf>)> {
+/// The data of a project.
+pub struct Data {
+    pub dir: PathBuf,
+    /// An `up` has it. That may still be starting.
+    pub is_in_use: bool,
+}
+
+/// Also returns its data, if `up` has run there.
+pub fn find_with_data() -> Option<(Found, Option<Data>)> {
     let named = current_dir()?;
     let real = env::current_dir().ok()?;
     for folder in real.ancestors() {
@@ -224,15 +235,19 @@ fn find_with_data() -> Option<(Found, Option<PathBuf>)> {
         if let Some((data, file)) =
             files.iter().find(|(_, it)| matches!(it.try_lock_shared(), Err(TryLockError::WouldBlock)))
         {
+            let data = Some(Data { dir: data.to_path_buf(), is_in_use: true });
             return match io::read_to_string(file).unwrap_or_default().strip_suffix('\n') {
-                Some(address) => Some((Found::Up(address.to_owned()), Some(data.to_path_buf()))),
+                Some(address) => Some((Found::Up(address.to_owned()), data)),
                 // It could not write its address, and `status` has to tell of the disk.
                 None if fstatvfs(file).is_ok_and(|disk| disk.blocks_available() == 0) => None,
-                None => Some((Found::Down(name.to_owned()), None)),
+                None => Some((Found::Down(name.to_owned()), data)),
             };
         }
-        if !files.is_empty() {
-            return Some((Found::Down(name.to_owned()), None));
+        if let Some((data, _)) = files.last() {
+            return Some((
+                Found::Down(name.to_owned()),
+                Some(Data { dir: data.to_path_buf(), is_in_use: false }),
+            ));
         }
         // `up --docker` keeps its data apart from its file.
         if folder.join(FILE).is_file() && !Path::new(IN_CONTAINER).join(FOLDER).is_dir() {

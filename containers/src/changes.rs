@@ -82,6 +82,7 @@ impl Compose {
             Change::Restart => unless_absent(self.restart(container).await),
             Change::Remove => self.remove(container).await,
             Change::Replace(image) => self.start_successor(container, &image).await,
+            Change::StopAndReplace(image) => self.stop_and_replace(container, &image).await,
         };
         let inspected = self.inspect(id).await;
         if let Some(service) = container.service().filter(|_| renews && changed.is_ok()) {
@@ -92,13 +93,29 @@ impl Compose {
         inspected.and(changed)
     }
 
-    async fn start_successor(&self, old: &Known, id: &str) -> Result<(), Error> {
+    async fn start_successor(&self, old: &Known, image: &str) -> Result<(), Error> {
+        let successor = self.create_successor(old, image).await?;
+        self.start_or_remove(&successor).await
+    }
+
+    /// The successor exists before the old one stops. So after a crash of ours, [`Self::clean_up`] knows who has stopped that.
+    async fn stop_and_replace(&self, old: &Known, image: &str) -> Result<(), Error> {
+        let successor = self.create_successor(old, image).await?;
+        unless_absent(self.patient(old).stop_container(old.id(), None).await)?;
+        if let Err(error) = self.start_or_remove(&successor).await {
+            self.patient(old).start_container(old.id(), None).await?;
+            return Err(error);
+        }
+        self.remove(old).await
+    }
+
+    async fn create_successor(&self, old: &Known, id: &str) -> Result<String, Error> {
         let deployed = old.service().and_then(|service| self.project.lock().deployed.get(service).cloned());
         let deployed = deployed.as_ref().filter(|(image, _)| image == id).map(|(_, name)| name.as_str());
         let name = deployed.or(settings::earlier_name(old, id)).unwrap_or(old.tag());
         let image = Image { id, name, digest: &self.digest_for_compose(old, id).await? };
         let settings = settings::successor(old, &self.defaults(old, id).await?, &image);
-        self.start_new(settings, name, id).await.map(drop)
+        self.create(settings, name, id).await
     }
 
     async fn restart(&self, container: &Known) -> Result<(), Error> {
@@ -156,6 +173,7 @@ impl Compose {
 
     /// Removes the containers that an earlier process was about to remove. Its candidates may take long to stop, so they are only noted.
     pub(super) async fn clean_up(&self) -> Result<(), Error> {
+        self.restart_if_not_replaced().await?;
         let left = {
             let mut project = self.project.lock();
             project.left_candidates =
@@ -169,6 +187,27 @@ impl Compose {
         };
         self.remove_all(left).await;
         self.rename_successors().await
+    }
+
+    /// Starts the containers again that an earlier process has stopped for a successor which has never run.
+    async fn restart_if_not_replaced(&self) -> Result<(), Error> {
+        let waiting =
+            {
+                let project = self.project.lock();
+                let created = project.containers.values().filter(|it| it.state() == State::Created);
+                Vec::from_iter(created.filter_map(|it| {
+                    Some((it.clone(), project.containers.get(it.label(REPLACES)?)?.clone()))
+                }))
+            };
+        for (successor, old) in waiting {
+            // The engine may still be stopping it.
+            if old.state() != State::Running {
+                unless_absent(self.patient(&old).restart_container(old.id(), None).await)?;
+                self.inspect(old.id()).await?;
+            }
+            self.remove(&successor).await?;
+        }
+        Ok(())
     }
 
     pub(super) async fn remove_all(&self, left: Vec<Known>) {
@@ -185,8 +224,8 @@ impl Compose {
         Ok(Defaults { old: self.defaults_of(old.image()).await?, new: self.defaults_of(image).await? })
     }
 
-    /// Makes and starts a container, and returns its ID. If that fails, none is left.
-    async fn start_new(&self, settings: Settings, tag: &str, image: &str) -> Result<String, Error> {
+    /// Makes a container, and returns its ID. If that fails, none is left.
+    async fn create(&self, settings: Settings, tag: &str, image: &str) -> Result<String, Error> {
         let Settings { name, body, mut networks } = settings;
         // `compose ps` shows what is named here.
         let is_tagged = self.docker.inspect_image(tag).await.is_ok_and(|it| it.id.as_deref() == Some(image));
@@ -203,7 +242,7 @@ impl Compose {
             .create_container(Some(CreateContainerOptions { name: Some(name), ..Default::default() }), body)
             .await?
             .id;
-        let start = async {
+        let connect = async {
             self.inspect(&id).await?;
             if self.known(&id).and_then(|it| it.inspected.image).as_deref() != Some(image) {
                 return Err(
@@ -215,15 +254,24 @@ impl Compose {
                     NetworkConnectRequest { container: id.clone(), endpoint_config: Some(endpoint) };
                 docker.connect_network(&network, request).await?;
             }
-            docker.start_container(&id, None).await
+            Ok(())
         };
-        let started = start.await;
-        if started.is_err() {
+        self.remove_if_failed(&id, connect.await).await.map(|()| id)
+    }
+
+    async fn start_or_remove(&self, id: &str) -> Result<(), Error> {
+        let docker = self.docker.clone().with_timeout(6 * REQUEST_TIMEOUT);
+        self.remove_if_failed(id, docker.start_container(id, None).await).await
+    }
+
+    async fn remove_if_failed(&self, id: &str, outcome: Result<(), Error>) -> Result<(), Error> {
+        if outcome.is_err() {
+            let docker = self.docker.clone().with_timeout(6 * REQUEST_TIMEOUT);
             docker
-                .remove_container(&id, Some(RemoveContainerOptions { force: true, v: false, link: false }))
+                .remove_container(id, Some(RemoveContainerOptions { force: true, v: false, link: false }))
                 .await?;
         }
-        self.inspect(&id).await.and(started).map(|()| id)
+        self.inspect(id).await.and(outcome)
     }
 
     /// Passes on output until the stream ends. `None` if nobody reads it any more.
@@ -257,7 +305,7 @@ impl Engine for ServiceEngine {
             let verb = match change {
                 Change::Start => "start",
                 Change::Restart => "restart",
-                Change::Replace(_) => "replace",
+                Change::Replace(_) | Change::StopAndReplace(_) => "replace",
                 Change::Remove => "remove",
             };
             let changed = compose.change(&container, change).await;
@@ -285,7 +333,8 @@ impl Engine for ServiceEngine {
                 if !command.is_empty() {
                     settings.body.cmd = Some(command);
                 }
-                compose.start_new(settings, like.tag(), &image).await
+                let id = compose.create(settings, like.tag(), &image).await?;
+                compose.start_or_remove(&id).await.map(|()| id)
             };
             start.await.map_err(|error| describe(&error))
         })

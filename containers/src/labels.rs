@@ -15,7 +15,7 @@ use super::container::{Known, OURS};
 
 const PREFIX: &str = "wardkeep.";
 const KINDS: [&str; 3] = ["http", "grpc", "watch"];
-const OTHERS: [&str; 13] = [
+const OTHERS: [&str; 14] = [
     "safe",
     "idempotent",
     "services",
@@ -29,6 +29,7 @@ const OTHERS: [&str; 13] = [
     "keep_old_assets",
     "release_command",
     "release_timeout",
+    "release_with",
 ];
 
 const DEPENDS_ON: &str = "com.docker.compose.depends_on";
@@ -152,15 +153,17 @@ impl Description {
             }
             (Some(value), None) => Some((Protocol::Http, port("http", value)?)),
             (None, Some(value)) => Some((Protocol::Grpc, port("grpc", value)?)),
-            (None, None) => match OTHERS.iter().find(|name| labels.contains_key(*name)) {
-                None if is_set("watch")? => None,
-                other => {
-                    return Err(format!(
-                        "{PREFIX}{} needs {PREFIX}http or {PREFIX}grpc",
-                        other.unwrap_or(&"watch")
-                    ));
+            (None, None) => {
+                match OTHERS.iter().find(|name| labels.contains_key(*name) && **name != "release_with") {
+                    None if is_set("watch")? || labels.contains_key("release_with") => None,
+                    other => {
+                        return Err(format!(
+                            "{PREFIX}{} needs {PREFIX}http or {PREFIX}grpc",
+                            other.unwrap_or(&"watch")
+                        ));
+                    }
                 }
-            },
+            }
         };
         let list = |name| {
             let items = labels.get(name).into_iter().flat_map(|value| value.split([',', ' ', '\n']));
@@ -188,6 +191,7 @@ impl Description {
             keep_old_assets: time("keep_old_assets")?,
             release_command: labels.get("release_command").map(|text| words(text)).transpose()?,
             release_timeout: time("release_timeout")?,
+            release_with: labels.get("release_with").map(|name| (*name).to_owned()),
         };
         keys.check(service)?;
         Ok(Self { port, keys, ..Self::default() })

@@ -86,11 +86,16 @@ impl Project {
         // With `build` and no `image`, each service has an image of its own.
         let has_new_image =
             |it: &Known| matches!(self.tagged.get(it.tag()), Some(Some(tagged)) if tagged != it.image());
-        if let Some(names) =
-            others(&|other, it| !tasks.contains(other) && (shares_image(it) || has_new_image(it)))
-        {
+        let is_released_too = |other: &str| {
+            self.description(other).is_some_and(|it| it.keys.release_with.as_deref() == Some(service))
+        };
+        let is_left = |other: &str, it: &Known| {
+            !tasks.contains(other) && !is_released_too(other) && (shares_image(it) || has_new_image(it))
+        };
+        if let Some(names) = others(&is_left) {
             notes.push(format!(
-                "Left on the old image: {names}. Afterwards, run `docker compose up -d --no-deps {names}`."
+                "Left on the old image: {names}. Afterwards, run `docker compose up -d --no-deps {names}`. \
+                 To deploy a worker with {service}, give it the label wardkeep.release_with={service}."
             ));
         }
         let follows = |it: &Known| {

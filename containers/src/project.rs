@@ -288,7 +288,11 @@ impl Project {
                 .needed_by(newest, description)
                 .into_iter()
                 .find_map(|other| self.trouble_of(&other)),
-            exclusive: settings::exclusive(newest, self.containers.values(), self.own()),
+            exclusive: if description.port.is_some() {
+                settings::exclusive(newest, self.containers.values(), self.own())
+            } else {
+                settings::irreplaceable(newest, self.containers.values(), self.own())
+            },
             writable: settings::writable(newest),
             is_of_compose_v1: newest.is_of_compose_v1(),
         }

@@ -68,11 +68,10 @@ pub(super) fn has_own_mac(container: &Known, ours: Option<&Known>) -> Option<boo
 /// Why no second container can run beside this one. The text follows "because".
 pub(super) fn exclusive<'a>(
     container: &Known,
-    mut all: impl Iterator<Item = &'a Known>,
+    all: impl Iterator<Item = &'a Known>,
     ours: Option<&Known>,
 ) -> Option<String> {
     let host = container.inspected.host_config.as_ref()?;
-    let is_fixed = |port: &Option<String>| port.as_ref().is_some_and(|it| !it.is_empty() && it != "0");
     let mut bindings =
         host.port_bindings.iter().flatten().flat_map(|(_, bindings)| bindings.iter().flatten());
     if let Some(port) = bindings.find(|it| is_fixed(&it.host_port)).and_then(|it| it.host_port.as_ref()) {
@@ -84,6 +83,20 @@ pub(super) fn exclusive<'a>(
     if !["-", "_"].map(usual).contains(&container.final_name().to_owned()) {
         return Some("it has a `container_name`; remove that".to_owned());
     }
+    irreplaceable(container, all, ours)
+}
+
+fn is_fixed(wish: &Option<String>) -> bool {
+    wish.as_ref().is_some_and(|it| !it.is_empty() && it != "0")
+}
+
+/// Why no other container can take its place, even after it has stopped.
+pub(super) fn irreplaceable<'a>(
+    container: &Known,
+    mut all: impl Iterator<Item = &'a Known>,
+    ours: Option<&Known>,
+) -> Option<String> {
+    let host = container.inspected.host_config.as_ref()?;
     let mut wishes = container.networks().filter_map(|(_, it)| it.ipam_config.as_ref());
     if wishes.any(|it| is_fixed(&it.ipv4_address) || is_fixed(&it.ipv6_address)) {
         return Some("it has a fixed address; remove `ipv4_address` and `ipv6_address`".to_owned());

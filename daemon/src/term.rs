@@ -190,10 +190,17 @@ impl Term {
         ));
         if let Some((jobs, dispatch)) = jobs.zip(dispatch) {
             let credentials = lasting.certificates.as_ref().map(|it| it.own.clone());
+            let fleet = to_fleet.clone();
+            // If the queue is full, the schedule asks again at its next look.
+            let start_ward = move |schedule, run| {
+                _ = fleet.try_send(FleetMessage::StartScheduled(Box::new((schedule, run))))
+            };
             let scheduling = jobs::schedules::run(
                 jobs.clone(),
                 lasting.config.subscribe(),
                 lasting.view.subscribe(),
+                picture.subscribe(),
+                start_ward,
                 credentials.clone(),
             );
             tasks.spawn(stop.clone().run_until_cancelled_owned(scheduling).map(drop));

@@ -525,6 +525,8 @@ impl NodeBuilder {
             }
         }
         host.state = state;
+        host.stores_links = self.is_part_of_up;
+        host.slots().into_iter().for_each(|slot| host.follow_service(slot));
         if let Some(dir) = self.output_dir.map(|dir| dir.join(&*name)) {
             output_files::check(&dir).map_err(NodeError::Misconfigured)?;
             host.keep_output_in(dir);

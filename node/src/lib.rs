@@ -38,6 +38,7 @@ mod handover;
 mod kept;
 mod losers;
 mod node;
+mod one_off;
 #[doc(hidden)]
 pub mod outgoing;
 mod overload;
@@ -71,6 +72,7 @@ pub use wardkeep_steward::{Backoff, Escalate, GroupSpec, Restart, Strategy};
 pub use crate::{
     attempts::in_flight::AttemptsInFlight,
     deprecated::*,
+    one_off::StoredReleases,
     overload::worker_queue::WorkerQueue,
     process::containers,
     reexec::{has_socket_of_systemd, socket_of_systemd},

@@ -2,14 +2,17 @@
 
 use wardkeep_proto::v1::{Containers, ReleaseStanding as Standing, Ward, WardRelease, WardState};
 
-use crate::{format::quoted, names::short_name};
+use crate::{
+    format::{quoted, some},
+    names::short_name,
+};
 
 pub fn of(ward: &Ward) -> Option<&Containers> {
     ward.copies.as_ref()?.containers.as_ref()
 }
 
 /// Whether somebody has stopped or removed all its containers.
-pub(crate) fn are_stopped(ward: &Ward) -> bool {
+pub fn are_stopped(ward: &Ward) -> bool {
     let is_off = ward.copies.as_ref().is_some_and(|it| it.wanted == 0 && it.problem.is_empty());
     is_off && of(ward).is_some() && ward.state() == WardState::Running
 }
@@ -38,6 +41,7 @@ pub fn other_image(ward: &Ward) -> Option<(String, String)> {
     if releases.running.is_empty() || releases.running.iter().any(|it| image(it) == image(tagged)) {
         return None;
     }
+    let service = ward.spec.as_ref().and_then(|it| some(&it.release_with)).unwrap_or(short_name(ward));
     let (name, installs) = (image(tagged), "the next `docker compose up -d` would install");
     Some(match (tagged.standing(), retag(ward)) {
         (Standing::Rejected, Some(retag)) => (
@@ -48,7 +52,7 @@ pub fn other_image(ward: &Ward) -> Option<(String, String)> {
             format!(
                 "the tag {tag} names the image {name}, which has not passed, and which {installs}; to try it"
             ),
-            format!("wardkeep deploy {}", quoted(short_name(ward))),
+            format!("wardkeep deploy {}", quoted(service)),
         ),
     })
 }

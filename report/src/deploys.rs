@@ -1,9 +1,11 @@
 //! What there is to say about a deploy.
 
+use std::collections::BTreeSet;
+
 use chrono::{DateTime, Utc};
 use wardkeep_proto::{
     date,
-    v1::{Deploy, DeployOutcome as Outcome, DeployStage as Stage, DeployTarget, ReleaseCommandState},
+    v1::{Deploy, DeployOutcome as Outcome, DeployStage as Stage, DeployTarget, Fleet, ReleaseCommandState},
 };
 use wardkeep_server::deploys::{
     Subject,
@@ -29,9 +31,34 @@ pub fn command(deploy: &Deploy) -> String {
     }
 }
 
+/// The deploy of a service that has not ended.
+pub fn in_progress<'a>(fleet: &'a Fleet, service: &str) -> Option<&'a Deploy> {
+    fleet.deploys.iter().find(|it| it.stage() != Stage::End && Subject::of(it) == Subject::Ward(service))
+}
+
 /// The nodes that have yet to go back.
 pub(crate) fn awaited(deploy: &Deploy) -> impl Iterator<Item = &str> {
-    deploy.targets.iter().filter(|it| it.reached_at.is_none()).map(|it| it.node.as_str())
+    let parts = deploy.targets.iter().chain(&deploy.followers);
+    BTreeSet::from_iter(parts.filter(|it| it.reached_at.is_none()).map(|it| it.node.as_str())).into_iter()
+}
+
+/// The follower whose copies are being replaced.
+fn rolling_follower(deploy: &Deploy) -> Option<&DeployTarget> {
+    let is_their_turn = is_undo(deploy) || !deploy.targets.iter().any(|it| it.rolled);
+    deploy.followers.iter().rfind(|it| is_their_turn && it.rolled && it.stage() == Stage::Roll)
+}
+
+/// What a deploy that has ended means for the wards that are released with its service.
+pub fn followers(deploy: &Deploy) -> Option<String> {
+    let rolled = deploy.followers.iter().filter(|it| it.rolled && !it.left_out);
+    let names = list(BTreeSet::from_iter(rolled.map(|it| &it.ward)), MAX_NAMED);
+    let names = some(&names)?;
+    match (deploy.outcome(), is_undo(deploy)) {
+        (Outcome::Passed, true) => Some(format!("Undone with it: {names}.")),
+        (Outcome::Passed, false) => Some(format!("Released with it: {names}.")),
+        (_, true) => None,
+        (_, false) => Some(format!("The new release has run as {names}, and may have handled real tasks.")),
+    }
 }
 
 /// Whether its `release_command` has been ordered, and is not known to have ended.
@@ -70,6 +97,9 @@ pub fn state(deploy: &Deploy) -> String {
     };
     if deploy.asks_until.is_some() {
         return "waiting for an operator to judge the changes".to_owned();
+    }
+    if let Some(DeployTarget { node, ward, .. }) = rolling_follower(deploy) {
+        return format!("replacing {ward} on {node}");
     }
     match (deploy.stage(), deploy.outcome()) {
         (Stage::Prepare | Stage::Unspecified, _) if deploy.attempt > 1 => {
@@ -136,6 +166,9 @@ pub fn progress(deploy: &Deploy, now: DateTime<Utc>) -> String {
     let node = deploy.targets.get(deploy.current as usize).map_or("", |it| &it.node);
     let is_obeyed = deploy.targets.get(deploy.current as usize).is_some_and(|it| it.reached_at.is_some());
     let (shadowed, compared) = (new_calls(&deploy.shadow), all_compared(&deploy.shadow));
+    if let Some(DeployTarget { node, ward, .. }) = rolling_follower(deploy) {
+        return format!("waiting for {ward} on {node} to finish its work, and to run with the other release");
+    }
     let so_far = match deploy.stage() {
         Stage::Prepare => format!("waiting for {} to read the files", list(awaited(deploy), MAX_NAMED)),
         Stage::Start if is_migrating(deploy) => "waiting for the release_command to end".to_owned(),

@@ -97,7 +97,7 @@ impl<'a> Vertex<'a> {
     }
 
     fn serves(&self) -> bool {
-        self.wards.iter().any(|ward| ward.copies.is_some() || !offered(ward).is_empty())
+        self.wards.iter().any(|ward| crate::services::serves(ward) || !offered(ward).is_empty())
     }
 }
 

@@ -17,6 +17,7 @@ pub mod examples;
 pub mod figures;
 pub mod format;
 pub mod graph;
+pub mod links;
 pub mod names;
 pub mod narrative;
 mod placements;

@@ -16,6 +16,7 @@ use crate::{
         age, blocked_request, bytes, count, job_rate, list, millis, next_try, now, one_line, quoted, refusal,
         rfc3339, short_duration, some,
     },
+    links,
     names::{group_name, name_of, path, short_name},
     placements, proxies, releases, schedules,
     services::{Service, services},
@@ -248,7 +249,10 @@ impl Findings {
             if !fleet.deploys.is_empty() {
                 self.name_deploy(name, &wards, fleet);
             }
-            for remark in releases::remarks(name, &wards, fleet) {
+            let mut remarks = releases::remarks(name, &wards, fleet);
+            remarks.extend(links::remarks(name, &wards, fleet));
+            remarks.extend(links::unknown_service(name, &wards, fleet));
+            for remark in remarks {
                 let finding = About::Deploy(name.to_owned()).is(remark.kind, remark.text);
                 if remark.is_problem { self.problems.push(finding) } else { self.notices.push(finding) }
             }
@@ -353,8 +357,10 @@ impl Findings {
         for (schedule, state) in fleet.supervisor.iter().flat_map(|it| schedules::all(&it.job_queues)) {
             let (name, it) = (&schedule.name, About::Schedule(schedule.name.clone()));
             let finding = |kind, text| it.is(kind, format!("schedule {name} {text}"));
-            self.problems
-                .extend(schedules::problem(schedule, state, now).map(|text| finding("schedule", text)));
+            if !schedules::has_failed_ward(schedule, state, fleet) {
+                self.problems
+                    .extend(schedules::problem(schedule, state, now).map(|text| finding("schedule", text)));
+            }
             self.notices.extend(schedules::held_up(state).map(|text| finding("skipped_runs", text)));
         }
     }

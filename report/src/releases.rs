@@ -6,7 +6,7 @@ use chrono::TimeDelta;
 use wardkeep_proto::{
     date,
     v1::{
-        Deploy, DeployOutcome, DeployStage, Fleet, ReleaseMarks, ReleaseStanding as Standing, ReleaseState,
+        Deploy, DeployOutcome, Fleet, ReleaseMarks, ReleaseStanding as Standing, ReleaseState,
         ServiceReleases, Verdict, Ward, WardRelease, WardReleases,
     },
 };
@@ -19,7 +19,7 @@ use crate::{
     containers, deploys,
     format::{list, now, quoted, short_duration, some},
     names::{name_of, path, short_name},
-    services::Service,
+    services::{self, Service},
 };
 
 /// Trouble that begins so soon after a deploy may be its fault.
@@ -37,6 +37,16 @@ pub(crate) struct Remark {
 
 pub fn of_ward(ward: &Ward) -> Option<&WardReleases> {
     ward.copies.as_ref()?.releases.as_deref()
+}
+
+/// The service that a ward is released with.
+pub fn released_with(ward: &Ward) -> Option<&str> {
+    some(&ward.spec.as_ref()?.release_with)
+}
+
+/// The wards that are released with a service.
+pub fn followers<'a>(fleet: &'a Fleet, service: &'a str) -> impl Iterator<Item = &'a Ward> {
+    fleet.wards.iter().filter(move |ward| released_with(ward) == Some(service))
 }
 
 /// The releases of a ward's ready copies. Empty if its service has had no deploy.
@@ -209,11 +219,11 @@ fn nodes<'a>(wards: impl IntoIterator<Item = &'a Ward>) -> String {
 
 /// What is worth saying about the wards of one name. Their nodes are connected.
 pub(crate) fn remarks(name: &str, wards: &[&Ward], fleet: &Fleet) -> Vec<Remark> {
-    let deploy = fleet
-        .deploys
-        .iter()
-        .find(|it| it.stage() != DeployStage::End && Subject::of(it) == Subject::Ward(name));
-    let is_deployed = |ward: &Ward| deploy.is_some_and(|it| it.targets.iter().any(|it| it.node == ward.node));
+    let service = wards.iter().find_map(|it| released_with(it)).unwrap_or(name);
+    let deploy = deploys::in_progress(fleet, service);
+    let is_deployed = |ward: &Ward| {
+        deploy.is_some_and(|it| it.targets.iter().chain(&it.followers).any(|it| it.node == ward.node))
+    };
     let mut by_release = BTreeMap::<_, Vec<&Ward>>::new();
     for ward in wards {
         for release in running(ward) {
@@ -232,7 +242,7 @@ pub(crate) fn remarks(name: &str, wards: &[&Ward], fleet: &Fleet) -> Vec<Remark>
     );
     remarks.extend(about_lookalikes(name, wards, fleet));
     if deploy.is_none() {
-        remarks.extend(about_files(name, wards));
+        remarks.extend(about_files(name, service, wards));
     }
     remarks
 }
@@ -251,7 +261,9 @@ fn about_copies(
     let restart = format!("wardkeep ward restart {}", quoted(&path(wards.first()?)));
     let without_calls = withheld(fleet);
     let is_spared = |ward: &&Ward| without_calls.contains(ward) || running(ward).any(|it| !is_withheld(it));
-    let calls = if wards.iter().all(is_spared) {
+    let calls = if !wards.iter().any(|it| services::serves(it)) {
+        "it may handle real tasks"
+    } else if wards.iter().all(is_spared) {
         "it gets no calls while others can serve"
     } else {
         "it answers calls, because nothing else can"
@@ -305,8 +317,8 @@ fn about_lookalikes(name: &str, wards: &[&Ward], fleet: &Fleet) -> Option<Remark
 }
 
 /// How the last good release of each ward stands to its files.
-fn about_files(name: &str, wards: &[&Ward]) -> Vec<Remark> {
-    let deploy = format!("wardkeep deploy {}", quoted(name));
+fn about_files(name: &str, service: &str, wards: &[&Ward]) -> Vec<Remark> {
+    let deploy = format!("wardkeep deploy {}", quoted(service));
     let mut by_text = BTreeMap::<_, Vec<&Ward>>::new();
     let mut not_stored = None;
     for ward in wards {
@@ -327,6 +339,17 @@ fn about_files(name: &str, wards: &[&Ward]) -> Vec<Remark> {
         } else if kept.overwritten || is_lost && rejected.is_some() {
             let rest = "has files that were overwritten or removed: the old release exists only in copies that still run, and each new copy has the one that did not pass";
             ("release_overwritten", format!("{rest}; put good files there, then: {deploy}"))
+        } else if !kept.changed_variables.is_empty() {
+            let names = list(&kept.changed_variables, MAX_NAMED);
+            (
+                "variables",
+                format!(
+                    "runs with other values than its files have for {names}; to use those: wardkeep config apply"
+                ),
+            )
+        } else if name != service {
+            // The line about its service says the rest.
+            continue;
         } else if let Some(rejected) = rejected {
             (
                 "release",

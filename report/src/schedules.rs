@@ -4,7 +4,8 @@ use chrono::{DateTime, TimeDelta, Utc};
 use wardkeep_proto::{date, v1};
 
 use crate::{
-    format::{age, count},
+    format::{age, count, some},
+    names::short_name,
     words::job_state,
 };
 
@@ -25,18 +26,32 @@ pub fn problem(schedule: &v1::Schedule, state: &v1::ScheduleState, now: DateTime
         return Some(format!("cannot run: {}", state.problem));
     }
     if date(state.next_at).is_some_and(|at| now - at > OVERDUE) {
-        return Some(format!(
-            "has been due for {}, but no ready node offers {}",
-            age(state.next_at, now),
-            schedule.method
-        ));
+        let lack = match some(&schedule.ward) {
+            Some(ward) => format!("no node in service has {ward}, or an operator has stopped it"),
+            None => format!("no ready node offers {}", schedule.method),
+        };
+        return Some(format!("has been due for {}, but {lack}", age(state.next_at, now)));
     }
-    state.failure.as_ref().map(|run| format!("fails: {}; see `wardkeep job show {}`", run.error, run.job_id))
+    let run = state.failure.as_ref()?;
+    Some(match some(&schedule.ward) {
+        Some(ward) => format!("fails: {}; see `wardkeep ward logs {}/{ward}`", run.error, run.node),
+        None => format!("fails: {}; see `wardkeep job show {}`", run.error, run.job_id),
+    })
+}
+
+/// Whether the failure of its last run is a problem of its ward already.
+pub(crate) fn has_failed_ward(schedule: &v1::Schedule, state: &v1::ScheduleState, fleet: &v1::Fleet) -> bool {
+    let Some(run) = &state.failure else { return false };
+    state.problem.is_empty()
+        && fleet.wards.iter().any(|it| it.node == run.node && short_name(it) == schedule.ward && it.failed)
 }
 
 /// Says so if the last run holds up the next ones.
 pub fn held_up(state: &v1::ScheduleState) -> Option<String> {
     let run = state.latest.as_ref().filter(|_| state.held_up > 0)?;
+    if let Some(ward) = state.schedule.as_ref().and_then(|it| some(&it.ward)) {
+        return Some(format!("has skipped {}, because {ward} had not ended", count(state.held_up, "run")));
+    }
     Some(format!(
         "has skipped {}, because job {} is still {}",
         count(state.held_up, "run"),

@@ -55,6 +55,11 @@ pub(super) fn is_up(ward: &Ward) -> bool {
         || has_copies && ward.state() != WardState::Unknown
 }
 
+/// Whether it is a program that gets calls through its node. Others can have copies, too.
+pub fn serves(ward: &Ward) -> bool {
+    ward.copies.is_some() && ward.spec.as_ref().is_some_and(|spec| spec.max_failure_rate.is_some())
+}
+
 /// The results of all calls of a ward.
 pub fn results(ward: &Ward) -> Option<&CallResults> {
     ward.results.as_ref().filter(|_| is_up(ward))?.all.as_ref()

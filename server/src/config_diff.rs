@@ -84,6 +84,10 @@ impl Entry {
                 _ => ConfigAction::Changed,
             };
             let (_, effect) = new.or(old)?;
+            // A program that gets `copies` is run in another way.
+            let restarts =
+                *effect == ConfigEffect::Live && old.is_some_and(|(_, it)| *it == ConfigEffect::Restarts);
+            let effect = if restarts { &ConfigEffect::Restarts } else { effect };
             // Environment variables may be secrets.
             let is_secret = key.starts_with("env.");
             let shown = |value: Option<&(String, _)>| match value {

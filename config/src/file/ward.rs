@@ -52,7 +52,8 @@ pub struct WardEntry {
     #[serde(default, deserialize_with = "serve")]
     #[schemars(schema_with = "serve_schema")]
     pub(crate) serve: Option<ServeEntry>,
-    /// How many processes share the calls. Needs `serve`. Default: `1`.
+    /// How many processes it has. With `serve`, they share the calls. Adding the key restarts a ward that has neither `serve`
+    /// nor `release_with`. Default: one.
     pub(crate) copies: Option<usize>,
     /// When a healthy copy is replaced. Needs `serve`. Default: never.
     pub(crate) recycle: Option<RecycleEntry>,
@@ -165,6 +166,8 @@ pub struct WardEntry {
     #[serde(default, with = "duration")]
     #[schemars(schema_with = "value_schemas::duration")]
     pub(crate) release_timeout: Option<Duration>,
+    /// The service whose release it is a part of. It is then deployed and undone with that service.
+    pub(crate) release_with: Option<String>,
     /// Set if its copies are the containers of a compose service.
     #[serde(skip)]
     pub(crate) engine: Option<std::sync::Arc<dyn wardkeep_node::containers::Engine>>,
@@ -174,6 +177,11 @@ impl WardEntry {
     /// Whether it has containers that get no calls from us.
     pub(crate) fn is_only_watched(&self) -> bool {
         self.engine.is_some() && self.serve.as_ref().is_none_or(|serve| serve.protocol.is_none())
+    }
+
+    /// Whether it has copies that are processes, and get no calls.
+    pub(crate) fn is_background(&self) -> bool {
+        self.serve.is_none() && (self.copies.is_some() || self.release_with.is_some())
     }
 
     pub(crate) fn is_http(&self) -> bool {

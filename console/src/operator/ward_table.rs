@@ -150,6 +150,7 @@ pub fn details(ward: &Ward, now: DateTime<Utc>) -> Table {
         }
     }
     table.fact("release", releases::details(ward));
+    table.fact("released with", &spec.release_with);
     for blocked in &ward.blocked_requests {
         table.fact("blocked", blocked_request(blocked, now));
     }
@@ -175,7 +176,7 @@ pub fn details(ward: &Ward, now: DateTime<Utc>) -> Table {
     table.fact(
         "sent once",
         repeats::sent_once(&spec, Declaring::of(ward))
-            .filter(|_| ward.copies.is_some() || !spec.methods.is_empty())
+            .filter(|_| wardkeep_report::services::serves(ward) || !spec.methods.is_empty())
             .unwrap_or_default(),
     );
     table.fact("last error", &ward.last_error_id);

@@ -29,8 +29,10 @@ const MAX_MARKED: usize = 16;
 
 /// `wards` have one name. It is empty if they take no calls.
 pub(super) async fn section(source: &Source, summary: &Summary, wards: &[&v1::Ward]) -> Markup {
-    let Some(name) =
-        wards.iter().find(|it| it.results.is_some() || it.copies.is_some()).map(|it| short_name(it))
+    let Some(name) = wards
+        .iter()
+        .find(|it| it.results.is_some() || wardkeep_report::services::serves(it))
+        .map(|it| short_name(it))
     else {
         return html! {};
     };

@@ -177,6 +177,8 @@ fn copies(copies: &mut v1::Copies) {
     if let Some(release) = &mut copies.release {
         id(&mut release.deploy);
         sentence(&mut release.not_stored);
+        release.changed_variables.truncate(LINKS);
+        release.changed_variables.iter_mut().for_each(id);
     }
     if let Some(own) = copies.releases.as_deref_mut() {
         own.running.truncate(COPIES);
@@ -192,6 +194,11 @@ fn copies(copies: &mut v1::Copies) {
         }
         own.of_service.iter_mut().for_each(service_releases);
     }
+}
+
+fn links(links: &mut Vec<v1::FollowedLink>) {
+    links.truncate(wardkeep_server::deploys::releases::MAX_LINKS);
+    links.iter_mut().flat_map(|it| [&mut it.path, &mut it.target]).for_each(sentence);
 }
 
 fn marks(marks: &mut v1::ReleaseMarks) {
@@ -257,6 +264,7 @@ pub(crate) fn change(change: &mut v1::WardChange) {
     sentence(&mut change.status);
     change.crashes.as_deref_mut().into_iter().for_each(crashes);
     change.copies.iter_mut().for_each(copies);
+    links(&mut change.links);
     if let Some(exit) = &mut change.copy_exit {
         sentence(&mut exit.text);
         exit.error.iter_mut().for_each(error);
@@ -286,6 +294,7 @@ pub(crate) fn ward(ward: &mut v1::Ward) {
     sentence(&mut ward.status);
     ward.crashes.as_deref_mut().into_iter().for_each(crashes);
     ward.copies.iter_mut().for_each(copies);
+    links(&mut ward.links);
     id(&mut ward.last_error_id);
     // Only the supervisor sets it.
     ward.last_exit_error = None;

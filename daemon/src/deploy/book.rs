@@ -17,9 +17,9 @@ use wardkeep_report::{
 use wardkeep_server::deploys::{Subject, is_undo, is_watching, releases::judge};
 
 use super::{
-    FRESH_FOR, callers, is_admitting,
+    FRESH_FOR, callers, followers, is_admitting, is_follower,
     kept_release::{brought_by, keeps_rejected},
-    place, release_command, releases, review, since, watch,
+    parts, parts_mut, place, release_command, releases, review, since, watch,
 };
 
 /// Most deploys in progress, and most that are kept after their end.
@@ -62,7 +62,7 @@ pub(crate) fn is_running(deploy: &Deploy) -> bool {
 
 fn without_reports(deploy: &Deploy) -> Deploy {
     let mut deploy = deploy.clone();
-    for target in &mut deploy.targets {
+    for target in parts_mut(&mut deploy) {
         target.trial = None;
         target.heard_at = None;
     }
@@ -115,9 +115,9 @@ impl Book {
 
     fn index_of_running(&self, subject: Subject<'_>) -> Option<usize> {
         self.deploys.iter().position(|deploy| {
-            // The wards that send their calls to a node on trial take part, too.
+            // Followers take part, too, and so do the wards that send their calls to a node on trial.
             let takes_part =
-                matches!(subject, Subject::Ward(name) if deploy.targets.iter().any(|it| it.ward == name));
+                matches!(subject, Subject::Ward(name) if parts(deploy).any(|it| it.ward == name));
             is_running(deploy) && (Subject::of(deploy) == subject || takes_part)
         })
     }
@@ -275,7 +275,7 @@ impl Book {
             self.record(index, "", "");
         }
         let deploy = &self.deploys[index];
-        for target in deploy.targets.iter().filter(|it| !it.left_out || !is_running(deploy)) {
+        for target in parts(deploy).filter(|it| !it.left_out || !is_running(deploy)) {
             if super::report(target).is_none() || since(target.heard_at, now) > FRESH_FOR {
                 self.effects.push(Effect::Order {
                     node: target.node.clone(),
@@ -291,21 +291,29 @@ impl Book {
     /// A deploy has left the stage `before`, or has begun its watch.
     fn update_releases(&mut self, index: usize, before: Stage, fleet: &Fleet, now: DateTime<Utc>) {
         let mut deploy = self.deploys[index].clone();
-        let Subject::Ward(ward) = Subject::of(&deploy) else { return };
+        self.update_releases_of(&mut deploy, before, fleet, now);
+        for name in followers::names(&deploy) {
+            let mut of_name = followers::as_deploy(&deploy, &name);
+            self.update_releases_of(&mut of_name, before, fleet, now);
+            followers::note_numbers(&mut deploy, &name, &of_name);
+        }
+        self.deploys[index] = deploy;
+    }
+
+    fn update_releases_of(&mut self, deploy: &mut Deploy, before: Stage, fleet: &Fleet, now: DateTime<Utc>) {
+        let Subject::Ward(ward) = Subject::of(deploy) else { return };
         let ward = ward.to_owned();
         let is_target = |it: &&Ward| deploy.targets.iter().any(|target| target.node == it.node);
         let others = Vec::from_iter(running(fleet, &ward, deploy.from_release).filter(|it| !is_target(it)));
         self.change(&ward, now, |service| match deploy.stage() {
-            Stage::Start | Stage::Roll if before == Stage::Prepare => {
-                releases::register(service, &mut deploy)
-            }
-            Stage::Roll if is_watching(&deploy) => releases::pass(service, &deploy, now),
-            Stage::Back if deploy.watch_until.is_some() => releases::reopen(service, &deploy),
-            Stage::End => releases::conclude(service, &deploy, !others.is_empty(), now),
+            Stage::Start | Stage::Roll if before == Stage::Prepare => releases::register(service, deploy),
+            Stage::Roll if is_watching(deploy) => releases::pass(service, deploy, now),
+            Stage::Back if deploy.watch_until.is_some() => releases::reopen(service, deploy),
+            Stage::End => releases::conclude(service, deploy, !others.is_empty(), now),
             _ => {}
         });
         let is_for_all = deploy.request.as_ref().is_some_and(|it| it.nodes.is_empty());
-        if is_undo(&deploy) && deploy.outcome() == Outcome::Passed && is_for_all {
+        if is_undo(deploy) && deploy.outcome() == Outcome::Passed && is_for_all {
             for other in others {
                 let why = if is_reachable(fleet, &other.node) {
                     "it has no earlier release"
@@ -315,7 +323,6 @@ impl Book {
                 deploy.not_back.push(format!("{}: {why}", other.node));
             }
         }
-        self.deploys[index] = deploy;
     }
 
     /// Ends a trial whose deploy is not known any more, and keeps rejections in the part of the history that is recalled.
@@ -427,8 +434,10 @@ fn order_for(deploy: &Deploy, target: &DeployTarget, fleet: &Fleet) -> TrialOrde
     let on_trial = fleet.nodes.iter().filter_map(|it| it.info.as_ref()).find(|it| it.name == candidate);
     let sources = if target.node == candidate { &deploy.targets[1..] } else { &[] };
     let ends = deploy.targets.first().into_iter().chain(deploy.targets.last());
-    let asset_nodes =
-        ends.filter(|it| it.node != target.node && candidate.is_empty()).map(|it| it.node.clone());
+    let follows = is_follower(deploy, target);
+    let asset_nodes = ends
+        .filter(|it| it.node != target.node && candidate.is_empty() && !follows)
+        .map(|it| it.node.clone());
     TrialOrder {
         deploy: deploy.id.clone(),
         attempt: deploy.attempt,
@@ -440,7 +449,8 @@ fn order_for(deploy: &Deploy, target: &DeployTarget, fleet: &Fleet) -> TrialOrde
         warm_up,
         share_volumes,
         diff,
-        image,
+        image: if follows { target.image.clone() } else { image },
+        follows,
         requests: Vec::new(),
         own_requests: true,
         release_command: release_command::order(deploy, target).into(),

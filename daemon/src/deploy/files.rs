@@ -1,5 +1,7 @@
 //! Whether the files of a new release have reached all nodes of its deploy. wardkeep copies none.
 
+use std::collections::BTreeSet;
+
 use wardkeep_proto::v1::{Deploy, DeployTarget, ReleaseMarks};
 use wardkeep_report::format::{list, quoted};
 use wardkeep_server::deploys::releases::is_same;
@@ -34,20 +36,29 @@ fn follows(
     !is_same(own_old, own) || own.settings == new.settings
 }
 
+/// Whether a link that the change has moved still leads to the old release.
+fn has_old_link(own: &ReleaseMarks, (old, new): (&ReleaseMarks, &ReleaseMarks)) -> bool {
+    own.links.iter().any(|link| old.links.contains(link) && !new.links.contains(link))
+}
+
 /// Fails if the files have changed on some nodes, while others neither have that change nor run the new release already.
 pub(super) fn check_all_have_them(deploy: &Deploy) -> Result<(), String> {
     let changed = deploy.targets.iter().filter(|it| !it.unchanged).filter_map(|it| Some((it, marks(it)?)));
     let Some((first, change)) = changed.min_by_key(|(_, (old, new))| !has_other_files(old, new)) else {
         return Ok(());
     };
-    let (others, behind): (Vec<_>, Vec<_>) =
-        deploy.targets.iter().partition(|it| marks(it).is_none_or(|own| follows(own, change)));
+    let of_service = deploy.targets.iter().filter(|it| marks(it).is_some_and(|own| !follows(own, change)));
+    let is_elsewhere = |follower: &&DeployTarget| deploy.targets.iter().all(|it| it.node != follower.node);
+    let followers = deploy.followers.iter().filter(is_elsewhere);
+    let of_followers = followers.filter(|it| marks(it).is_some_and(|(_, own)| has_old_link(own, change)));
+    let behind = BTreeSet::from_iter(of_service.chain(of_followers).map(|it| it.node.as_str()));
     if behind.is_empty() {
         return Ok(());
     }
 
-    let names = |targets: &[&DeployTarget]| list(targets.iter().map(|it| it.node.as_str()), 5);
-    let flags = String::from_iter(others.iter().map(|it| format!(" --node {}", quoted(&it.node))));
+    let others = &BTreeSet::from_iter(super::parts(deploy).map(|it| it.node.as_str())) - &behind;
+    let names = |nodes: &BTreeSet<&str>| list(nodes.iter().copied(), 5);
+    let flags = String::from_iter(others.iter().map(|node| format!(" --node {}", quoted(node))));
     Err(format!(
         "the new files are on {}, but not on {}; copy them there, or go on without: wardkeep deploy {}{flags}",
         names(&others),

@@ -7,7 +7,7 @@
 //!
 //! [`plan`] has the order of the stages, [`progress`] says when one is over, and [`evidence`] whether the counts show a
 //! worse release, also for its [`callers`]. [`watch`] keeps a deploy open after its roll. [`review`] waits for the owner's
-//! word on changes, and [`release_command`] orders a migration.
+//! word on changes, and [`release_command`] orders a migration. [`followers`] are the workers that get the release, too.
 //!
 //! [`book`] has all deploys of a fleet and the [`releases`] of its services, and says what to record and to order.
 //! [`undo`] decides what an undo is about.
@@ -18,6 +18,7 @@ mod evidence;
 mod files;
 #[cfg(test)]
 mod fleet_simulation;
+pub(crate) mod followers;
 mod kept_release;
 mod odds;
 mod plan;
@@ -78,6 +79,24 @@ pub(crate) fn report(target: &DeployTarget) -> Option<&Trial> {
     target.trial.as_ref().filter(|trial| trial.stage == target.stage)
 }
 
+/// Its targets, and then its followers.
+pub(crate) fn parts(deploy: &Deploy) -> impl Iterator<Item = &DeployTarget> {
+    deploy.targets.iter().chain(&deploy.followers)
+}
+
+fn parts_mut(deploy: &mut Deploy) -> impl Iterator<Item = &mut DeployTarget> {
+    deploy.targets.iter_mut().chain(&mut deploy.followers)
+}
+
+/// The node of a target, or `NODE/WARD` of a follower.
+fn name_of(deploy: &Deploy, part: &DeployTarget) -> String {
+    if is_follower(deploy, part) { format!("{}/{}", part.node, part.ward) } else { part.node.clone() }
+}
+
+fn is_follower(deploy: &Deploy, part: &DeployTarget) -> bool {
+    deploy.followers.iter().any(|it| it.ward == part.ward)
+}
+
 /// A deploy in its first stage. `targets` are nodes and their wards, in order.
 pub(crate) fn begin(
     id: String,
@@ -97,9 +116,19 @@ pub(crate) fn begin(
     deploy
 }
 
+/// Adds the followers to a deploy that has just begun.
+pub(crate) fn add_followers(deploy: &mut Deploy, followers: Vec<DeployTarget>) {
+    for follower in followers {
+        if follower.left_out {
+            deploy.not_back.push(format!("{}/{}: it is not connected", follower.node, follower.ward));
+        }
+        deploy.followers.push(DeployTarget { stage: deploy.stage, heard_at: deploy.started_at, ..follower });
+    }
+}
+
 fn begin_attempt(deploy: &mut Deploy, now: DateTime<Utc>) {
     deploy.attempt += 1;
-    for target in &mut deploy.targets {
+    for target in parts_mut(deploy) {
         (target.trial, target.heard_at) = (None, Some(timestamp(now)));
     }
     enter(deploy, Stage::Prepare, 0, now);
@@ -114,14 +143,15 @@ pub(crate) fn resume(deploy: &mut Deploy, now: DateTime<Utc>) {
         begin_attempt(deploy, now);
     }
     deploy.stage_since = Some(timestamp(now));
-    deploy.targets.iter_mut().for_each(|target| target.heard_at = Some(timestamp(now)));
+    parts_mut(deploy).for_each(|target| target.heard_at = Some(timestamp(now)));
 }
 
 /// Takes the report of a node. Returns false if it is not about this deploy.
 pub(crate) fn heard(deploy: &mut Deploy, node: &str, trial: Trial, now: DateTime<Utc>) -> bool {
     let is_it = |target: &&mut DeployTarget| target.node == node && target.ward == trial.ward;
-    let Some(target) = deploy.targets.iter_mut().find(is_it) else { return false };
-    if trial.deploy == deploy.id && trial.attempt == deploy.attempt {
+    let is_current = trial.deploy == deploy.id && trial.attempt == deploy.attempt;
+    let Some(target) = parts_mut(deploy).find(is_it) else { return false };
+    if is_current {
         if trial.reached && trial.stage == target.stage {
             target.reached_at.get_or_insert(timestamp(now));
         }
@@ -134,7 +164,7 @@ pub(crate) fn heard(deploy: &mut Deploy, node: &str, trial: Trial, now: DateTime
 pub(crate) fn stop(deploy: &mut Deploy, outcome: Outcome, why: String, now: DateTime<Utc>) {
     deploy.set_outcome(outcome);
     deploy.why = why;
-    deploy.targets.iter_mut().for_each(|target| target.left_out = false);
+    parts_mut(deploy).for_each(|target| target.left_out = false);
     enter(deploy, Stage::Back, deploy.current as usize, now);
 }
 
@@ -143,9 +173,9 @@ pub(crate) fn is_admitting(deploy: &Deploy) -> bool {
     Kind::of(deploy) == Kind::Node && deploy.stage() == Stage::Roll
 }
 
-/// The targets that still matter.
+/// The targets and followers that still matter.
 fn needed(deploy: &Deploy) -> impl Iterator<Item = &DeployTarget> {
-    deploy.targets.iter().take(if is_admitting(deploy) { 1 } else { usize::MAX }).filter(|it| !it.left_out)
+    parts(deploy).take(if is_admitting(deploy) { 1 } else { usize::MAX }).filter(|it| !it.left_out)
 }
 
 fn enter(deploy: &mut Deploy, stage: Stage, current: usize, now: DateTime<Utc>) {
@@ -154,7 +184,7 @@ fn enter(deploy: &mut Deploy, stage: Stage, current: usize, now: DateTime<Utc>) 
     (deploy.current, deploy.stage_since) = (current as u32, Some(timestamp(now)));
     let is_for_all = matches!(stage, Stage::Prepare | Stage::Back | Stage::End)
         || stage == Stage::Shadow && Kind::of(deploy) == Kind::Node;
-    for (_, target) in deploy.targets.iter_mut().enumerate().filter(|(i, _)| is_for_all || *i == current) {
+    for (_, target) in parts_mut(deploy).enumerate().filter(|(i, _)| is_for_all || *i == current) {
         target.set_stage(stage);
         target.reached_at = None;
         target.rolled |= stage == Stage::Roll && !target.left_out;
@@ -179,13 +209,14 @@ pub(crate) fn advance(deploy: &mut Deploy, now: DateTime<Utc>, is_forgotten: imp
     before != place(deploy)
 }
 
-fn place(deploy: &Deploy) -> (Stage, u32, u32, bool, ReleaseCommandState) {
+fn place(deploy: &Deploy) -> (Stage, u32, u32, bool, ReleaseCommandState, usize) {
     (
         deploy.stage(),
         deploy.current,
         deploy.attempt,
         deploy.watch_until.is_some(),
         release_command::state(deploy),
+        parts(deploy).filter(|it| it.rolled).count(),
     )
 }
 
@@ -242,12 +273,17 @@ fn go_on(deploy: &mut Deploy, now: DateTime<Utc>) -> Result<(), Stop> {
     if !have_obeyed(deploy, now)? || !is_stage_over(deploy, &plan, &findings, now)? {
         return Ok(());
     }
-    let (stage, current) = plan.kind.next(deploy.stage(), deploy.current as usize, deploy.targets.len());
+    let (stage, current) = next_stage(deploy, plan.kind);
     if deploy.stage() == Stage::Prepare {
         order_targets(deploy);
         if plan.kind == Kind::Ward {
             files::check_all_have_them(deploy).map_err(|why| Stop(Outcome::Aborted, why))?;
         }
+    }
+    let is_turn_of_followers =
+        if plan.kind == Kind::Undo { stage == Stage::End } else { stage == Stage::Roll };
+    if is_turn_of_followers && followers::roll_next(deploy, now) {
+        return Ok(());
     }
     if stage == Stage::End && !plan.watch.is_zero() {
         deploy.watch_until = Some(timestamp(now + plan.watch));
@@ -259,6 +295,14 @@ fn go_on(deploy: &mut Deploy, now: DateTime<Utc>) -> Result<(), Stop> {
     }
     enter(deploy, stage, current, now);
     Ok(())
+}
+
+fn next_stage(deploy: &Deploy, kind: Kind) -> (Stage, usize) {
+    let waits_for_followers = deploy.targets.first().is_some_and(|it| it.stage() == Stage::Canary);
+    if deploy.stage() == Stage::Roll && waits_for_followers {
+        return (Stage::Roll, 0);
+    }
+    kind.next(deploy.stage(), deploy.current as usize, deploy.targets.len())
 }
 
 /// Fails if the stage has shown a difference that nobody accepts, or has had too few calls.
@@ -311,7 +355,7 @@ fn reject(deploy: &mut Deploy, findings: &Findings, why: &str) -> Stop {
 
 /// Notes what the nodes have found in their files. One that runs the new release already can prove nothing, so it goes last.
 fn order_targets(deploy: &mut Deploy) {
-    for target in &mut deploy.targets {
+    for target in parts_mut(deploy) {
         let Some(trial) = &target.trial else { continue };
         target.in_place = trial.in_place;
         target.image.clone_from(&trial.image);
@@ -335,16 +379,17 @@ fn leave_out_lost_nodes(deploy: &mut Deploy, now: DateTime<Utc>) {
         Some(trial) if !trial.obstacle.is_empty() => Some(trial.obstacle.clone()),
         _ => (since(target.heard_at, now) > SILENCE).then(|| "it does not answer".to_owned()),
     };
-    if deploy.stage() == Stage::Prepare && needed(deploy).all(|it| why_lost(it).is_some()) {
+    if deploy.stage() == Stage::Prepare
+        && deploy.targets.iter().all(|it| it.left_out || why_lost(it).is_some())
+    {
         return;
     }
-    for target in deploy.targets.iter_mut().filter(|it| !it.left_out) {
-        let Some(why) = why_lost(target) else { continue };
-        target.left_out = true;
-        if !target.rolled || target.reached_at.is_none() {
-            deploy.not_back.push(format!("{}: {why}", target.node));
-        }
-    }
+
+    let not_back = needed(deploy).filter(|it| !it.rolled || it.reached_at.is_none());
+    let not_back =
+        Vec::from_iter(not_back.filter_map(|it| Some(format!("{}: {}", name_of(deploy, it), why_lost(it)?))));
+    deploy.not_back.extend(not_back);
+    parts_mut(deploy).for_each(|it| it.left_out |= why_lost(it).is_some());
 }
 
 /// Fails if the release is worse. Returns what may be wrong with it.
@@ -370,13 +415,17 @@ fn have_obeyed(deploy: &Deploy, now: DateTime<Utc>) -> Result<bool, Stop> {
 
 /// Fails if a process of the new release has, or if a node cannot take part.
 fn check_nodes(deploy: &Deploy, now: DateTime<Utc>) -> Result<(), Stop> {
-    for DeployTarget { node, trial, heard_at, .. } in needed(deploy) {
+    if let Some(why) = followers::failure(deploy) {
+        return Err(Stop(Outcome::Worse, why));
+    }
+    for part @ DeployTarget { node, ward, trial, heard_at, .. } in needed(deploy) {
         match trial {
             Some(Trial { failure, .. }) if !failure.is_empty() => {
                 return Err(Stop(Outcome::Worse, format!("the new release has failed on {node}: {failure}")));
             }
             Some(Trial { obstacle, .. }) if !obstacle.is_empty() => {
-                return Err(Stop(Outcome::Aborted, format!("node {node} cannot go on: {obstacle}")));
+                let with = if is_follower(deploy, part) { format!(" with {ward}") } else { String::new() };
+                return Err(Stop(Outcome::Aborted, format!("node {node} cannot go on{with}: {obstacle}")));
             }
             Some(trial)
                 if deploy.supplied_requests > 0
@@ -400,7 +449,7 @@ fn check_nodes(deploy: &Deploy, now: DateTime<Utc>) -> Result<(), Stop> {
 /// Ends the deploy when no node has the new release any more. One that has not rolled stops its candidate by itself.
 fn go_back(deploy: &mut Deploy, now: DateTime<Utc>, is_forgotten: impl Fn(&str) -> bool) {
     let mut not_back = Vec::new();
-    for target in &deploy.targets {
+    for target in parts(deploy) {
         let is_silent = since(target.heard_at, now) > SILENCE;
         let has_new_copies = target.rolled && Kind::of(deploy) != Kind::Node;
         if target.reached_at.is_some() || is_silent && !has_new_copies {
@@ -416,7 +465,7 @@ fn go_back(deploy: &mut Deploy, now: DateTime<Utc>, is_forgotten: impl Fn(&str) 
             }
             _ => return,
         };
-        not_back.push(format!("{}: {why}", target.node));
+        not_back.push(format!("{}: {why}", name_of(deploy, target)));
     }
     deploy.not_back = not_back;
     enter(deploy, Stage::End, deploy.current as usize, now);

@@ -36,8 +36,9 @@ fn number_of(service: &ServiceReleases, node: &str, marks: &ReleaseMarks) -> Opt
     with_files(service, node, marks).map(|it| it.number)
 }
 
-fn add(service: &mut ServiceReleases) -> u32 {
-    let number = service.releases.last().map_or(1, |last| last.number.saturating_add(1));
+/// `wanted` is the number to give it, if that is still free.
+fn add(service: &mut ServiceReleases, wanted: u32) -> u32 {
+    let number = service.releases.last().map_or(1, |last| last.number.saturating_add(1)).max(wanted);
     service.releases.push(ServiceRelease { number, state: State::Untried.into(), ..Default::default() });
     number
 }
@@ -78,10 +79,11 @@ fn number_running(
     node: &str,
     marks: &ReleaseMarks,
     unnumbered: &mut Vec<(ReleaseMarks, u32)>,
+    wanted: u32,
 ) -> u32 {
     let is_alike = |it: &&(ReleaseMarks, u32)| it.0.content == marks.content && it.0.links == marks.links;
     let known = number_of(service, node, marks).or_else(|| unnumbered.iter().find(is_alike).map(|it| it.1));
-    let number = known.unwrap_or_else(|| add(service));
+    let number = known.unwrap_or_else(|| add(service, wanted));
     if known.is_none() {
         unnumbered.push((marks.clone(), number));
     }
@@ -136,17 +138,22 @@ pub(super) fn register(service: &mut ServiceReleases, deploy: &mut Deploy) {
     let (same, changed): (Vec<_>, Vec<_>) = reported(deploy).partition(|(_, old, new)| is_same(old, new));
     let mut unnumbered = Vec::new();
     let before = Vec::from_iter(
-        changed.iter().map(|(node, old, _)| number_running(service, node, old, &mut unnumbered)),
+        changed
+            .iter()
+            .map(|(node, old, _)| number_running(service, node, old, &mut unnumbered, deploy.from_release)),
     );
     let mut new = None;
     if !changed.is_empty() {
         let mut known = changed.iter().filter_map(|(node, _, new)| number_of(service, node, new));
-        let number = known.find(|number| !before.contains(number)).unwrap_or_else(|| add(service));
+        let number =
+            known.find(|number| !before.contains(number)).unwrap_or_else(|| add(service, deploy.to_release));
         changed.iter().for_each(|(node, _, new)| note(service, number, node, new));
         new = Some(number);
     }
-    let kept =
-        Vec::from_iter(same.iter().map(|(node, old, _)| number_running(service, node, old, &mut unnumbered)));
+    let kept = Vec::from_iter(
+        same.iter()
+            .map(|(node, old, _)| number_running(service, node, old, &mut unnumbered, deploy.from_release)),
+    );
     let Some(&from) = before.first().or(kept.first()) else { return };
     deploy.from_release = from;
     deploy.to_release = new.unwrap_or(from);

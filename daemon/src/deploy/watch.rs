@@ -1,7 +1,7 @@
 //! `--watch`: a deploy stays open after its roll, and goes back if the service begins to fail.
 //!
 //! What is not the release's fault does not count: a node that is lost, one process that is killed, and failures that an
-//! earlier release has at the same time.
+//! earlier release has at the same time. A follower has no calls to be judged by, so each of its crashes counts.
 
 use chrono::{DateTime, Utc};
 use wardkeep_proto::{
@@ -14,7 +14,7 @@ use wardkeep_report::{
     services::Service,
 };
 
-use super::{Stop, enter, judge, stop};
+use super::{Stop, enter, followers, judge, stop};
 
 /// One restart may be an accident.
 const RESTARTS: u32 = 2;
@@ -22,7 +22,7 @@ const RESTARTS: u32 = 2;
 /// Ends the watch, or makes the deploy go back, if that is due.
 pub(super) fn advance(deploy: &mut Deploy, fleet: &Fleet, now: DateTime<Utc>) {
     if !others_fail_too(deploy, fleet) {
-        if let Some(why) = trouble(deploy, fleet, now) {
+        if let Some(why) = followers::failure(deploy).or_else(|| trouble(deploy, fleet, now)) {
             return stop(deploy, Outcome::Worse, format!("after the rollout, {why}"), now);
         }
         if let Err(Stop(outcome, why)) = judge(deploy) {

@@ -10,7 +10,12 @@ use wardkeep_proto::{
     date, new_id,
     v1::{self, DeployOutcome as Outcome, DeployStage as Stage, command::Kind},
 };
-use wardkeep_report::{deploys, format::list, releases, services, words::word};
+use wardkeep_report::{
+    deploys,
+    format::{list, quoted, some},
+    releases, services,
+    words::word,
+};
 use wardkeep_server::deploys::{Subject, is_undo};
 use wardkeep_steward::{Cause, Event, Phase, WardId};
 
@@ -18,6 +23,7 @@ use crate::{
     deploy::{
         self,
         book::{Effect, MAX_DEPLOYS, is_running},
+        followers,
         undo::{self, Undo},
     },
     error::SupervisorError,
@@ -45,6 +51,7 @@ impl Fleet {
         actor: String,
     ) -> Result<String, SupervisorError> {
         let (now, subject) = (self.deploy_time(), Subject::asked_for(&request));
+        self.check_not_a_follower(&request)?;
         if request.undo
             && let Some(running) = self.deploys.running(subject)
             && undo::is_about(&request, running)
@@ -85,6 +92,7 @@ impl Fleet {
                 )));
             }
         }
+        let followers = self.followers(&request, &targets)?;
         if self.deploys.deploys().iter().filter(|it| is_running(it)).count() >= MAX_DEPLOYS {
             return Err(SupervisorError::Full { what: "deploys at a time", most: MAX_DEPLOYS });
         }
@@ -97,7 +105,8 @@ impl Fleet {
         request.actor.clone_from(&actor);
         let supplied = std::mem::take(&mut request.requests);
         let supplied_requests = supplied.len() as u32;
-        let begun = deploy::begin(new_id().to_string(), request, targets, now);
+        let mut begun = deploy::begin(new_id().to_string(), request, targets, now);
+        deploy::add_followers(&mut begun, followers);
         let id = begun.id.clone();
         self.deploy_contents.begin(&id, supplied);
         self.deploys.begin(
@@ -128,6 +137,34 @@ impl Fleet {
         )))
     }
 
+    fn check_not_a_follower(&self, request: &v1::DeployRequest) -> Result<(), SupervisorError> {
+        let mut specs = self.nodes.values().filter_map(|it| it.ward(&request.ward)?.spec.as_ref());
+        let Some(service) = specs.find_map(|spec| some(&spec.release_with)) else { return Ok(()) };
+        let undo = if request.undo { " --undo" } else { "" };
+        Err(refused(format!(
+            "{} is released with {service}: wardkeep deploy {}{undo}",
+            request.ward,
+            quoted(service)
+        )))
+    }
+
+    /// The wards that are released with those of a request.
+    fn followers(
+        &mut self,
+        request: &v1::DeployRequest,
+        targets: &[(String, String)],
+    ) -> Result<Vec<v1::DeployTarget>, SupervisorError> {
+        self.publish_snapshot();
+        let mut followers = followers::choose(request, targets, &self.snapshots.latest());
+        followers
+            .retain(|it| self.nodes.get(&*it.node).is_some_and(|node| !node.left && !node.info.on_trial));
+        for follower in followers.iter().filter(|it| !it.left_out) {
+            self.check_not_deployed(Subject::Ward(&follower.ward))?;
+            self.reachable_node(&follower.node)?;
+        }
+        Ok(followers)
+    }
+
     /// The wards that a request names, each with its node.
     fn wards_of(&self, request: &v1::DeployRequest) -> Result<Vec<(&String, &v1::Ward)>, SupervisorError> {
         let name = &request.ward;
@@ -138,7 +175,12 @@ impl Fleet {
         let wards = Vec::from_iter(
             self.nodes.values().filter(is_chosen).filter_map(|it| Some((&it.info.name, it.ward(name)?))),
         );
-        if let Some(node) = request.nodes.iter().find(|node| !wards.iter().any(|(known, _)| known == node)) {
+        let takes_part = |node: &String| {
+            let all = self.nodes.get(node.as_str()).into_iter().flat_map(|it| it.wards.values());
+            all.filter_map(|it| it.ward.spec.as_ref())
+                .any(|spec| spec.name == *name || spec.release_with == *name)
+        };
+        if let Some(node) = request.nodes.iter().find(|node| !takes_part(node)) {
             return Err(SupervisorError::NoSuchWard { node: node.clone(), ward: name.clone() });
         }
         if wards.is_empty() {
@@ -267,13 +309,16 @@ impl Fleet {
         self.command(node, Kind::Trial(order.into()), &cause);
     }
 
-    /// After an undo, a ward that the undone release has got quarantined need not wait for its next try.
+    /// A ward that another release has got quarantined need not wait for its next try: after an undo, or if it is a follower.
     fn start_undone(&mut self, deploy: &v1::Deploy) {
         let is_undone = deploy.outcome() == Outcome::Passed && is_undo(deploy);
-        for target in deploy.targets.iter().filter(|_| is_undone) {
+        let why = if is_undone { "its last deploy was undone" } else { "it has another release" };
+        let targets = if is_undone { &deploy.targets[..] } else { &[] };
+        let followers = deploy.followers.iter().filter(|it| it.rolled && it.reached_at.is_some());
+        for target in targets.iter().chain(followers) {
             let ward = WardId::new(target.node.as_str(), target.ward.as_str());
             if self.steward.ward(&ward).is_some_and(|view| view.phase == Phase::Quarantined) {
-                self.step(Event::StartWard { ward, cause: Cause::because("its last deploy was undone") });
+                self.step(Event::StartWard { ward, cause: Cause::because(why) });
             }
         }
     }
@@ -288,6 +333,17 @@ impl Fleet {
     pub(crate) fn admit_again(&mut self, node: &str, release: String) {
         let (stage, candidate) = (Stage::Roll.into(), node.to_owned());
         self.order_trial(node, v1::TrialOrder { stage, candidate, release, ..Default::default() });
+    }
+
+    /// Lets an operator's start of a quarantined ward pick up what is in the files, unless a deploy has kept a release.
+    pub(crate) fn forget_release_before_first_deploy(&mut self, id: &WardId, cause: &Cause) {
+        let is_quarantined = self.steward.ward(id).is_some_and(|view| view.phase == Phase::Quarantined);
+        let ward = self.nodes.get(&id.node).and_then(|record| record.ward(&id.ward));
+        if is_quarantined
+            && ward.and_then(releases::of_ward).is_some_and(|it| it.kept.is_none() && it.known_at.is_none())
+        {
+            self.forget_release(id, false, cause);
+        }
     }
 
     /// Lets an operator's restart pick up what is in the files. The node holds back a rejected release, unless forced.

@@ -65,6 +65,8 @@ pub(crate) enum FleetMessage {
     Launcher(LauncherEvent),
     /// An operator's request. The answer says whether it was accepted, not whether it has taken effect.
     Operator { request: OperatorRequest, cause: Cause, actor: String, answer: Accepted },
+    /// Start the ward of a schedule, unless this run has been started.
+    StartScheduled(Box<(v1::Schedule, v1::ScheduledRun)>),
     /// Apply the supervisor's configuration file, which has been read again.
     ApplySupervisorConfig { now: Box<SupervisorConfig>, wanted: ConfigRequest },
     /// Tell a node to read and apply its own configuration file.

@@ -304,6 +304,7 @@ impl Fleet {
                     }
                 }
             }
+            FleetMessage::StartScheduled(due) => self.start_scheduled(&due.0, &due.1),
             FleetMessage::ApplySupervisorConfig { now, wanted } => self.apply_supervisor_config(*now, wanted),
             FleetMessage::ApplyNodeConfig { node, wanted } => self.apply_node_config(&node, wanted),
             FleetMessage::GetFleet { answer } => {

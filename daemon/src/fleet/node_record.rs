@@ -495,6 +495,7 @@ impl NodeRecord {
         }
         ward.copies.clone_from(&change.copies);
         ward.crashes.clone_from(&change.crashes);
+        ward.links.clone_from(&change.links);
         ward.fenced_replies = change.fenced_replies;
         if begins || change.state() == v1::WardState::Stopped {
             (ward.usage, ward.calls, ward.memory_growth, known.memory) = (None, None, None, None);

@@ -14,7 +14,7 @@ use wardkeep_server::{
     deploys::Subject,
     wire,
 };
-use wardkeep_steward::{Cause, Event, Verdict, WardId};
+use wardkeep_steward::{Cause, Event, Phase, Verdict, WardId};
 
 use crate::{
     error::SupervisorError,
@@ -52,6 +52,9 @@ impl Fleet {
                 if let Event::RestartWard { ward, .. } = &event {
                     self.check_not_deployed(Subject::Ward(&ward.ward))?;
                     self.forget_release(ward, force, cause);
+                }
+                if let Event::StartWard { ward, .. } = &event {
+                    self.forget_release_before_first_deploy(ward, cause);
                 }
                 event
             }
@@ -95,6 +98,24 @@ impl Fleet {
         let stopped_ward = if let Event::StopWard { ward, .. } = &event { Some(ward.clone()) } else { None };
         self.step_for(event, &Requester { actor, stopped_ward, ..Requester::default() });
         Ok(None)
+    }
+
+    pub(crate) fn start_scheduled(&mut self, schedule: &v1::Schedule, run: &v1::ScheduledRun) {
+        let ward = WardId::new(run.node.as_str(), schedule.ward.as_str());
+        let is_same_boot = self.nodes.get(&ward.node).is_some_and(|it| it.info.boot_id == run.boot_id);
+        let has_not_begun = self.steward.ward(&ward).is_some_and(|it| {
+            it.incarnation == run.after_incarnation && matches!(it.phase, Phase::Stopped | Phase::Quarantined)
+        });
+        if is_same_boot
+            && has_not_begun
+            && self.check_ward(&ward).is_ok()
+            && self.check_up_is_not_upgrading().is_ok()
+        {
+            self.step(Event::StartWard {
+                ward,
+                cause: Cause::because(format!("schedule {} is due", schedule.name)),
+            });
+        }
     }
 
     /// Gives a node an order. If it is to restart, but is away and has a launcher, that one restarts it.

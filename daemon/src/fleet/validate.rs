@@ -94,6 +94,9 @@ pub(crate) fn ward(spec: &v1::WardSpec) -> Result<(), String> {
     spec.methods.iter().chain(&spec.sent_once).try_for_each(|method| plain("method", method))?;
     [&spec.safe, &spec.idempotent].into_iter().try_for_each(|it| wardkeep_proto::patterns::check(it))?;
     wardkeep_proto::protocol::http::check_paths(&spec.once)?;
+    if !spec.release_with.is_empty() {
+        wardkeep_server::wire::check_name("ward", &spec.release_with)?;
+    }
     wardkeep_proto::protocol::http::hosts::check(&spec.hosts)?;
     spec.services.iter().try_for_each(|service| plain("service", service))
 }

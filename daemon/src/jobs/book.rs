@@ -11,6 +11,7 @@ mod summary;
 mod take;
 #[cfg(test)]
 mod tests;
+pub(crate) mod ward_runs;
 
 use std::collections::{BTreeMap, HashMap, hash_map::Entry};
 

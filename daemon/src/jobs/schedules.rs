@@ -29,7 +29,10 @@ use wardkeep_tls::Credentials;
 
 use crate::jobs::{
     Jobs,
-    book::schedules::{Call, Plan},
+    book::{
+        schedules::{Call, Plan},
+        ward_runs::hosts,
+    },
     deliver::channel_to,
     store::{check_request, service_of},
 };
@@ -48,13 +51,19 @@ const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 /// How many nodes are asked at once. The first answer counts.
 const ASKED_NODES: usize = 3;
 
-/// Adds the jobs of the schedules in `file`, until this is dropped.
+/// Adds the jobs of the schedules in `file`, and has their wards started, until this is dropped.
 pub(crate) async fn run(
     jobs: Jobs,
     mut file: watch::Receiver<SupervisorConfig>,
     mut view: watch::Receiver<Arc<v1::DirectoryView>>,
+    mut fleet: watch::Receiver<Arc<v1::Fleet>>,
+    start_ward: impl Fn(v1::Schedule, v1::ScheduledRun),
     tls: Option<Credentials>,
 ) {
+    // An empty snapshot would say that the nodes of the last runs are gone.
+    if fleet.wait_for(|fleet| fleet.supervisor.is_some()).await.is_err() {
+        return;
+    }
     let (mut plans, mut asked_at) =
         (planned(&file.borrow_and_update().limits.schedules, &[]), Instant::now());
     loop {
@@ -62,10 +71,20 @@ pub(crate) async fn run(
         if asks_all {
             asked_at = Instant::now();
         }
-        let unknown = plans.iter_mut().filter(|plan| asks_all || plan.call.is_none());
+        let unknown = plans.iter_mut().filter(|plan| !starts_ward(plan) && (asks_all || plan.call.is_none()));
         join_all(unknown.map(|plan| prepare(plan, &nodes, tls.as_ref()))).await;
+        for plan in plans.iter_mut().filter(|plan| starts_ward(plan)) {
+            plan.hosts = hosts(&fleet.borrow(), &plan.schedule.ward);
+        }
+
         let current = plans.clone();
-        let pause = match jobs.store(move |book| book.follow_schedules(&current, Utc::now())).await {
+        let followed = jobs
+            .store(move |book| Ok((book.follow_schedules(&current, Utc::now())?, book.waiting_ward_runs()?)));
+        let followed = followed.await.map(|(next, waiting)| {
+            waiting.into_iter().for_each(|(schedule, run)| start_ward(schedule, run));
+            next
+        });
+        let pause = match followed {
             Ok(_) if plans.is_empty() => Duration::MAX,
             Ok(next) => next.map_or(LOOK_INTERVAL, |at| {
                 (at - Utc::now()).to_std().unwrap_or_default().min(LOOK_INTERVAL)
@@ -81,10 +100,23 @@ pub(crate) async fn run(
         };
         tokio::select! {
             () = sleep(pause) => {}
-            Ok(()) = nodes_changed, if plans.iter().any(|plan| plan.call.is_none()) => {}
+            Ok(()) = nodes_changed, if plans.iter().any(|plan| !starts_ward(plan) && plan.call.is_none()) => {}
+            Some(()) = wards_changed(&mut fleet, &plans), if plans.iter().any(starts_ward) => {}
             Ok(()) = file.changed() => plans = planned(&file.borrow_and_update().limits.schedules, &plans),
         }
     }
+}
+
+fn starts_ward(plan: &Plan) -> bool {
+    !plan.schedule.ward.is_empty()
+}
+
+async fn wards_changed(fleet: &mut watch::Receiver<Arc<v1::Fleet>>, plans: &[Plan]) -> Option<()> {
+    let has_news = |fleet: &Arc<v1::Fleet>| {
+        plans.iter().any(|plan| starts_ward(plan) && plan.hosts != hosts(fleet, &plan.schedule.ward))
+    };
+    sleep(PAUSE).await;
+    fleet.wait_for(has_news).await.ok().map(drop)
 }
 
 /// A schedule that has not changed keeps its call.
@@ -92,7 +124,13 @@ fn planned(file: &[v1::Schedule], known: &[Plan]) -> Vec<Plan> {
     let plan = |schedule: &v1::Schedule| {
         // Reading the file has checked it.
         let timetable = Timetable::of(schedule).ok()?;
-        let new = || Plan { schedule: schedule.clone(), timetable, call: None, problem: String::new() };
+        let new = || Plan {
+            schedule: schedule.clone(),
+            timetable,
+            call: None,
+            problem: String::new(),
+            hosts: Vec::new(),
+        };
         Some(known.iter().find(|plan| plan.schedule == *schedule).cloned().unwrap_or_else(new))
     };
     file.iter().filter_map(plan).collect()

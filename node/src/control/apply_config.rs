@@ -1,6 +1,6 @@
 //! Applies the node's configuration file while the node runs.
 //!
-//! The file is compared with the configuration that was last applied, and only the differences are applied.
+//! The file is compared with the configuration that was last applied, and with the releases that run. Only the differences are applied.
 //! All changes are checked before the first one is made. Some changes need a restart of their ward. The
 //! answer names these wards, and the steward restarts them.
 
@@ -30,9 +30,13 @@ fn restarts(changes: &[v1::ConfigChange], ward: &str) -> bool {
     changes.iter().any(|change| change.name == ward && change.effect() == ConfigEffect::Restarts)
 }
 
+fn is_of_release(change: &v1::ConfigChange, ward: &str) -> bool {
+    let v1::ConfigChange { noun, name, key, .. } = change;
+    noun == "ward" && name == ward && (key == "command" || key == "dir" || key.starts_with("env."))
+}
+
 fn changes_release(changes: &[v1::ConfigChange], ward: &str) -> bool {
-    let is_of_release = |key: &str| matches!(key, "command" | "dir") || key.starts_with("env.");
-    changes.iter().any(|it| it.noun == "ward" && it.name == ward && is_of_release(&it.key))
+    changes.iter().any(|change| is_of_release(change, ward))
 }
 
 impl ControlLoop {
@@ -96,7 +100,7 @@ impl ControlLoop {
 
     /// Takes back the changes of wards that would restart with a rejected release. Returns their names.
     fn hold_back(&mut self, after: &mut NodeConfig) -> Vec<String> {
-        let (changes, mut held_back) = (self.changes_to(after), Vec::new());
+        let (changes, mut held_back) = (self.changes_to_running(after), Vec::new());
         let host = &mut self.setup.host;
         for ward in &mut after.wards {
             let name = ward.name().to_owned();
@@ -140,16 +144,34 @@ impl ControlLoop {
         changes
     }
 
+    /// The same, where a ward's last good release counts in place of its entry. After a start of the node, the two may differ.
+    fn changes_to_running(&mut self, after: &NodeConfig) -> Vec<v1::ConfigChange> {
+        let mut changes = self.changes_to(after);
+        for ward in &after.wards {
+            let of_release = self.setup.host.release_changes(ward);
+            if of_release.is_empty() {
+                continue;
+            }
+            let of_entry =
+                Vec::from_iter(changes.extract_if(.., |change| is_of_release(change, ward.name())));
+            for change in of_release {
+                // That of the entry shows the values.
+                changes.push(of_entry.iter().find(|it| it.key == change.key).cloned().unwrap_or(change));
+            }
+        }
+        changes
+    }
+
     /// Answers a dry run with the changes, and the wards that would restart.
     fn preview(&mut self, command: u64, after: &NodeConfig, held_back: Vec<String>) -> Result<(), Error> {
-        let changes = self.changes_to(after);
+        let changes = self.changes_to_running(after);
         self.check_changes(&changes, after)?;
         let host = &self.setup.host;
         let again = changes.iter().filter(|change| change.effect() == ConfigEffect::Restarts);
         let again: Vec<_> = again.map(|change| change.name.as_str()).collect();
         let outdated = host.outdated();
         let runs = |name: &str| host.slot(name).is_some_and(|slot| host.running(slot).is_some());
-        let all = host.routes().map(|(ward, _)| ward.name());
+        let all = host.routes().filter(|(ward, _)| !ward.runs_on_demand()).map(|(ward, _)| ward.name());
         let restarts = all
             .filter(|name| outdated.iter().any(|other| other == name) || (again.contains(name) && runs(name)))
             .map(str::to_owned)
@@ -203,7 +225,7 @@ impl ControlLoop {
         held_back: Vec<String>,
         force: bool,
     ) -> Result<(), Error> {
-        let changes = self.changes_to(&after);
+        let changes = self.changes_to_running(&after);
         if let Some(why) = config_diff::refusal(&changes) {
             return Err(NodeError::Unfit(why).into());
         }
@@ -223,16 +245,24 @@ impl ControlLoop {
                     slot,
                     ward.clone(),
                     self.setup.routes.route(ward)?,
-                    restarts(&changes, &name),
+                    restarts(&changes, &name) && !ward.runs_on_demand(),
                 );
-                if changes_release(&changes, &name) {
-                    self.setup.host.adopt_release(slot, force);
-                }
                 self.setup.host.scale(slot);
                 self.reroute(slot, &before)?;
                 self.announce_ward(slot);
             }
         }
+
+        // A ward with `release_with` takes the links of its service, so that one is first.
+        let mut with_new_release =
+            Vec::from_iter(after.wards.iter().filter(|it| changes_release(&changes, it.name())));
+        with_new_release.sort_by_key(|ward| ward.rules.release_with.is_some());
+        for ward in with_new_release {
+            if let Some(slot) = self.setup.host.slot(ward.name()) {
+                self.setup.host.adopt_release(slot, force);
+            }
+        }
+
         let (host, removed) = (&self.setup.host, named(&changes, "ward", ConfigAction::Removed));
         let in_order =
             host.stop_order(&self.setup.leadership.groups).into_iter().filter_map(|slot| host.name(slot));

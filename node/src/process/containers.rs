@@ -13,7 +13,7 @@ use std::{
 use chrono::{DateTime, Utc};
 use futures_util::future::BoxFuture;
 use tokio::{io::DuplexStream, net::TcpStream, sync::watch, time::Instant};
-use wardkeep_proto::tls::Io;
+use wardkeep_proto::{tls::Io, v1::TrialOrder};
 
 use crate::outgoing::CopyCalls;
 
@@ -63,6 +63,8 @@ pub enum Change {
     Restart,
     /// Start a [successor](Role::Successor) with this image.
     Replace(String),
+    /// Stop it, start a successor with this image, and remove it. The two never run at the same time.
+    StopAndReplace(String),
     /// Stop and remove it, but not its volumes. Its successor gets its name.
     Remove,
 }
@@ -110,19 +112,21 @@ impl Service {
     }
 
     /// Says why its containers cannot be replaced now.
-    pub(crate) fn check_deploy(&self, is_undo: bool, share_volumes: bool) -> Result<(), String> {
+    pub(crate) fn check_deploy(&self, order: &TrialOrder) -> Result<(), String> {
         if let Some(why) = &self.exclusive {
-            return Err(format!("it cannot run twice, because {why}"));
+            let what = if order.follows { "be replaced" } else { "run twice" };
+            return Err(format!("it cannot {what}, because {why}"));
         }
         if !self.containers.iter().any(|it| it.state.is_wanted()) {
             return Err("none of its containers runs; start them with compose".to_owned());
         }
 
-        match self.writable.as_ref().filter(|_| !is_undo && !share_volumes) {
-            Some(path) => Err(format!(
+        let has_trial = !order.undo && !order.follows;
+        match &self.writable {
+            Some(path) if has_trial && !order.share_volumes => Err(format!(
                 "the new release would write to the volume at {path} beside the old one, before it has passed; if that is safe, add --share-volumes"
             )),
-            None => Ok(()),
+            _ => Ok(()),
         }
     }
 }

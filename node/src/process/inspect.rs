@@ -72,7 +72,7 @@ pub(crate) async fn program(
 ) -> Inspection {
     let (begun, before) = (Instant::now(), tail.newest());
     let (soon, last) = (begun + INSPECTION_TIME, begun + (grace / 2).clamp(INSPECTION_TIME, LONGEST_WAIT));
-    let (serves, stop) = (program.serve.is_some(), program.stop_signal);
+    let (serves, stop) = (program.served().is_some(), program.stop_signal);
     let (found, mut results) = mpsc::channel(2 * MAX_ACTIVITIES);
     // On a busy machine, the other processes and the sockets take long to find. So they come last.
     spawn_blocking(move || {

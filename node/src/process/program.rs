@@ -483,6 +483,16 @@ impl Program {
         self.serve.is_some() && matches!(self.protocol, Protocol::Http1 | Protocol::Http2)
     }
 
+    /// Whether its copies are processes that get no calls.
+    pub(crate) fn is_background(&self) -> bool {
+        self.serve.is_some() && self.protocol == Protocol::None && self.engine.is_none()
+    }
+
+    /// `None` if it gets no calls through the node.
+    pub(crate) fn served(&self) -> Option<&Serve> {
+        if self.is_background() { None } else { self.serve.as_ref() }
+    }
+
     /// Sets whether `wardkeep serve node` gives the program an address for its own calls, in `WARDKEEP_PROXY`. By default it
     /// does, unless the program runs as another [user](Self::user) than the node.
     #[doc(hidden)]
@@ -530,7 +540,7 @@ impl Program {
     /// The pulse timeout of its ward, if none is set.
     pub(crate) fn default_pulse_timeout(&self) -> Option<Duration> {
         // A copy that fails its probe is only avoided. All copies fail it while their database is away.
-        if self.serve.is_some() {
+        if self.served().is_some() {
             return None;
         }
         self.probe.as_ref().map(|probe| probe.max_pulse_gap().saturating_mul(3))
@@ -582,7 +592,8 @@ impl Program {
             StartError::EnvFile { what, .. } => format!("env_file: {what}"),
             other => other.to_string(),
         })?;
-        if let Some(serve) = &self.serve {
+        self.serve.as_ref().map_or(Ok(()), Serve::check)?;
+        if let Some(serve) = self.served() {
             if self.is_http() {
                 self.check_http(serve)?;
             }
@@ -599,7 +610,6 @@ impl Program {
             if self.stop_first && serve.copies > 1 {
                 return Err("stop_first is for a program that cannot run twice; remove it or `copies`".into());
             }
-            serve.check()?;
         }
         let Some(probe) = &self.probe else { return Ok(()) };
         if self.notify {
@@ -655,7 +665,7 @@ impl Program {
     /// is killed when the thread that has started it ends.
     pub(crate) fn command(&self, notify: Option<&sd_notify::Socket>) -> Command {
         let mut command = self.base_command();
-        if let Some(timeout) = self.watchdog.filter(|_| self.probe.is_none() && self.serve.is_none()) {
+        if let Some(timeout) = self.watchdog.filter(|_| self.probe.is_none() && self.served().is_none()) {
             command.env("WATCHDOG_USEC", timeout.as_micros().to_string());
         }
         if let Some(socket) = notify {

@@ -4,11 +4,12 @@
 //! environment keeps its name, although it is a link, too.
 //!
 //! [`link`] follows the links of one path, [`script`] finds those in a start script, and [`sources`] notices files that
-//! were changed in place.
+//! were changed in place. Its [`variables`] can change while it stays the same release.
 
 mod link;
 mod script;
 mod sources;
+mod variables;
 
 use std::{
     ffi::{OsStr, OsString},
@@ -19,12 +20,12 @@ use std::{
 
 use wardkeep_proto::v1::ReleaseMarks;
 
-pub(crate) use self::sources::LastCheck;
 use self::{
     link::Link,
     script::StartScript,
     sources::{Sources, is_code, is_of_system, stamp},
 };
+pub(crate) use self::{link::LinkTargets, sources::LastCheck};
 use crate::{
     fatal_requests::hasher,
     process::{Program, containers::short_id},
@@ -68,6 +69,9 @@ pub(crate) struct Release {
     /// The ID of an image. If it is set, nothing else is.
     #[prost(string, optional, tag = "11")]
     image_id: Option<String>,
+    /// The `settings` of its marks before variables were applied to it. Absent: none were.
+    #[prost(fixed64, optional, tag = "12")]
+    first_settings: Option<u64>,
 }
 
 fn bytes(text: impl AsRef<OsStr>) -> Vec<u8> {
@@ -116,6 +120,37 @@ impl Release {
         });
         folders.dedup();
         Self { sources: Some(Sources::of(&main_file, &folders, &outline.command[1..])), script, ..outline }
+    }
+
+    /// The same as if these links had not moved. Files with variables are read where the links lead now.
+    pub(crate) fn of_program_through(program: &Program, targets: &LinkTargets) -> Self {
+        let mut release = Self::of(program);
+        let in_script = release.script.iter_mut().flat_map(|script| &mut script.links);
+        release.links.iter_mut().chain(in_script).for_each(|link| link.follow(targets));
+        if !release.has_moved() {
+            return release;
+        }
+
+        let Self { main_file, stamp, sources, .. } = Self::of(&release.program(program));
+        Self { main_file, stamp, sources, ..release }
+    }
+
+    /// Where the links lead through which a start of this program would go now. It reads no source file.
+    pub(crate) fn link_targets_of(program: &Program) -> LinkTargets {
+        let (_, dir) = dirs(program);
+        let script = StartScript::of(program, &executable(program, &dir), &dir);
+        Self { script, ..Self::outline(program) }.link_targets()
+    }
+
+    /// Where its links led, apart from those of the system.
+    pub(crate) fn link_targets(&self) -> LinkTargets {
+        let is_own = |link: &Path| !is_of_system(link) && !link.starts_with("/etc/alternatives");
+        self.all_links().flat_map(Link::targets).filter(|(link, _)| is_own(link)).collect()
+    }
+
+    /// Whether one of its links leads elsewhere by now.
+    pub(crate) fn has_moved(&self) -> bool {
+        self.all_links().any(|link| link.moved().is_some())
     }
 
     pub(crate) fn of_image(id: &str) -> Self {
@@ -178,6 +213,7 @@ impl Release {
             sources: None,
             script: None,
             image_id: None,
+            first_settings: None,
         }
     }
 
@@ -285,7 +321,7 @@ impl Release {
             name: name.map(|[_, value]| String::from_utf8_lossy(value).into_owned()).unwrap_or_default(),
             links,
             content: self.sources.as_ref().map_or(0, |sources| sources.hash),
-            settings: settings.finish(),
+            settings: self.first_settings.unwrap_or(settings.finish()),
         }
     }
 }

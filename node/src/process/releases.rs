@@ -1,11 +1,14 @@
 //! The releases of one ward that its node remembers: the last good one, the one before it, and what the supervisor has said
 //! about those of its service.
 
+mod variables;
+
 use std::{
     sync::{Arc, OnceLock},
     time::Duration,
 };
 
+use arc_swap::ArcSwapOption;
 use prost::Message as _;
 use tokio::time::Instant;
 use wardkeep_proto::v1::{self, ReleaseMarks, ReleaseStanding, WardRelease};
@@ -14,7 +17,7 @@ use wardkeep_server::deploys::releases::{is_same, is_withheld, judge};
 use crate::{
     process::{
         Program,
-        release::{LastCheck, RELEASE_VARIABLE, Release},
+        release::{LastCheck, LinkTargets, RELEASE_VARIABLE, Release},
     },
     state_dir::StateFile,
 };
@@ -32,6 +35,9 @@ pub(crate) type Kept = Arc<OnceLock<Arc<Release>>>;
 pub(crate) fn kept(release: Arc<Release>) -> Kept {
     Arc::new(release.into())
 }
+
+/// The release with which a copy last became ready. While none is [`Kept`], new copies get it if its links have moved.
+pub(crate) type LastReady = Arc<ArcSwapOption<Release>>;
 
 /// How one copy was started.
 #[derive(Clone)]
@@ -127,6 +133,9 @@ pub(crate) struct OwnReleases {
     pub(crate) deploy: String,
     /// Since when the files of `good` have a release that did not pass.
     pub(crate) overwritten_at: Option<Instant>,
+    /// The release of the last deploy, if that was stopped or undone.
+    pub(crate) withdrawn: Option<Arc<Release>>,
+    pub(crate) last_ready: LastReady,
 }
 
 /// The content of the file. Its tags must not change.
@@ -144,6 +153,8 @@ struct Stored {
     service: Option<v1::ServiceReleases>,
     #[prost(message, optional, tag = "6")]
     adopted: Option<WardRelease>,
+    #[prost(message, optional, tag = "7")]
+    withdrawn: Option<Release>,
 }
 
 impl Releases {
@@ -153,13 +164,16 @@ impl Releases {
             tracing::warn!("{file} is damaged, so the ward starts with the release in its files: {error}");
             None
         });
-        let Stored { good, previous, deploy, overwritten, service, adopted } = stored.unwrap_or_default();
+        let Stored { good, previous, deploy, overwritten, service, adopted, withdrawn } =
+            stored.unwrap_or_default();
         let own = OwnReleases {
             is_stored: good.is_some(),
             good: good.map(|release| kept(Arc::new(release.completed()))).unwrap_or_default(),
             previous: previous.map(|release| Arc::new(release.completed())),
             deploy,
             overwritten_at: overwritten.then(Instant::now),
+            withdrawn: withdrawn.map(Arc::new),
+            last_ready: LastReady::default(),
         };
         let name = std::env::var(RELEASE_VARIABLE).ok();
         let named = name
@@ -179,6 +193,7 @@ impl Releases {
             overwritten: own.overwritten_at.is_some(),
             service: self.standings.service.as_deref().cloned(),
             adopted: self.standings.adopted.clone(),
+            withdrawn: own.withdrawn.as_deref().cloned(),
         };
         self.file.write(&stored.encode_to_vec());
         self.next_look = None;
@@ -193,6 +208,24 @@ impl Releases {
     /// Whether the ward or its service has had a deploy.
     pub(crate) fn has_history(&self) -> bool {
         self.own.good.get().is_some() || self.standings.service.is_some()
+    }
+
+    /// The release that its copies run, or have last run.
+    pub(crate) fn live(&self) -> Option<Arc<Release>> {
+        self.own.good.get().cloned().or_else(|| self.own.last_ready.load_full())
+    }
+
+    /// The release that a start of this program would run if these links had not moved. The program must be resolved.
+    pub(crate) fn read(&self, program: &Program, targets: &LinkTargets) -> Arc<Release> {
+        let mut release = if targets.is_empty() {
+            Release::of(program)
+        } else {
+            Release::of_program_through(program, targets)
+        };
+        for known in self.own.withdrawn.iter().chain(&self.own.previous).chain(self.own.good.get()) {
+            release.take_marks_of(known);
+        }
+        Arc::new(release)
     }
 
     /// Takes what the supervisor says about the service.
@@ -224,7 +257,9 @@ impl Releases {
         }
         let known = self.in_files.take();
         self.in_files = program.resolved().ok().map(|program| {
-            known.filter(|it| it.is_in_files(&program)).unwrap_or_else(|| Arc::new(Release::of(&program)))
+            known
+                .filter(|it| it.is_in_files(&program))
+                .unwrap_or_else(|| self.read(&program, &LinkTargets::new()))
         });
         let [good_check, previous_check] = &mut self.checks;
         let is_lost = self.own.good.get().is_some_and(|it| !it.is_still_intact(good_check));
@@ -238,10 +273,6 @@ impl Releases {
             self.store();
         }
         self.next_look = Some(Instant::now() + if is_lost { LOOK_INTERVAL_IF_LOST } else { LOOK_INTERVAL });
-    }
-
-    fn is_in_files(&self, release: &Release) -> bool {
-        self.in_files.as_ref().is_some_and(|it| is_same(&it.marks(), &release.marks()))
     }
 
     /// A release that would replace what `copies` run.
@@ -261,27 +292,44 @@ impl Releases {
     }
 
     /// Whether a restart would replace copies with those of a rejected release, because the good one is lost.
-    pub(crate) fn would_start_rejected(&mut self, program: &Program, copies: &[Started]) -> bool {
-        self.look(program);
+    pub(crate) fn would_start_rejected(&self, copies: &[Started]) -> bool {
         self.is_good_lost && self.in_files.as_ref().is_some_and(|it| self.is_rejected(it, copies))
     }
 
-    /// Lets the next start use what is in the files, unless that is rejected.
-    pub(crate) fn adopt(&mut self, program: &Program, copies: &[Started], force: bool) {
+    /// Lets the next start use what is in the files, unless that is rejected. `targets` take the place of their links.
+    pub(crate) fn adopt(
+        &mut self,
+        program: &Program,
+        targets: &LinkTargets,
+        copies: &[Started],
+        force: bool,
+    ) {
+        self.own.last_ready = LastReady::default();
         // A container keeps its image.
         if !self.has_history() || program.engine.is_some() {
             return;
         }
         self.look(program);
-        let is_rejected = self.in_files.as_ref().is_some_and(|it| self.is_rejected(it, copies));
+        let program = program.resolved().ok();
+        if let Some(program) = &program {
+            self.apply_variables(&self.read(program, targets), copies);
+        }
+
+        let files = program.map(|program| self.read(&program, targets));
+        let is_rejected = files.as_ref().is_some_and(|it| self.is_rejected(it, copies));
         if is_rejected && !force {
             return;
         }
-        let is_good = self.own.good.get().is_some_and(|good| self.is_in_files(good));
+        let is_good = self
+            .own
+            .good
+            .get()
+            .zip(files.as_ref())
+            .is_some_and(|(good, it)| is_same(&good.marks(), &it.marks()));
         if is_good {
             self.own.overwritten_at = None;
         }
-        let asked = self.in_files.as_ref().map(|it| self.replacement(it, copies));
+        let asked = files.map(|it| self.replacement(&it, copies));
         self.standings.adopted = asked.map(|it| WardRelease {
             adopted: true,
             forced: it.forced || is_rejected,
@@ -313,11 +361,17 @@ impl Releases {
         }
     }
 
-    pub(crate) fn kept_message(&self) -> Option<v1::KeptRelease> {
-        let good = self.own.good.get()?;
+    pub(crate) fn kept_message(&self, copies: &[Started]) -> Option<v1::KeptRelease> {
+        let Some(good) = self.own.good.get() else {
+            // Supervisors then say when an operator asks for the files.
+            return self.own.last_ready.load().is_some().then(Default::default);
+        };
+        let in_files = self.in_files.as_ref().filter(|it| !is_same(&it.marks(), &good.marks()));
+        let changed_variables = in_files.and_then(|it| self.variables_to_apply(it, copies));
         Some(v1::KeptRelease {
             deploy: self.own.deploy.clone(),
-            differs: self.in_files.as_ref().is_some_and(|it| !good.has_place_of(it)),
+            differs: in_files.is_some_and(|it| !good.has_place_of(it)),
+            changed_variables: changed_variables.into_iter().flatten().collect(),
             overwritten: self.own.overwritten_at.is_some(),
             not_stored: self.file.failure().unwrap_or_default(),
         })

@@ -66,7 +66,7 @@ impl RouteTable {
     /// Fails if a descriptor set cannot be read, or with [`NodeError::Misconfigured`] if the ward
     /// deduplicates calls and no descriptor set describes its service.
     pub(crate) fn route(&self, ward: &Ward) -> Result<Option<Arc<Route>>, Error> {
-        if !ward.answers_calls() {
+        if !ward.answers_calls() && !ward.has_pool() {
             return Ok(None);
         }
         let methods = Methods::read(self.descriptors.iter().copied().chain(ward.described()))

@@ -146,6 +146,8 @@ pub(super) struct State {
     tests: Tests,
     /// The [ID](Worker::id) of the copy that it has replaced. It gets the sessions of that one.
     pub(super) predecessor: Option<u32>,
+    /// What a copy that gets no calls says about itself.
+    pub(super) status: String,
     bad_sessions: BadSessions,
     /// If it is avoided, the pause before its next test counts from here. `None`: there is no pause.
     tested_at: Option<Instant>,

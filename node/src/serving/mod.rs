@@ -4,6 +4,7 @@
 //!   connection. [`headers`] keeps one caller's headers from harming the others. [`retries`] limits repeats.
 //! * [`pool`] starts and replaces copies, as [`plan`] says. A copy of a [`run`] is a [`process`] or a [`container`], and has
 //!   the same [`checks`] either way. Containers belong to compose, so they have a [`container_plan`] of their own.
+//! * A program that gets no calls can have copies, too: see [`background`].
 //! * [`offer`] asks a copy whether it is ready, and what it serves.
 //! * [`pages`] remembers requests for deploys, and [`release_command`] runs their migrations.
 //! * [`results`] finds a copy that does worse than the others, and [`frozen`] one that does nothing at all.
@@ -13,6 +14,7 @@
 
 mod activity;
 mod avoidance;
+mod background;
 mod checks;
 mod container;
 mod container_plan;

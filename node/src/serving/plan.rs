@@ -37,6 +37,24 @@ pub(super) fn next(copies: &[(Stage, bool)], wanted: usize, exclusive: bool) -> 
     starts.then_some(Step::Start)
 }
 
+/// The same for copies that get no calls: each ends before its successor starts. `may_go_on`: no new copy is in its first seconds.
+pub(super) fn next_in_background(copies: &[(Stage, bool)], wanted: usize, may_go_on: bool) -> Option<Step> {
+    let outdated = |stage| copies.iter().position(|copy| *copy == (stage, true));
+    if let Some(index) = outdated(Stage::Starting) {
+        return Some(Step::Retire(index));
+    }
+    if copies.len() < wanted {
+        return Some(Step::Start);
+    }
+
+    let stays = |copy: &(Stage, bool)| copy.0 != Stage::Leaving;
+    if copies.iter().filter(|copy| stays(copy)).count() > wanted {
+        return outdated(Stage::Ready).or(copies.iter().rposition(stays)).map(Step::Retire);
+    }
+    let is_calm = may_go_on && copies.iter().all(|copy| copy.0 == Stage::Ready);
+    if is_calm { outdated(Stage::Ready).map(Step::Retire) } else { None }
+}
+
 #[cfg(test)]
 mod tests {
     use super::{Stage::*, *};

@@ -336,6 +336,9 @@ impl Pool {
     /// Leads the ward's calls to the latest incarnation.
     fn open(&mut self) {
         let Run { serve, route, incarnation, program, .. } = &*self.run;
+        if program.is_background() {
+            return;
+        }
         let service = Arc::new(Forward::new(self.copies.clone(), route.record.clone(), self.run.observes()));
         let description = Arc::new(ServiceDescription {
             workers: program.workers,
@@ -444,6 +447,9 @@ impl Pool {
             }
         }
         if has_news {
+            if let Some(newest) = self.ready().rfind(|it| it.is_of(&self.run)) {
+                self.run.last_ready.store(Some(newest.worker.started.release.clone()));
+            }
             self.publish_offer();
             self.publish_ready();
             if self.run.route.current.load().is_none() {
@@ -616,7 +622,7 @@ impl Pool {
             }
         }
         // Its callers' failures count for some time. They are not seen to be calls to it, so only this explains them.
-        if self.run.program.protocol == Protocol::None {
+        if self.run.program.protocol == Protocol::None && !self.run.program.is_background() {
             self.incident = Some((format!("it has failed within the last minute: {what:.400}"), now));
         }
         if ready_since.is_some_and(|since| now - since > STABLE_AFTER) {

@@ -31,7 +31,10 @@ use crate::{
         Group, Kept, LastWords, Listen, Program, Release, Socket, StartError, Started, child::Child, inspect,
         output,
     },
-    ward::{Ended, process::Running},
+    ward::{
+        Ended,
+        process::{Begun, Running},
+    },
 };
 
 /// Keeps an address for a copy.
@@ -73,8 +76,10 @@ impl Run {
         orders: Orders,
         changed: Arc<Notify>,
     ) -> Result<Launched, Ended> {
-        let (program, release) = match self.release.get() {
-            Some(release) => (release.program(&self.program), release.clone()),
+        // Nobody has asked for what a link leads to now.
+        let before_move = || self.last_ready.load_full().filter(|it| it.has_moved() && it.is_intact());
+        let (program, release) = match self.release.get().cloned().or_else(before_move) {
+            Some(release) => (release.program(&self.program), release),
             None => {
                 let program = self
                     .program
@@ -87,6 +92,11 @@ impl Run {
         let is_substitute = self.release.get().is_some() && !release.is_intact();
         let marks = if is_substitute { Release::of(&program).marks() } else { release.marks() };
         let origin = Started { generation: self.release.clone(), release, marks, at: Instant::now() };
+        if program.is_background() {
+            let own = self.incarnation.for_copy(number);
+            return Ok(self.run_in_background(Begun::start(&program, &own)?, own, origin, orders, changed));
+        }
+
         let settings = offer::Settings::of(&program);
         let (address, reservation) = self.reserve(&program).map_err(|error| {
             self.not_serving(program.name(), format!("has nowhere to listen: {error}"), LastWords::default())
@@ -123,6 +133,11 @@ impl Run {
         let program = release.program(&self.program);
         let generation = if state.is_current { self.release.clone() } else { Kept::default() };
         let origin = Started { generation, release, marks: state.marks, at: millis_ago(state.age_ms) };
+        if program.is_background() {
+            let own = self.incarnation.for_copy(state.number);
+            let begun = Begun::adopt(&program, &own, state.process, state.offer.is_some());
+            return self.run_in_background(begun, own, origin, orders, changed);
+        }
 
         let socket = state.process.socket;
         let (address, reservation): (_, Reservation) = match state.address.parse() {

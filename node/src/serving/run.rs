@@ -18,7 +18,9 @@ use super::{
 use crate::{
     error::NodeError,
     handover::CopyState,
-    process::{Kept, LastWords, Listen, Probe, Program, Protocol, Serve, Tail, containers::Container},
+    process::{
+        Kept, LastReady, LastWords, Listen, Probe, Program, Protocol, Serve, Tail, containers::Container,
+    },
     ward::{Ended, Incarnation, Route, process::FailureReport},
 };
 
@@ -28,12 +30,13 @@ pub(super) const LAST_CALLS: Duration = Duration::from_secs(600);
 /// A copy is not replaced for its `max_memory` before it has been ready for this long.
 const MIN_AGE_AT_LIMIT: Duration = Duration::from_secs(10);
 
-/// An incarnation of a program that serves.
+/// An incarnation of a program with copies.
 #[derive(Clone)]
 pub(crate) struct Run {
     pub(crate) incarnation: Arc<Incarnation>,
     pub(crate) program: Arc<Program>,
     pub(crate) release: Kept,
+    pub(crate) last_ready: LastReady,
     pub(crate) serve: Serve,
     pub(crate) spec: Arc<WardSpec>,
     pub(crate) route: Arc<Route>,

@@ -120,7 +120,7 @@ impl Ward {
     /// # Errors
     /// Says in one line why the ward cannot deduplicate its calls.
     pub(crate) fn route(&self, methods: &Methods) -> Result<Option<Arc<Route>>, String> {
-        let route = match (&self.work, self.serve()) {
+        let route = match (&self.work, self.program().and_then(|program| program.serve.as_ref())) {
             (Work::Service(_, service), _) => Route::new(self.name.clone(), service, methods),
             (_, Some(serve)) => {
                 Route::new(self.name.clone(), &ServiceDescription::of_program(serve), methods)
@@ -155,7 +155,22 @@ impl Ward {
 
     /// Set if it is a program that serves.
     pub(crate) fn serve(&self) -> Option<&Serve> {
-        self.program()?.serve.as_ref()
+        self.program()?.served()
+    }
+
+    /// Whether it is a program with copies: one that serves, or has `copies` or `release_with`.
+    pub(crate) fn has_pool(&self) -> bool {
+        self.program().is_some_and(|program| program.serve.is_some())
+    }
+
+    /// Whether a schedule or an operator starts it for one piece of work. A restart would do that work twice.
+    pub(crate) fn runs_on_demand(&self) -> bool {
+        self.spec.manual_start && self.spec.restart != Restart::Permanent && self.serve().is_none()
+    }
+
+    /// Whether it runs only to do one piece of work, so that a deploy lets it finish.
+    pub(crate) fn runs_once(&self) -> bool {
+        self.spec.restart == Restart::Temporary || self.runs_on_demand()
     }
 
     pub(crate) fn is_http(&self) -> bool {
@@ -198,7 +213,7 @@ impl Ward {
         match &self.work {
             Work::Process(program, _) => {
                 program.check(*pulse_timeout)?;
-                match &program.serve {
+                match program.served() {
                     Some(serve) => Ok(ServiceDescription::of_program(serve).check()?),
                     None if stall_timeout.is_some() => {
                         Err("stall_timeout is about calls, so it needs `serve`; or use pulse_timeout".into())
@@ -223,12 +238,8 @@ impl Ward {
     /// The specification for stewards, with the ward's own name in it.
     pub(crate) fn named_spec(&self) -> WardSpec {
         let spec = WardSpec { name: self.name.clone(), ..(*self.spec).clone() };
-        // For a program that serves, these two apply to each copy, and not to the ward.
-        if self.serve().is_some() {
-            WardSpec { pulse_timeout: None, start_timeout: None, ..spec }
-        } else {
-            spec
-        }
+        // These two apply to each copy, and not to the ward.
+        if self.has_pool() { WardSpec { pulse_timeout: None, start_timeout: None, ..spec } } else { spec }
     }
 
     /// The same for a supervisor.
@@ -247,6 +258,7 @@ impl Ward {
             once: self.rules.once.clone(),
             hosts: self.rules.hosts.clone(),
             sticky: self.rules.sticky,
+            release_with: self.rules.release_with.clone().unwrap_or_default(),
             ..wire::ward_spec_message(&self.named_spec(), self.kind(), self.services())
         }
     }
@@ -257,12 +269,12 @@ impl Ward {
     }
 
     /// Whether it is meant to finish, and counts as running from its first moment.
-    fn is_ready_when_done(&self) -> bool {
+    pub(crate) fn is_ready_when_done(&self) -> bool {
         self.spec.restart != Restart::Permanent
             && match &self.work {
                 Work::Task(_) => true,
                 Work::Service(..) => false,
-                Work::Process(it, _) => !it.notify && it.probe.is_none() && it.serve.is_none(),
+                Work::Process(it, _) => !it.notify && it.probe.is_none() && it.served().is_none(),
             }
     }
 
@@ -564,6 +576,12 @@ impl ProcessWard {
     #[doc(hidden)]
     pub fn sticky(self, sticky: bool) -> Self {
         self.set_rules(|rules| rules.sticky = sticky)
+    }
+
+    /// For a program with copies: it is deployed and undone together with this service.
+    #[doc(hidden)]
+    pub fn release_with(self, service: impl Into<String>) -> Self {
+        self.set_rules(|rules| rules.release_with = Some(service.into()))
     }
 
     /// For a program that serves: how it is deployed.

@@ -80,6 +80,8 @@ pub(crate) struct More {
     pub(crate) releases: Option<Box<Releases>>,
     /// What the last review of them has reported.
     pub(crate) reviewed: Option<Box<(Option<v1::KeptRelease>, v1::WardReleases)>>,
+    /// Those through which its programs were started.
+    pub(crate) links: Vec<v1::FollowedLink>,
     /// Services of the program that cannot be offered, and why.
     pub(crate) not_offered: Option<(Arc<Offer>, String)>,
 }
@@ -185,20 +187,27 @@ impl HostedWard {
             serve: program.serve.clone().unwrap_or_default(),
             program,
             release,
+            last_ready: more.releases.as_ref().map(|it| it.own.last_ready.clone()).unwrap_or_default(),
             spec: ward.spec.clone(),
             route: more.route.clone()?,
             tail: more.tail.clone()?,
         }))
     }
 
-    /// Set if it is a program that serves.
+    /// Set if it is a program with copies.
     pub(crate) fn copies(&self) -> Option<v1::Copies> {
-        let more = self.more.as_ref().filter(|more| more.pool.is_some())?;
-        let copies = more.copies.clone()?;
+        let more = self.more.as_ref()?;
+        let copies = match more.pool.as_ref().and(more.copies.clone()) {
+            Some(copies) => copies,
+            // It has releases before its first start.
+            None if self.ward.rules.release_with.is_some() => v1::Copies::default(),
+            None => return None,
+        };
+        let started = self.started();
         Some(v1::Copies {
             problem: more.not_offered.clone().map_or(copies.problem, |(_, why)| why),
-            release: more.releases.as_ref().and_then(|releases| releases.kept_message()),
-            releases: more.releases.as_ref().map(|releases| releases.message(&self.started()).into()),
+            release: more.releases.as_ref().and_then(|releases| releases.kept_message(&started)),
+            releases: more.releases.as_ref().map(|releases| releases.message(&started).into()),
             ..copies
         })
     }
@@ -254,6 +263,7 @@ impl HostedWard {
             }
             view.last_error_id = more.last_error_id.clone();
             view.crashes = more.crashes.clone();
+            view.links = more.links.clone();
             view.status = more.status.clone();
             view.work_in_progress = more.work_in_progress();
             view.oldest_work = more.oldest_work.map(duration);

@@ -50,6 +50,8 @@ impl WardTable {
             WardEvent::Copies { slot, copies, exit } => {
                 let Some(hosted) = self.at_mut(slot) else { return };
                 hosted.more().copies = Some(copies);
+                self.note_links_of_copies(slot);
+                self.review_releases(slot);
                 self.note(slot, None);
                 if let Some((change, exit)) = self.changes.last_mut().zip(exit) {
                     let error = exit.error.map(|error| shorten(Error::from_proto(error)));
@@ -148,6 +150,7 @@ impl WardTable {
             copies: hosted.copies(),
             copy_exit: None,
             crashes: hosted.more.as_ref().and_then(|more| more.crashes.clone()),
+            links: hosted.more.as_ref().map(|more| more.links.clone()).unwrap_or_default(),
         });
     }
 }

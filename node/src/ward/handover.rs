@@ -115,6 +115,7 @@ impl WardTable {
         let more = hosted.more();
         more.status.clone_from(&view.status);
         more.crashes.clone_from(&view.crashes);
+        more.links.clone_from(&view.links);
         more.last_error_id.clone_from(&view.last_error_id);
         let retry = view.retry.as_ref().map(|retry| wire::retry(retry, Utc::now(), Duration::ZERO));
         more.retry = retry.map(|retry| NextTry::new(retry.tries, retry.due.unwrap_or_default()));

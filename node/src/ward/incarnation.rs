@@ -192,6 +192,9 @@ struct LazyParts {
     /// How much longer the program wants its start to take, in milliseconds. 0 if it has asked for nothing
     /// since the last look.
     start_extension: AtomicU64,
+    /// The number of the copy that it stands for, or 0. See [`Incarnation::for_copy`].
+    copy: u64,
+    is_copy_ready: AtomicBool,
 }
 
 /// A panic that ends the incarnation.
@@ -225,12 +228,33 @@ impl Incarnation {
         })
     }
 
+    /// One that stands for a single copy of a program that gets no calls. The table of wards does not know it.
+    pub(crate) fn for_copy(&self, copy: u64) -> Arc<Self> {
+        let own = Self::new(self.home.clone(), self.ward.clone(), self.slot, self.number, None, false);
+        own.parts_of(copy);
+        own
+    }
+
+    /// The number of the copy that it stands for, or 0.
+    pub(crate) fn copy(&self) -> u64 {
+        self.parts.get().map_or(0, |parts| parts.copy)
+    }
+
+    pub(crate) fn is_copy_ready(&self) -> bool {
+        self.parts().is_copy_ready.load(Relaxed)
+    }
+
     fn parts(&self) -> &LazyParts {
+        self.parts_of(0)
+    }
+
+    fn parts_of(&self, copy: u64) -> &LazyParts {
         self.parts.get_or_init(|| {
             let Home { node, error_buffer, .. } = &*self.home;
             let served_by = ServedBy::new(node.clone(), self.ward.clone(), self.number);
             let name = format!("{node}/{}/{}", self.ward, self.number);
-            let calls = CopyCalls::new(&self.home.outgoing, self.slot, self.number);
+            let calls =
+                CopyCalls::new(&self.home.outgoing, self.slot, if copy > 0 { copy } else { self.number });
             Box::new(LazyParts {
                 stop: CancellationToken::new(),
                 abort: CancellationToken::new(),
@@ -245,6 +269,8 @@ impl Incarnation {
                 program_group: OnceLock::new(),
                 over_memory: SetOnce::new(),
                 start_extension: AtomicU64::new(0),
+                copy,
+                is_copy_ready: AtomicBool::new(false),
             })
         })
     }
@@ -266,6 +292,10 @@ impl Incarnation {
 
     /// Tells the ward table that the ward is ready.
     pub(crate) fn report_ready(self: &Arc<Self>) {
+        if self.copy() > 0 {
+            self.parts().is_copy_ready.store(true, Relaxed);
+            return;
+        }
         // Without a table of wards, the node has ended.
         let _ = self.home.events.send(WardEvent::Ready(self.clone()));
     }

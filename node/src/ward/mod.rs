@@ -25,6 +25,7 @@ mod handover;
 pub(crate) mod health;
 pub(crate) mod heartbeat;
 pub(crate) mod incarnation;
+mod links;
 pub(crate) mod notify_state;
 pub(crate) mod process;
 pub(crate) mod progress;

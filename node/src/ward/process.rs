@@ -93,6 +93,15 @@ impl Begun {
         let process = incarnation.adopt_process(&program, incarnation.calls(), state);
         Self { program, process, socket, is_ready }
     }
+
+    pub(crate) fn group(&self) -> i32 {
+        self.process.1.id().as_raw()
+    }
+
+    /// Whether it is ready without a sign from the program.
+    pub(crate) fn is_ready(&self) -> bool {
+        self.is_ready || !self.program.notify && self.program.probe.is_none()
+    }
 }
 
 /// Runs one incarnation until the program exits, fails or is stopped. The output goes to `tail`. `grace`
@@ -107,7 +116,8 @@ pub(crate) async fn run(
     let Begun { program, process: (mut child, group, _way_out), socket, is_ready } = begun;
     let failure = FailureReport { program: &program, incarnation: &incarnation };
     incarnation.set_program_group(group.id().as_raw());
-    let source = output::Source { ward: &incarnation.ward, incarnation: incarnation.number, copy: 0 };
+    let source =
+        output::Source { ward: &incarnation.ward, incarnation: incarnation.number, copy: incarnation.copy() };
     let mut output = output::read_both(&mut child, source, &tail);
     if !program.notify && program.probe.is_none() {
         incarnation.report_ready();

@@ -1,11 +1,11 @@
-//! Keeps the releases of programs that serve up to date: what is in their files, and which copies get calls.
+//! Keeps the releases of programs with copies up to date: what is in their files, and which copies get calls.
 
 use std::sync::Arc;
 
 use wardkeep_proto::v1;
 
 use crate::{
-    process::{Program, Release, Releases, Started},
+    process::{LastReady, Program, Release, Releases, Started},
     ward::{HostedWard, Ward, WardTable},
 };
 
@@ -14,10 +14,17 @@ impl HostedWard {
     pub(crate) fn started(&self) -> Vec<Started> {
         self.pool().map(|pool| pool.copies.started()).unwrap_or_default()
     }
+
+    /// Lets its next start use what is in the files, unless a deploy has kept a release.
+    pub(super) fn forget_last_ready(&mut self) {
+        if let Some(releases) = self.more.as_mut().and_then(|more| more.releases.as_mut()) {
+            releases.own.last_ready = LastReady::default();
+        }
+    }
 }
 
 impl WardTable {
-    /// The releases that the node remembers of a program that serves.
+    /// The releases that the node remembers of a program with copies.
     pub(crate) fn releases(&mut self, slot: u32) -> Option<&mut Releases> {
         let index = self.index(slot)?;
         let HostedWard { ward, more, .. } = &mut self.wards[index];
@@ -36,24 +43,39 @@ impl WardTable {
     /// Lets the next start of a ward use what is in its files, unless that is a rejected release.
     pub(crate) fn adopt_release(&mut self, slot: u32, force: bool) {
         let Some((program, copies)) = self.program_and_copies(slot) else { return };
+        let targets = self.link_targets_of_service(slot);
         let Some(releases) = self.releases(slot) else { return };
-        releases.adopt(&program, &copies, force);
+        releases.adopt(&program, &targets, &copies, force);
+        self.follow_service(slot);
         self.review_releases(slot);
+    }
+
+    /// The releases of a ward that has had a deploy, its copies, and what a restart would find with this description.
+    fn releases_and_files(&mut self, ward: &Ward) -> Option<(&Releases, Vec<Started>, Arc<Release>)> {
+        let slot = self.slot(ward.name())?;
+        let (program, copies) = self.program_and_copies(slot)?;
+        let targets = self.link_targets_of_service(slot);
+        let releases = self.releases(slot).filter(|it| it.has_history() && program.engine.is_none())?;
+        releases.look(&program);
+        let files = releases.read(&ward.program()?.resolved().ok()?, &targets);
+        Some((releases, copies, files))
+    }
+
+    /// What this description would change in the command, the folder and the variables of a ward's last good release.
+    pub(crate) fn release_changes(&mut self, ward: &Ward) -> Vec<v1::ConfigChange> {
+        let Some((releases, copies, files)) = self.releases_and_files(ward) else { return Vec::new() };
+        releases.changes_to(ward.name(), &files, &copies)
     }
 
     /// Whether a restart with this description would start a rejected release. `is_new_release`: its command, folder or
     /// variables have changed.
     pub(crate) fn would_start_rejected(&mut self, ward: &Ward, is_new_release: bool) -> bool {
-        let mut find = || {
-            let slot = self.slot(ward.name())?;
-            let (program, copies) = self.program_and_copies(slot)?;
-            let releases = self.releases(slot).filter(|it| it.has_history() && program.engine.is_none())?;
-            if !is_new_release {
-                return Some(releases.would_start_rejected(&program, &copies));
-            }
-            Some(releases.is_rejected(&Release::of(&ward.program()?.resolved().ok()?), &copies))
-        };
-        find() == Some(true)
+        let Some((releases, copies, files)) = self.releases_and_files(ward) else { return false };
+        if !is_new_release {
+            return releases.would_start_rejected(&copies);
+        }
+        let has_new_variables = releases.variables_to_apply(&files, &copies).is_some_and(|it| !it.is_empty());
+        releases.is_rejected(&files, &copies) && !has_new_variables
     }
 
     /// Takes what the supervisor says about the releases of a service.
@@ -80,7 +102,7 @@ impl WardTable {
         releases.keep_running(&copies);
         releases.look(&program);
         let standings = releases.standings();
-        let now = Some(Box::new((releases.kept_message(), releases.message(&copies))));
+        let now = Some(Box::new((releases.kept_message(&copies), releases.message(&copies))));
         let Some(hosted) = self.at_mut(slot) else { return };
         if let Some(pool) = hosted.pool() {
             pool.copies.set_standings(standings);

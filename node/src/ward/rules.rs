@@ -35,6 +35,8 @@ pub(crate) struct Rules {
     pub(crate) hosts: Vec<String>,
     pub(crate) sticky: bool,
     pub(crate) deploy: DeployRules,
+    /// The service whose release the ward is a part of.
+    pub(crate) release_with: Option<String>,
 }
 
 /// What a ward says about its deploys.
@@ -79,6 +81,7 @@ impl Rules {
                 hosts: Vec::new(),
                 sticky: false,
                 deploy: DeployRules::default(),
+                release_with: None,
             })
         });
         DEFAULT.clone()

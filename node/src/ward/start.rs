@@ -8,6 +8,7 @@ use wardkeep_proto::{Error, v1};
 use wardkeep_server::panics::Contained;
 use wardkeep_steward::Phase;
 
+use crate::process::Release;
 use crate::serving::{self, Order};
 use crate::ward::{
     Control, Ended, Incarnation, StopSignal, Sweep, WardEvent, WardTable, Work,
@@ -32,6 +33,8 @@ impl WardTable {
         if hosted.held {
             self.keep_stopped(slot, false);
         }
+        self.follow_service(slot);
+        let in_good_release = self.program_in_good_release(slot);
         let hosted = self.get(slot)?;
         hosted.number += 1;
         (hosted.held, hosted.quarantined, hosted.failed, hosted.outdated) = (false, false, false, false);
@@ -85,8 +88,10 @@ impl WardTable {
                 }
             }
             Work::Process(program, _) => {
+                let program = in_good_release.unwrap_or(program);
                 hosted.more().pool = None;
                 let tail = hosted.more().tail.clone().unwrap_or_default();
+                self.note_links(slot, Release::link_targets_of(&program));
                 self.run(&incarnation.clone(), |stop| async move {
                     match Begun::start(&program, &incarnation) {
                         Ok(begun) => process::run(begun, incarnation, stop, tail, grace).await,

@@ -60,7 +60,10 @@ impl WardTable {
                         .first()
                         .copied()
                 });
-                let goes_on = replaced && hosted.ward.serve().is_some() && !hosted.held;
+                // An only copy that gets no calls has nothing to stay for.
+                let has_several =
+                    hosted.ward.program().and_then(|it| it.serve.as_ref()).is_some_and(|it| it.copies > 1);
+                let goes_on = replaced && (hosted.ward.serve().is_some() || has_several) && !hosted.held;
                 let order = if goes_on { Order::HandOver { grace, stuck } } else { Order::Stop(grace) };
                 if let Some(pool) = hosted.pool() {
                     pool.order(order);
@@ -119,6 +122,9 @@ impl WardTable {
         }
         if let Some(pool) = hosted.pool() {
             pool.order(Order::NoSuccessor);
+        }
+        if !quarantined {
+            hosted.forget_last_ready();
         }
         if hosted.control.is_none() {
             hosted.phase = hosted.phase_when_down();

@@ -29,6 +29,8 @@ pub(crate) struct WardTable {
     pub(crate) home: Arc<Home>,
     pub(crate) state: StateDir,
     pub(crate) kept: Kept,
+    /// For `wardkeep run`, which knows only the node of `up`.
+    pub(crate) stores_links: bool,
     /// The folder for the output of this node's programs.
     output_dir: Option<PathBuf>,
     /// Ordered by slot, which is also the start order.
@@ -79,6 +81,7 @@ impl WardTable {
             home,
             state: StateDir::default(),
             kept: Kept::default(),
+            stores_links: false,
             output_dir: None,
             wards,
             next_slot,
@@ -104,6 +107,7 @@ impl WardTable {
         let hosted = HostedWard::new(slot, ward, route);
         self.output_dir.iter().for_each(|dir| hosted.keep_output_in(dir));
         self.wards.push(hosted);
+        self.follow_service(slot);
         slot
     }
 
@@ -143,6 +147,9 @@ impl WardTable {
             tail.limit(program.output);
         }
         hosted.outdated |= outdated && hosted.control.is_some();
+        if outdated {
+            hosted.forget_last_ready();
+        }
         if let Some(pool) = hosted.pool().filter(|_| hosted.outdated) {
             pool.order(Order::Redescribed);
         }

@@ -11,6 +11,9 @@ pub const MAX_RELEASES: usize = 16;
 /// Most marks and nodes of a release. Further nodes are matched like newcomers.
 pub const MAX_NODES: usize = 64;
 
+/// Most symbolic links that a ward reports. A command has one or two.
+pub const MAX_LINKS: usize = 16;
+
 /// Whether these are the same files, started in the same way.
 pub fn is_same(one: &ReleaseMarks, other: &ReleaseMarks) -> bool {
     one.content == other.content && one.settings == other.settings

@@ -1,4 +1,4 @@
-//! `ward logs`: prints the output of a process ward on one node or on several, and follows it with `-f`.
+//! `ward logs`: prints the output of one process ward or of all, merged by time, and follows it with `-f`.
 
 use std::{
     cell::Cell,
@@ -8,7 +8,10 @@ use std::{
 };
 
 use chrono::Utc;
-use futures_util::{StreamExt as _, future::join_all, stream::FuturesUnordered};
+use futures_util::{
+    StreamExt as _,
+    stream::{self, FuturesUnordered},
+};
 use serde_json::{Value as Json, json};
 use tokio::time::sleep;
 use tonic::Request;
@@ -31,10 +34,26 @@ use wardkeep_report::{format, names};
 
 use crate::cli::{args::LogsArgs, documents, events::since};
 
-/// How often a command that follows looks for more nodes with its ward.
+/// How often a command that follows looks for more wards.
 const LOOK_INTERVAL: Duration = Duration::from_secs(2);
 
+/// So many wards are read at a time. A supervisor serves 64 readers in all.
+const READ_AT_ONCE: usize = 16;
+
 type Operator = OperatorClient<CheckedChannel>;
+
+/// A ward on a node.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct Source {
+    node: String,
+    ward: String,
+}
+
+impl Source {
+    fn of(ward: &Ward) -> Self {
+        Self { node: ward.node.clone(), ward: names::short_name(ward).to_owned() }
+    }
+}
 
 /// Runs `ward logs`.
 ///
@@ -42,32 +61,43 @@ type Operator = OperatorClient<CheckedChannel>;
 /// Fails if the supervisor or the only node does not answer, or if there is no such process ward.
 pub(crate) async fn run(session: &Session, args: &LogsArgs) -> Result<Exit, Failure> {
     let (operator, fleet) = session.fleet().await?;
-    let wards = chosen(&fleet, args, &args.ward)?;
+    let wards = chosen(&fleet, args, args.ward.as_deref())?;
+    let sources = Vec::from_iter(wards.iter().map(|ward| Source::of(ward)));
     let wanted = WatchOutputRequest {
-        ward: wards.first().map(|ward| names::short_name(ward).to_owned()).unwrap_or_default(),
-        follow: args.follow,
+        ward: args.ward.as_ref().and(sources.first()).map(|it| it.ward.clone()).unwrap_or_default(),
         newest: args.limit.unwrap_or(0),
         since: since(args.since.as_ref(), format::now(&fleet)),
         ..Default::default()
     };
-    let printer = Printer { out: &session.out, wanted, is_shared: (wards.len() > 1).into() };
-    let nodes = wards.iter().map(|ward| ward.node.clone()).collect();
-    if args.follow {
-        follow_all(session, operator, args, &printer, nodes).await
-    } else {
-        print(session, operator, &printer, nodes).await
+    let printer = Printer {
+        out: &session.out,
+        wanted,
+        has_several_nodes: sources.iter().any(|it| it.node != sources[0].node).into(),
+        width: sources.iter().map(|it| it.ward.len()).max().unwrap_or_default(),
+    };
+
+    if !args.follow {
+        return print(session, &operator, &printer, &sources).await;
     }
+    // Streams that are followed arrive in any order, so what is there already is merged first.
+    let mut next = BTreeMap::from_iter(sources.iter().map(|it| (it.clone(), printer.request(it))));
+    if sources.len() > 1 {
+        let past = read(session, &operator, &printer, &sources).await?;
+        printer.show(past.dropped, past.lines.iter().map(|(source, line)| (*source, line)))?;
+        next = past.next;
+    }
+    follow_all(session, operator, args, &printer, next).await
 }
 
-/// The process wards with this name, on the nodes that were asked for. There is at least one.
-fn chosen<'a>(fleet: &'a Fleet, args: &LogsArgs, name: &str) -> Result<Vec<&'a Ward>, Failure> {
+/// The process wards with this name or with any, on the nodes that were asked for. There is at least one.
+fn chosen<'a>(fleet: &'a Fleet, args: &LogsArgs, name: Option<&str>) -> Result<Vec<&'a Ward>, Failure> {
     let nodes = args.of.names(fleet)?;
     let among =
         fleet.wards.iter().filter(|ward| nodes.as_ref().is_none_or(|nodes| nodes.contains(&*ward.node)));
-    let wards = if name.contains('/') {
-        vec![resolve::ward(fleet, name)?]
-    } else {
-        resolve::namesakes(&Vec::from_iter(among), name)?
+    let wards = match name {
+        Some(name) if name.contains('/') => vec![resolve::ward(fleet, name)?],
+        Some(name) => resolve::namesakes(&Vec::from_iter(among), name)?,
+        None => among.collect(),
     };
     let (mut programs, others): (Vec<_>, Vec<_>) = wards
         .into_iter()
@@ -77,13 +107,17 @@ fn chosen<'a>(fleet: &'a Fleet, args: &LogsArgs, name: &str) -> Result<Vec<&'a W
     if !programs.iter().all(has_left) {
         programs.retain(|ward| !has_left(ward));
     }
-    match others.first().filter(|_| programs.is_empty()) {
+    if !programs.is_empty() {
+        return Ok(programs);
+    }
+
+    match name.and(others.first()) {
         Some(ward) => Err(Failure::usage(format!(
             "{} is not a process ward, so it has no output of its own; see the log of node {}",
             names::path(ward),
             ward.node
         ))),
-        None => Ok(programs),
+        None => Err(Failure::new(Exit::NotFound, "there is no process ward; see the logs of the nodes")),
     }
 }
 
@@ -91,84 +125,134 @@ fn node_of<'a>(fleet: &'a Fleet, ward: &Ward) -> Option<&'a Node> {
     fleet.nodes.iter().find(|node| names::name_of(node) == ward.node)
 }
 
-/// Prints the lines of all nodes in the order of their times.
+/// The lines that wards have written so far.
+struct Past<'a> {
+    /// In the order of their times.
+    lines: Vec<(&'a Source, OutputLine)>,
+    /// Lines may have been discarded before they could be read.
+    dropped: u64,
+    exit: Exit,
+    /// The requests for what follows, of the wards that have answered.
+    next: BTreeMap<Source, WatchOutputRequest>,
+}
+
+async fn read<'a>(
+    session: &Session,
+    operator: &Operator,
+    printer: &Printer<'_>,
+    sources: &'a [Source],
+) -> Result<Past<'a>, Failure> {
+    let read = async |source: &'a Source| {
+        let mut operator = operator.clone();
+        (source, session.all(operator.watch_output(session.request(printer.request(source)))).await)
+    };
+    let mut answers = stream::iter(sources).map(read).buffered(READ_AT_ONCE);
+    let mut past = Past { lines: Vec::new(), dropped: 0, exit: Exit::Ok, next: BTreeMap::new() };
+    while let Some((source, pages)) = answers.next().await {
+        let pages = match pages {
+            Ok(pages) => pages,
+            Err(failure) => {
+                past.exit = printer.left_out(source, failure)?;
+                continue;
+            }
+        };
+        let request = past.next.entry(source.clone()).or_insert_with(|| printer.request(source));
+        for page in pages {
+            go_on_after(request, &page);
+            past.dropped += page.dropped;
+            past.lines
+                .extend(page.lines.into_iter().filter(|it| printer.is_wanted(it)).map(|it| (source, it)));
+        }
+    }
+
+    if sources.len() > 1 {
+        past.lines.sort_by_key(|(_, line)| date(line.at));
+    }
+    Ok(past)
+}
+
+fn go_on_after(request: &mut WatchOutputRequest, page: &WardOutput) {
+    if let Some(line) = page.lines.last() {
+        request.after_sequence = line.sequence;
+        request.newest = 0;
+        request.since = None;
+    }
+    request.boot_id.clone_from(&page.boot_id);
+}
+
 async fn print(
     session: &Session,
-    operator: Operator,
+    operator: &Operator,
     printer: &Printer<'_>,
-    nodes: Vec<String>,
+    sources: &[Source],
 ) -> Result<Exit, Failure> {
-    let read = async |node: &String| {
-        let mut operator = operator.clone();
-        session.all(operator.watch_output(session.request(printer.request(node)))).await
-    };
-    let (mut lines, mut dropped, mut exit) = (Vec::new(), 0, Exit::Ok);
-    for (node, pages) in nodes.iter().zip(join_all(nodes.iter().map(read)).await) {
-        let pages = pages
-            .or_else(|failure| printer.left_out(node, failure).map(|it| exit = it).map(|()| Vec::new()))?;
-        // Lines may have been discarded before they could be read.
-        dropped += pages.iter().map(|page| page.dropped).sum::<u64>();
-        lines.extend(pages.into_iter().flat_map(|page| page.lines).map(|line| (node.as_str(), line)));
-    }
-    lines.retain(|(_, line)| printer.is_wanted(line));
-    if nodes.len() > 1 {
-        lines.sort_by_key(|(_, line)| date(line.at));
-    }
+    let Past { lines, dropped, exit, .. } = read(session, operator, printer, sources).await?;
     if printer.out.format != Format::Json {
-        return printer.show(dropped, lines.iter().map(|(node, line)| (*node, line))).map(|()| exit);
+        return printer.show(dropped, lines.iter().map(|(source, line)| (*source, line))).map(|()| exit);
     }
-    let ward = match &nodes[..] {
-        [node] => format!("{node}/{}", printer.wanted.ward),
-        _ => printer.wanted.ward.clone(),
-    };
-    let lines = Vec::from_iter(lines.iter().map(|(node, line)| document(node, line)));
+
+    let ward = format::some(&printer.wanted.ward).map(|name| match sources {
+        [only] => format!("{}/{name}", only.node),
+        _ => name.to_owned(),
+    });
+    let lines = Vec::from_iter(lines.iter().map(|(source, line)| document(source, line)));
     let document =
         json!({ "schema": "wardkeep.output/v1", "ward": ward, "dropped": dropped, "lines": lines });
     printer.out.json(&document).map(|()| exit)
 }
 
-/// Prints new lines until Ctrl-C, also those of nodes that get the ward later.
+/// Prints new lines until Ctrl-C, also those of wards that appear later.
 async fn follow_all(
     session: &Session,
     operator: Operator,
     args: &LogsArgs,
     printer: &Printer<'_>,
-    nodes: Vec<String>,
+    requests: BTreeMap<Source, WatchOutputRequest>,
 ) -> Result<Exit, Failure> {
-    let start = |operator: &Operator, request: WatchOutputRequest| {
-        let (node, operator) = (request.node.clone(), operator.clone());
-        async move { (node, follow(session, operator, printer, request).await) }
+    let start = |operator: &Operator, source: Source, request: WatchOutputRequest| {
+        let operator = operator.clone();
+        async move {
+            let ended = follow(session, operator, printer, &source, request).await;
+            (source, ended)
+        }
     };
+    let mut followed = BTreeSet::from_iter(requests.keys().cloned());
     let mut readers: FuturesUnordered<_> =
-        nodes.iter().map(|node| start(&operator, printer.request(node))).collect();
-    let (mut followed, mut lost) = (BTreeSet::from_iter(nodes), BTreeMap::new());
+        requests.into_iter().map(|(source, request)| start(&operator, source, request)).collect();
+    let mut lost = BTreeMap::new();
     let look = || {
         Box::pin(async {
-            if args.ward.contains('/') {
+            if args.ward.as_ref().is_some_and(|name| name.contains('/')) {
                 pending::<()>().await;
             }
             sleep(LOOK_INTERVAL).await;
             session.fleet().await
         })
     };
+
+    let name = format::some(&printer.wanted.ward);
     let mut looking = look();
     loop {
         tokio::select! {
-            Some((node, ended)) = readers.next() => {
-                followed.remove(&node);
-                lost.insert(node.clone(), timestamp(Utc::now()));
-                printer.left_out(&node, ended?)?;
+            Some((source, ended)) = readers.next() => {
+                followed.remove(&source);
+                printer.left_out(&source, ended?)?;
+                lost.insert(source, timestamp(Utc::now()));
             }
             // The readers report it if the supervisor is away.
             looked = &mut looking => {
                 looking = look();
                 let Ok((operator, fleet)) = looked else { continue };
-                for ward in chosen(&fleet, args, &printer.wanted.ward).unwrap_or_default() {
-                    let is_same = names::short_name(ward) == printer.wanted.ward;
-                    if is_same && node_of(&fleet, ward).is_some_and(|node| node.attending) && followed.insert(ward.node.clone()) {
-                        let request = printer.request(&ward.node);
-                        readers.push(start(&operator, WatchOutputRequest { since: lost.remove(&ward.node).or(request.since), ..request }));
-                        printer.is_shared.set(true);
+                for ward in chosen(&fleet, args, name).unwrap_or_default() {
+                    let source = Source::of(ward);
+                    let is_wanted = name.is_none_or(|name| source.ward == name);
+                    if is_wanted && node_of(&fleet, ward).is_some_and(|node| node.attending) && followed.insert(source.clone()) {
+                        let request = printer.request(&source);
+                        let request = WatchOutputRequest { since: lost.remove(&source).or(request.since), ..request };
+                        if followed.iter().chain(lost.keys()).any(|it| it.node != source.node) {
+                            printer.has_several_nodes.set(true);
+                        }
+                        readers.push(start(&operator, source, request));
                     }
                 }
             }
@@ -176,7 +260,7 @@ async fn follow_all(
     }
 }
 
-/// Follows one node, also over restarts of the supervisor. Returns why that has ended.
+/// Follows one ward, also over restarts of the supervisor. Returns why that has ended.
 ///
 /// # Errors
 /// Fails if the lines cannot be printed.
@@ -184,21 +268,18 @@ async fn follow(
     session: &Session,
     mut operator: Operator,
     printer: &Printer<'_>,
+    source: &Source,
     mut request: WatchOutputRequest,
 ) -> Result<Failure, Failure> {
+    request.follow = true;
     loop {
         // The request has no deadline, because it would end the stream.
-        let (opened, mut can_print) = (operator.watch_output(Request::new(request.clone())).await, true);
+        let opened = operator.watch_output(Request::new(request.clone())).await;
+        let mut can_print = true;
         let followed = session.follow(opened, |page: WardOutput| {
-            // After reconnecting, the stream continues after this line.
-            if let Some(line) = page.lines.last() {
-                (request.after_sequence, request.newest, request.since) = (line.sequence, 0, None);
-            }
-            request.boot_id.clone_from(&page.boot_id);
+            go_on_after(&mut request, &page);
             let lines = page.lines.iter().filter(|line| printer.is_wanted(line));
-            printer
-                .show(page.dropped, lines.map(|line| (&*request.node, line)))
-                .inspect_err(|_| can_print = false)
+            printer.show(page.dropped, lines.map(|line| (source, line))).inspect_err(|_| can_print = false)
         });
         match followed.await {
             Ok(lost) => (operator, _) = session.reconnect(&lost).await,
@@ -208,23 +289,25 @@ async fn follow(
     }
 }
 
-fn document(node: &str, line: &OutputLine) -> Json {
+fn document(source: &Source, line: &OutputLine) -> Json {
     let mut document = documents::output_line(line);
-    document["node"] = node.into();
+    document["node"] = source.node.as_str().into();
+    document["ward"] = source.ward.as_str().into();
     document
 }
 
 struct Printer<'a> {
     out: &'a Out,
-    /// Without a node.
+    /// Without a node. Its ward is empty if all are wanted.
     wanted: WatchOutputRequest,
-    /// Lines come from several nodes.
-    is_shared: Cell<bool>,
+    has_several_nodes: Cell<bool>,
+    /// That of the longest name of a ward.
+    width: usize,
 }
 
 impl Printer<'_> {
-    fn request(&self, node: &str) -> WatchOutputRequest {
-        WatchOutputRequest { node: node.to_owned(), ..self.wanted.clone() }
+    fn request(&self, source: &Source) -> WatchOutputRequest {
+        WatchOutputRequest { node: source.node.clone(), ward: source.ward.clone(), ..self.wanted.clone() }
     }
 
     /// Nodes of earlier releases also send older lines.
@@ -232,34 +315,43 @@ impl Printer<'_> {
         date(line.at) >= date(self.wanted.since)
     }
 
-    /// One of several nodes may fail. Returns the exit code for that.
-    fn left_out(&self, node: &str, failure: Failure) -> Result<Exit, Failure> {
-        if !self.is_shared.get() {
+    /// What tells a source from the others. Empty if there are none.
+    fn label(&self, Source { node, ward }: &Source) -> String {
+        match (self.has_several_nodes.get(), self.wanted.ward.is_empty()) {
+            (true, true) => format!("{node}/{ward:0$} ", self.width),
+            (false, true) => format!("{ward:0$} ", self.width),
+            (true, false) => format!("{node} "),
+            (false, false) => String::new(),
+        }
+    }
+
+    /// One of several sources may fail. Returns the exit code for that.
+    fn left_out(&self, source: &Source, failure: Failure) -> Result<Exit, Failure> {
+        let label = self.label(source);
+        if label.is_empty() {
             return Err(failure);
         }
-        self.out.note(&format!("(no output from {node}: {})", failure.message));
+        self.out.note(&format!("(no output from {}: {})", label.trim_end(), failure.message));
         Ok(failure.exit)
     }
 
     fn show<'a>(
         &self,
         dropped: u64,
-        lines: impl Iterator<Item = (&'a str, &'a OutputLine)>,
+        lines: impl Iterator<Item = (&'a Source, &'a OutputLine)>,
     ) -> Result<(), Failure> {
-        let (out, mut text) = (self.out, String::new());
+        let out = self.out;
         if dropped > 0 {
             out.note(&format!("({dropped} older lines have been discarded)"));
         }
-        for (node, line) in lines {
+        let mut text = String::new();
+        for (source, line) in lines {
             match out.format {
                 Format::Json | Format::Jsonl => {
-                    out.json_entry("wardkeep.output_line/v1", document(node, line))?
+                    out.json_entry("wardkeep.output_line/v1", document(source, line))?
                 }
                 Format::Name => text.extend([&harmless(line, out), "\n"]),
-                Format::Table | Format::Wide => {
-                    text.extend(self.is_shared.get().then_some([node, " "]).into_iter().flatten());
-                    text.push_str(&line_text(line, out));
-                }
+                Format::Table | Format::Wide => text.extend([self.label(source), line_text(line, out)]),
             }
         }
         out.text(&text)

@@ -14,6 +14,7 @@ pub(crate) mod change;
 pub(crate) mod config;
 pub(crate) mod deploy;
 pub(crate) mod documents;
+mod down;
 pub(crate) mod each;
 pub(crate) mod error;
 pub(crate) mod events;
@@ -28,6 +29,7 @@ pub(crate) mod logs;
 pub(crate) mod method;
 pub(crate) mod named;
 pub(crate) mod node;
+mod one_off;
 pub(crate) mod overview;
 pub(crate) mod protobuf;
 mod requests;
@@ -127,6 +129,8 @@ async fn dispatch(cli: Cli) -> Result<Exit, Failure> {
         }
         Command::Status { all } => status::run(&session, *all).await,
         Command::Init => init::run(&session.out),
+        Command::Down => down::run(&session).await,
+        Command::Run(args) => one_off::run(args),
         Command::Graph => graph::run(&session).await,
         Command::Node(command) => node::run(&session, command).await,
         Command::Ward(command) => ward::run(&session, command).await,

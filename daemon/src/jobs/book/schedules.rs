@@ -11,7 +11,10 @@ use wardkeep_proto::{
 };
 use wardkeep_report::words::code_name;
 
-use super::{JobBook, has_ended};
+use super::{
+    JobBook, has_ended,
+    ward_runs::{self, Host},
+};
 use crate::{error::StoreError, jobs::reason};
 
 /// If the clock goes back by more, it was wrong, and a schedule begins anew. Otherwise no time is due twice. cron(8) has the same limit.
@@ -31,6 +34,8 @@ pub(crate) struct Plan {
     pub(crate) call: Option<Call>,
     /// Why there is no call, unless it is only that no node is ready.
     pub(crate) problem: String,
+    /// For a schedule that starts a ward.
+    pub(crate) hosts: Vec<Host>,
 }
 
 #[derive(Clone, Debug)]
@@ -50,7 +55,43 @@ fn run_of(job: &v1::Job) -> v1::ScheduledRun {
         scheduled_at: job.scheduled_at,
         state: job.state,
         error: error.unwrap_or_default(),
+        ..Default::default()
     }
+}
+
+fn plan_next(state: &mut ScheduleState, timetable: &Timetable, now: DateTime<Utc>) {
+    state.next_at = timetable.after(now).map(timestamp);
+    state.planned_at = Some(timestamp(now));
+}
+
+/// The time of the run that is due, and how many before it were missed. After a downtime, only the latest is made up for.
+fn due(state: &ScheduleState, timetable: &Timetable, now: DateTime<Utc>) -> Option<(DateTime<Utc>, u64)> {
+    let first = date(state.next_at).filter(|at| *at <= now)?;
+    let due = timetable.until(now).map_or(first, |latest| latest.max(first));
+    let missed = std::iter::successors(Some(first), |at| timetable.after(*at)).take_while(|at| *at < due);
+    Some((due, missed.take(MOST_COUNTED).count() as u64))
+}
+
+fn skip(state: &mut ScheduleState, runs: u64) {
+    state.skipped += runs;
+    state.held_up += runs;
+}
+
+fn follow_ward(plan: &Plan, state: &mut ScheduleState, now: DateTime<Utc>) {
+    let Plan { schedule, timetable, hosts, .. } = plan;
+    ward_runs::update(state, hosts);
+    if let Some((due, missed)) = due(state, timetable, now) {
+        if ward_runs::may_overlap(state, hosts, schedule.repeatable) {
+            plan_next(state, timetable, now);
+            skip(state, missed + 1);
+        } else if let Some(run) = ward_runs::next(state, hosts) {
+            plan_next(state, timetable, now);
+            state.latest = Some(v1::ScheduledRun { scheduled_at: Some(timestamp(due)), ..run });
+            state.skipped += missed;
+            state.held_up = 0;
+        }
+    }
+    state.problem = ward_runs::problem(&schedule.ward, state, hosts);
 }
 
 impl JobBook {
@@ -74,6 +115,15 @@ impl JobBook {
         Ok(states.iter().filter_map(|state| date(state.next_at)).filter(|at| *at > now).min())
     }
 
+    /// The runs of wards that are stored and have yet to be started, with their schedules.
+    pub(crate) fn waiting_ward_runs(&mut self) -> Result<Vec<(v1::Schedule, v1::ScheduledRun)>, StoreError> {
+        let states = self.summary()?.settings.iter().flat_map(|queue| &queue.schedules);
+        let runs = states.filter_map(|state| state.schedule.clone().zip(state.latest.clone()));
+        Ok(runs
+            .filter(|(schedule, run)| !schedule.ward.is_empty() && run.state() == JobState::Waiting)
+            .collect())
+    }
+
     fn set_schedules(
         &mut self,
         queue: &str,
@@ -94,30 +144,31 @@ impl JobBook {
         mut state: ScheduleState,
         now: DateTime<Utc>,
     ) -> Result<ScheduleState, StoreError> {
-        let Plan { schedule, timetable, call, problem } = plan;
-        let plan_next = |state: &mut ScheduleState| {
-            (state.next_at, state.planned_at) = (timetable.after(now).map(timestamp), Some(timestamp(now)));
-        };
+        let Plan { schedule, timetable, call, problem, .. } = plan;
         // Those who may see queues may not see requests.
         let before = state.schedule.replace(v1::Schedule { request: String::new(), ..schedule.clone() });
+        if before.as_ref().is_some_and(|it| it.ward != schedule.ward) {
+            state = ScheduleState { latest: None, failure: None, held_up: 0, ..state };
+        }
         let has_same_times =
             before.is_some_and(|it| (&it.cron, &it.time_zone) == (&schedule.cron, &schedule.time_zone));
         if !has_same_times || date(state.planned_at) > Some(now + CLOCK_CORRECTION) {
-            plan_next(&mut state);
+            plan_next(&mut state, timetable, now);
         }
+        if !schedule.ward.is_empty() {
+            follow_ward(plan, &mut state, now);
+            return Ok(state);
+        }
+
         state.problem.clone_from(problem);
-        let (Some(first), Some(call)) = (date(state.next_at).filter(|at| *at <= now), call) else {
+        let (Some((due, missed)), Some(call)) = (due(&state, timetable, now), call) else {
             return Ok(state);
         };
-        // After a downtime, only the latest run is made up for.
-        let due = timetable.until(now).map_or(first, |latest| latest.max(first));
-        let missed = std::iter::successors(Some(first), |at| timetable.after(*at)).take_while(|at| *at < due);
-        let missed = missed.take(MOST_COUNTED).count() as u64;
-        plan_next(&mut state);
+        plan_next(&mut state, timetable, now);
         let last = self.store.jobs(&Vec::from_iter(state.latest.iter().map(|run| &*run.job_id)))?.pop();
         if let Some(mut last) = last.filter(|job| !has_ended(job)) {
             if last.failures == 0 || matches!(last.state(), JobState::Running | JobState::Held) {
-                (state.skipped, state.held_up) = (state.skipped + missed + 1, state.held_up + missed + 1);
+                skip(&mut state, missed + 1);
                 return Ok(state);
             }
             reason::set_text(&mut last, REPLACED);
@@ -188,7 +239,7 @@ mod tests {
             let schedule = v1::Schedule { name, method, queue, cron, time_zone, ..Default::default() };
             let (timetable, call) =
                 (Timetable::of(&schedule).unwrap(), Some(Call { request: Vec::new(), repeatable: true }));
-            let plan = Plan { schedule, timetable, call, problem: String::new() };
+            let plan = Plan { schedule, timetable, call, problem: String::new(), hosts: Vec::new() };
             let mut world = Self { book: JobBook::open(SqlJobs::in_memory(), now).unwrap(), plan };
             assert!(world.begun(now).is_empty());
             world

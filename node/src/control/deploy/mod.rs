@@ -1,8 +1,9 @@
 //! The node's part of deploys. The supervisor says in which stage each has to be, and the node reports how far it is.
 //!
 //! [`ward`] carries out the stages of a program, and [`node`] those of a node that is on trial. [`tap`] connects a
-//! ward's calls to either kind of candidate. [`release_command`] comes before a candidate.
+//! ward's calls to either kind of candidate. [`release_command`] comes before a candidate. A [`follower`] has none.
 
+mod follower;
 mod node;
 mod release_command;
 mod tap;
@@ -65,6 +66,8 @@ pub(crate) struct Part {
     ordered_at: Duration,
     /// For a node on trial: the sum of its wards' incarnations when they were all ready.
     incarnations: Option<u64>,
+    /// For a follower: its latest incarnation when it got the new release.
+    rolled_in: Option<u64>,
 }
 
 impl Part {
@@ -187,6 +190,8 @@ impl ControlLoop {
             if !part.is_stopped() {
                 if part.role() == Role::Candidate {
                     self.look_at_node(part);
+                } else if let Some(why) = self.failure_of_follower(part) {
+                    part.report.failure = why;
                 } else if let Err(why) = self.look_at_ward(part) {
                     part.report.obstacle = why;
                 }

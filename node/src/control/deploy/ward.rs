@@ -1,4 +1,4 @@
-//! The stages of a program that serves. From its first deploy on, each start uses its last good release.
+//! The stages of a program. From its first deploy on, each start uses its last good release.
 
 use std::sync::Arc;
 
@@ -9,11 +9,11 @@ use wardkeep_server::{
     deploys::releases::is_same,
 };
 
-use super::{NOT_PREPARED, Part, Role};
+use super::{NOT_PREPARED, Part, Role, follower};
 use crate::{
     config::NodeConfig,
     control::{ControlLoop, check_ward},
-    process::{Listen, OwnReleases, Program, Protocol, Release, containers::DeployPlan, kept},
+    process::{LinkTargets, Listen, OwnReleases, Program, Protocol, Release, containers::DeployPlan, kept},
     serving::{Order, Progress, Run},
     trial::Mode,
     ward::{HostedWard, Ward},
@@ -45,7 +45,7 @@ impl ControlLoop {
         match part.order.stage() {
             Stage::Prepare => {
                 let version = self.version(&name)?;
-                check(&version.ward)?;
+                check(&version.ward, &part.order)?;
                 self.check_release_command(&part.order)?;
                 if self.applying.is_some() || self.hosted(&name)?.outdated {
                     return Err(
@@ -90,16 +90,26 @@ impl ControlLoop {
                 part.set_mode(Mode::Rolling);
                 let new = part.new.clone().ok_or(NOT_PREPARED)?;
                 part.old = Some(self.version(&name)?);
+                if part.order.follows && !part.order.undo {
+                    part.rolled_in = Some(self.hosted(&name)?.number);
+                    part.tried_at = Some(Instant::now());
+                }
                 self.switch(part, new)?;
             }
             Stage::Back => {
                 self.dismiss(part);
+                part.rolled_in = None;
                 // After a restart of the node, only the stored releases say that it had rolled.
                 let mut now = self.version(&name).ok().filter(|it| it.releases.deploy == part.order.deploy);
                 now.iter_mut().for_each(|it| {
                     let good = it.releases.previous.take().map(kept).unwrap_or_default();
-                    it.releases =
-                        OwnReleases { is_stored: good.get().is_some(), good, ..OwnReleases::default() };
+                    let withdrawn = it.releases.good.get().cloned();
+                    it.releases = OwnReleases {
+                        is_stored: good.get().is_some(),
+                        good,
+                        withdrawn,
+                        ..OwnReleases::default()
+                    };
                 });
                 let old = part.old.take().or(now);
                 part.report.reached = old.is_none();
@@ -138,13 +148,14 @@ impl ControlLoop {
                     "a deploy cannot change `group` or `after`; use `wardkeep config apply`".to_owned()
                 );
             }
-            check(ward)?;
+            follower::check_same_role(&new.ward, ward)?;
+            check(ward, &part.order)?;
             (new.ward, new.entry) = (ward.clone(), entry);
         }
         let hosted = self.hosted(name)?;
         let (slot, copies) = (hosted.slot, hosted.started());
-        let old = new.releases.good.get().or(copies.first().map(|it| &it.release));
-        let old = old.cloned().ok_or("no copy of its ward is ready")?;
+        let old = new.releases.good.get().or(copies.first().map(|it| &it.release)).cloned();
+        let old = old.or(new.releases.last_ready.load_full()).ok_or("no copy of its ward is ready")?;
         let release = match (new.ward.program(), plan) {
             (_, Some(plan)) => {
                 part.report.image = plan.name;
@@ -152,7 +163,8 @@ impl ControlLoop {
                 Arc::new(Release::of_image(&plan.image))
             }
             (Some(program), None) if !part.order.undo => {
-                Arc::new(Release::of(&program.resolved().map_err(|error| error.to_string())?))
+                let program = program.resolved().map_err(|error| error.to_string())?;
+                self.setup.host.releases(slot).ok_or(NOT_PREPARED)?.read(&program, &LinkTargets::new())
             }
             (program, None) => to_undo(&new.releases, &old, program)?,
         };
@@ -169,9 +181,15 @@ impl ControlLoop {
             part.report.new_release = releases.named(&new_marks);
         }
         part.report.in_place = release.has_place_of(&old) || !old.is_intact();
-        let is_mixed = !part.order.undo && copies.iter().any(|it| !it.release.has_place_of(&old));
-        new.releases =
-            OwnReleases { good: kept(release), is_stored: true, overwritten_at: None, ..new.releases };
+        let has_trial = !part.order.undo && !part.order.follows;
+        let is_mixed = has_trial && copies.iter().any(|it| !it.release.has_place_of(&old));
+        new.releases = OwnReleases {
+            good: kept(release),
+            is_stored: true,
+            overwritten_at: None,
+            withdrawn: None,
+            ..new.releases
+        };
         // If the same release is deployed again, an undo still leads to the one before it.
         if !is_same(&old_marks, &new_marks) {
             new.releases.previous = Some(old);
@@ -198,7 +216,7 @@ impl ControlLoop {
             return Ok(());
         };
         let (service, slot) = (engine.service().borrow().clone(), hosted.slot);
-        service.check_deploy(order.undo, order.share_volumes)?;
+        service.check_deploy(order)?;
         if let Some(releases) = self.setup.host.releases(slot)
             && releases.own.good.get().and_then(|good| good.image()).is_some_and(|image| !service.runs(image))
         {
@@ -237,8 +255,9 @@ impl ControlLoop {
             return Ok(());
         }
         let (hosted, (progress, seen)) = (self.hosted(&part.order.ward)?, watch::channel(Progress::Begun));
+        let may_finish = part.order.follows && hosted.ward.runs_once();
         match hosted.pool().zip(hosted.run(&version.ward, version.releases.good.clone())) {
-            Some((pool, run)) if hosted.control.is_some() => pool.order(order(run, progress)),
+            Some((pool, run)) if hosted.control.is_some() && !may_finish => pool.order(order(run, progress)),
             _ => _ = progress.send_replace(Progress::Down),
         }
         part.progress = Some(seen);
@@ -312,7 +331,7 @@ impl ControlLoop {
                 self.replace_others(part)?;
             }
             // Its next start has the release.
-            Progress::Down if is_earlier => part.report.reached = true,
+            Progress::Down if is_earlier || part.order.follows => part.report.reached = true,
             Progress::Down => return Err("its ward was stopped or restarted".to_owned()),
         }
         Ok(())
@@ -331,6 +350,14 @@ impl ControlLoop {
         if outcome == DeployOutcome::Passed {
             releases.end_adoption();
         }
+        let withdrawn = match (outcome == DeployOutcome::Passed, part.order.undo) {
+            (true, true) => part.old.as_ref(),
+            (false, false) => part.new.as_ref(),
+            (true, false) | (false, true) => None,
+        };
+        if let Some(version) = withdrawn {
+            releases.own.withdrawn = version.releases.good.get().cloned();
+        }
         // A worse release in the same place has overwritten some file, whichever that is.
         let tried =
             part.new.as_ref().filter(|_| part.tried_at.is_some()).and_then(|new| new.releases.good.get());
@@ -348,9 +375,12 @@ fn entry_of(file: &NodeConfig, ward: &str) -> Option<Entry> {
     file.entries.iter().find(|entry| entry.is("ward", ward)).cloned()
 }
 
-/// Whether two releases of a ward can run side by side.
-fn check(ward: &Ward) -> Result<(), String> {
+/// Whether two releases of a ward can run side by side, as in a trial.
+fn check(ward: &Ward, order: &TrialOrder) -> Result<(), String> {
     check_ward(ward)?;
+    if order.follows {
+        return Ok(());
+    }
     if ward.program().is_some_and(|program| program.protocol == Protocol::None) {
         return Err("its containers get no calls through wardkeep, so there is nothing to compare".to_owned());
     }

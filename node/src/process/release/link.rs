@@ -1,9 +1,15 @@
 //! Where a path with symbolic links led at one moment.
 
-use std::path::{Path, PathBuf};
+use std::{
+    collections::BTreeMap,
+    path::{Path, PathBuf},
+};
 
 /// Most links in one path, as in Linux.
 const MAX_LINKS: usize = 40;
+
+/// Symbolic links, and where they led. The folders of the links, and the targets, have no links themselves.
+pub(crate) type LinkTargets = BTreeMap<PathBuf, PathBuf>;
 
 /// A path that has links. It is stored, so its tags must not change.
 #[derive(Clone, PartialEq, prost::Message)]
@@ -21,9 +27,29 @@ pub(super) struct Link {
 
 /// An absolute path, and then the same with one link after the other followed, from the left.
 fn steps(path: &Path) -> Vec<String> {
+    steps_through(path, &LinkTargets::new())
+}
+
+fn first_link(path: &Path) -> Option<&Path> {
+    path.ancestors().filter(|it| it.is_symlink()).last()
+}
+
+/// A link as a key of [`LinkTargets`].
+fn real_path(link: &Path) -> Option<PathBuf> {
+    Some(link.parent()?.canonicalize().ok()?.join(link.file_name()?))
+}
+
+/// Like [`steps`], as if these links had not moved.
+fn steps_through(path: &Path, targets: &LinkTargets) -> Vec<String> {
     let follow = |path: &PathBuf| {
-        let link = path.ancestors().filter(|it| it.is_symlink()).last()?;
-        let target = link.parent()?.join(link.read_link().ok()?);
+        let link = first_link(path)?;
+        let mut target = link.parent()?.join(link.read_link().ok()?);
+        if !targets.is_empty()
+            && let Some(earlier) = targets.get(&real_path(link)?)
+            && target.canonicalize().ok().as_ref() != Some(earlier)
+        {
+            target.clone_from(earlier);
+        }
         Some(target.components().chain(path.strip_prefix(link).ok()?.components()).collect())
     };
     let all = std::iter::successors(Some(path.components().collect()), follow).take(MAX_LINKS);
@@ -36,6 +62,24 @@ impl Link {
         // Links in /proc lead elsewhere for each process.
         let counts = steps.len() > 1 && !steps.iter().any(|step| step.starts_with("/proc/"));
         counts.then(|| Self { text: text.to_owned(), steps, is_needed: path.exists() })
+    }
+
+    /// The same path, as if these links had not moved.
+    pub(super) fn follow(&mut self, targets: &LinkTargets) {
+        if let Some(path) = self.steps.first() {
+            self.steps = steps_through(path.as_ref(), targets);
+        }
+    }
+
+    /// Each of its links, and where that led.
+    pub(super) fn targets(&self) -> impl Iterator<Item = (PathBuf, PathBuf)> {
+        self.steps.windows(2).filter_map(|pair| {
+            let before = Path::new(&pair[0]);
+            let link = first_link(before)?;
+            let depth = before.strip_prefix(link).ok()?.components().count();
+            let target = Path::new(&pair[1]).ancestors().nth(depth)?;
+            Some((real_path(link)?, target.canonicalize().unwrap_or_else(|_| target.to_owned())))
+        })
     }
 
     /// The first of its steps that still leads where it did. `None` if nothing is left there.

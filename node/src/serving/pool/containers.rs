@@ -26,7 +26,10 @@ use super::{
     problems::SHOWN_FOR,
 };
 use crate::{
-    process::containers::{Change, Container, Engine, Health, Role, Service, State, same_run},
+    process::{
+        Protocol,
+        containers::{Change, Container, Engine, Health, Role, Service, State, same_run},
+    },
     serving::{
         container::gate,
         container_plan::{self, Seen},
@@ -206,8 +209,15 @@ impl Containers {
         }
 
         pool.outlook = self.outlook(pool);
-        if let Some((id, change)) = container_plan::next(&seen, pool.image_to_roll()) {
-            self.decide(pool, id, change);
+        match container_plan::next(&seen, pool.image_to_roll()) {
+            Some((id, Change::Replace(image))) if pool.run.program.protocol == Protocol::None => {
+                let is_starting = |it: &Seen<'_>| it.container.image == image && !it.is_ready;
+                if !pool.is_in_first_seconds() && !seen.iter().any(is_starting) {
+                    self.decide(pool, id, Change::StopAndReplace(image));
+                }
+            }
+            Some((id, change)) => self.decide(pool, id, change),
+            None => {}
         }
         if has_news || !takes_calls {
             pool.publish_ready();
@@ -279,7 +289,7 @@ impl Kind for Containers {
             wanted: self.wanted(),
             ready_after_roll: pool
                 .image_to_roll()
-                .is_none_or(|image| self.all_have(image))
+                .is_none_or(|image| self.all_have(image) && !pool.is_in_first_seconds())
                 .then(|| self.alive()),
             has_started: !self.is_restarting(),
             holds_calls: self.holds_calls(),
@@ -336,7 +346,8 @@ impl Pool {
         let is_known = record.adopted.is_some_and(|(at, address)| {
             at == container.started_at && (address == container.address || !container.state.is_alive())
         });
-        let is_leaving = matches!(record.change, Some(Change::Restart | Change::Remove));
+        let is_leaving =
+            matches!(record.change, Some(Change::Restart | Change::Remove | Change::StopAndReplace(_)));
         if is_known || is_leaving || !(container.state.is_alive() || has_crashed) {
             return;
         }

@@ -81,7 +81,7 @@ pub(super) fn describe(facts: &Facts<'_>) -> Wording {
             format!("{ready} of {wanted} copies ready; a new one does not listen yet")
         }
         Some(fault) => format!("{ready} of {wanted} copies ready; a new one {fault}"),
-        None if wanted <= 1 => String::new(),
+        None if wanted <= 1 => facts.ready.first().map(|it| it.state().status.clone()).unwrap_or_default(),
         None => format!("{ready} of {wanted} copies ready"),
     };
     let mut new = facts.starting.iter().chain(&facts.candidate).filter(stays);

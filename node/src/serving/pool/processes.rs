@@ -10,9 +10,13 @@ use super::{
     LOOK_INTERVAL, Member, Pool,
     kind::{Kind, Outlook},
 };
-use crate::serving::{
-    plan::{self, Stage, Step},
-    run::Launch,
+use crate::{
+    process::Protocol,
+    serving::{
+        background::FIRST_SECONDS,
+        plan::{self, Stage, Step},
+        run::Launch,
+    },
 };
 
 /// So many silent copies may finish their calls at a time. If a database hangs, each replacement falls silent, too.
@@ -34,7 +38,7 @@ impl Kind for Processes {
     fn outlook(&self, pool: &Pool) -> Outlook {
         Outlook {
             wanted: pool.run.serve.copies,
-            ready_after_roll: Some(pool.run.serve.copies),
+            ready_after_roll: (!pool.is_in_first_seconds()).then_some(pool.run.serve.copies),
             has_started: pool
                 .ready()
                 .next()
@@ -52,7 +56,12 @@ impl Pool {
         while self.is_up() {
             let stages = Vec::from_iter(self.members.iter().map(|it| (it.stage, it.is_outdated(&self.run))));
             let is_exclusive = self.run.is_exclusive();
-            match plan::next(&stages, self.run.serve.copies, is_exclusive) {
+            let step = if self.run.program.is_background() {
+                plan::next_in_background(&stages, self.run.serve.copies, !self.is_in_first_seconds())
+            } else {
+                plan::next(&stages, self.run.serve.copies, is_exclusive)
+            };
+            match step {
                 Some(Step::Retire(index)) => {
                     // If only one can run, new calls wait meanwhile.
                     let patience =
@@ -71,6 +80,14 @@ impl Pool {
                 _ => return,
             }
         }
+    }
+
+    /// Whether new copies that get no calls have yet to show that they keep running.
+    pub(super) fn is_in_first_seconds(&self) -> bool {
+        let oldest =
+            self.ready().filter(|it| it.is_of(&self.run)).filter_map(|it| Some(it.ready.as_ref()?.0)).min();
+        self.run.program.protocol == Protocol::None
+            && oldest.is_some_and(|since| since.elapsed() < FIRST_SECONDS)
     }
 
     /// Makes room for the replacement of each copy that looks frozen, but may still finish its calls.

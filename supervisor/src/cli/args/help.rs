@@ -3,7 +3,7 @@
 use clap::Command;
 
 const GROUPS: [(&str, &[&str]); 6] = [
-    ("Run services", &["up", "init", "proxy", "serve"]),
+    ("Run services", &["up", "down", "init", "run", "proxy", "serve"]),
     ("See what happens", &["status", "top", "web", "requests", "graph", "explain", "events", "error"]),
     ("Operate", &["deploy", "ward", "node", "group", "config", "upgrade"]),
     ("Make calls", &["call", "job", "health"]),

@@ -44,7 +44,7 @@ pub use crate::cli::args::{
     },
     store::{StoreArgs, StoreCommand, TransferArgs},
     tls::{JoinArgs, TlsCommand, TokenArgs},
-    ward::{LogsArgs, WardCommand, WardRestart, WardTarget},
+    ward::{LogsArgs, RunArgs, WardCommand, WardRestart, WardTarget},
     words::understood,
 };
 pub use wardkeep_config::{proxy::PolicyArg, schema::FileKind};
@@ -94,9 +94,23 @@ pub enum Command {
         wardkeep up"
     )]
     Up(UpArgs),
+    /// Stop the `wardkeep up` of this folder, and wait until it has ended
+    #[command(
+        after_help = "Requests in progress finish, and each program gets its grace.\n\nExample:\n  wardkeep down"
+    )]
+    Down,
     /// Write a wardkeep.toml for `wardkeep up`
-    #[command(after_help = "Example:\n  wardkeep init")]
+    #[command(
+        after_help = "It has the programs of your Procfile, if there is one here or in `current`.\n\nExample:\n  wardkeep init"
+    )]
     Init,
+    /// Run a command with the live release, folder, variables and user of a ward
+    #[command(
+        after_help = "It runs on this machine, with your terminal and your rights, also while the project is not up. \
+        Exits as the command does, or with 126 or 127 if that cannot be started.\n\n\
+        Examples:\n  wardkeep run web -- python manage.py shell\n  wardkeep run web -- sh -c 'psql $DATABASE_URL'"
+    )]
+    Run(RunArgs),
     /// Run a supervisor or a node
     #[command(subcommand)]
     Serve(Serve),

@@ -1,5 +1,7 @@
 //! Arguments of `ward`.
 
+use std::ffi::OsString;
+
 use clap::{Args, Subcommand};
 
 use crate::cli::args::{
@@ -25,9 +27,9 @@ pub enum WardCommand {
     Start(WardTarget),
     /// Stop wards; they stay stopped until you start them
     Stop(WardTarget),
-    /// Print the latest output of a process ward (an external program)
+    /// Print the latest output of process wards (external programs)
     #[command(after_help = "-o name prints the lines without time and incarnation.\n\nExamples:\n  \
-        wardkeep ward logs vacuum -n 20\n  wardkeep ward logs vacuum --since 1d\n  wardkeep ward logs trigram/vacuum -f -o jsonl")]
+        wardkeep ward logs -f\n  wardkeep ward logs vacuum -n 20\n  wardkeep ward logs vacuum --since 1d\n  wardkeep ward logs trigram/vacuum -f -o jsonl")]
     Logs(LogsArgs),
     /// Restart wards
     #[command(
@@ -48,8 +50,8 @@ pub enum WardCommand {
 /// Arguments of `ward logs`.
 #[derive(Args, Debug)]
 pub struct LogsArgs {
-    /// NODE/WARD, or WARD for all nodes that have it
-    pub ward: String,
+    /// NODE/WARD, or WARD for all nodes that have it [default: all wards, merged by time]
+    pub ward: Option<String>,
     /// Limits it to some nodes.
     #[command(flatten)]
     pub of: super::OfNodes,
@@ -59,9 +61,19 @@ pub struct LogsArgs {
     /// Keep printing new lines until Ctrl-C, also after restarts
     #[arg(short = 'f', long)]
     pub follow: bool,
-    /// Begin with the newest N lines of each node
+    /// Begin with the newest N lines of each ward on each node
     #[arg(short = 'n', long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     pub limit: Option<u32>,
+}
+
+/// Arguments of `run`.
+#[derive(Args, Debug)]
+pub struct RunArgs {
+    /// The name of a ward in the project's file
+    pub ward: String,
+    /// The program and its arguments. No shell reads them
+    #[arg(required = true, trailing_var_arg = true, allow_hyphen_values = true)]
+    pub command: Vec<OsString>,
 }
 
 /// The wards to change.

@@ -27,7 +27,7 @@ const VERBS: [(&str, &str); 12] = [
 ];
 
 /// Verbs that need no noun, and names that other tools use for our commands.
-const SHORT: [(&str, &[&str]); 17] = [
+const SHORT: [(&str, &[&str]); 18] = [
     ("logs", &["ward", "logs"]),
     ("log", &["ward", "logs"]),
     ("tail", &["ward", "logs"]),
@@ -39,9 +39,11 @@ const SHORT: [(&str, &[&str]); 17] = [
     // So does `graph`.
     ("g", &["group"]),
     ("gr", &["group"]),
-    // And `requests`.
+    // And `requests` and `run`.
     ("r", &["restart"]),
     ("re", &["restart"]),
+    // And `down`.
+    ("d", &["deploy"]),
     // And `upgrade`.
     ("u", &["up"]),
     ("drain", &["node", "drain"]),

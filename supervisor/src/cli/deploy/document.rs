@@ -42,6 +42,8 @@ pub(crate) fn document(deploy: &Deploy) -> Json {
             "usage": it.usage.as_ref().map(usage),
         })
     });
+    let followers =
+        deploy.followers.iter().map(|it| json!({ "node": it.node, "ward": it.ward, "replaced": it.rolled }));
     let bounds = tried.into_iter().map(|path| {
         let [differences, failures] = bounds(deploy, path);
         json!({ "method": protocol::name(path), "differences_below": differences, "failures_below": failures })
@@ -86,6 +88,7 @@ pub(crate) fn document(deploy: &Deploy) -> Json {
         "started_at": rfc3339(deploy.started_at),
         "ended_at": rfc3339(deploy.stage_since.filter(|_| deploy.stage() == DeployStage::End)),
         "nodes": nodes.collect::<Json>(),
+        "released_with_it": followers.collect::<Json>(),
         "shadow": deploy.shadow.iter().map(method).collect::<Json>(),
         "canary": deploy.canary.iter().map(method).collect::<Json>(),
         "bounds": bounds.collect::<Json>(),

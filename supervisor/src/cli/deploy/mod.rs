@@ -8,6 +8,8 @@ mod http_requests;
 mod report;
 mod requests;
 
+use std::collections::BTreeSet;
+
 use tokio::sync::watch;
 use wardkeep_console::operator::{
     exit::{Exit, Failure},
@@ -17,13 +19,15 @@ use wardkeep_console::operator::{
 };
 use wardkeep_proto::{
     duration,
-    v1::{Deploy, DeployOutcome, DeployRequest, DeployStage, Fleet, deploys_client::DeploysClient},
+    v1::{Deploy, DeployOutcome, DeployRequest, DeployStage, Fleet, Ward, deploys_client::DeploysClient},
 };
 use wardkeep_report::format::quoted;
 use wardkeep_report::{
     containers, deploys,
     format::{count, one_line},
+    links,
     names::{name_of, short_name},
+    releases::followers,
     repeats,
 };
 use wardkeep_server::deploys::is_undo;
@@ -92,14 +96,21 @@ pub(crate) async fn run(session: &Session, args: &DeployArgs) -> Result<Exit, Fa
     }
     let examples = changes::examples(session, &deploy).await;
     let mut text = report(&deploy, args, &examples, supplied.as_ref().map(Supplied::summary), &session.out);
-    if deploy.stage() == DeployStage::End && fleet.wards.iter().any(|ward| containers::of(ward).is_some()) {
-        text += &about_compose(
-            &deploy,
-            &session.fleet().await.map(|(_, now)| now).unwrap_or_default(),
-            &session.out,
-        );
+    let mut on_other_releases = Vec::new();
+    if deploy.stage() == DeployStage::End {
+        let now = session.fleet().await.map(|(_, now)| now).unwrap_or_default();
+        let service = now.wards.iter().find(|it| short_name(it) == deploys::subject(&deploy));
+        let wards = service.into_iter().chain(followers(&now, deploys::subject(&deploy)));
+        let mut notes = Vec::from_iter(wards.map(|ward| about_compose(&deploy, ward, &session.out)));
+        notes.dedup();
+        text += &notes.concat();
+        on_other_releases = links::wards_on_other_releases(deploys::subject(&deploy), &now);
+        for note in &on_other_releases {
+            text += &session.out.paragraph(&one_line(&format!("Note: {note}")), 0);
+        }
     }
     let mut document = document(&deploy);
+    document["on_other_releases"] = on_other_releases.into();
     document["schema"] = "wardkeep.deploy/v1".into();
     if args.diff {
         document["examples"] = examples.iter().map(changes::Example::document).collect();
@@ -140,8 +151,11 @@ pub(crate) async fn ward(
 /// If some nodes of a deploy are missing: the end of a sentence, with the command that goes on without them.
 fn without_missing_nodes(fleet: &Fleet, request: &DeployRequest) -> Option<String> {
     let missing = missing_nodes(fleet);
-    let nodes = fleet.wards.iter().filter(|it| short_name(it) == request.ward).map(|it| it.node.as_str());
-    let meant = nodes.filter(|node| request.nodes.is_empty() || request.nodes.iter().any(|it| it == node));
+    let wards = fleet.wards.iter().filter(|it| short_name(it) == request.ward);
+    let nodes = BTreeSet::from_iter(wards.chain(followers(fleet, &request.ward)).map(|it| it.node.as_str()));
+    let meant = nodes
+        .into_iter()
+        .filter(|node| request.nodes.is_empty() || request.nodes.iter().any(|it| it == node));
     let (left_out, others): (Vec<_>, Vec<_>) = meant.partition(|node| missing.contains(node));
     if request.undo || left_out.is_empty() || others.is_empty() {
         return None;
@@ -152,10 +166,7 @@ fn without_missing_nodes(fleet: &Fleet, request: &DeployRequest) -> Option<Strin
 }
 
 /// What the next `docker compose up -d` will do with the containers of a deploy.
-fn about_compose(deploy: &Deploy, fleet: &Fleet, out: &Out) -> String {
-    let Some(ward) = fleet.wards.iter().find(|it| short_name(it) == deploys::subject(deploy)) else {
-        return String::new();
-    };
+fn about_compose(deploy: &Deploy, ward: &Ward, out: &Out) -> String {
     match (containers::other_image(ward), containers::of(ward)) {
         (Some((what, command)), _) if deploy.to_release > 0 || is_undo(deploy) => {
             format!("{}  {}\n", out.paragraph(&one_line(&format!("Note: {what}:")), 0), one_line(&command))
@@ -234,6 +245,12 @@ fn request(fleet: &Fleet, args: &DeployArgs) -> Result<(DeployRequest, String), 
     }
     if chosen.is_some() || wanted.contains('/') {
         request.nodes = wards.iter().map(|ward| ward.node.clone()).collect();
+        let of_followers = BTreeSet::from_iter(followers(fleet, &request.ward).map(|it| it.node.clone()));
+        let is_chosen = |node: &String| chosen.as_ref().is_some_and(|nodes| nodes.contains(&**node));
+        let more = Vec::from_iter(
+            of_followers.into_iter().filter(|it| is_chosen(it) && !request.nodes.contains(it)),
+        );
+        request.nodes.extend(more);
     }
     let copies = match wards.iter().filter_map(|ward| ward.copies.as_ref()).map(|it| it.wanted).sum() {
         1 => "1 copy".to_owned(),

@@ -48,6 +48,7 @@ pub(super) fn report(
         lines.extend(idle_nodes(deploy));
     }
     lines.extend(deploys::release_command(deploy));
+    lines.extend(deploys::followers(deploy));
     lines.push(deploys::verdict(deploy));
     for line in lines {
         text += &out.paragraph(one_line(&line).trim_start(), if line.starts_with(' ') { 2 } else { 0 });

@@ -35,18 +35,19 @@ pub(super) fn show(session: &Session, queues: &[v1::JobQueue]) -> Result<Exit, F
             next.or_else(|| rfc3339(state.next_at)).unwrap_or_else(|| "never".into()).into(),
             state.skipped.to_string().into(),
             (&schedule.time_zone).into(),
-            (&schedule.method).into(),
+            some(&schedule.ward).map_or(schedule.method.clone(), |ward| format!("ward {ward}")).into(),
             latest.map(|run| run.job_id.clone()).unwrap_or_default().into(),
         ]);
         for note in problem(schedule, state, now).into_iter().chain(held_up(state)) {
             notes.extend(["\n", &out.paragraph(&one_line(&format!("{} {note}", schedule.name)), 0)]);
         }
     }
-    let run = |run: &v1::ScheduledRun| json!({ "job": run.job_id, "scheduled_at": rfc3339(run.scheduled_at), "state": job_state(run.state()), "error": some(&run.error) });
+    let run = |run: &v1::ScheduledRun| json!({ "job": run.job_id, "node": some(&run.node), "scheduled_at": rfc3339(run.scheduled_at), "state": job_state(run.state()), "error": some(&run.error) });
     let documents = all.iter().map(|(schedule, state)| {
         let document = json!({
             "name": schedule.name,
             "method": schedule.method,
+            "ward": some(&schedule.ward),
             "cron": schedule.cron,
             "time_zone": schedule.time_zone,
             "queue": schedule.queue,

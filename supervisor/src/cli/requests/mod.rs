@@ -56,7 +56,8 @@ pub(crate) async fn run(session: &Session, args: &RequestsArgs) -> Result<Exit, 
         add_name(&mut query, name.trim_end_matches('…'), session, &source, &fleet).await?;
     }
 
-    let serving = fleet.wards.iter().filter(|it| it.copies.is_some() || it.results.is_some());
+    let serving =
+        fleet.wards.iter().filter(|it| wardkeep_report::services::serves(it) || it.results.is_some());
     if args.follow {
         let wards = if query.ward.is_empty() { serving.map(short_name).collect() } else { Vec::new() };
         return follow(session, &source, query, List::new(wards)).await;

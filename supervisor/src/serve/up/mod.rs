@@ -9,6 +9,7 @@ mod joining;
 mod node;
 mod print;
 mod socket_activation;
+mod started;
 mod stopping;
 mod supervisor;
 
@@ -170,6 +171,7 @@ impl Up {
         let is_insecure = settings.supervisor.0.insecure;
         let of_node = node::Settings::of(settings.node, &settings.supervisor);
         let name = self.machine.node(&of_node.file);
+        self.note_start(&name);
         let Opened { supervisor, address, web, is_store_away } = tokio::select! {
             biased;
             opened = Box::pin(self.open_supervisor(settings.supervisor, &name)) => opened?,
@@ -262,6 +264,7 @@ impl Up {
 
     async fn obey_signals(&self, first_signal: impl Future<Output = ()>) -> Infallible {
         first_signal.await;
+        self.note_stop();
         if !first_process::is_this() {
             tokio::time::sleep(ECHO).await;
         }

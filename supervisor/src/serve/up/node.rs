@@ -5,7 +5,6 @@ use std::time::{Duration, SystemTime};
 use wardkeep_config::{
     NodeFile, SupervisorFile,
     file::{NODE_ADDRESS, SupervisorConfig},
-    up::Source,
 };
 use wardkeep_daemon::supervisor::SharedStore;
 use wardkeep_node::{Node, NodeConfig};
@@ -86,13 +85,11 @@ impl Up {
         let mut builder = node_builder(name, &file, Some(supervisor.clone()), tls.clone())
             .configured(self.name_of_source(), wards, read)
             .part_of_up()
+            .earlier_file(self.stored_as())
             .limits_of_file(limits)
             .state_dir(self.project.releases_of(&self.args.command));
         if self.joined.is_some() {
             builder = builder.joined();
-        }
-        if let Source { named_file: Some(name), file: Some(path), .. } = &self.source {
-            builder = builder.earlier_file(self.project.first_target(name, path).display().to_string());
         }
         if file.output_dir.is_none() {
             builder = builder.output_dir(self.project.path("output"));

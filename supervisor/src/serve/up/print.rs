@@ -159,8 +159,11 @@ fn state(ward: &Ward, how: Declaring) -> Option<String> {
         (WardState::Running, Some(copies)) if copies.ready >= copies.wanted => copies.wanted,
         _ => return None,
     };
-    let spec = ward.spec.as_ref().filter(|spec| !spec.services.is_empty())?;
     let number = if copies > 1 { format!(", with {copies} copies") } else { String::new() };
+    if !wardkeep_report::services::serves(ward) {
+        return Some(format!("{name} is ready{number}"));
+    }
+    let spec = ward.spec.as_ref().filter(|spec| !spec.services.is_empty())?;
     let once = sent_once(spec, how).map(|methods| format!("\nsent only once: {methods}")).unwrap_or_default();
     Some(format!("{name} is ready{number}{once}"))
 }

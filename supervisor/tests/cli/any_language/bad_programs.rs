@@ -100,7 +100,13 @@ async fn a_program_without_reflection_serves_what_its_file_lists() {
 fn settings_that_cannot_work_are_refused_with_their_line() {
     let site = Site::empty();
     for (keys, line) in [
-        ("copies = 2", ":4: ward w: copies needs `serve = true`"),
+        ("dedupe = '1s'", ":4: ward w: dedupe needs `serve = true`"),
+        ("copies = 2\nrestart = 'temporary'", ":4: ward w: copies are for a program that keeps running"),
+        ("release_with = 'w'", ":4: ward w: release_with names the ward itself"),
+        (
+            "release_with = 'x'\n[[ward]]\nname = 'x'\ncommand = 'x'",
+            ":4: ward w: release_with names x, which does not serve",
+        ),
         ("stall_timeout = '1s'", ":4: ward w: stall_timeout is about calls"),
         ("serve = 'yes'", ":4: serve must be true, or a table"),
         ("serve = { adress = 'x' }", ":4: unknown field `adress`; did you mean `address`?"),

@@ -276,8 +276,11 @@ async fn a_copy_that_has_started_with_the_new_files_does_not_count_as_an_old_one
             |it: &v1::Ward| it.copies.as_ref().is_some_and(|it| it.ready == 2) && it.usage.is_some();
         let pid = view.ward("n", "thumbs", is_whole).await.usage.unwrap().pid;
         lab.release("v2", "wrong 1");
+        // With its folder, the old release would start again.
+        std::fs::rename(lab.site.path("v1"), lab.site.path("away")).unwrap();
         signal(pid, Signal::SIGKILL);
         while node.thumb("Resize").await != "wrong" {}
+        std::fs::rename(lab.site.path("away"), lab.site.path("v1")).unwrap();
         let _load = Load::on(&[&node], "Resize");
         lab.ends(DEPLOY, 1, &["answers differently"]).await;
         for _ in 0..10 {

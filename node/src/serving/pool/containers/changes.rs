@@ -54,7 +54,7 @@ impl Containers {
             record.backoff.fail(Instant::now(), PAUSES);
         }
         record.change = Some(change.clone());
-        if !matches!(change, Change::Restart | Change::Remove) {
+        if matches!(change, Change::Start | Change::Replace(_)) {
             return;
         }
 
@@ -68,7 +68,7 @@ impl Containers {
         }
         pool.retire(index, grace, if trouble.is_some() { grace } else { LAST_CALLS.max(grace) }, false);
         pool.publish_offer();
-        if change == Change::Remove {
+        if change != Change::Restart {
             return;
         }
 
@@ -122,6 +122,10 @@ impl Containers {
         record.is_being_changed = false;
         match (record.change.take(), ended) {
             (Some(Change::Replace(_)), Err(why)) => pool.end_trial(Progress::Hindered(why)),
+            (Some(Change::StopAndReplace(_)), Err(why)) => {
+                record.adopted = None;
+                pool.end_trial(Progress::Hindered(why));
+            }
             (change, Err(why)) => {
                 self.refusal = Some((why, Instant::now()));
                 // Its successor stays, so it has to go. Any other is taken as it is.

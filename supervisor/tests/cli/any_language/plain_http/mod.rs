@@ -1,5 +1,6 @@
 //! HTTP services behind `wardkeep up` and the proxy. The program is `web.py`.
 
+mod application;
 mod deploys;
 mod differential;
 mod healing;

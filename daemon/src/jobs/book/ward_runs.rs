@@ -1,0 +1,155 @@
+//! The runs of a schedule that starts a ward. They are no jobs, so whoever may add jobs cannot cause one.
+//!
+//! A run is stored before its ward is started, with the incarnation that it follows. So no supervisor starts it twice.
+
+use wardkeep_proto::v1::{self, JobState, Restart, ScheduleState, ScheduledRun, WardState};
+use wardkeep_report::{
+    names::{name_of, short_name},
+    releases::is_reachable,
+};
+
+/// What a schedule has to know of a node that has its ward, or may have.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Host {
+    pub(crate) node: String,
+    pub(crate) boot_id: String,
+    pub(crate) incarnation: u64,
+    pub(crate) ward: Seen,
+    /// It is drained, or on trial.
+    pub(crate) is_out_of_service: bool,
+}
+
+/// How the ward is on its node.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Seen {
+    /// The node does not answer.
+    Unknown,
+    /// It has yet to run, or has ended well.
+    #[default]
+    Idle,
+    Busy,
+    Failed(String),
+    /// An operator has stopped it.
+    Held,
+    /// It starts with its node, or is restarted whenever it ends.
+    Unfit,
+}
+
+fn seen(ward: &v1::Ward) -> Seen {
+    let runs_once =
+        ward.spec.as_ref().is_some_and(|it| it.manual_start && it.restart() != Restart::Permanent);
+    if !runs_once {
+        return Seen::Unfit;
+    }
+    match ward.state() {
+        WardState::Quarantined => Seen::Failed(ward.status.clone()),
+        WardState::Stopped if ward.held => Seen::Held,
+        WardState::Stopped if ward.failed => Seen::Failed(ward.status.clone()),
+        WardState::Stopped => Seen::Idle,
+        _ => Seen::Busy,
+    }
+}
+
+/// The nodes that have this ward, and those that do not answer.
+pub(crate) fn hosts(fleet: &v1::Fleet, name: &str) -> Vec<Host> {
+    let host = |node: &v1::Node| {
+        let info = node.info.as_ref()?;
+        if !is_reachable(fleet, name_of(node)) {
+            return Some(Host { node: info.name.clone(), ward: Seen::Unknown, ..Host::default() });
+        }
+        let ward = fleet.wards.iter().find(|it| it.node == info.name && short_name(it) == name)?;
+        Some(Host {
+            node: info.name.clone(),
+            boot_id: info.boot_id.clone(),
+            incarnation: ward.incarnation,
+            ward: seen(ward),
+            is_out_of_service: node.draining || info.on_trial,
+        })
+    };
+    fleet.nodes.iter().filter(|node| !node.left).filter_map(host).collect()
+}
+
+fn is_open(run: &ScheduledRun) -> bool {
+    matches!(run.state(), JobState::Waiting | JobState::Running)
+}
+
+fn fail(run: &mut ScheduledRun, why: &str) {
+    run.set_state(JobState::Failed);
+    run.error = format!("{why:.200}");
+}
+
+/// Notes what has become of the latest run.
+pub(super) fn update(state: &mut ScheduleState, hosts: &[Host]) {
+    let Some(run) = &mut state.latest else { return };
+    let host = hosts.iter().find(|it| it.node == run.node);
+    if !is_open(run) {
+        // An operator has started it again.
+        let is_mended = |it: &Host| {
+            let failed = if it.boot_id == run.boot_id { run.after_incarnation + 1 } else { 0 };
+            it.ward == Seen::Idle && it.incarnation > failed
+        };
+        if host.is_some_and(is_mended) {
+            state.failure = None;
+        }
+        return;
+    }
+
+    match host {
+        None => fail(run, "its node has stopped, or no longer has the ward"),
+        Some(Host { ward: Seen::Unknown, .. }) => {}
+        Some(host) if host.boot_id != run.boot_id => fail(run, "its node has restarted before it had ended"),
+        Some(Host { ward: Seen::Held | Seen::Unfit, .. }) => run.set_state(JobState::Cancelled),
+        Some(host) if host.incarnation <= run.after_incarnation => {}
+        Some(Host { ward: Seen::Busy, .. }) => run.set_state(JobState::Running),
+        Some(Host { ward: Seen::Idle, .. }) => run.set_state(JobState::Done),
+        Some(Host { ward: Seen::Failed(why), .. }) => fail(run, why),
+    }
+    match run.state() {
+        JobState::Done => state.failure = None,
+        JobState::Failed => state.failure = Some(run.clone()),
+        _ => {}
+    }
+    if !is_open(run) {
+        state.held_up = 0;
+    }
+}
+
+/// Whether a new run might overlap with an earlier one. With `is_repeatable`, a node that does not answer does not count.
+pub(super) fn may_overlap(state: &ScheduleState, hosts: &[Host], is_repeatable: bool) -> bool {
+    let is_given_up = |run: &ScheduledRun| is_repeatable && is_silent(&run.node, hosts);
+    hosts.iter().any(|it| it.ward == Seen::Busy)
+        || state.latest.as_ref().is_some_and(|run| is_open(run) && !is_given_up(run))
+}
+
+fn is_silent(node: &str, hosts: &[Host]) -> bool {
+    hosts.iter().any(|it| it.node == node && it.ward == Seen::Unknown)
+}
+
+/// A new run, on the node of the last one if that can. Its files and its output are there.
+pub(super) fn next(state: &ScheduleState, hosts: &[Host]) -> Option<ScheduledRun> {
+    let can_start = |it: &&Host| matches!(it.ward, Seen::Idle | Seen::Failed(_)) && !it.is_out_of_service;
+    let last_node = state.latest.as_ref().map(|run| &run.node);
+    let host = hosts.iter().filter(can_start).min_by_key(|it| Some(&it.node) != last_node)?;
+    Some(ScheduledRun {
+        state: JobState::Waiting.into(),
+        node: host.node.clone(),
+        boot_id: host.boot_id.clone(),
+        after_incarnation: host.incarnation,
+        ..Default::default()
+    })
+}
+
+/// Why the schedule cannot run. Empty: nothing is known to be wrong.
+pub(super) fn problem(ward: &str, state: &ScheduleState, hosts: &[Host]) -> String {
+    if let Some(Host { node, .. }) = hosts.iter().find(|it| it.ward == Seen::Unfit) {
+        return format!(
+            "{node}/{ward} has to run once; give it manual_start = true and restart = \"temporary\""
+        );
+    }
+    match &state.latest {
+        Some(ScheduledRun { node, .. }) if state.held_up > 0 && is_silent(node, hosts) => format!(
+            "{ward} may still run on {node}, which does not answer; if that is gone: wardkeep node remove {node}"
+        ),
+        _ => String::new(),
+    }
+}
