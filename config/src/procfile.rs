@@ -46,7 +46,10 @@ pub fn parse(text: &str) -> Result<Vec<ProcessType>, String> {
         if types.iter().any(|it| it.name.eq_ignore_ascii_case(&process.name)) {
             return Err(format!("{number}: an earlier line is named {}, too; rename one", process.name));
         }
-        types.push(process);
+        // That needs a terminal, so it is for `wardkeep run`.
+        if !process.is("console") {
+            types.push(process);
+        }
     }
 
     if types.iter().all(|it| it.is("release")) {
@@ -69,6 +72,11 @@ fn parse_line(line: &str) -> Result<ProcessType, String> {
     if command.ends_with('\\') {
         return Err("a command cannot go on in the next line; join the lines".to_owned());
     }
+    if command.contains('\u{a0}') {
+        return Err(
+            "the command has a no-break space, as copied from a web page; type a plain one".to_owned()
+        );
+    }
     if shlex::split(command).is_none() {
         return Err("a quote is not closed".to_owned());
     }
@@ -78,6 +86,11 @@ fn parse_line(line: &str) -> Result<ProcessType, String> {
 impl ProcessType {
     fn is(&self, name: &str) -> bool {
         self.name.eq_ignore_ascii_case(name)
+    }
+
+    /// Whether it is `web`, and its command does not name the port. Many servers read the variable themselves.
+    pub fn may_ignore_its_port(&self) -> bool {
+        self.is("web") && !self.command.contains("PORT")
     }
 
     fn is_scheduler(&self) -> bool {
@@ -163,8 +176,9 @@ pub fn project_file(types: &[ProcessType], layout: &Layout) -> String {
             line(&format!("release_with = \"{}\"", web.name), "it is deployed and undone with that");
         }
         line("grace = \"10m\"", "time to finish its task when it is stopped");
-        if process.is_one_program() {
-            line("stop_to = \"program\"", "it stops its own children");
+        // Others may be wrappers that pass on no signal.
+        if process.is_one_program() && process.command.contains("celery ") {
+            line("stop_to = \"program\"", "its children would drop their tasks at the signal");
         }
         if process.is_scheduler() {
             line("nodes = [\"main\"]", "a scheduler must not run on two machines");
@@ -205,6 +219,7 @@ mod tests {
             ("web: a\nWeb: b", "2: an earlier line"),
             ("web: a \\\n b", "1: a command cannot go on"),
             ("web: a 'b", "1: a quote"),
+            ("web: a\u{a0}b", "1: the command has a no-break space"),
             ("release: migrate", "1: it has no program"),
         ] {
             assert!(parse(text).unwrap_err().starts_with(what), "{text}: {:?}", parse(text));

@@ -250,7 +250,11 @@ pub fn program_of(
         let names = Vec::from_iter(node.ward.iter().map(|it| it.name.as_str())).join(", ");
         return Err(format!("{} has no ward {ward:?}; it has {names}", path.display()));
     };
-    Ok((entry.program()?, entry.release_with.clone()))
+    // A migration belongs to the service that waits for it.
+    let waits_for_it = |it: &&WardEntry| it.serve.is_some() && it.after.contains(&entry.name);
+    let waiting = node.ward.iter().find(waits_for_it).map(|it| it.name.clone());
+    let service = if entry.restart == Restart::Permanent { None } else { waiting };
+    Ok((entry.program()?, entry.release_with.clone().or(service)))
 }
 
 /// Tells the supervisor where wards are to run, and what the entrances of other machines may serve.

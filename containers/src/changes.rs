@@ -173,7 +173,7 @@ impl Compose {
 
     /// Removes the containers that an earlier process was about to remove. Its candidates may take long to stop, so they are only noted.
     pub(super) async fn clean_up(&self) -> Result<(), Error> {
-        self.restart_if_not_replaced().await?;
+        Box::pin(self.restart_if_not_replaced()).await?;
         let left = {
             let mut project = self.project.lock();
             project.left_candidates =

@@ -222,6 +222,11 @@ mod tests {
         let web = read("http= 8000;once=/login/*, /reset/*;probe=/healthz").unwrap();
         assert_eq!((web.port, web.keys.once.len(), web.problem), (Some((Protocol::Http, 8000)), 2, None));
         assert!(read("http=80;sticky=true").unwrap().keys.sticky);
+        let worker = read("release_with=shop").unwrap();
+        assert_eq!(
+            (worker.port, worker.keys.release_with, worker.problem),
+            (None, Some("shop".into()), None)
+        );
         let misspelt = read("grpc=50051;save=*/Get*").unwrap();
         assert!(!misspelt.is_ignored && misspelt.problem.unwrap().contains("no label wardkeep.save"));
         for (labels, remedy) in [
@@ -238,6 +243,7 @@ mod tests {
             ("http=80;release_command=a && b", "sh -c"),
             ("http=80;keep_old_assets=30", "30s"),
             ("grpc=80;sticky=true", "HTTP"),
+            ("release_with=web", "names the ward itself"),
         ] {
             let Description { is_ignored, problem, port, .. } = read(labels).unwrap();
             assert!(

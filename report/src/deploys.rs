@@ -167,7 +167,7 @@ pub fn progress(deploy: &Deploy, now: DateTime<Utc>) -> String {
     let is_obeyed = deploy.targets.get(deploy.current as usize).is_some_and(|it| it.reached_at.is_some());
     let (shadowed, compared) = (new_calls(&deploy.shadow), all_compared(&deploy.shadow));
     if let Some(DeployTarget { node, ward, .. }) = rolling_follower(deploy) {
-        return format!("waiting for {ward} on {node} to finish its work, and to run with the other release");
+        return format!("waiting for {ward} on {node} to finish its work and restart");
     }
     let so_far = match deploy.stage() {
         Stage::Prepare => format!("waiting for {} to read the files", list(awaited(deploy), MAX_NAMED)),

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use wardkeep_proto::{
     date,
-    v1::{Fleet, FollowedLink, ReleaseState, ServiceReleases, Ward, WardState},
+    v1::{Fleet, FollowedLink, ReleaseState, Restart, ServiceReleases, Ward, WardState},
 };
 
 use crate::{
@@ -29,6 +29,10 @@ fn short(link: &FollowedLink) -> String {
 
 fn is_running(ward: &&Ward) -> bool {
     ward.state() == WardState::Running
+}
+
+fn runs_on_demand(ward: &Ward) -> bool {
+    ward.spec.as_ref().is_some_and(|it| it.manual_start && it.restart() != Restart::Permanent)
 }
 
 fn releases<'a>(fleet: &'a Fleet, name: &str) -> Option<&'a ServiceReleases> {
@@ -67,7 +71,8 @@ pub(crate) fn remarks(service: &str, wards: &[&Ward], fleet: &Fleet) -> Vec<Rema
     }
 
     let mut by_name = BTreeMap::<_, (&Ward, &FollowedLink, &FollowedLink, BTreeSet<&str>)>::new();
-    for ward in fleet.wards.iter().filter(is_running) {
+    // A restart would do the work of such a run twice.
+    for ward in fleet.wards.iter().filter(is_running).filter(|it| !runs_on_demand(it)) {
         let mut others = ward.links.iter().filter(|own| !links.contains(own));
         let found = others.find_map(|own| Some((own, *links.iter().find(|it| it.path == own.path)?)));
         if let Some((own, theirs)) = found

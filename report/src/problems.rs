@@ -190,7 +190,9 @@ impl Findings {
 
     /// What only a `wardkeep up` on several machines can have.
     fn machines(&mut self, fleet: &Fleet) {
-        for placement in fleet.supervisor.iter().flat_map(|it| &it.placements) {
+        // At a shutdown, its own wards run nowhere as asked.
+        let running = fleet.supervisor.iter().filter(|it| it.stop_waits_for.is_empty());
+        for placement in running.flat_map(|it| &it.placements) {
             let it = About::Service(placement.ward.clone());
             self.problems.extend(placements::problem(placement, fleet).map(|text| it.is("placement", text)));
         }

@@ -228,7 +228,9 @@ pub(crate) fn remarks(name: &str, wards: &[&Ward], fleet: &Fleet) -> Vec<Remark>
     for ward in wards {
         for release in running(ward) {
             let is_wrong = is_withheld(release) || release.standing() == Standing::Unasked;
-            if is_wrong || !is_deployed(ward) {
+            // Its links say better whether it has the release of its service.
+            let follows_by_link = name != service && !ward.links.is_empty();
+            if is_wrong || !is_deployed(ward) && !follows_by_link {
                 let listed = by_release.entry((release.standing(), phrase(release))).or_default();
                 listed.push(ward);
                 listed.dedup_by_key(|it| it.node.clone());

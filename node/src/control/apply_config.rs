@@ -258,8 +258,12 @@ impl ControlLoop {
             Vec::from_iter(after.wards.iter().filter(|it| changes_release(&changes, it.name())));
         with_new_release.sort_by_key(|ward| ward.rules.release_with.is_some());
         for ward in with_new_release {
-            if let Some(slot) = self.setup.host.slot(ward.name()) {
-                self.setup.host.adopt_release(slot, force);
+            let host = &mut self.setup.host;
+            let Some(slot) = host.slot(ward.name()) else { continue };
+            if host.apply_variables(ward) && !force {
+                host.review_releases(slot);
+            } else {
+                host.adopt_release(slot, force);
             }
         }
 

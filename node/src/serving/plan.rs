@@ -60,6 +60,18 @@ mod tests {
     use super::{Stage::*, *};
 
     #[test]
+    fn a_copy_that_gets_no_calls_ends_before_its_successor_starts() {
+        let next = |copies: &[_], may_go_on| next_in_background(copies, 2, may_go_on);
+        assert_eq!(next(&[(Ready, true), (Ready, true)], true), Some(Step::Retire(0)));
+        assert_eq!(next(&[(Leaving, true), (Ready, true)], true), None);
+        assert_eq!(next(&[(Ready, true)], true), Some(Step::Start));
+        assert_eq!(next(&[(Ready, true), (Starting, false)], true), None);
+        assert_eq!(next(&[(Ready, true), (Ready, false)], false), None);
+        assert_eq!(next(&[(Ready, true), (Ready, false)], true), Some(Step::Retire(0)));
+        assert_eq!(next(&[(Ready, false); 3], true), Some(Step::Retire(2)));
+    }
+
+    #[test]
     fn copies_are_replaced_one_at_a_time_and_enough_are_always_ready() {
         for seed in 0..1_000 {
             let mut rng = fastrand::Rng::with_seed(seed);

@@ -97,6 +97,10 @@ impl WardTable {
             if let (Some(route), None) = (&more.route, &more.pool) {
                 route.current.store(None);
             }
+            // It has counted the copies that were ready.
+            if more.pool.is_some() && ended.kind == v1::ExitKind::Stopped {
+                more.status.clear();
+            }
         }
         hosted.phase = hosted.phase_when_down();
         hosted.failed = !matches!(ended.kind, v1::ExitKind::Done | v1::ExitKind::Stopped);

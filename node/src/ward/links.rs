@@ -47,6 +47,15 @@ impl WardTable {
         live.map(|release| release.link_targets()).unwrap_or_default()
     }
 
+    /// The wards of this node that are released with a service.
+    pub(super) fn followers_of(&self, slot: u32) -> Vec<u32> {
+        let Some(service) = self.at(slot).filter(|it| it.ward.rules.release_with.is_none()) else {
+            return Vec::new();
+        };
+        let follows = |it: &&HostedWard| it.ward.rules.release_with.as_deref() == Some(service.ward.name());
+        self.wards.iter().filter(follows).map(|it| it.slot).collect()
+    }
+
     /// Gives a ward with `release_with` the release of its service, until a deploy has given it one. Call it when the ward is
     /// added, too: it may first start after its link has moved.
     pub(crate) fn follow_service(&mut self, slot: u32) {

@@ -45,13 +45,25 @@ impl WardTable {
         let Some((program, copies)) = self.program_and_copies(slot) else { return };
         let targets = self.link_targets_of_service(slot);
         let Some(releases) = self.releases(slot) else { return };
+        let before = releases.live();
         releases.adopt(&program, &targets, &copies, force);
+        let has_left_it = releases.live().is_none() && before.is_some_and(|it| it.has_moved());
         self.follow_service(slot);
         self.review_releases(slot);
+
+        if has_left_it {
+            self.followers_of(slot).into_iter().for_each(|follower| self.adopt_release(follower, force));
+        }
+    }
+
+    /// Gives a ward's last good release the variables of its files, wherever its links lead by now. Returns whether there were any.
+    pub(crate) fn apply_variables(&mut self, ward: &Ward) -> bool {
+        let Some((releases, copies, files)) = self.releases_and_files(ward) else { return false };
+        releases.apply_variables(&files, &copies)
     }
 
     /// The releases of a ward that has had a deploy, its copies, and what a restart would find with this description.
-    fn releases_and_files(&mut self, ward: &Ward) -> Option<(&Releases, Vec<Started>, Arc<Release>)> {
+    fn releases_and_files(&mut self, ward: &Ward) -> Option<(&mut Releases, Vec<Started>, Arc<Release>)> {
         let slot = self.slot(ward.name())?;
         let (program, copies) = self.program_and_copies(slot)?;
         let targets = self.link_targets_of_service(slot);

@@ -123,7 +123,7 @@ impl WardTable {
         if let Some(pool) = hosted.pool() {
             pool.order(Order::NoSuccessor);
         }
-        if !quarantined {
+        if !quarantined && hosted.ward.rules.release_with.is_none() {
             hosted.forget_last_ready();
         }
         if hosted.control.is_none() {

@@ -9,7 +9,7 @@ use std::{
 use serde_json::json;
 use wardkeep_config::{
     input,
-    procfile::{self, Layout},
+    procfile::{self, Layout, ProcessType},
     schema::{self, FileKind},
     up::FILE,
 };
@@ -66,12 +66,19 @@ fn contents() -> Result<(String, String), Failure> {
     let Some((path, layout)) = layout() else {
         return Ok((EXAMPLE.to_owned(), "Put your command in it, and run `wardkeep up`.".to_owned()));
     };
+    if layout.dir.as_ref().is_some_and(|dir| dir.ends_with(&format!("/{CURRENT}"))) {
+        let why = format!("{FILE} would stay behind when the link `{CURRENT}` moves");
+        return Err(Failure::usage(format!("{why}; run this beside that link: cd .. && wardkeep init")));
+    }
     let text = input::file(path.as_ref()).map_err(Failure::usage)?;
     let types = procfile::parse(&text).map_err(|what| Failure::usage(format!("{path}:{what}")))?;
 
     let (header, _) = EXAMPLE.split_once("\n\n").unwrap_or_default();
     let names = list(types.iter().map(|it| &it.name), usize::MAX);
-    let mut next = format!("It has {names} from {path}. Run `wardkeep up`.");
+    let mut next = format!("Its wards are from {path}: {names}. Run `wardkeep up`.");
+    if types.iter().any(ProcessType::may_ignore_its_port) {
+        next += " Make sure that web listens at $PORT: each copy gets another port.";
+    }
     if layout.dir.is_none() {
         next += " To be able to undo a deploy, keep each release in its own folder, and set `dir` to a link.";
     }

@@ -46,11 +46,12 @@ pub(crate) fn run(args: &RunArgs) -> Result<Exit, Failure> {
         .map_err(|error| Failure::new(Exit::Failed, format!("cannot enter {}: {error}", folder.display())))?;
 
     let inherited = if is_up { variables_of_up(&started) } else { HashMap::new() };
-    let (program, released_with) = find_program(&started, &args.ward, &inherited)?;
+    let ward = args.ward.strip_prefix(&format!("{}/", started.node)).unwrap_or(&args.ward);
+    let (program, released_with) = find_program(&started, ward, &inherited)?;
     let (path, words) =
         args.command.split_first().ok_or_else(|| Failure::usage("name a command after --"))?;
     let stored = StoredReleases::new(started.releases.clone(), &started.node, &started.stored_as, is_up);
-    let command = stored.command(&args.ward, &program, released_with.as_deref(), (path, words));
+    let command = stored.command(ward, &program, released_with.as_deref(), (path, words));
     let mut command = command.map_err(|why| Failure::new(Exit::Failed, why))?;
 
     let is_set =

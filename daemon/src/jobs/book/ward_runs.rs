@@ -153,3 +153,69 @@ pub(super) fn problem(ward: &str, state: &ScheduleState, hosts: &[Host]) -> Stri
         _ => String::new(),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn host(node: &str, incarnation: u64, ward: Seen) -> Host {
+        Host { node: node.into(), boot_id: "boot".into(), incarnation, ward, is_out_of_service: false }
+    }
+
+    fn begun_on_b() -> ScheduleState {
+        let hosts = [host("a", 0, Seen::Held), host("b", 4, Seen::Idle)];
+        ScheduleState { latest: next(&ScheduleState::default(), &hosts), ..Default::default() }
+    }
+
+    fn after(hosts: &[Host]) -> ScheduleState {
+        let mut state = begun_on_b();
+        update(&mut state, hosts);
+        state
+    }
+
+    #[test]
+    fn a_run_ends_as_its_own_incarnation_does() {
+        for (hosts, expected) in [
+            (vec![host("b", 4, Seen::Failed("the run before".into()))], JobState::Waiting),
+            (vec![host("b", 5, Seen::Busy)], JobState::Running),
+            (vec![host("b", 5, Seen::Idle)], JobState::Done),
+            (vec![host("b", 5, Seen::Held)], JobState::Cancelled),
+            (vec![host("b", 5, Seen::Failed("full".into()))], JobState::Failed),
+            (vec![Host { boot_id: "next".into(), ..host("b", 0, Seen::Idle) }], JobState::Failed),
+            (vec![host("a", 9, Seen::Idle)], JobState::Failed),
+        ] {
+            let state = after(&hosts);
+            assert_eq!(state.latest.unwrap().state(), expected, "{hosts:?}");
+            assert_eq!(state.failure.is_some(), expected == JobState::Failed, "{hosts:?}");
+        }
+    }
+
+    #[test]
+    fn a_failure_stays_through_a_reboot_until_a_start_succeeds() {
+        let mut state = after(&[host("b", 5, Seen::Failed("full".into()))]);
+        let rebooted = |incarnation| Host { boot_id: "next".into(), ..host("b", incarnation, Seen::Idle) };
+        update(&mut state, &[rebooted(0)]);
+        assert!(state.failure.is_some());
+        update(&mut state, &[rebooted(1)]);
+        assert_eq!(state.failure, None);
+    }
+
+    #[test]
+    fn a_run_on_a_silent_node_holds_up_the_next_unless_it_may_be_repeated() {
+        let hosts = [host("a", 0, Seen::Idle), host("b", 0, Seen::Unknown)];
+        let state = ScheduleState { held_up: 1, ..after(&hosts) };
+        assert!(may_overlap(&state, &hosts, false));
+        assert!(problem("backup", &state, &hosts).ends_with("wardkeep node remove b"));
+        assert!(!may_overlap(&state, &hosts, true));
+        assert_eq!(next(&state, &hosts).unwrap().node, "a");
+    }
+
+    #[test]
+    fn runs_stay_on_their_node_and_wait_for_one_that_an_operator_has_started() {
+        let hosts = [host("a", 0, Seen::Idle), host("b", 5, Seen::Idle)];
+        let state = after(&hosts);
+        assert!(!may_overlap(&state, &hosts, false));
+        assert_eq!(next(&state, &hosts).unwrap().node, "b");
+        assert!(may_overlap(&state, &[host("a", 1, Seen::Busy), host("b", 5, Seen::Idle)], true));
+    }
+}

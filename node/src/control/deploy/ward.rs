@@ -154,8 +154,14 @@ impl ControlLoop {
         }
         let hosted = self.hosted(name)?;
         let (slot, copies) = (hosted.slot, hosted.started());
-        let old = new.releases.good.get().or(copies.first().map(|it| &it.release)).cloned();
-        let old = old.or(new.releases.last_ready.load_full()).ok_or("no copy of its ward is ready")?;
+        let mut old = new.releases.good.get().cloned();
+        if old.is_none() && part.order.follows {
+            // It goes back to the release of its service, whatever it runs now.
+            self.setup.host.follow_service(slot);
+            old = new.releases.last_ready.load_full().filter(|it| it.has_moved());
+        }
+        let old = old.or(copies.first().map(|it| it.release.clone())).or(new.releases.last_ready.load_full());
+        let old = old.ok_or("no copy of its ward is ready")?;
         let release = match (new.ward.program(), plan) {
             (_, Some(plan)) => {
                 part.report.image = plan.name;

@@ -33,15 +33,18 @@ impl Release {
         changed.map(|name| lossy(name)).filter(|name| name != RELEASE_VARIABLE).collect()
     }
 
+    /// Whether the two have the same command, folder and name, wherever their links lead.
+    pub(crate) fn is_started_like(&self, other: &Self) -> bool {
+        let [ours, theirs] = [self, other].map(|it| (&it.command, &it.dir, &it.descriptors, &it.image_id));
+        ours == theirs && self.marks().name == other.marks().name
+    }
+
     /// Whether the two differ in variables at most.
     pub(crate) fn has_code_of(&self, other: &Self) -> bool {
-        let [ours, theirs] = [self, other].map(|it| (&it.command, &it.dir, &it.descriptors, &it.image_id));
-        let [our_marks, their_marks] = [self, other].map(Self::marks);
         let leads_elsewhere =
             |link: &Link| other.all_links().any(|it| it.text == link.text && it.steps != link.steps);
-        ours == theirs
-            && our_marks.content == their_marks.content
-            && our_marks.name == their_marks.name
+        self.is_started_like(other)
+            && self.marks().content == other.marks().content
             && !self.all_links().any(leads_elsewhere)
     }
 

@@ -9,10 +9,10 @@ use super::{Releases, Started, kept};
 use crate::process::Release;
 
 impl Releases {
-    /// The variables that the last good release would get from the files. `None` if the files have a release to start in its place.
+    /// The variables that the last good release would get from the files. `None` if it is lost, or if the files have another command.
     pub(crate) fn variables_to_apply(&self, files: &Release, copies: &[Started]) -> Option<BTreeSet<String>> {
         let good = self.own.good.get().filter(|it| it.image().is_none() && !self.is_good_lost)?;
-        if !good.has_code_of(files) && !self.is_rejected(files, copies) {
+        if !good.is_started_like(files) && !self.is_rejected(files, copies) {
             return None;
         }
 
@@ -35,8 +35,11 @@ impl Releases {
         rejected.any(|it| it.marks.iter().any(|it| is_same(it, &marks)))
     }
 
-    pub(super) fn apply_variables(&mut self, files: &Release, copies: &[Started]) {
-        let Some(names) = self.variables_to_apply(files, copies).filter(|it| !it.is_empty()) else { return };
+    /// Returns whether there were any.
+    pub(crate) fn apply_variables(&mut self, files: &Release, copies: &[Started]) -> bool {
+        let Some(names) = self.variables_to_apply(files, copies).filter(|it| !it.is_empty()) else {
+            return false;
+        };
         let applied = |release: &Arc<Release>| Arc::new(release.with_variables(&names, files));
         let own = &mut self.own;
         own.good = own.good.get().map(applied).map(kept).unwrap_or_default();
@@ -44,6 +47,7 @@ impl Releases {
         own.withdrawn = own.withdrawn.as_ref().map(applied);
         self.in_files = None;
         self.store();
+        true
     }
 
     /// What `config apply` would change in the last good release.

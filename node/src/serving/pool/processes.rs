@@ -39,10 +39,7 @@ impl Kind for Processes {
         Outlook {
             wanted: pool.run.serve.copies,
             ready_after_roll: (!pool.is_in_first_seconds()).then_some(pool.run.serve.copies),
-            has_started: pool
-                .ready()
-                .next()
-                .is_some_and(|oldest| oldest.incarnation == pool.run.incarnation.number),
+            has_started: pool.has_renewed_its_copies(),
             holds_calls: true,
             keeps_candidate: true,
             ..Outlook::default()
@@ -82,6 +79,13 @@ impl Pool {
         }
     }
 
+    /// An old copy that gets no calls still works until it has ended, with its old variables.
+    fn has_renewed_its_copies(&self) -> bool {
+        let is_new = |it: &Member| it.incarnation == self.run.incarnation.number;
+        let has_old_work = self.run.program.is_background() && !self.members.iter().all(is_new);
+        self.ready().next().is_some_and(is_new) && !has_old_work
+    }
+
     /// Whether new copies that get no calls have yet to show that they keep running.
     pub(super) fn is_in_first_seconds(&self) -> bool {
         let oldest =
@@ -109,6 +113,12 @@ impl Pool {
     }
 
     fn start_copy(&mut self) {
+        // A link may move between the starts of the first two copies.
+        let starting = self.members.iter().find(|it| it.stage == Stage::Starting && it.is_of(&self.run));
+        if let Some(release) = starting.map(|it| &it.worker.started.release).filter(|it| it.has_moved()) {
+            self.run.last_ready.store(Some(release.clone()));
+        }
+
         match self.launch(&self.run.clone(), Launch::Process) {
             Ok(member) => self.members.push(member),
             Err(ended) => {

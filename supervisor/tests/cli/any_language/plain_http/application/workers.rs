@@ -148,6 +148,7 @@ async fn a_migration_that_has_failed_does_not_keep_the_last_good_release_from_st
         folder.is_stopped(&web).await;
         let (_up, web) = folder.restart_up(up, 1).await;
         assert_eq!(web.ok("POST /release").await, "1");
+        assert!(folder.ok("run migrate -- pwd -P").await.ends_with("/1\n"));
         // An operator still gets what is in the files.
         folder.run("ward start migrate -y").await;
         folder.shows("explain migrate", "exit status: 1").await;
@@ -183,6 +184,35 @@ async fn copies_that_get_no_calls_are_scaled_probed_and_kept_through_an_upgrade(
         folder.runs("mail", &["1", "1"]).await;
         folder.ok("ward stop mail -y").await;
         folder.runs("mail", &[]).await;
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn an_undo_gives_workers_the_release_of_the_site_also_if_they_were_stopped_or_behind() {
+    with_folder(async |folder| {
+        let wards = [
+            folder.site_ward(""),
+            folder.worker("clock", FOLLOWS),
+            folder.worker("mail", &format!("{FOLLOWS}\ncopies = 2")),
+        ];
+        let (_up, web) = folder.first_up(&wards, 4).await;
+        let before = folder.runs("mail", &["1", "1"]).await;
+        folder.ok("ward restart mail -y").await;
+        assert!(!before.iter().any(|it| lives(it.pid)));
+        folder.ok("ward stop mail -y").await;
+        assert!(!folder.ok("ward show mail").await.contains("2 of 2"));
+
+        folder.release("2", &[]);
+        folder.ok("ward restart web -y").await;
+        folder.shows("status", "wardkeep ward restart main/clock").await;
+        folder.release("3", &[]);
+        folder.passes(&web).await;
+        folder.runs("mail", &[]).await;
+        folder.ok("deploy web --undo -y").await;
+        folder.ok("ward start mail -y").await;
+        folder.runs("mail", &["2", "2"]).await;
+        folder.runs("clock", &["2"]).await;
     })
     .await;
 }
