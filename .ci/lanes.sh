@@ -13,6 +13,8 @@ readonly LANES=(
   "days: more_days"
   "histories: histories"
   "machines: machines"
+  "application: application"
+  "workers: labels_workers"
   "everyday: everyday"
   "compilers: docs package macos lean oldest bench api"
   "upgrade: upgrade"

@@ -39,6 +39,9 @@ class Asked:
             "previous secret": {0},
             # A restart of web has failed, and goes on until the files have a release that starts.
             "still restarting": {False},
+            # The same for a worker with `release_with`, which has a past of its own.
+            "worker deployed": {None},
+            "worker previous release": set(),
         }
         for number in flaws:
             self.facts[f"rejected {number}"] = {False}
@@ -112,6 +115,9 @@ class Asked:
             return self.or_else(changed).or_else(passed)
 
         changed.carry_out(step)
+        if step.kind == "start ward" and None in self["deployed"]:
+            changed[f"{step.argument} release"] |= self["file release"]
+            changed[f"{step.argument} secret"] |= self["file secret"]
         if step.kind in ("start ward", "kill program"):
             changed.may_take_files(step.argument)
         if step.kind in ("freeze copy", "break copy"):
@@ -163,15 +169,45 @@ class Asked:
         for setting in ("copies", "log", "zone", "secret"):
             self[setting] = self[f"file {setting}"]
         for ward in self.project.wards():
-            self[f"{ward} release"] = self["file release"]
-            self[f"{ward} secret"] = self["file secret"]
+            if ward == "web":
+                self.start_as_deployed(ward, self["deployed"], self["file release"])
+            elif self.project.follows(ward):
+                self.start_as_deployed(ward, self["worker deployed"], self["web release"])
+            else:
+                self.start_as_deployed(ward, {None}, self["file release"])
 
-        if self.project.layout != "in place":
-            from_files = self["file release"] if None in self["deployed"] else set()
-            self["web release"] = (self["deployed"] - {None}) | from_files
+    def start_as_deployed(self, ward, deployed, otherwise):
+        """A release that was deployed has the secret that was last applied to it."""
+        kept = deployed - {None}
+        secrets = self[f"{ward} secret"] if kept else set()
+        self[f"{ward} release"] = kept | (otherwise if None in deployed else set())
+        self[f"{ward} secret"] = secrets | (self["file secret"] if None in deployed else set())
+        if self.project.layout == "in place":
+            self[f"{ward} release"] = self["file release"]
+
+    def releases_for_follower(self):
+        """A web program that does not run may have no release to follow."""
+        has_release = self["web runs"] == {True} and not self.may_be_flawed("web") and self.project.layout != "in place"
+        return self["web release"] if has_release else self["web release"] | self["file release"]
+
+    def follow_web(self):
+        releases = self.releases_for_follower()
+        if any(True in self[f"rejected {release}"] for release in releases | self["file release"]):
+            releases = releases | self["worker release"]
+            self["worker secret"] |= self["file secret"]
+        else:
+            self["worker secret"] = self["file secret"]
+        if releases != self["worker release"] or len(releases) > 1:
+            self["worker deployed"] |= {None}
+            self["worker previous release"] |= releases
+        self["worker release"] = releases
 
     def take_files(self, ward):
         """A ward starts what is in the files, unless that was rejected."""
+        if self.project.follows(ward):
+            self.follow_web()
+            return
+
         releases = set()
         secrets = set()
         for release in self["file release"]:
@@ -184,12 +220,12 @@ class Asked:
                 secrets |= self[f"{ward} secret"] | self["file secret"]
 
         if ward == "web" and releases != self["web release"]:
+            self["worker deployed"] |= {None}
+            self["worker previous release"] |= releases
             self["deployed"] |= {None}
             self["previous release"] |= self["web release"] | {None}
         if ward == "web" and secrets != self["web secret"]:
-            self["previous secret"] = secrets
-            self["deployed"] |= {None}
-            self["previous release"] |= {None}
+            self["previous secret"] = secrets | (self["previous secret"] if len(secrets) > 1 else set())
         self[f"{ward} release"] = releases
         self[f"{ward} secret"] = secrets
 
@@ -202,9 +238,21 @@ class Asked:
             # A new release alone may count as a change, or not.
             may_stay = (self[f"{ward} secret"] | read_before) & self["file secret"]
             before = self[f"{ward} release"]
+            has_link = self.project.layout != "in place"
+            if ward == "web" and has_link and None not in self["deployed"]:
+                self.apply_secret()
+                continue
+
             self.take_files(ward)
-            if may_stay:
+            if may_stay or (has_link and (ward == "web" or self.project.follows(ward))):
                 self[f"{ward} release"] |= before
+
+    def apply_secret(self):
+        """The release and its undo stay. A secret that came with a rejected release may stay out."""
+        is_rejected = any(True in self[f"rejected {release}"] for release in self["file release"])
+        is_new = not self["web secret"] & self["file secret"] and not is_rejected
+        self["previous secret"] = self["file secret"] | (set() if is_new else self["previous secret"])
+        self["web secret"] = self["file secret"] | (self["web secret"] if is_rejected else set())
 
     def pass_deploy(self):
         # A deploy of the release that runs leaves the undo as it was.
@@ -220,7 +268,19 @@ class Asked:
         self["copies"] |= self["file copies"]
         self.set_rejected(self["file release"], {False})
 
+        if self.project.follows("worker"):
+            is_new = not self["worker release"] & self["file release"] and self["worker runs"] == {True}
+            earlier = set() if is_new else self["worker previous release"] | self.releases_for_follower()
+            earlier |= self["previous release"] - {None} if None in self["worker deployed"] else set()
+            self["worker previous release"] = self["worker release"] | earlier
+            self["worker release"] = self["file release"]
+            self["worker secret"] = self["file secret"]
+            self["worker deployed"] = self["file release"]
+
     def stop_deploy(self):
+        if self.project.follows("worker"):
+            self.may_take_files("worker")
+            self["worker deployed"] |= self["worker release"]
         self["previous release"] |= {None}
         if all(self.flaws[release] in FLAWS_OF["web"] for release in self["file release"]):
             self["deployed"] = self["web release"]
@@ -229,6 +289,13 @@ class Asked:
         self.set_rejected(self["file release"], {False, True})
 
     def undo(self):
+        if self.project.follows("worker"):
+            is_certain = None not in self["previous release"] and self["worker release"] == self["web release"]
+            self["worker release"] = self["worker previous release"] | (set() if is_certain else self["worker release"])
+            self["worker deployed"] = self["worker release"] | (self["worker deployed"] & {None})
+            self["worker secret"] |= self["previous secret"]
+            self.may_take_files("worker")
+
         previous = self["previous release"] - {None}
         if None in self["previous release"]:
             self.set_rejected(self["web release"] if previous else set(), {False, True})
@@ -265,16 +332,23 @@ class Asked:
 
     def may_take_files(self, ward):
         """A new process has the release of its ward only where that is promised and possible."""
-        if ward != "web" or self.project.layout == "in place":
+        is_kept = ward == "web" or self.project.follows(ward)
+        deployed = self["deployed" if ward == "web" else "worker deployed"]
+        if not is_kept or self.project.layout == "in place":
             self[f"{ward} release"] |= self["file release"]
+        if not is_kept or None in deployed:
             self[f"{ward} secret"] |= self["file secret"]
+        if self.project.follows(ward) and None in deployed:
+            self["worker release"] |= self.releases_for_follower()
 
     def may_restart(self, step, ward):
         """Whether a step is a reason to end or to start processes of a ward."""
         match step.kind:
             case "restart ward" | "stop ward" | "start ward" | "kill program":
                 return step.argument == ward
-            case "deploy" | "undo" | "freeze copy" | "break copy":
+            case "deploy" | "undo":
+                return ward == "web" or self.project.follows(ward)
+            case "freeze copy" | "break copy":
                 return ward == "web"
             case "apply":
                 has_new_secret = self.differs("secret", "file secret") or self.differs(f"{ward} secret", "file secret")
@@ -294,7 +368,8 @@ def differences(asked, seen):
     for ward in asked.project.wards():
         counts = set() if asked[f"{ward} runs"] == {True} else {0}
         if True in asked[f"{ward} runs"]:
-            counts |= asked["copies"] if ward == "web" else {1}
+            copies = asked.project.following_workers if asked.project.follows(ward) else 1
+            counts |= asked["copies"] if ward == "web" else {copies}
         if not seen["up"]:
             counts = {0}
         if len(seen[ward]) not in counts and not (seen["up"] and asked.may_be_flawed(ward)):

@@ -73,7 +73,7 @@ class Folder:
             f"command = {self.command(name, seconds)}",
             f'dir = "{self.root}/current"',
             f'env_file = "{self.root}/app.env"',
-            f'env = {{ PROTOCOL = "{self.project.protocol}" }}',
+            f'env = {{ PROTOCOL = "{self.project.protocol}", CRASH_AFTER = {2 if self.project.follows(name) else 7} }}',
         ]
         return "\n".join(lines) + "\n"
 
@@ -98,6 +98,11 @@ class Folder:
 
         if project.task_seconds:
             text += self.ward("worker", project.task_seconds) + f'grace = "{WORKER_GRACE_SECONDS}s"\n'
+        if project.following_workers:
+            text += f'release_with = "web"\ncopies = {project.following_workers}\n'
+        if project.backup_seconds:
+            text += self.ward("backup", project.backup_seconds) + 'release_with = "web"\n'
+            text += '[[supervisor.schedule]]\nname = "often"\nward = "backup"\ncron = "*/2 * * * * *"\n'
         if project.jobs:
             text += self.ward("tasks") + f'serve = {{ {proto}, services = ["shop.Tasks"] }}\nallow = ["operator/*"]\n'
         if project.setup:

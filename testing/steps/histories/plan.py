@@ -23,6 +23,10 @@ class Project:
     # How long a task of the background worker takes, and a migration. 0: there is none.
     task_seconds: int = 0
     migration_seconds: int = 0
+    # The worker has `release_with`, and so many copies. 0: it has neither key.
+    following_workers: int = 0
+    # How long a program takes that a schedule starts. 0: there is none.
+    backup_seconds: int = 0
     # A program that runs once at each start.
     setup: bool = False
     jobs: bool = False
@@ -32,6 +36,9 @@ class Project:
     def wards(self):
         """Those that keep running."""
         return ["web"] + ["worker"] * bool(self.task_seconds) + ["tasks"] * self.jobs
+
+    def follows(self, ward):
+        return ward == "worker" and self.following_workers > 0
 
 
 @dataclasses.dataclass(frozen=True)
@@ -139,6 +146,9 @@ def generate(seed):
     """Returns a project and its steps. Any step may come in any state, so each selection of them is a history, too."""
     dice = random.Random(seed)
     project = choose_project(dice)
+    more = random.Random(f"application {seed}")
+    following_workers = more.choice([0, 1, 1, 2]) if project.task_seconds else 0
+    project = dataclasses.replace(project, following_workers=following_workers, backup_seconds=more.choice([0, 1, 3]))
     planned = {}
     for index, number in enumerate(PAIRS_AT, seed * len(PAIRS_AT)):
         planned[number], planned[number + 1] = PAIRS[index % len(PAIRS)]

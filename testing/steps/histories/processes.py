@@ -12,6 +12,7 @@ FLAWS_OF = {
     "web": {"web fails", "web crashes"},
     "worker": {"worker crashes"},
     "tasks": set(),
+    "backup": set(),
     "migration": {"migration fails"},
     "setup": {"migration fails"},
 }

@@ -1,6 +1,6 @@
 """The application of a history: program.py PROJECT ROLE [SECONDS]
 
-The roles are web, tasks, worker, migration and setup. Each process notes what it does in ~/notes, and knows nothing of
+The roles are web, tasks, worker, migration, setup and backup. Each process notes what it does in ~/notes, and knows nothing of
 wardkeep but its address. At SIGTERM it finishes its work, and then exits.
 """
 
@@ -155,7 +155,7 @@ def call_web():
 
 def run_worker():
     note("ready")
-    if FLAW == "worker crashes" and not is_stopping.wait(7):
+    if FLAW == "worker crashes" and not is_stopping.wait(int(os.environ["CRASH_AFTER"])):
         crash()
     for number in itertools.count():
         if is_stopping.is_set():
@@ -191,7 +191,7 @@ def main():
         serve_http()
     else:
         work(f"{ROLE}-{os.getpid()}", SECONDS)
-        if FLAW == "migration fails":
+        if FLAW == "migration fails" and ROLE != "backup":
             crash()
 
 

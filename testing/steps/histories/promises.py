@@ -74,8 +74,8 @@ class Promises:
         """Returns the first case of each kind in each round."""
         checks = {
             "served": [self.requests_are_served, self.sessions_stay, self.programs_reach_each_other],
-            "once": [self.work_runs_once, self.work_gets_its_grace, self.jobs_are_kept],
-            "as asked": [self.things_settle_as_asked, self.workers_are_a_limit, self.nothing_is_left],
+            "once": [self.work_runs_once, self.work_gets_its_grace, self.jobs_are_kept, self.nothing_overlaps],
+            "as asked": [self.things_settle_as_asked, self.workers_are_a_limit, self.backups_run, self.nothing_is_left],
             "true": [self.harm_is_told, self.crashes_are_told, self.mixtures_are_told, self.alarms_have_causes],
             "said": [self.commands_succeed, self.restarts_restart, self.advice_works, self.records_agree],
             "contained": [self.other_programs_stay, self.strangers_are_refused],
@@ -191,7 +191,30 @@ class Promises:
             if not is_kept:
                 yield "a job is lost", self.history.ended, f"{job.name} is {state or 'not listed'}"
 
+    def nothing_overlaps(self):
+        last_sign = {note["pid"]: note["at"] for note in self.processes.notes}
+        for role, most in ("backup", 1), ("worker", self.project.following_workers or 1):
+            processes = self.processes.of("shop", role)
+            for new in processes:
+                others = [it.pid for it in processes if it.started < new.started < last_sign[it.pid]]
+                if len(others) >= most:
+                    yield f"too many processes of {role} run at once", new.started, f"{new.pid} beside {others}"
+
     # 3. As asked
+
+    def backups_run(self):
+        if not self.project.backup_seconds:
+            return
+        runs = self.processes.of("shop", "backup")
+        times = [self.history.begun, *(it.started for it in runs), self.history.ended]
+        for earlier, later in itertools.pairwise(times):
+            if later - earlier > HARM_SECONDS and not overlaps(self.outages(), earlier, later):
+                yield "a schedule does not start its ward", later, f"for {later - earlier:.0f} s"
+        for run in runs:
+            has_link = self.project.layout != "in place"
+            has_been_asked_for = any(run.release in it.meanwhile["web release"] for it in self.rounds)
+            if has_link and run.flaw.startswith("web") and not has_been_asked_for:
+                yield "a scheduled ward runs a release that has not passed", run.started, f"release {run.release}"
 
     def things_settle_as_asked(self):
         for played in self.rounds:
@@ -258,19 +281,34 @@ class Promises:
             alive = [it for it in alive if played.settled < it.ended]
             releases = {ward: {it.release for it in alive if it.role == ward} for ward in self.project.wards()}
             said = played.status.says()
-            if len(releases["web"]) > 1 and "web" not in said:
+            is_deployed = self.age_of_service(played) == "after a deploy"
+            has_link = self.project.layout != "in place"
+            if len(releases["web"]) > 1 and "web" not in said and (has_link or is_deployed):
                 detail = f"{self.age_of_service(played)}; status: {said}"
                 yield "`status` hides that the copies of web run different releases", played.settled, detail
             for ward in self.project.wards()[1:]:
-                if releases["web"] and releases[ward] - releases["web"] and ward not in said:
+                # Of two programs that serve, neither leads until one has been deployed.
+                has_to_follow = has_link and (ward == "worker" or is_deployed)
+                is_steady = not played.after.may_be_flawed(ward) and not played.after.may_be_flawed("web")
+                differs = releases["web"] and releases[ward] - releases["web"]
+                if has_to_follow and is_steady and differs and ward not in said:
                     yield "`status` hides that another ward runs another release than web", played.settled, ward
+
+    def rejected_runs(self):
+        """The times in which a ward without `release_with` may run a release that was rejected."""
+
+        def runs_one(asked):
+            others = [ward for ward in self.project.wards()[1:] if not self.project.follows(ward)]
+            return any(True in asked[f"rejected {it}"] for ward in others for it in asked[f"{ward} release"])
+
+        return self.spans(lambda it: runs_one(it.meanwhile))
 
     def alarms_have_causes(self):
         # Without a link, new files are a problem until they are deployed.
         overwritten = self.spans(
             lambda it: self.project.layout == "in place" and it.meanwhile.differs("web release", "file release")
         )
-        causes = self.troubles + self.outages() + self.web_stopped + self.unsettled + overwritten
+        causes = self.rejected_runs() + self.troubles + self.outages() + self.web_stopped + self.unsettled + overwritten
         known = set()
         for look in self.looks:
             alarms = {(alarm["kind"], alarm["subject"]): alarm["text"] for alarm in look.document.get("alarms", [])}
@@ -354,6 +392,8 @@ class Promises:
         if kind in ("apply", "start up", "reboot") and asked["file broken"] == {True}:
             return True
         bad = {"web fails", "web crashes"} | ({"migration fails"} if self.project.migration_seconds else set())
+        if self.project.follows("worker") and asked["worker runs"] == {True} and len(played.done) == 1:
+            bad |= set() if played.before.may_be_flawed("worker") else {"worker crashes"}
         is_worse = all(asked.flaws[release] in bad for release in asked["file release"])
         return kind == "deploy" and is_worse and not played.before.may_be_flawed("web")
 
@@ -376,7 +416,9 @@ class Promises:
     def other_programs_stay(self):
         for process in self.processes.by_pid.values():
             ended = min(process.signalled, process.ended)
-            is_own_end = process.role in ("migration", "setup") or process.is_flawed() or process.harmed < NEVER
+            is_own_end = (
+                process.role in ("migration", "setup", "backup") or process.is_flawed() or process.harmed < NEVER
+            )
             if is_own_end or ended > self.history.ended:
                 continue
             if overlaps(self.outages(process.project), ended - PROXY_GRACE_SECONDS, ended):

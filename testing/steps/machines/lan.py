@@ -94,7 +94,7 @@ class Machine:
     def entering(self):
         return ["nsenter", "--target", str(self.init), "--net", "--mount", "--uts", "--pid"]
 
-    def run(self, command, exits=0):
+    def run(self, command, exits=0, seconds=300):
         """Returns all that it has printed. With `exits=None`, any exit code will do."""
         done = subprocess.run(
             [*self.entering(), "bash", "-c", f"cd /srv/shop; {command}"],
@@ -103,7 +103,7 @@ class Machine:
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
             text=True,
-            timeout=300,
+            timeout=seconds,
             check=False,
         )
         assert exits in (None, done.returncode), f"{self.name}$ {command}\n{done.stdout}[exit {done.returncode}]"

@@ -1,3 +1,4 @@
+# shellcheck shell=sh
 # Notes its start and its end in `log`, beside the releases. With the file `crashes`, it fails after a second.
 note() { echo "$1 $name $(basename "$(pwd -P)") $$ $PASSWORD" >>../log; }
 name=$1

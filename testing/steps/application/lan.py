@@ -1,0 +1,1 @@
+../machines/lan.py

@@ -1,0 +1,1 @@
+../labels/project.py
