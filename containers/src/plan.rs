@@ -73,16 +73,19 @@ impl Project {
             notes.push(format!("Unless the compose file names {name}, the next `docker compose up -d` goes back to its image."));
         }
         let has_command = self.description(service).is_some_and(|it| it.keys.release_command.is_some());
-        let tasks = BTreeSet::from_iter(depends_on(old).filter(|it| it.is_task).map(|it| it.service));
+        let shares_image = |it: &Known| {
+            it.image() != image
+                && (it.image() == old.image() || repository(it.tag()) == repository(old.tag()))
+        };
+        let mut tasks = BTreeSet::from_iter(depends_on(old).filter(|it| it.is_task).map(|it| it.service));
+        // Compose 1 does not say what a service depends on.
+        let finished = self.replicas().filter(|(_, it)| it.has_finished() && shares_image(it));
+        tasks.extend(finished.map(|(other, _)| other).filter(|other| *other != service));
         let has_run = |task: &str| self.containers_of(task).any(|it| it.image() == image);
         let names = Vec::from_iter(tasks.iter().copied().filter(|task| !has_run(task))).join(" ");
         if !has_command && !names.is_empty() {
             notes.push(format!("Not run by this deploy: {names}. For a migration, give {service} the label wardkeep.release_command."));
         }
-        let shares_image = |it: &Known| {
-            it.image() != image
-                && (it.image() == old.image() || repository(it.tag()) == repository(old.tag()))
-        };
         // With `build` and no `image`, each service has an image of its own.
         let has_new_image =
             |it: &Known| matches!(self.tagged.get(it.tag()), Some(Some(tagged)) if tagged != it.image());

@@ -23,7 +23,7 @@ use crate::{
     outgoing::CopyCalls,
     process::{
         LastWords, Protocol, Release, Started, Tail, Usage,
-        containers::{Change, Container, Engine, Health, Role, Service, same_run, short_id},
+        containers::{Change, Container, Engine, Health, Role, Service, State, same_run, short_id},
         output,
     },
     ward::Ended,
@@ -34,6 +34,9 @@ const USAGE_INTERVAL: Duration = Duration::from_secs(15);
 
 /// Time for the last output of a container that has ended, and for the news that it was stopped or removed.
 pub(super) const LAST_NEWS: Duration = Duration::from_millis(400);
+
+/// Time for a server to act on its stop signal.
+const SIGNAL_TAKES: Duration = Duration::from_millis(300);
 
 const PIPE_BYTES: usize = 16 << 10;
 
@@ -148,6 +151,7 @@ impl Observer {
             never = &mut output => match never {},
             never = self.checks.repeat() => match never {},
             never = self.judge() => match never {},
+            never = self.follow_stop_signals(container), if !is_watched => match never {},
             never = activity::watch(&*self.engine, container, worker), if is_watched => match never {},
             never = self.measure(container) => match never {},
         }
@@ -169,6 +173,33 @@ impl Observer {
         let error =
             NodeError::ProgramEnded { program: format!("container {}", container.name), status: how + &why };
         Ended::new(ExitKind::Failed).with_error(run.failure().with_output(error.into(), output))
+    }
+
+    /// Finds out whether the container serves on after a stop signal. An open port does not show that: gunicorn keeps
+    /// its port until it exits, and loses the requests that arrive meanwhile.
+    async fn follow_stop_signals(&self, container: &Container) -> Infallible {
+        let Checks { worker, changed, .. } = &self.checks;
+        let until_stopping_is = async |wanted: bool| {
+            let is_stopping = |service: &Service| {
+                same_run(service, container).is_some_and(|it| matches!(it.state, State::Stopping(_)))
+            };
+            let is_engine_gone =
+                self.engine.service().wait_for(|it| is_stopping(it) == wanted).await.is_err();
+            if is_engine_gone {
+                pending::<()>().await;
+            }
+        };
+        loop {
+            until_stopping_is(true).await;
+            worker.upstream.http.iter().for_each(|http| http.close_idle());
+            sleep(SIGNAL_TAKES).await;
+            let answers = worker.upstream.handshake().await.is_ok();
+            worker.state().serves_after_signal = answers;
+            changed.notify_one();
+
+            until_stopping_is(false).await;
+            worker.state().serves_after_signal = false;
+        }
     }
 
     /// Notes whether its checks call for a restart.

@@ -131,6 +131,8 @@ pub(super) struct State {
     pub(super) doubt: Option<Fault>,
     /// Somebody stops its container, or that has ended.
     pub(super) is_stopping: bool,
+    /// Its container has answered a new connection since its stop signal, and has not failed since.
+    pub(super) serves_after_signal: bool,
     /// Calls had better wait for another container.
     pub(super) takes_no_calls: bool,
     /// Why its checks call for a restart of its container.

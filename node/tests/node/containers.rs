@@ -1,17 +1,33 @@
 //! Wards whose copies are containers, with an engine that only notes what it is asked for.
 
-use std::sync::{Arc, Mutex, Weak};
+use std::{
+    future::pending,
+    net::SocketAddr,
+    sync::{
+        Arc, Mutex, Weak,
+        atomic::{AtomicBool, Ordering::SeqCst},
+    },
+    time::Duration,
+};
 
 use chrono::Utc;
 use futures_util::{FutureExt as _, future::BoxFuture};
-use tokio::{io::DuplexStream, sync::watch};
-use wardkeep_kit::{until, within};
+use tokio::{
+    io::{DuplexStream, copy_bidirectional},
+    net::{TcpListener, TcpStream},
+    sync::{Notify, watch},
+    task::JoinSet,
+    time::Instant,
+};
+use wardkeep_kit::{LocalNode, until, within};
 use wardkeep_node::{
     Node, NodeHandle, Program, Protocol, Serve, Ward,
     containers::{Change, Container, Engine, Health, Service, State, Usage},
     outgoing::CopyCalls,
 };
 use wardkeep_proto::v1::Copies;
+
+use crate::support::{Clients as _, Insides, hosting, make, trouble, with};
 
 #[derive(Debug, Default)]
 struct Fake {
@@ -111,4 +127,82 @@ async fn containers_are_healed_unless_they_were_stopped_or_the_fault_is_elsewher
     within(node.run_until(test)).await.unwrap();
     // The end of the node stops none of them.
     assert_eq!(engine.changes(), "Start b, Restart c");
+}
+
+/// Runs a test with a ward of one container, which has answered one call.
+async fn with_container_at(address: SocketAddr, test: impl AsyncFnOnce(&LocalNode, &Fake)) {
+    let engine = Arc::new(Fake::default());
+    engine.edit(|service| service.containers = vec![Container { address: Some(address), ..running("old") }]);
+    let serve = Serve { services: vec!["wardkeep.v1.Operator".to_owned()], ..Serve::default() };
+    let program = Program::new("web").serves(serve).in_containers(engine.clone());
+    with(hosting(Ward::process("web", program)), async |node| {
+        until_copies(&node.handle, |it| it.ready == 1).await;
+        call(node).await;
+        test(node, &engine).await;
+    })
+    .await;
+}
+
+async fn call(node: &LocalNode) {
+    node.client().await.start_ward(make("moment")).await.unwrap();
+}
+
+async fn send_stop_signal(node: &LocalNode, engine: &Fake) {
+    let killed_at = Instant::now() + Duration::from_secs(60);
+    engine.edit(|service| service.containers[0].state = State::Stopping(killed_at));
+    until_copies(&node.handle, |it| it.ready == 0).await;
+}
+
+#[tokio::test]
+async fn a_container_that_ignores_its_stop_signal_gets_calls() {
+    let insides = Insides::default();
+    let server = hosting(trouble(&insides)).await;
+    with_container_at(server.handle.local_addr(), async |node, engine| {
+        send_stop_signal(node, engine).await;
+        call(node).await;
+    })
+    .await;
+    assert_eq!(insides.started.get(), 2);
+    server.stop().await;
+}
+
+#[tokio::test]
+async fn calls_wait_for_the_successor_of_a_container_that_keeps_its_port_while_it_exits() {
+    let in_old = Insides::default();
+    let old = hosting(trouble(&in_old)).await;
+    let new = hosting(trouble(&Insides::default())).await;
+
+    let port = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = port.local_addr().unwrap();
+    let accepts = AtomicBool::new(true);
+    let has_unanswered = Notify::new();
+    let relay = async {
+        let mut connections = JoinSet::new();
+        loop {
+            let (mut caller, _) = port.accept().await.unwrap();
+            if !accepts.load(SeqCst) {
+                has_unanswered.notify_one();
+                pending::<()>().await;
+            }
+            let mut server = TcpStream::connect(old.handle.local_addr()).await.unwrap();
+            connections.spawn(async move { copy_bidirectional(&mut caller, &mut server).await });
+        }
+    };
+
+    let test = with_container_at(address, async |node, engine| {
+        accepts.store(false, SeqCst);
+        send_stop_signal(node, engine).await;
+        let replace = async {
+            has_unanswered.notified().await;
+            let successor = Container { address: Some(new.handle.local_addr()), ..running("new") };
+            engine.edit(|service| service.containers = vec![successor]);
+        };
+        tokio::join!(call(node), replace);
+    });
+    tokio::select! {
+        () = relay => {}
+        () = test => {}
+    }
+    assert_eq!(in_old.started.get(), 1);
+    tokio::join!(old.stop(), new.stop());
 }

@@ -318,7 +318,8 @@ impl Member {
                 let is_over = state.has_just_failed()
                     || state.unhealthy.is_some()
                     || Instant::now() + LAST_MOMENTS > until;
-                (not_ready("is being stopped"), true, is_over || state.takes_no_calls)
+                state.serves_after_signal &= !is_over;
+                (not_ready("is being stopped"), true, !state.serves_after_signal)
             }
             Some((State::Paused, _)) => (not_ready("is paused"), false, true),
             Some((_, Health::Failing(how))) => (Some(Fault::Unhealthy(how.clone())), false, false),
