@@ -5,6 +5,7 @@ import pathlib
 import re
 import sys
 
+from helpers import until
 from project import Project
 from scenario import play, step, variables, write_release
 
@@ -78,7 +79,7 @@ def main():
         except AssertionError:
             print(shop.log())
             raise
-        assert shop.status()[0] == 0, shop.status()
+        until(lambda: shop.status()[0] == 0, shop.status, 90, 1)
 
 
 main()
