@@ -57,7 +57,8 @@ class Project:
         file = (self.first.project / "wardkeep.toml").read_text()
         assert "secret" not in file
 
-        after, databases = block("toml", 0).split("\n\n", 1)
+        after = re.search("`(after = .*?)`", GUIDE)[1]
+        databases = block("toml", 0)
         file = file.replace('name = "release"\n', f'name = "release"\n{after}\n').replace(
             "127.0.0.1:8000", "0.0.0.0:8000"
         )
