@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use wardkeep_proto::{
     date,
-    v1::{Fleet, FollowedLink, ReleaseState, Restart, ServiceReleases, Ward, WardState},
+    v1::{Fleet, FollowedLink, ReleaseState, ServiceReleases, Ward, WardState},
 };
 
 use crate::{
@@ -12,7 +12,7 @@ use crate::{
     format::{list, quoted},
     names::{path, short_name},
     releases::{Remark, released_with},
-    services::serves,
+    services::{runs_on_demand, serves},
 };
 
 /// Most nodes that a sentence names.
@@ -29,10 +29,6 @@ fn short(link: &FollowedLink) -> String {
 
 fn is_running(ward: &&Ward) -> bool {
     ward.state() == WardState::Running
-}
-
-fn runs_on_demand(ward: &Ward) -> bool {
-    ward.spec.as_ref().is_some_and(|it| it.manual_start && it.restart() != Restart::Permanent)
 }
 
 fn releases<'a>(fleet: &'a Fleet, name: &str) -> Option<&'a ServiceReleases> {

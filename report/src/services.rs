@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use chrono::{DateTime, Utc};
 use wardkeep_proto::{
     date,
-    v1::{CallResults, Ward, WardState},
+    v1::{CallResults, Restart, Ward, WardState},
 };
 use wardkeep_server::{
     latency::Latencies,
@@ -58,6 +58,11 @@ pub(super) fn is_up(ward: &Ward) -> bool {
 /// Whether it is a program that gets calls through its node. Others can have copies, too.
 pub fn serves(ward: &Ward) -> bool {
     ward.copies.is_some() && ward.spec.as_ref().is_some_and(|spec| spec.max_failure_rate.is_some())
+}
+
+/// Whether a schedule or an operator starts it for one piece of work.
+pub fn runs_on_demand(ward: &Ward) -> bool {
+    ward.spec.as_ref().is_some_and(|it| it.manual_start && it.restart() != Restart::Permanent)
 }
 
 /// The results of all calls of a ward.

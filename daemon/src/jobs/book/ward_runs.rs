@@ -1,11 +1,12 @@
-//! The runs of a schedule that starts a ward. They are no jobs, so whoever may add jobs cannot cause one.
+//! The runs of a schedule that starts a ward. They are not jobs, so a client that may add jobs cannot start one.
 //!
 //! A run is stored before its ward is started, with the incarnation that it follows. So no supervisor starts it twice.
 
-use wardkeep_proto::v1::{self, JobState, Restart, ScheduleState, ScheduledRun, WardState};
+use wardkeep_proto::v1::{self, JobState, ScheduleState, ScheduledRun, WardState};
 use wardkeep_report::{
     names::{name_of, short_name},
     releases::is_reachable,
+    services::runs_on_demand,
 };
 
 /// What a schedule has to know of a node that has its ward, or may have.
@@ -36,9 +37,7 @@ pub(crate) enum Seen {
 }
 
 fn seen(ward: &v1::Ward) -> Seen {
-    let runs_once =
-        ward.spec.as_ref().is_some_and(|it| it.manual_start && it.restart() != Restart::Permanent);
-    if !runs_once {
+    if !runs_on_demand(ward) {
         return Seen::Unfit;
     }
     match ward.state() {
