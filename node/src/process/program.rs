@@ -37,6 +37,8 @@ use crate::{
 #[derive(Clone, Debug)]
 pub struct Program {
     pub(crate) path: PathBuf,
+    /// What is executed in place of `path`, which stays its name.
+    pub(crate) real_path: Option<PathBuf>,
     pub(crate) args: Vec<OsString>,
     pub(crate) env: BTreeMap<OsString, OsString>,
     pub(crate) env_files: Vec<EnvFile>,
@@ -110,6 +112,7 @@ impl Program {
     pub fn new(path: impl Into<PathBuf>) -> Self {
         Self {
             path: path.into(),
+            real_path: None,
             args: Vec::new(),
             env: BTreeMap::new(),
             env_files: Vec::new(),
@@ -676,7 +679,7 @@ impl Program {
 
     /// The command for a single request. Any thread can start it.
     pub(crate) fn base_command(&self) -> Command {
-        let mut command = Command::new(&self.path);
+        let mut command = Command::new(self.real_path.as_ref().unwrap_or(&self.path));
         for key in NOT_INHERITED {
             command.env_remove(key);
         }

@@ -247,6 +247,27 @@ impl Release {
         program
     }
 
+    /// Lets a program find its folder, its file and its script even if a link moves while it starts.
+    pub(crate) fn pin(&self, program: &mut Program) {
+        let link = |text: &OsStr| self.links.iter().find(|link| *link.text == *text);
+        let real = |text: &OsStr| link(text)?.through_real_folders().map(Path::to_owned);
+
+        if let Some(dir) = program.dir.as_ref().and_then(|dir| link(dir.as_os_str())?.steps.last())
+            && Path::new(dir).is_dir()
+        {
+            program.dir = Some(dir.into());
+        }
+        if bytes(&program.path).contains(&b'/') {
+            program.real_path = real(program.path.as_os_str());
+        }
+        let main_file = PathBuf::from(text(&self.main_file));
+        for arg in &mut program.args {
+            if let Some(script) = real(arg).filter(|it| it.canonicalize().is_ok_and(|it| it == main_file)) {
+                *arg = script.into();
+            }
+        }
+    }
+
     /// Adds what earlier releases of wardkeep have not stored, if the files are still there.
     pub(crate) fn completed(self) -> Self {
         if self.sources.is_some() || self.image_id.is_some() || !self.is_intact() {
@@ -371,6 +392,22 @@ mod tests {
         fs::remove_dir_all(root.join("1")).unwrap();
         assert_eq!(restored(), format!("{program:?}"));
         assert!(!release.is_intact() && !of_module.is_intact());
+    }
+
+    #[tokio::test]
+    async fn a_link_that_moves_just_before_the_start_changes_neither_folder_nor_script_nor_program() {
+        let (_dir, root) = site();
+        fs::write(root.join("1/app.py"), "echo $0 $1 $(pwd -P)").unwrap();
+        fs::remove_file(root.join("2/python")).unwrap();
+        let current = root.join("current");
+        let program = Program::new(current.join("python")).arg(current.join("app.py")).arg(current.join("log"));
+        let mut program = program.dir(&current);
+        Release::of(&program).pin(&mut program);
+
+        point(&current, "2");
+        let printed = program.base_command().output().await.unwrap().stdout;
+        let root = root.display();
+        assert_eq!(String::from_utf8(printed).unwrap(), format!("{root}/1/app.py {root}/current/log {root}/1\n"));
     }
 
     #[test]

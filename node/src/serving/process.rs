@@ -78,7 +78,7 @@ impl Run {
     ) -> Result<Launched, Ended> {
         // Nobody has asked for what a link leads to now.
         let before_move = || self.last_ready.load_full().filter(|it| it.has_moved() && it.is_intact());
-        let (program, release) = match self.release.get().cloned().or_else(before_move) {
+        let (mut program, release) = match self.release.get().cloned().or_else(before_move) {
             Some(release) => (release.program(&self.program), release),
             None => {
                 let program = self
@@ -91,6 +91,9 @@ impl Run {
         };
         let is_substitute = self.release.get().is_some() && !release.is_intact();
         let marks = if is_substitute { Release::of(&program).marks() } else { release.marks() };
+        if self.release.get().is_some() && !is_substitute {
+            release.pin(&mut program);
+        }
         let origin = Started { generation: self.release.clone(), release, marks, at: Instant::now() };
         if program.is_background() {
             let own = self.incarnation.for_copy(number);

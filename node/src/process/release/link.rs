@@ -101,6 +101,12 @@ impl Link {
         self.way().filter(|&i| i > 0).map(|i| format!("{}{end}", self.steps[i]))
     }
 
+    /// The way to it through no link to a folder. A link to the file itself stays: Python finds its environment by it.
+    pub(super) fn through_real_folders(&self) -> Option<&Path> {
+        let has_real_folder = |step: &&Path| step.parent().and_then(first_link).is_none();
+        self.steps.iter().map(Path::new).find(has_real_folder).filter(|step| step.exists())
+    }
+
     /// Whether the release needs it, and nothing is left where it led.
     pub(super) fn is_gone(&self) -> bool {
         self.is_needed && self.way().is_none()
