@@ -524,6 +524,7 @@ impl NodeBuilder {
                 host.hold_stopped_wards();
             }
         }
+        host.home.guard.set_node(state.owner());
         host.state = state;
         host.stores_links = self.is_part_of_up;
         host.slots().into_iter().for_each(|slot| host.follow_service(slot));

@@ -48,6 +48,11 @@ impl StateDir {
         Self { dir: given.or_else(default), owner: digest([node, config_file]), writer: Arc::default() }
     }
 
+    /// What tells this node from others, also after a restart.
+    pub(crate) fn owner(&self) -> &str {
+        &self.owner
+    }
+
     pub(crate) fn file(&self, kind: &str, name: &str) -> StateFile {
         let path = self.dir.as_ref().map(|dir| dir.join(format!("{kind}-{}", digest([&*self.owner, name]))));
         StateFile { path, writer: self.writer.clone() }

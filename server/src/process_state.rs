@@ -2,7 +2,7 @@
 //! was started. That takes code between fork and exec, which needs `unsafe`.
 #![allow(unsafe_code)]
 
-use std::{os::unix::process::CommandExt as _, process::Command, sync::OnceLock};
+use std::{os::{fd::RawFd, unix::process::CommandExt as _}, process::Command, sync::OnceLock};
 
 use nix::{
     sys::{
@@ -87,6 +87,19 @@ pub fn start_clean(command: &mut Command) {
     };
     // SAFETY: between fork and exec, the closure must neither allocate nor lock. It only makes system calls.
     unsafe { command.pre_exec(clean) };
+}
+
+/// Lets the program inherit these files. They have to stay open until it has started.
+pub fn keep_open(command: &mut Command, files: Vec<RawFd>) {
+    let keep = move || {
+        for file in &files {
+            // SAFETY: this only clears a flag, and ignores a descriptor that is not open.
+            unsafe { libc::fcntl(*file, libc::F_SETFD, 0) };
+        }
+        Ok(())
+    };
+    // SAFETY: between fork and exec, the closure must neither allocate nor lock. It only makes system calls.
+    unsafe { command.pre_exec(keep) };
 }
 
 /// Makes the program run as another user. It gets its output streams, so that it can open `/dev/stdout`.

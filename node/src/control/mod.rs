@@ -159,6 +159,7 @@ impl ControlLoop {
         self.settle();
         self.setup.systemd.iter().for_each(|systemd| systemd.ready(""));
         let mut sweep = sweep_timer();
+        let guard = self.setup.host.home.guard.clone();
         // `None` for a shutdown.
         let restart = loop {
             tokio::select! {
@@ -173,6 +174,7 @@ impl ControlLoop {
                         break Some(restart);
                     }
                 }
+                () = guard.outdated() => self.setup.host.renew_guard(&self.setup.leadership.groups),
                 _ = sweep.tick() => self.sweep(),
             }
             self.settle();

@@ -17,7 +17,7 @@ use wardkeep_server::upgrade::{self, exit, files};
 
 use super::{
     guard::{Group, Guard},
-    parent_death::{Lifeline, kill_with_parent},
+    parent_death::Lifeline,
 };
 use crate::handover::{ProcessState, StreamState};
 
@@ -37,21 +37,16 @@ enum Origin {
 }
 
 impl Child {
-    /// Call it on the thread of the control loop.
-    pub(crate) fn start(guard: &Arc<Guard>, mut command: Command) -> io::Result<(Self, Group)> {
-        let lifeline = if upgrade::is_enabled() {
-            Lifeline::attach(&mut command)?
-        } else {
-            kill_with_parent(&mut command);
-            Lifeline::default()
-        };
+    /// Call it on the thread of the control loop. `slot` is that of its ward.
+    pub(crate) fn start(guard: &Arc<Guard>, slot: u32, mut command: Command) -> io::Result<(Self, Group)> {
+        let lifeline = Lifeline::attach(&mut command)?;
         let (mut child, group) = guard.start(command)?;
 
         let receiver = |pipe: io::Result<OwnedFd>| Receiver::from_owned_fd(pipe?);
         let stdout = child.stdout.take().map(|pipe| receiver(pipe.into_owned_fd())).transpose()?;
         let stderr = child.stderr.take().map(|pipe| receiver(pipe.into_owned_fd())).transpose()?;
         let stream = |pipe: &Receiver| StreamState { pipe: pipe.as_raw_fd(), unfinished: Vec::new() };
-        let state = group.keep_state(ProcessState {
+        let state = group.keep_state(slot, ProcessState {
             pid: group.id().as_raw(),
             lifeline: lifeline.0.iter().map(OwnedFd::as_raw_fd).collect(),
             stdout: stdout.as_ref().map(stream),
@@ -61,7 +56,7 @@ impl Child {
         Ok((Self { origin: Origin::Started(child), stdout, stderr, state, _lifeline: lifeline }, group))
     }
 
-    pub(crate) fn adopt(guard: &Arc<Guard>, state: ProcessState) -> (Self, Group) {
+    pub(crate) fn adopt(guard: &Arc<Guard>, slot: u32, state: ProcessState) -> (Self, Group) {
         let receiver = |stream: &StreamState| Receiver::from_owned_fd(files::take(stream.pipe)?).ok();
         let pid = state.pid;
         let ended = async move {
@@ -77,7 +72,7 @@ impl Child {
             stdout: state.stdout.as_ref().and_then(receiver),
             stderr: state.stderr.as_ref().and_then(receiver),
             _lifeline: Lifeline(state.lifeline.iter().copied().filter_map(files::take).collect()),
-            state: group.keep_state(state),
+            state: group.keep_state(slot, state),
         };
         (child, group)
     }

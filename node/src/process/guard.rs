@@ -1,69 +1,50 @@
-//! The guard is a small process beside the node. If the node is killed, the guard kills what the programs of
-//! the node have started. The kernel kills only the programs themselves (see
-//! [`parent_death`](super::parent_death)).
+//! The guard is a small process beside the node. If the node is killed, the guard stops its programs.
 //!
-//! The guard is a shell in a process group of its own. It ignores signals, and reads from a pipe which
-//! process groups exist. When the node ends, however that happens, its end of the pipe closes. The guard then
-//! sends SIGKILL to every group that is still listed, and exits. After a clean shutdown, the list is empty.
+//! It is a [shell] in a process group of its own. It ignores signals, and reads from a pipe which process groups
+//! exist. When the node ends, however that happens, its end of the pipe closes. The guard then gives the programs of
+//! wards their stop signal and their grace, kills every group that is still listed, and exits. After a clean shutdown,
+//! the list is empty. The next process of the node waits for these [earlier] programs.
+//!
+//! A shell cannot receive open files, so a new guard takes over after each start of a ward's program. A program whose
+//! [lifeline](super::parent_death) no guard holds is killed by the kernel.
 //!
 //! The node can be killed between the start of a program and the message with its process group. So each
 //! program has a unique mark in its environment, and the guard learns the mark before the program starts. It
 //! can then find the program in `/proc`.
 
+mod earlier;
+mod shell;
+
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     fmt::Display,
-    io::{self, ErrorKind, PipeWriter, Write as _},
-    process::Stdio,
+    io,
     sync::Arc,
     time::Duration,
 };
 
 use nix::{
-    fcntl::{FcntlArg, OFlag, fcntl},
     sys::signal::{Signal, kill, killpg},
     unistd::Pid,
 };
 use tokio::{
     process::{Child, Command},
+    sync::Notify,
     time::timeout,
 };
 use wardkeep_proto::{backoff::doubling, new_id, sync::Mutex};
+use wardkeep_server::upgrade;
 
-use super::ProcessStats;
+pub(crate) use self::shell::HowToStop;
+use self::{
+    earlier::Earlier,
+    shell::{Guarded, SHELL, Shell},
+};
+use super::{ProcessStats, Program};
 use crate::handover::ProcessState;
-
-/// The guard's program. It reads these lines:
-///
-/// * `? MARK`: a program with this mark is about to start.
-/// * `+ GROUP`: the program has started and leads this process group.
-/// * `- GROUP`: the group has ended.
-///
-/// An incomplete last line is ignored. When the pipe closes, a program that was being started already has its
-/// own environment, and therefore its mark: until exec, the forked process still holds the pipe open.
-const SCRIPT: &str = r#"
-set -f
-trap '' HUP INT QUIT TERM PIPE ALRM USR1 USR2 TSTP TTIN TTOU
-groups=' ' mark=
-while read -r sign group; do
-  case $sign in
-  '?') mark=$group ;;
-  +) groups="$groups$group " mark= ;;
-  -) case $groups in *" $group "*) groups="${groups%%" $group "*} ${groups#*" $group "}" ;; esac ;;
-  esac
-done
-for group in $groups; do kill -s KILL -- "-$group"; done
-[ "$mark" ] || exit 0
-set +f
-grep -lzxF "WARDKEEP_PROGRAM=$mark" /proc/[0-9]*/environ | while IFS=/ read -r _ _ leader _; do
-  kill -s KILL -- "-$leader"
-done
-"#;
 
 /// Environment variable with the mark of a program. Everything that the program starts inherits it.
 const MARK_VARIABLE: &str = "WARDKEEP_PROGRAM";
-
-const SHELL: &str = "/bin/sh";
 
 /// How long the guard may take to exit when it is no longer needed.
 const STOP_TIMEOUT: Duration = Duration::from_secs(1);
@@ -72,36 +53,31 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(1);
 /// moment later.
 const MAX_PAST_GROUPS: usize = 256;
 
-/// How often a guard that has ended unexpectedly is replaced.
-const MAX_REPLACEMENTS: u32 = 5;
-
 /// Starts programs, and keeps the guard process informed about them. See the [module](self). The guard
 /// process starts with the first program.
 #[derive(Debug, Default)]
-pub(crate) struct Guard(Mutex<State>);
+pub(crate) struct Guard {
+    state: Mutex<State>,
+    outdated: Notify,
+}
 
 #[derive(Debug, Default)]
 struct State {
-    /// The process groups of running programs.
+    /// The same in each process of this node.
+    node: String,
+    /// The process groups of programs that this process has started.
     groups: BTreeSet<i32>,
-    /// The processes of wards, by PID. A successor takes these over.
-    of_wards: BTreeMap<i32, Arc<Mutex<ProcessState>>>,
+    /// The processes of wards by PID, with their slots. A successor takes these over.
+    of_wards: BTreeMap<i32, (u32, Arc<Mutex<ProcessState>>)>,
     /// The process groups that have ended most recently, oldest first.
     past_groups: VecDeque<i32>,
-    process: Option<GuardProcess>,
-    /// How many guard processes have ended unexpectedly.
-    losses: u32,
-    /// No guard process can be started, or too many have ended. Do not try again.
-    unavailable: bool,
-}
-
-/// A running guard process.
-#[derive(Debug)]
-struct GuardProcess {
-    shell: Child,
-    pipe: PipeWriter,
-    /// Lines for which the pipe had no room yet.
-    unwritten: Vec<u8>,
+    shell: Option<Shell>,
+    /// The guard process is missing, or does not know all programs. The machine may be short of something.
+    has_failed: bool,
+    /// There is no shell, or a successor has the programs.
+    is_off: bool,
+    /// `None` until the first start of a ward's program.
+    earlier: Option<Vec<Earlier>>,
 }
 
 /// The process group of a program. Dropping it kills what is left of the group.
@@ -112,6 +88,11 @@ pub(crate) struct Group {
 }
 
 impl Guard {
+    /// Call it before the first start. `node` has to be the same after a restart.
+    pub(crate) fn set_node(&self, node: &str) {
+        node.clone_into(&mut self.state.lock().node);
+    }
+
     /// Starts a program that leads a process group of its own.
     ///
     /// The state stays locked until the program is registered. Otherwise [`Self::owns_process`] could be
@@ -121,8 +102,10 @@ impl Guard {
     /// Fails if the program cannot be started.
     pub(crate) fn start(self: &Arc<Self>, mut command: Command) -> io::Result<(Child, Group)> {
         let mark = new_id();
-        let mut state = self.0.lock();
-        state.ensure_started();
+        let mut state = self.state.lock();
+        if state.shell.is_none() && state.of_wards.is_empty() && !state.has_failed {
+            state.start_shell(&[]);
+        }
         state.send('?', mark);
         let child = command.env(MARK_VARIABLE, mark.to_string()).spawn()?;
         let leader = child.id().map(u32::cast_signed);
@@ -134,150 +117,138 @@ impl Guard {
         Ok((child, Group { id: Pid::from_raw(leader), guard: self.clone() }))
     }
 
-    /// Takes over a group from a predecessor. The guard process is not told: it would kill the group if this successor failed.
+    /// Takes over a group from a predecessor.
     pub(crate) fn adopt(self: &Arc<Self>, leader: i32) -> Group {
         Group { id: Pid::from_raw(leader), guard: self.clone() }
     }
 
     /// `None` if the process has ended.
     pub(crate) fn state_of(&self, leader: i32) -> Option<ProcessState> {
-        Some(self.0.lock().of_wards.get(&leader)?.lock().clone())
+        Some(self.state.lock().of_wards.get(&leader)?.1.lock().clone())
+    }
+
+    /// Says why a ward's program must not start yet: one of a killed process of this node is still stopping.
+    pub(crate) fn wait_for_earlier(&self, ward: &str) -> Option<String> {
+        let State { node, earlier, .. } = &mut *self.state.lock();
+        let group = Earlier::of_ward(earlier.get_or_insert_with(|| Earlier::find(node)), ward)?;
+        Some(format!("waits until PID {group} has stopped; it was running when wardkeep was killed"))
+    }
+
+    /// Asks for a call of [`renew`](Self::renew), because a ward is to be stopped in another way.
+    pub(crate) fn outdate(&self) {
+        self.outdated.notify_one();
+    }
+
+    /// Completes when it is time to [`renew`](Self::renew) the guard. Cancel safe.
+    pub(crate) async fn outdated(&self) {
+        // A guard would stop the programs if this successor failed.
+        upgrade::taken_over().await;
+        self.outdated.notified().await;
+    }
+
+    pub(crate) fn is_needed(&self) -> bool {
+        let state = self.state.lock();
+        !state.groups.is_empty() || !state.of_wards.is_empty()
+    }
+
+    /// Replaces the guard process. `wards` is by slot. Call it on the thread of the control loop, which closes the files of programs.
+    pub(crate) fn renew(&self, wards: &BTreeMap<u32, HowToStop>) {
+        let mut state = self.state.lock();
+        let describe = |(slot, process): &(u32, Arc<Mutex<ProcessState>>)| {
+            Some(Guarded { how: wards.get(slot)?.clone(), process: process.lock().clone() })
+        };
+        let mut guarded = Vec::from_iter(state.of_wards.values().filter_map(describe));
+        guarded.sort_by_key(|it| it.how.stage);
+        state.start_shell(&guarded);
     }
 
     /// Leaves the processes of wards to a successor, and kills all others, such as probes.
     pub(crate) async fn hand_over(&self) {
-        let process = {
-            let mut state = self.0.lock();
+        let shell = {
+            let mut state = self.state.lock();
             for group in state.groups.iter().filter(|group| !state.of_wards.contains_key(group)) {
                 let _ = killpg(Pid::from_raw(*group), Signal::SIGKILL);
             }
-            state.unavailable = true;
-            state.process.take()
+            state.is_off = true;
+            state.shell.take()
         };
-        // Its pipe is still open, so it kills nothing.
-        if let Some(mut process) = process {
-            let _ = timeout(STOP_TIMEOUT, process.shell.kill()).await;
+        if let Some(shell) = shell {
+            let _ = timeout(STOP_TIMEOUT, shell.kill().wait()).await;
         }
     }
 
-    /// Writes lines that had to wait, and replaces a guard process that has ended. Call it at intervals.
+    /// Has a guard process replaced that has ended or could not start. Call it at intervals.
     pub(crate) fn maintain(&self) {
-        let mut state = self.0.lock();
-        if let Some(process) = &mut state.process {
-            let ended = !matches!(process.shell.try_wait(), Ok(None));
-            if ended || write(&process.pipe, &mut process.unwritten).is_err() {
-                state.replace();
-            }
+        let mut state = self.state.lock();
+        if state.shell.take_if(Shell::has_ended).is_some() {
+            tracing::warn!("the guard process has ended and is being replaced");
+            state.has_failed = true;
+        }
+        if state.has_failed && !state.is_off {
+            self.outdate();
         }
     }
 
     /// Whether a child of this process is a program or the guard process. Such children must not be reaped as
     /// orphans.
     pub(crate) fn owns_process(&self, pid: i32) -> bool {
-        let state = self.0.lock();
-        let shell = state.process.as_ref().and_then(|process| process.shell.id());
+        let state = self.state.lock();
+        let shell = state.shell.as_ref().and_then(|shell| shell.process.id());
         state.groups.contains(&pid) || shell.is_some_and(|shell| shell.cast_signed() == pid)
     }
 
     /// Whether this process group belongs to a program, or belonged to one that has ended recently.
     pub(crate) fn owns_group(&self, group: i32) -> bool {
-        let state = self.0.lock();
+        let state = self.state.lock();
         state.groups.contains(&group) || state.past_groups.contains(&group)
     }
 
-    /// Ends the guard process and waits for it. It kills the groups that are still listed.
+    /// Kills the groups that are still listed, and ends the guard process.
     pub(crate) async fn dismiss(&self) {
-        let Some(GuardProcess { mut shell, pipe, .. }) = self.0.lock().process.take() else { return };
-        drop(pipe);
-        if timeout(STOP_TIMEOUT, shell.wait()).await.is_err() {
-            let _ = shell.start_kill();
-            let _ = timeout(STOP_TIMEOUT, shell.wait()).await;
+        let shell = {
+            let mut state = self.state.lock();
+            for group in state.groups.iter().chain(state.of_wards.keys()) {
+                let _ = killpg(Pid::from_raw(*group), Signal::SIGKILL);
+            }
+            state.shell.take()
+        };
+        if let Some(shell) = shell {
+            let _ = timeout(STOP_TIMEOUT, shell.kill().wait()).await;
         }
     }
 }
 
 impl State {
-    /// Starts the guard process if there is none.
-    fn ensure_started(&mut self) {
-        if self.process.is_some() || self.unavailable {
+    fn start_shell(&mut self, guarded: &[Guarded]) {
+        if self.is_off {
             return;
         }
-        match GuardProcess::start(&self.groups) {
-            Ok(process) => self.process = Some(process),
+        let groups = self.groups.iter().copied().chain(guarded.iter().map(|it| it.process.pid)).collect();
+        match Shell::start(&self.node, &groups, guarded) {
+            Ok(shell) => {
+                // The runtime reaps it.
+                drop(self.shell.replace(shell).map(Shell::kill));
+                self.has_failed = false;
+            }
             Err(error) => {
-                self.unavailable = true;
-                // If PID 1 ends, the kernel kills everything else in its PID namespace, so no guard is
-                // needed.
-                if std::process::id() != 1 {
+                // If PID 1 ends, the kernel kills everything else in its PID namespace, so no guard can help.
+                if !self.has_failed && std::process::id() != 1 {
                     tracing::warn!(
-                        "cannot start {SHELL} ({error}): if this node is killed, what its programs have \
-                         started keeps running; install {SHELL} or run the node as PID 1"
+                        "cannot start {SHELL} ({error}): if this node is killed, its programs get no grace"
                     );
                 }
+                self.has_failed = true;
+                self.is_off = error.kind() == io::ErrorKind::NotFound;
             }
         }
     }
 
-    /// Writes a line for the guard process. See [`SCRIPT`].
+    /// [`Guard::maintain`] notices if the guard has ended.
     fn send(&mut self, sign: char, of: impl Display) {
-        let Some(process) = &mut self.process else { return };
-        // Writing to a `Vec` cannot fail.
-        let _ = writeln!(process.unwritten, "{sign} {of}");
-        if write(&process.pipe, &mut process.unwritten).is_err() {
-            self.replace();
+        if let Some(shell) = &mut self.shell {
+            let _ = shell.send(sign, of);
         }
     }
-
-    fn replace(&mut self) {
-        // Dropping the old process lets the runtime reap it.
-        self.process = None;
-        self.losses += 1;
-        if self.losses > MAX_REPLACEMENTS {
-            self.unavailable = true;
-            tracing::warn!("the guard process has ended {} times and is not replaced again", self.losses);
-            return;
-        }
-        tracing::warn!("the guard process has ended and is being replaced");
-        self.ensure_started();
-    }
-}
-
-impl GuardProcess {
-    fn start(groups: &BTreeSet<i32>) -> io::Result<Self> {
-        let (read, pipe) = io::pipe()?;
-        // Nonblocking, because the node must never wait for the guard. Both ends are close-on-exec.
-        fcntl(&pipe, FcntlArg::F_SETFL(OFlag::O_NONBLOCK))?;
-        let mut unwritten = Vec::new();
-        for group in groups {
-            let _ = writeln!(unwritten, "+ {group}");
-        }
-        // Written before the guard starts, so that it knows all groups even if this process is killed at
-        // once.
-        write(&pipe, &mut unwritten)?;
-        let shell = Command::new(SHELL)
-            .args(["-c", SCRIPT, "wardkeep-guard"])
-            .env_clear()
-            .current_dir("/")
-            .process_group(0)
-            .stdin(Stdio::from(read))
-            .stdout(Stdio::null())
-            .stderr(Stdio::null())
-            .spawn()?;
-        Ok(Self { shell, pipe, unwritten })
-    }
-}
-
-/// Writes as much as the pipe has room for. Fails if nobody reads from the pipe any more.
-fn write(mut pipe: &PipeWriter, text: &mut Vec<u8>) -> io::Result<()> {
-    while !text.is_empty() {
-        match pipe.write(text) {
-            Ok(written) => drop(text.drain(..written)),
-            Err(e) if e.kind() == ErrorKind::WouldBlock => break,
-            Err(e) if e.kind() == ErrorKind::Interrupted => {}
-            Err(e) => return Err(e),
-        }
-    }
-    Ok(())
 }
 
 /// Returns when only zombies are left of a group. The kernel does not announce that.
@@ -300,24 +271,30 @@ impl Group {
         let _ = killpg(self.id, signal);
     }
 
-    /// Lets [`Guard::state_of`] find the state of its leader, for as long as the group exists.
-    pub(crate) fn keep_state(&self, state: ProcessState) -> Arc<Mutex<ProcessState>> {
+    /// Makes it a group of the ward in this slot. [`Guard::state_of`] finds the state of its leader, for as long as it exists.
+    pub(crate) fn keep_state(&self, slot: u32, state: ProcessState) -> Arc<Mutex<ProcessState>> {
         let state = Arc::new(Mutex::new(state));
-        self.guard.0.lock().of_wards.insert(self.id.as_raw(), state.clone());
+        self.guard.state.lock().of_wards.insert(self.id.as_raw(), (slot, state.clone()));
+        self.guard.outdate();
         state
     }
 
-    /// Sends a signal to the program itself. Do not call it after the program was reaped: its PID may then
-    /// belong to another process.
-    pub(crate) fn signal_leader(&self, signal: Signal) {
-        let _ = kill(self.id, signal);
+    /// Sends a program its stop signal. Do not call it after the program was reaped: its PID may then belong to
+    /// another process.
+    pub(crate) fn send_stop_signal(&self, program: &Program) {
+        if program.stops_children {
+            let _ = kill(self.id, program.stop_signal);
+        } else {
+            self.signal(program.stop_signal);
+        }
+        self.guard.state.lock().send('!', self.id);
     }
 }
 
 impl Drop for Group {
     fn drop(&mut self) {
         self.signal(Signal::SIGKILL);
-        let mut state = self.guard.0.lock();
+        let mut state = self.guard.state.lock();
         state.groups.remove(&self.id.as_raw());
         state.of_wards.remove(&self.id.as_raw());
         if state.past_groups.len() >= MAX_PAST_GROUPS {
@@ -344,16 +321,23 @@ mod tests {
         (child, pid)
     }
 
+    /// As the kernel does when the node is killed.
+    async fn close_pipe(guard: &Guard) {
+        let Shell { mut process, pipe, .. } = guard.state.lock().shell.take().unwrap();
+        drop(pipe);
+        process.wait().await.unwrap();
+    }
+
     #[tokio::test]
     async fn only_listed_groups_are_killed_when_the_pipe_closes() {
         let guard = Arc::new(Guard::default());
         let (mut kept, kept_id) = group_of_sleepers();
         let (mut ended, ended_id) = group_of_sleepers();
-        guard.0.lock().ensure_started();
+        guard.renew(&BTreeMap::new());
         for (id, sign) in [(kept_id, '+'), (ended_id, '+'), (kept_id, '-')] {
-            guard.0.lock().send(sign, id.as_raw());
+            guard.state.lock().send(sign, id.as_raw());
         }
-        guard.dismiss().await;
+        close_pipe(&guard).await;
         assert!(!timeout(Duration::from_secs(10), ended.wait()).await.unwrap().unwrap().success());
         assert!(kept.try_wait().unwrap().is_none());
         killpg(kept_id, Signal::SIGKILL).unwrap();
@@ -363,14 +347,14 @@ mod tests {
     #[tokio::test]
     async fn a_program_that_was_just_being_started_is_found_by_its_mark() {
         let guard = Arc::new(Guard::default());
-        guard.0.lock().ensure_started();
+        guard.renew(&BTreeMap::new());
         let marks = [(); 3].map(|()| new_id());
         let mut begun = marks.map(|mark| sleepers().env(MARK_VARIABLE, mark.to_string()).spawn().unwrap());
-        guard.0.lock().send('?', marks[0]);
-        guard.0.lock().send('+', i32::MAX);
-        guard.0.lock().send('-', i32::MAX);
-        guard.0.lock().send('?', marks[1]);
-        guard.dismiss().await;
+        guard.state.lock().send('?', marks[0]);
+        guard.state.lock().send('+', i32::MAX);
+        guard.state.lock().send('-', i32::MAX);
+        guard.state.lock().send('?', marks[1]);
+        close_pipe(&guard).await;
         let ended = timeout(Duration::from_secs(10), begun[1].wait()).await.unwrap().unwrap();
         assert!(!ended.success());
         for other in [0, 2] {
@@ -384,17 +368,14 @@ mod tests {
         let guard = Arc::new(Guard::default());
         let (mut child, group) = guard.start(sleepers()).unwrap();
         let id = group.id();
-        let first = guard.0.lock().process.as_ref().unwrap().shell.id().unwrap();
+        let first = guard.state.lock().shell.as_ref().unwrap().process.id().unwrap();
         kill(Pid::from_raw(first.cast_signed()), Signal::SIGKILL).unwrap();
-        let replaced = async {
-            while guard.0.lock().process.as_ref().and_then(|process| process.shell.id()) == Some(first) {
-                guard.maintain();
-                tokio::task::yield_now().await;
-            }
-        };
-        timeout(Duration::from_secs(10), replaced).await.unwrap();
+        while timeout(Duration::from_millis(5), guard.outdated()).await.is_err() {
+            guard.maintain();
+        }
+        guard.renew(&BTreeMap::new());
         assert!(guard.owns_process(id.as_raw()) && !guard.owns_process(first.cast_signed()));
-        guard.dismiss().await;
+        close_pipe(&guard).await;
         timeout(Duration::from_secs(10), child.wait()).await.unwrap().unwrap();
         drop(group);
     }
@@ -402,19 +383,19 @@ mod tests {
     #[tokio::test]
     async fn a_guard_that_does_not_read_does_not_block_the_node() {
         let guard = Arc::new(Guard::default());
-        guard.0.lock().ensure_started();
-        let shell = guard.0.lock().process.as_ref().unwrap().shell.id().unwrap();
+        guard.renew(&BTreeMap::new());
+        let shell = guard.state.lock().shell.as_ref().unwrap().process.id().unwrap();
         let shell = Pid::from_raw(shell.cast_signed());
         kill(shell, Signal::SIGSTOP).unwrap();
         // No process group can have this ID.
         for _ in 0..20_000 {
-            guard.0.lock().send('+', i32::MAX);
-            guard.0.lock().send('-', i32::MAX);
+            guard.state.lock().send('+', i32::MAX);
+            guard.state.lock().send('-', i32::MAX);
         }
-        assert!(!guard.0.lock().process.as_ref().unwrap().unwritten.is_empty());
+        assert!(!guard.state.lock().shell.as_ref().unwrap().unwritten.is_empty());
         kill(shell, Signal::SIGCONT).unwrap();
         let caught_up = async {
-            while !guard.0.lock().process.as_ref().unwrap().unwritten.is_empty() {
+            while !guard.state.lock().shell.as_ref().unwrap().unwritten.is_empty() {
                 guard.maintain();
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }

@@ -4,7 +4,7 @@
 //! limited pace, so the program has to wait when its pipe is full. If it prints too many lines at once, some
 //! of them are not logged.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use chrono::Utc;
 use futures_util::{
@@ -16,10 +16,10 @@ use tokio::{
     net::unix::pipe::Receiver,
     time::{Instant, sleep_until, timeout_at},
 };
-use wardkeep_proto::{cut, text::clean, timestamp, v1};
+use wardkeep_proto::{cut, sync::Mutex, text::clean, timestamp, v1};
 use wardkeep_server::upgrade;
 
-use crate::process::{Tail, child::Child};
+use crate::{handover::ProcessState, process::{Tail, child::Child}};
 
 /// Longest line, in bytes. Longer ones are cut.
 const MAX_LINE_LEN: usize = 4_096;
@@ -50,6 +50,18 @@ pub(crate) struct Source<'a> {
     pub(crate) copy: u64,
 }
 
+/// Takes the number of a pipe out of the state of its process when the pipe closes. Another file may get that number.
+struct OpenStream {
+    state: Arc<Mutex<ProcessState>>,
+    stream: v1::OutputStream,
+}
+
+impl Drop for OpenStream {
+    fn drop(&mut self) {
+        *self.state.lock().stream(self.stream) = None;
+    }
+}
+
 /// Reads both output streams of a program until they end.
 pub(crate) fn read_both<'a>(
     child: &mut Child,
@@ -57,8 +69,9 @@ pub(crate) fn read_both<'a>(
     tail: &'a Tail,
 ) -> Fuse<BoxFuture<'a, ()>> {
     let read_pipe = |pipe: Option<Receiver>, stream| {
-        let state = child.state.clone();
+        let open = OpenStream { state: child.state.clone(), stream };
         async move {
+            let state = &open.state;
             upgrade::taken_over().await;
             let begun = state.lock().stream(stream).clone().unwrap_or_default().unfinished;
             let note_unfinished = |line: &[u8]| {
@@ -67,7 +80,7 @@ pub(crate) fn read_both<'a>(
                 }
             };
             read(pipe.map(|pipe| begun.chain(pipe)), stream, source, tail, note_unfinished).await;
-            *state.lock().stream(stream) = None;
+            drop(open);
         }
     };
     let out = read_pipe(child.stdout.take(), v1::OutputStream::Stdout);

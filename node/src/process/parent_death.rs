@@ -1,4 +1,4 @@
-//! A program must not outlive its node, even if the node is killed. Only code between fork and exec can see to that, which
+//! A program must end even if its node and its guard are both killed. Only code between fork and exec can see to that, which
 //! needs `unsafe`.
 #![allow(unsafe_code)]
 
@@ -7,32 +7,15 @@ use std::{
     os::fd::{AsRawFd as _, OwnedFd},
 };
 
-use nix::{
-    errno::Errno,
-    libc,
-    sys::{prctl, signal::Signal},
-};
+use nix::{errno::Errno, libc};
 use tokio::process::Command;
-
-/// Makes the kernel kill the program when the thread that starts it ends.
-///
-/// Use it only for programs of process wards. The thread of the control loop starts them, and it lives as
-/// long as the node. Programs that are run for a request are started by threads that may end earlier. The
-/// [guard](super::guard) takes care of those.
-pub(crate) fn kill_with_parent(command: &mut Command) {
-    // SAFETY: between fork and exec, the closure must neither allocate nor lock. It only makes the system
-    // call prctl(2).
-    unsafe {
-        command.pre_exec(|| prctl::set_pdeathsig(Signal::SIGKILL).map_err(std::io::Error::from));
-    }
-}
 
 /// From <fcntl.h>. The crate `libc` lacks it.
 const F_SETSIG: libc::c_int = 10;
 
-/// Both ends of a pipe. When the last process that has them ends, the kernel kills a process group. Unlike the signal of
-/// [`kill_with_parent`], this can be passed on to a successor.
-#[derive(Debug, Default)]
+/// Both ends of a pipe. When the last process that has them ends, the kernel kills a process group. The node has them,
+/// and passes them on to its [guard](super::guard) and to a successor.
+#[derive(Debug)]
 pub(crate) struct Lifeline(pub(crate) Vec<OwnedFd>);
 
 impl Lifeline {

@@ -664,8 +664,7 @@ impl Program {
         self.notify || (self.watchdog.is_some() && self.probe.is_none())
     }
 
-    /// The command for a process ward. Start it only on the thread of the control loop, because the program
-    /// is killed when the thread that has started it ends.
+    /// The command for a process ward.
     pub(crate) fn command(&self, notify: Option<&sd_notify::Socket>) -> Command {
         let mut command = self.base_command();
         if let Some(timeout) = self.watchdog.filter(|_| self.probe.is_none() && self.served().is_none()) {
@@ -677,7 +676,7 @@ impl Program {
         command
     }
 
-    /// The command for a single request. Any thread can start it.
+    /// The command for a single request.
     pub(crate) fn base_command(&self) -> Command {
         let mut command = Command::new(self.real_path.as_ref().unwrap_or(&self.path));
         for key in NOT_INHERITED {

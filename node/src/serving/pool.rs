@@ -133,6 +133,7 @@ pub(crate) fn start(run: Arc<Run>, inherited: Option<Inherited>) -> (PoolHandle,
         started: 0,
         backoff: Backoff::default(),
         failed_start: None,
+        waits_for: None,
         last_failures: [None; 2],
         incident: None,
         worse: None,
@@ -222,6 +223,8 @@ struct Pool {
     backoff: Backoff,
     /// Why the latest copy has not become ready.
     failed_start: Option<String>,
+    /// Why the next copy does not start yet.
+    waits_for: Option<String>,
     /// When the last two copies failed that had been ready. The latest is first.
     last_failures: [Option<Instant>; 2],
     /// See [`SHOWN_FOR`].
@@ -651,6 +654,7 @@ impl Pool {
             slow_start: self.run.spec.start_timeout.unwrap_or(SLOW_START),
             of_containers: self.outlook.problem.clone(),
             failed_start: self.failed_start.as_deref(),
+            waits_for: self.waits_for.as_deref(),
             worse: self.worse.as_deref(),
             incident: self.incident.as_ref(),
         };

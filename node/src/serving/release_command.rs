@@ -63,7 +63,7 @@ impl ReleaseCommand {
         let words = Vec::from_iter(self.words.iter().map(OsString::from));
         let (path, args) = words.split_first().ok_or("it is empty")?;
         let program = &release.program(program).beside(path, args);
-        let started = Child::start(&incarnation.home.guard, program.command(None));
+        let started = Child::start(&incarnation.home.guard, incarnation.slot, program.command(None));
         let (mut child, group) = started.map_err(|error| StartError::new(program, error).to_string())?;
 
         let mut output = output::read_both(&mut child, source, tail);

@@ -70,7 +70,7 @@ pub(crate) struct Home {
     pub(crate) error_buffer: ErrorBuffer,
     /// To the ward table. This queue needs no limit: an incarnation sends one event, or a few for each process.
     pub(crate) events: UnboundedSender<WardEvent>,
-    /// Kills the programs if the node is killed.
+    /// Stops the programs if the node is killed.
     pub(crate) guard: Arc<Guard>,
     /// Number of threads that abandoned wards still block.
     pub(crate) leaked: AtomicU32,
@@ -411,7 +411,7 @@ impl Incarnation {
     ) -> io::Result<(Child, Group, Option<Port>)> {
         let port = self.open_way_out(program, calls, None);
         command.envs(port.as_ref().map(|port| (way_out::VARIABLE, port.address.to_string())));
-        let (child, group) = Child::start(&self.home.guard, command)?;
+        let (child, group) = Child::start(&self.home.guard, self.slot, command)?;
         child.state.lock().socket = socket;
         child.state.lock().way_out = port.as_ref().map(|port| port.listener);
         Ok((child, group, port))
@@ -426,7 +426,7 @@ impl Incarnation {
     ) -> (Child, Group, Option<Port>) {
         let port = state.way_out.and_then(|listener| self.open_way_out(program, calls, Some(listener)));
         state.way_out = port.as_ref().map(|port| port.listener);
-        let (child, group) = Child::adopt(&self.home.guard, state);
+        let (child, group) = Child::adopt(&self.home.guard, self.slot, state);
         (child, group, port)
     }
 

@@ -10,6 +10,7 @@ use nix::sys::signal::Signal;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use wardkeep_proto::{Error, v1};
 use wardkeep_server::upgrade;
+use wardkeep_steward::WardSpec;
 
 use crate::{
     error::NodeError,
@@ -101,6 +102,29 @@ impl Begun {
     /// Whether it is ready without a sign from the program.
     pub(crate) fn is_ready(&self) -> bool {
         self.is_ready || !self.program.notify && self.program.probe.is_none()
+    }
+}
+
+/// Starts a program, as soon as none of an earlier process of the node is left, and [`run`]s it.
+pub(crate) async fn start_and_run(
+    program: Arc<Program>,
+    incarnation: Arc<Incarnation>,
+    mut stop: StopSignal,
+    tail: Arc<Tail>,
+    spec: Arc<WardSpec>,
+) -> Ended {
+    while let Some(why) = incarnation.home.guard.wait_for_earlier(&incarnation.ward) {
+        incarnation.set_status(why);
+        incarnation.extend_start(spec.start_timeout.unwrap_or_default().saturating_add(OWN_PULSE_INTERVAL));
+        if timeout(OWN_PULSE_INTERVAL, stop_order(&mut stop)).await.is_ok() {
+            return Ended::new(v1::ExitKind::Stopped);
+        }
+        incarnation.set_status(String::new());
+    }
+
+    match Begun::start(&program, &incarnation) {
+        Ok(begun) => run(begun, incarnation, stop, tail, spec.grace).await,
+        Err(ended) => ended,
     }
 }
 
@@ -232,11 +256,7 @@ impl Running<'_> {
         let Self { program, incarnation, .. } = self;
         // A predecessor may have sent it, and many programs quit at once at the second one.
         if !std::mem::replace(&mut self.child.state.lock().has_stop_signal, true) {
-            if program.stops_children {
-                self.group.signal_leader(program.stop_signal);
-            } else {
-                self.group.signal(program.stop_signal);
-            }
+            self.group.send_stop_signal(program);
         }
         let mut by = Instant::now().checked_add(grace);
         let mut more_orders = true;

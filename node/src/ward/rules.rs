@@ -189,6 +189,18 @@ pub(crate) fn start_order(wards: &[&Ward], groups: &[GroupSpec]) -> Result<Vec<u
     Ok(order)
 }
 
+/// For each ward: the length of the longest chain of wards that start after it, and so have to stop before it.
+pub(crate) fn stop_stages(wards: &[&Ward], groups: &[GroupSpec]) -> Vec<usize> {
+    let before = predecessors(wards, groups);
+    let mut stages = vec![0; wards.len()];
+    for position in start_order(wards, groups).unwrap_or_default().into_iter().rev() {
+        for &needed in &before[position] {
+            stages[needed] = stages[needed].max(stages[position] + 1);
+        }
+    }
+    stages
+}
+
 /// For each ward: those that it names, and the one before it in each of its `rest_for_one` groups.
 fn predecessors(wards: &[&Ward], groups: &[GroupSpec]) -> Vec<Vec<usize>> {
     let positions: HashMap<_, _> = wards.iter().map(|ward| ward.name()).zip(0..).collect();

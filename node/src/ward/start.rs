@@ -12,7 +12,7 @@ use crate::process::Release;
 use crate::serving::{self, Order};
 use crate::ward::{
     Control, Ended, Incarnation, StopSignal, Sweep, WardEvent, WardTable, Work,
-    process::{self, Begun},
+    process,
     service,
 };
 
@@ -45,7 +45,7 @@ impl WardTable {
             (more.work_ended, more.oldest_work, more.usage) = (more.work_begun, None, None);
         }
         // It has heartbeats of its own, so the work of an abandoned incarnation does not count against it.
-        let (stall_timeout, grace) = (hosted.ward.spec.stall_timeout, hosted.ward.spec.grace);
+        let stall_timeout = hosted.ward.spec.stall_timeout;
         let name = hosted.ward.name.clone();
         let has_limit = stall_timeout.or(hosted.ward.spec.pulse_timeout).is_some();
         let can_stall = has_limit && hosted.ward.kind() != v1::WardKind::Process;
@@ -91,13 +91,9 @@ impl WardTable {
                 let program = in_good_release.unwrap_or(program);
                 hosted.more().pool = None;
                 let tail = hosted.more().tail.clone().unwrap_or_default();
+                let spec = hosted.ward.spec.clone();
                 self.note_links(slot, Release::link_targets_of(&program));
-                self.run(&incarnation.clone(), |stop| async move {
-                    match Begun::start(&program, &incarnation) {
-                        Ok(begun) => process::run(begun, incarnation, stop, tail, grace).await,
-                        Err(ended) => ended,
-                    }
-                });
+                self.run(&incarnation.clone(), |stop| process::start_and_run(program, incarnation, stop, tail, spec));
             }
         }
         self.note(slot, None);

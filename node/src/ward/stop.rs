@@ -3,12 +3,13 @@
 use std::{sync::atomic::Ordering::SeqCst, time::Duration};
 
 use wardkeep_proto::Error;
-use wardkeep_steward::{Phase, Retry};
+use wardkeep_steward::{GroupSpec, Phase, Retry};
 
 use crate::{
+    process::HowToStop,
     reexec::Held,
     serving::Order,
-    ward::{Control, HostedWard, NextTry, StopOrder, WardTable, task},
+    ward::{Control, HostedWard, NextTry, StopOrder, WardTable, rules, task},
 };
 
 /// How far the age of work at the last sweep may be behind the age that the steward has computed.
@@ -19,6 +20,27 @@ impl WardTable {
     pub(crate) async fn close_pools(&mut self) {
         self.wards.iter_mut().filter_map(|hosted| hosted.more.as_mut()).for_each(|more| more.pool = None);
         while self.pools.join_next().await.is_some() {}
+    }
+
+    /// Tells the guard how to stop the programs that run now, in case the node is killed.
+    pub(crate) fn renew_guard(&self, groups: &[GroupSpec]) {
+        if !self.home.guard.is_needed() {
+            return;
+        }
+        let wards = Vec::from_iter(self.wards.iter().map(|hosted| &hosted.ward));
+        let describe = |(hosted, stage): (&HostedWard, usize)| {
+            let program = hosted.ward.program()?;
+            let how = HowToStop {
+                ward: hosted.ward.name().to_owned(),
+                stage,
+                signal: program.stop_signal,
+                stops_children: program.stops_children,
+                grace: hosted.ward.spec.grace,
+            };
+            Some((hosted.slot, how))
+        };
+        let stages = rules::stop_stages(&wards, groups);
+        self.home.guard.renew(&self.wards.iter().zip(stages).filter_map(describe).collect());
     }
 
     /// Stops this incarnation. Without `grace`, the ward's own grace applies. Does nothing if the ward does

@@ -141,6 +141,7 @@ impl WardTable {
     /// Replaces the description of a ward. A changed program takes effect with the next incarnation,
     /// everything else at once. `outdated` says whether the running incarnation needs a restart for that.
     pub(crate) fn describe(&mut self, slot: u32, mut ward: Ward, route: Option<Arc<Route>>, outdated: bool) {
+        self.home.guard.outdate();
         let Some(hosted) = self.at_mut(slot) else { return };
         let tail = hosted.more.as_ref().and_then(|more| more.tail.as_ref());
         if let (Some(tail), Work::Process(program, _)) = (tail, &ward.work) {

@@ -17,7 +17,7 @@ use prost::Message as _;
 use tokio::io::{Interest, unix::AsyncFd};
 use wardkeep_proto::sync::Mutex;
 
-use crate::process_state::restore_file_limit;
+use crate::process_state::{keep_open, restore_file_limit};
 
 /// Has the descriptor of a file with the [`Manifest`].
 const VARIABLE: &str = "WARDKEEP_HANDOVER";
@@ -80,18 +80,15 @@ impl Manifest {
         file.write_all(&self.encode_to_vec())?;
         command.env(VARIABLE, file.as_raw_fd().to_string());
 
-        let numbers = Vec::from_iter(self.numbers());
-        let keep_open = move || {
-            for number in numbers.iter().copied().chain([file.as_raw_fd()]) {
-                // SAFETY: this only clears a flag, and ignores a descriptor that is not open.
-                unsafe { libc::fcntl(number, libc::F_SETFD, 0) };
-            }
+        keep_open(command, self.numbers().chain([file.as_raw_fd()]).collect());
+        let restore = move || {
+            let _until_the_start = &file;
             // It passes the limit that it finds on to its programs.
             restore_file_limit();
             Ok(())
         };
         // SAFETY: between fork and exec, the closure must neither allocate nor lock. It only makes system calls.
-        unsafe { command.pre_exec(keep_open) };
+        unsafe { command.pre_exec(restore) };
         Ok(())
     }
 }

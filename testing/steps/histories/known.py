@@ -3,9 +3,7 @@
 import re
 
 # A sentence about each fault, and a pattern for "WHAT: DETAIL" of the promises that it breaks.
-KNOWN = {
-    "if `up` is killed, its programs get no grace": "is cut off when `up` is killed",
-}
+KNOWN: dict[str, str] = {}
 
 
 def fault_behind(broken):

@@ -35,6 +35,8 @@ pub(super) struct Facts<'a> {
     pub(super) of_containers: Option<String>,
     /// Why the latest copy has not become ready.
     pub(super) failed_start: Option<&'a str>,
+    /// Why the next copy does not start yet.
+    pub(super) waits_for: Option<&'a str>,
     /// What the results of the copies say.
     pub(super) worse: Option<&'a str>,
     /// See [`SHOWN_FOR`].
@@ -81,11 +83,12 @@ pub(super) fn describe(facts: &Facts<'_>) -> Wording {
             format!("{ready} of {wanted} copies ready; a new one does not listen yet")
         }
         Some(fault) => format!("{ready} of {wanted} copies ready; a new one {fault}"),
+        None if ready == 0 && facts.waits_for.is_some() => facts.waits_for.unwrap_or_default().to_owned(),
         None if wanted <= 1 => facts.ready.first().map(|it| it.state().status.clone()).unwrap_or_default(),
         None => format!("{ready} of {wanted} copies ready"),
     };
     let mut new = facts.starting.iter().chain(&facts.candidate).filter(stays);
-    let notice = new.find_map(|it| waits_at_start(it)).or_else(|| {
+    let notice = new.find_map(|it| waits_at_start(it)).or(facts.waits_for.map(str::to_owned)).or_else(|| {
         let mut upstreams = facts.ready.iter().filter_map(|it| it.upstream.http.as_ref());
         upstreams.any(|it| it.is_probe_redirected()).then(|| format!("it {PROBE_IS_REDIRECTED}"))
     });

@@ -50,6 +50,11 @@ impl Kind for Processes {
 impl Pool {
     fn follow_plan(&mut self) {
         self.retire_silent_copies();
+        self.waits_for = self.run.incarnation.home.guard.wait_for_earlier(&self.run.incarnation.ward);
+        if self.waits_for.is_some() {
+            return;
+        }
+
         while self.is_up() {
             let stages = Vec::from_iter(self.members.iter().map(|it| (it.stage, it.is_outdated(&self.run))));
             let is_exclusive = self.run.is_exclusive();
