@@ -15,6 +15,7 @@ readonly LANES=(
   "machines: machines"
   "application: application"
   "workers: labels_workers"
+  "full_machine: full_machine"
   "everyday: everyday"
   "compilers: docs package macos lean oldest bench api"
   "upgrade: upgrade"

@@ -117,6 +117,12 @@ impl Replicated {
         self.roster.source.borrow().seen
     }
 
+    /// The most workers that a server of this service has shown.
+    #[doc(hidden)]
+    pub fn most_workers(&self, service: &str) -> usize {
+        self.shared.members.most_workers(service)
+    }
+
     /// Takes errors to the supervisor of the directory, like those of the channel itself. `None` without a directory.
     #[doc(hidden)]
     pub fn recorder(&self) -> Option<&Recorder> {

@@ -119,6 +119,8 @@ pub struct ProxyFile {
     pub probe: Option<String>,
     /// For HTTP: the members speak HTTP/2, and not HTTP/1.1.
     pub http2: bool,
+    /// For HTTP: slow uploads and downloads wait in a temporary file, so that they hold no worker. Default: `true`.
+    pub buffering: Option<bool>,
     /// A file that gets a line for each request, or `"-"` for standard output.
     pub access_log: Option<PathBuf>,
     /// The format of those lines. Default: `"json"`.

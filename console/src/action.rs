@@ -58,6 +58,7 @@ impl Action {
                 actor: actor(),
                 detach: false,
                 force: false,
+                stop_first: false,
             })
         };
         let node = || {

@@ -37,6 +37,7 @@ mod fatal_requests;
 mod handover;
 mod kept;
 mod losers;
+mod machine;
 mod node;
 mod one_off;
 #[doc(hidden)]

@@ -231,6 +231,7 @@ fn spawn_control_thread(setup: Box<Setup>) -> Result<oneshot::Receiver<Result<()
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(cannot)?;
     let (ended, result) = oneshot::channel();
     let run = move || {
+        wardkeep_server::open_files::let_thread_use_reserve();
         let result = runtime.block_on(control::run(setup));
         // Blocking threads of this runtime, which may still be reaping programs, must not delay the end.
         runtime.shutdown_timeout(Duration::from_millis(100));

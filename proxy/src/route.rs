@@ -180,6 +180,11 @@ impl Router {
         Ok(())
     }
 
+    /// The most workers that a server for the calls with this path has shown.
+    pub(super) fn most_workers(&self, path: &str) -> usize {
+        self.channel.most_workers(wardkeep_proto::protocol::service_of(path))
+    }
+
     pub(super) fn record_http(&self, request: &mut Request<Body>) -> Recording {
         self.standalone.records.as_ref().map(|it| it.begin_http(request)).unwrap_or_default()
     }

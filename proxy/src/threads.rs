@@ -10,7 +10,10 @@ use tokio::{
 };
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tonic::transport::server::{Connected as _, TcpConnectInfo};
-use wardkeep_server::http2::{Listener, Witness};
+use wardkeep_server::{
+    http2::{Listener, Witness},
+    open_files,
+};
 
 use crate::requests::Records;
 
@@ -81,6 +84,7 @@ impl Listener for SpreadListener {
             }
             None => Listener::accept(&mut self.listener).await?,
         };
+        let stream = open_files::spare_reserve(stream)?;
         if let Some(runtime) = self.runtimes.iter().min_by_key(|it| it.metrics().num_alive_tasks()) {
             self.chosen = runtime.clone();
         }

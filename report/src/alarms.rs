@@ -25,6 +25,7 @@ use crate::{
     problems::{About, Finding, Findings, findings},
     proxies::Loss,
     services::{latency, percent},
+    shortages,
     words::{state_phrase, ward_state},
 };
 
@@ -150,6 +151,7 @@ impl<'a> Diagnosis<'a> {
             findings.notices.extend(moved.filter(|it| *it != finding));
         }
         alarms.sort_by_key(|alarm| alarm.affected.is_empty());
+        findings.notices.splice(..0, shortages::notices(fleet, &findings));
         Self { graph, trail, findings, alarms, reasons }
     }
 

@@ -29,6 +29,7 @@ pub mod repeats;
 pub mod requests;
 pub mod schedules;
 pub mod services;
+pub mod shortages;
 pub mod tree;
 pub mod upgrades;
 pub mod words;

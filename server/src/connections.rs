@@ -24,7 +24,7 @@ use tokio::{
 };
 use wardkeep_proto::sync::Mutex;
 
-use crate::{memory_trim, peer::Peer};
+use crate::{memory_trim, open_files, peer::Peer};
 
 /// A connection that has not made a call after this time counts as unused.
 const FIRST_CALL_TIMEOUT: Duration = Duration::from_secs(1);
@@ -49,6 +49,8 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 #[derive(Debug)]
 pub(crate) struct Connections {
     most: usize,
+    /// The limit of open files has set `most`.
+    lacks_files: bool,
     open: Mutex<Open>,
     left: Notify,
     trim_due: Notify,
@@ -95,8 +97,15 @@ impl Connections {
         let files = getrlimit(Resource::RLIMIT_NOFILE).map_or(u64::MAX, |(soft, _)| soft);
         let others = (files / 4).max(RESERVED_FILES).min(files / 2);
         let files = usize::try_from(files - others).unwrap_or(usize::MAX);
+        let lacks_files = most >= files || most == open_files::room_for_http_callers();
         let most = most.min(files).max(1);
-        Arc::new(Self { most, open: Mutex::default(), left: Notify::new(), trim_due: Notify::new() })
+        Arc::new(Self {
+            most,
+            lacks_files,
+            open: Mutex::default(),
+            left: Notify::new(),
+            trim_due: Notify::new(),
+        })
     }
 
     /// Adds a new connection, and makes room for it if necessary. `None` if there is no room.
@@ -183,6 +192,9 @@ impl Connections {
                 ?peer,
                 "too many connections; closing some"
             );
+        }
+        if self.lacks_files && seen.iter().any(|it| closed.contains(&it.id) && it.activity >= Activity::New) {
+            open_files::note_shortage();
         }
         for connection in closed.iter().filter_map(|id| open.all.get(id)) {
             connection.is_closing.store(true, Relaxed);

@@ -259,6 +259,7 @@ where
 {
     if protocols == Protocols::GrpcAndHttp {
         limits.header_bytes = limits.header_bytes.max(http1::MAX_HEAD_BYTES as u32);
+        limits.connections = limits.connections.min(crate::open_files::room_for_http_callers());
     }
     let (tasks, ending) = (TaskTracker::new(), ending.into());
     let _work = upgrade::work();

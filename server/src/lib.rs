@@ -53,6 +53,8 @@ pub mod message_size;
 pub mod metrics;
 #[doc(hidden)]
 pub mod offers;
+#[doc(hidden)]
+pub mod open_files;
 pub mod panics;
 pub mod peer;
 #[doc(hidden)]

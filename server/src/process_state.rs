@@ -2,15 +2,20 @@
 //! was started. That takes code between fork and exec, which needs `unsafe`.
 #![allow(unsafe_code)]
 
-use std::{os::{fd::RawFd, unix::process::CommandExt as _}, process::Command, sync::OnceLock};
+use std::{
+    os::{fd::RawFd, unix::process::CommandExt as _},
+    process::Command,
+    sync::OnceLock,
+};
 
 use nix::{
+    fcntl::{OFlag, open},
     sys::{
         resource::{Resource::RLIMIT_NOFILE, getrlimit, setrlimit},
         signal::{SaFlags, SigAction, SigHandler, SigSet, Signal, sigaction},
         stat::{Mode, umask},
     },
-    unistd::{Gid, Uid, setgid, setgroups, setsid, setuid},
+    unistd::{Gid, Uid, setgid, setgroups, setsid, setuid, write},
 };
 
 /// The soft and the hard limit of open files, before [`raise_file_limit`].
@@ -87,6 +92,19 @@ pub fn start_clean(command: &mut Command) {
     };
     // SAFETY: between fork and exec, the closure must neither allocate nor lock. It only makes system calls.
     unsafe { command.pre_exec(clean) };
+}
+
+/// Sets the `oom_score_adj` of the program and its children. Call it before [`switch_user`], which ends the right to do so.
+pub fn set_oom_score(command: &mut Command, score: i32) {
+    let score = score.to_string();
+    let set = move || {
+        if let Ok(file) = open(c"/proc/self/oom_score_adj", OFlag::O_WRONLY, Mode::empty()) {
+            let _ = write(file, score.as_bytes());
+        }
+        Ok(())
+    };
+    // SAFETY: between fork and exec, the closure must neither allocate nor lock. It only makes system calls.
+    unsafe { command.pre_exec(set) };
 }
 
 /// Lets the program inherit these files. They have to stay open until it has started.

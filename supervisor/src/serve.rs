@@ -480,6 +480,9 @@ pub fn proxy(
         file.http2 |= args.http.http2;
         file.sticky |= args.http.sticky;
         file.loose_affinity |= args.http.loose_affinity;
+        if args.http.no_buffering {
+            file.buffering = Some(false);
+        }
         file.member_tls |= args.member_tls;
         file.member_ca = args.member_ca.or(file.member_ca);
         file.member_cert = args.member_cert.or(file.member_cert);

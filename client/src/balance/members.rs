@@ -303,6 +303,15 @@ impl Members {
         join_all(Vec::from_iter(checks)).await.into_iter().flatten().collect()
     }
 
+    /// The most workers that a copy of a service has shown.
+    pub(crate) fn most_workers(&self, service: &str) -> usize {
+        let of_copy = |peer: &Peer| {
+            let copies = peer.member.copies_for(service) as usize;
+            peer.link.health.lock().occupancy.workers().checked_div(copies)
+        };
+        self.view.load().iter().filter_map(of_copy).max().unwrap_or_default()
+    }
+
     /// What is known about each member.
     pub(crate) fn stats(&self, now: Instant) -> BTreeMap<String, MemberStats> {
         let at = self.wiring.since_created(now);

@@ -6,11 +6,13 @@ use wardkeep_proto::{
     v1::{Event, EventKind, Fleet, Group, GroupSpec, Verdict, Ward, WardKind, WardState},
 };
 use wardkeep_report::{
+    alarms::Diagnosis,
     format::{age, id_prefix, millis, next_try, now, one_line, short_duration, some},
     names::{group_name, name_of, short_name},
     narrative::Sentence,
     problems::missing,
     services::Service,
+    shortages,
     words::{node_state, state_phrase, ward_state},
 };
 use wardkeep_steward::{INTENSITY, MAX_DEPTH, PERIOD};
@@ -68,6 +70,10 @@ pub fn headline(fleet: &Fleet, name: &str, subject: Option<Subject<'_>>, budgets
         }
         None => format!("{name} is not in the fleet any more; this is its history\n"),
     };
+    let node = name.split('/').next().unwrap_or_default();
+    for shortage in shortages::of_node(node, &Diagnosis::of(fleet).findings) {
+        text.push_str(&format!("{shortage}\n"));
+    }
     for group in budgets {
         let spec = group.spec.clone().unwrap_or_default();
         let (recent, intensity, period) =

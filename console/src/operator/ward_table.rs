@@ -136,10 +136,11 @@ pub fn details(ward: &Ward, now: DateTime<Utc>) -> Table {
     if let Some(copies) = &ward.copies {
         let problem = some(&copies.problem).map(|problem| format!("; {problem}")).unwrap_or_default();
         table.fact("copies", format!("{} of {} ready{problem}", copies.ready, copies.wanted));
-        for (index, process) in copies.processes.iter().enumerate() {
+        for (index, process) in copies.processes.iter().chain(&copies.other_processes).enumerate() {
+            let doing = some(&process.doing).map(|doing| format!(", {doing}")).unwrap_or_default();
             table.fact(
                 if index == 0 { "PIDs" } else { "" },
-                format!("{}: copy {}", process.pid, process.name),
+                format!("{}: copy {}{doing}", process.pid, process.name),
             );
         }
         if let Some(containers) = &copies.containers {

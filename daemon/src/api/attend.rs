@@ -197,6 +197,7 @@ fn bounded(mut kind: Up) -> Option<Up> {
         Up::Usages(usages) => truncate::usages(usages),
         Up::RequestEvidence(evidence) => fatal_requests::limit_evidence(evidence),
         Up::Report(report) => {
+            report.shortages.iter_mut().for_each(truncate::shortages);
             let columns = [&report.worked, &report.work_begun, &report.work_ended, &report.oldest_work_ms];
             let runs = report.pulsed.len() / 2;
             if runs > validate::MAX_WARDS || columns.iter().any(|column| column.len() > validate::MAX_WARDS) {

@@ -168,11 +168,19 @@ pub(crate) fn output(received: &mut v1::Output) {
     received.error.iter_mut().for_each(error);
 }
 
+pub(crate) fn shortages(received: &mut v1::Shortages) {
+    received.all.truncate(LINKS);
+    received.all.iter_mut().for_each(|shortage| sentence(&mut shortage.text));
+}
+
 fn copies(copies: &mut v1::Copies) {
     sentence(&mut copies.problem);
     sentence(&mut copies.notice);
-    copies.processes.truncate(COPIES);
-    copies.processes.iter_mut().for_each(|process| id(&mut process.name));
+    sentence(&mut copies.no_room);
+    for processes in [&mut copies.processes, &mut copies.other_processes] {
+        processes.truncate(COPIES);
+        processes.iter_mut().flat_map(|process| [&mut process.name, &mut process.doing]).for_each(id);
+    }
     copies.containers.iter_mut().for_each(|containers| sentence(&mut containers.tag));
     if let Some(release) = &mut copies.release {
         id(&mut release.deploy);

@@ -155,6 +155,9 @@ pub(crate) fn heard(deploy: &mut Deploy, node: &str, trial: Trial, now: DateTime
         if trial.reached && trial.stage == target.stage {
             target.reached_at.get_or_insert(timestamp(now));
         }
+        if trial.notes.len() > target.notes.len() {
+            target.notes.clone_from(&trial.notes);
+        }
         (target.trial, target.heard_at) = (Some(trial), Some(timestamp(now)));
     }
     true

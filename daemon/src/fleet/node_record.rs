@@ -76,6 +76,7 @@ pub(crate) struct NodeRecord {
     pub(crate) draining: bool,
     pub(crate) leaked_threads: u32,
     pub(crate) resident_bytes: u64,
+    pub(crate) shortages: Option<v1::Shortages>,
     pub(crate) memory_growth: Option<v1::MemoryGrowth>,
     memory: Option<(Instant, Trend)>,
     pub(crate) last_report_at: Option<DateTime<Utc>>,

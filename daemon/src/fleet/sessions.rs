@@ -202,13 +202,14 @@ impl Fleet {
         let Some(name) = self.sessions.get(&session).cloned() else { return };
         let Some(record) = self.nodes.get_mut(&name) else { return };
         match kind {
-            Up::Report(report) => {
+            Up::Report(mut report) => {
                 let now = Utc::now();
                 record.last_report_at = Some(now);
                 self.snapshots.state_changed |= record.clock.observe(report.at, now);
                 if report.resident_bytes > 0 {
                     record.apply_memory(report.resident_bytes, self.settings.config.memory_window);
                 }
+                record.shortages = report.shortages.take().or(record.shortages.take());
                 let threads = report.leaked_threads;
                 let leaked = std::mem::replace(&mut record.leaked_threads, threads) != threads;
                 self.snapshots.counters_changed = true;

@@ -80,6 +80,7 @@ fn node(view: &NodeView<'_>, from: &Fleet) -> v1::Node {
         away_since: record.away_since.map(timestamp),
         resident_bytes: record.resident_bytes,
         memory_growth: record.memory_growth,
+        shortages: record.shortages.clone(),
         clock_ahead_ms: record.clock.ahead_ms(),
         conflict,
     }

@@ -4,7 +4,7 @@
 //! The node does not make itself a subreaper. That would affect the whole process, which may have other
 //! children, and it would bring nothing: the process group of a program is killed when the program ends.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use nix::{
     sys::{
@@ -18,6 +18,7 @@ use tokio::task::JoinSet;
 use wardkeep_proto::v1;
 
 use crate::{
+    machine::{Sample, Shortages},
     process::{Orphans, ProcessStats},
     results::Results,
     ward::WardTable,
@@ -41,10 +42,13 @@ pub(crate) struct Maintenance {
     next_results: Duration,
     /// A supervisor has yet to get the results of all wards.
     pub(crate) owes_results: bool,
-    scans: JoinSet<(ProcResult<ProcessStats>, Duration)>,
+    scans: JoinSet<(ProcResult<ProcessStats>, Sample, Duration)>,
+    machine: Shortages,
     orphans: Orphans,
     /// The memory of this process in bytes, until a report takes it.
     pub(crate) resident: Option<u64>,
+    /// Until a report takes them.
+    pub(crate) shortages: Option<v1::Shortages>,
 }
 
 impl Maintenance {
@@ -69,7 +73,8 @@ impl Maintenance {
             usages.wards.extend(host.measure_results(now, everything));
             usages.wards.extend(host.measure_dependencies(now, everything));
         }
-        if let Some(Ok((stats, took))) = self.scans.try_join_next() {
+        if let Some(Ok((stats, sample, took))) = self.scans.try_join_next() {
+            self.shortages = Some(self.machine.update(sample, &host.home.machine));
             self.next = now + CHECK_INTERVAL.max((took * PAUSE_FACTOR).min(MAX_PAUSE));
             if let Ok(stats) = stats {
                 usages.wards.extend(host.measure(&stats).wards);
@@ -86,10 +91,18 @@ impl Maintenance {
         host.home.guard.maintain();
         if host.runs_programs() || inherits_orphans() {
             let limits = host.memory_limits();
+            let groups = host.process_groups();
             self.scans.spawn_blocking(move || {
                 let begun = tokio::time::Instant::now();
-                (ProcessStats::take().map(|stats| stats.with_footprints(&limits)), begun.elapsed())
+                let stats = ProcessStats::take().map(|stats| stats.with_footprints(&limits));
+                let of_group = |(group, ward): &(i32, Arc<str>)| {
+                    Vec::from_iter(stats.iter().flat_map(|it| it.pids(*group)).map(|pid| (pid, ward.clone())))
+                };
+                let sample = Sample::take(&Vec::from_iter(groups.iter().flat_map(of_group)));
+                (stats, sample, begun.elapsed())
             });
+        } else {
+            self.shortages = Some(self.machine.update(Sample::take(&[]), &host.home.machine));
         }
         usages
     }

@@ -36,6 +36,7 @@ impl ControlLoop {
             unlived_ms: u32::try_from(slept.as_millis()).unwrap_or(u32::MAX),
             at: Some(timestamp(Utc::now())),
             resident_bytes: self.maintenance.resident.take().unwrap_or_default(),
+            shortages: self.maintenance.shortages.take(),
             ..wire::report(&beats)
         };
         self.send(Up::Report(report));

@@ -46,13 +46,16 @@ impl Child {
         let stdout = child.stdout.take().map(|pipe| receiver(pipe.into_owned_fd())).transpose()?;
         let stderr = child.stderr.take().map(|pipe| receiver(pipe.into_owned_fd())).transpose()?;
         let stream = |pipe: &Receiver| StreamState { pipe: pipe.as_raw_fd(), unfinished: Vec::new() };
-        let state = group.keep_state(slot, ProcessState {
-            pid: group.id().as_raw(),
-            lifeline: lifeline.0.iter().map(OwnedFd::as_raw_fd).collect(),
-            stdout: stdout.as_ref().map(stream),
-            stderr: stderr.as_ref().map(stream),
-            ..ProcessState::default()
-        });
+        let state = group.keep_state(
+            slot,
+            ProcessState {
+                pid: group.id().as_raw(),
+                lifeline: lifeline.0.iter().map(OwnedFd::as_raw_fd).collect(),
+                stdout: stdout.as_ref().map(stream),
+                stderr: stderr.as_ref().map(stream),
+                ..ProcessState::default()
+            },
+        );
         Ok((Self { origin: Origin::Started(child), stdout, stderr, state, _lifeline: lifeline }, group))
     }
 

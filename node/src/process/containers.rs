@@ -49,7 +49,7 @@ pub trait Engine: fmt::Debug + Send + Sync + 'static {
 }
 
 pub(crate) async fn connect_tcp(address: SocketAddr) -> io::Result<Box<dyn Io>> {
-    let stream = TcpStream::connect(address).await?;
+    let stream = wardkeep_server::open_files::spare_reserve(TcpStream::connect(address).await?)?;
     stream.set_nodelay(true)?;
     Ok(Box::new(stream))
 }

@@ -9,10 +9,10 @@
 //!   node, however the node ends.
 //! * [`child`] starts the process of a ward, or adopts one from the [`inheritance`] of an upgrade.
 //! * [`output`] reads both output streams at a bounded pace into a [`tail`], which also keeps them in [`output_files`].
-//! * [`sd_notify`] and [`probe`] (with [`http_probe`]) receive what a program reports about its health.
+//! * [`sd_notify`] and [`probe`] (with [`http_probe`]) receive what a program reports about its health. [`starvation`] excuses a late answer.
 //! * [`inspect`] finds out what a stuck program is doing.
 //! * [`subprocess`] runs a program for a single request.
-//! * [`memory`] says what counts for a memory limit.
+//! * [`memory`] says what counts as the memory of a program, and [`oom_score`] who is killed first for lack of it.
 //! * [`stats`] measures what programs use, and finds orphans that this process has to reap. It reaps only
 //!   processes that it cannot have started itself: to wait for any child would steal exit codes from other
 //!   code in this process.
@@ -27,6 +27,7 @@ pub(crate) mod inheritance;
 pub(crate) mod inspect;
 pub(crate) mod last_words;
 pub(crate) mod memory;
+pub(crate) mod oom_score;
 pub(crate) mod output;
 pub(crate) mod output_files;
 pub(crate) mod parent_death;
@@ -37,6 +38,7 @@ pub(crate) mod releases;
 pub(crate) mod sd_notify;
 pub(crate) mod serve;
 pub(crate) mod start_error;
+pub(crate) mod starvation;
 pub(crate) mod stats;
 pub(crate) mod subprocess;
 pub(crate) mod tail;

@@ -19,7 +19,10 @@ use tokio::{
 use wardkeep_proto::{cut, sync::Mutex, text::clean, timestamp, v1};
 use wardkeep_server::upgrade;
 
-use crate::{handover::ProcessState, process::{Tail, child::Child}};
+use crate::{
+    handover::ProcessState,
+    process::{Tail, child::Child},
+};
 
 /// Longest line, in bytes. Longer ones are cut.
 const MAX_LINE_LEN: usize = 4_096;

@@ -1,19 +1,29 @@
 //! Asks a program for its health: over gRPC (`grpc.health.v1`), HTTP or TCP, or with a command.
 
-use std::{error::Error as _, ffi::OsString, fmt, future::pending, sync::Arc, time::Duration};
+use std::{
+    error::Error as _,
+    ffi::OsString,
+    fmt,
+    future::pending,
+    os::unix::process::ExitStatusExt as _,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 use http::Uri;
-use tokio::{net::TcpStream, time::timeout};
+use nix::sys::signal::Signal;
+use tokio::{net::TcpStream, time::sleep};
 use tonic::transport::{Channel, Endpoint};
 use tonic_health::pb::{
     HealthCheckRequest, health_check_response::ServingStatus, health_client::HealthClient,
 };
 use wardkeep_proto::{Error, causes::root_cause, endpoint::endpoint, error::Code};
-use wardkeep_server::upstream::parse_probe;
+use wardkeep_server::{open_files::is_shortage, upstream::parse_probe};
 
 use crate::process::{
     Guard, LastWords, Program,
     http_probe::{self, Redirects, host_and_port},
+    starvation::Starvation,
     subprocess,
 };
 
@@ -122,6 +132,9 @@ fn has_host_and_port(uri: &Uri, default: Option<u16>) -> bool {
     !host.is_empty() && !all.as_str().contains('@') && port.is_some_and(|port| port > 0)
 }
 
+/// Time between two looks at processes whose answer is overdue.
+const STARVATION_STEP: Duration = Duration::from_millis(100);
+
 /// A probe of one run of a program.
 pub(crate) struct Prober {
     probe: Probe,
@@ -147,23 +160,46 @@ impl Prober {
         Self { probe: probe.clone(), command: probe.program(of), guard, client: None }
     }
 
-    /// Asks once. The error says in words why the program is not healthy.
-    pub(crate) async fn ask(&mut self) -> Result<(), String> {
-        let (mut first, limit) = (None, self.probe.timeout);
+    /// Asks the program with this PID once. While it or the probe gets no processor, the timeout does not run, and `starved`
+    /// is called again and again.
+    pub(crate) async fn ask(&mut self, program: Option<i32>, starved: impl Fn()) -> Result<(), ProbeFailure> {
+        let limit = self.probe.timeout;
+        let mut first = None;
         for way in self.probe.ways.clone() {
-            match timeout(limit, self.ask_by(&way)).await {
-                Ok(Ok(())) => {
+            let command = OnceLock::new();
+            let overdue = async {
+                sleep(limit).await;
+                let watched =
+                    Vec::from_iter(program.iter().chain(command.get()).map(|pid| Starvation::of(*pid)));
+                let is_starved = || watched.iter().any(|it| it.goes_on(limit));
+                // One that hangs in a loop looks the same at first.
+                if is_starved() {
+                    sleep(STARVATION_STEP).await;
+                }
+                while is_starved() {
+                    starved();
+                    sleep(STARVATION_STEP).await;
+                }
+            };
+            let answer = tokio::select! {
+                biased;
+                answer = self.ask_by(&way, &command) => answer,
+                () = overdue => Err(ProbeFailure::Unhealthy(format!("no answer within {limit:?}"))),
+            };
+
+            match answer {
+                Ok(()) => {
                     self.probe.ways = vec![way];
                     return Ok(());
                 }
-                Ok(Err(why)) => first = first.or(Some(why)),
-                Err(_) => first = first.or_else(|| Some(format!("no answer within {limit:?}"))),
+                Err(failure) => first = first.or(Some(failure)),
             }
         }
-        Err(first.unwrap_or_default())
+        first.map_or(Ok(()), Err)
     }
 
-    async fn ask_by(&mut self, way: &Way) -> Result<(), String> {
+    /// `command` gets the PID of a probe that is one.
+    async fn ask_by(&mut self, way: &Way, command: &OnceLock<i32>) -> Result<(), ProbeFailure> {
         match way {
             Way::Grpc { endpoint, service } => {
                 let connect =
@@ -171,26 +207,49 @@ impl Prober {
                 grpc(self.client.get_or_insert_with(connect), service).await
             }
             Way::Http(uri, redirects) => {
-                http_probe::check(uri, *redirects).await.map_err(|error| root_cause(&*error))
+                http_probe::check(uri, *redirects).await.map_err(|error| ProbeFailure::of(&*error))
             }
             Way::Tcp(address) => {
-                TcpStream::connect(address).await.map(drop).map_err(|error| error.to_string())
+                TcpStream::connect(address).await.map(drop).map_err(|error| ProbeFailure::of(&error))
             }
             Way::Command(..) => match &self.command {
-                Some(program) => run(program, &self.guard).await,
-                None => Err("it has no command".into()),
+                Some(program) => run(program, &self.guard, command).await,
+                None => Err(ProbeFailure::NotAsked("it has no command".into())),
             },
         }
     }
 }
 
-async fn grpc(client: &mut HealthClient<Channel>, service: &str) -> Result<(), String> {
+/// Why a probe has not succeeded, in words.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ProbeFailure {
+    #[error("{0}")]
+    Unhealthy(String),
+    /// It could not start, which says nothing about the program.
+    #[error("{0}")]
+    NotAsked(String),
+}
+
+impl ProbeFailure {
+    fn of(error: &(dyn std::error::Error + 'static)) -> Self {
+        if is_shortage(error) {
+            Self::NotAsked(root_cause(error))
+        } else {
+            Self::Unhealthy(root_cause(error))
+        }
+    }
+}
+
+async fn grpc(client: &mut HealthClient<Channel>, service: &str) -> Result<(), ProbeFailure> {
     let status = match client.check(HealthCheckRequest { service: service.to_owned() }).await {
         Ok(answer) if answer.get_ref().status() == ServingStatus::Serving => return Ok(()),
-        Ok(answer) => return Err(answer.get_ref().status().as_str_name().to_owned()),
+        Ok(answer) => {
+            return Err(ProbeFailure::Unhealthy(answer.get_ref().status().as_str_name().to_owned()));
+        }
+        Err(status) if is_shortage(&status) => return Err(ProbeFailure::of(&status)),
         Err(status) => status,
     };
-    Err(match (Code::from(status.code()), status.source().map(root_cause)) {
+    Err(ProbeFailure::Unhealthy(match (Code::from(status.code()), status.source().map(root_cause)) {
         (Code::NotFound, _) => format!("it has no service {service:?}; correct the probe's service"),
         (Code::Unimplemented, _) => "it does not serve grpc.health.v1; check the probe's address".to_owned(),
         (Code::Unavailable, Some(cause)) => cause,
@@ -198,19 +257,23 @@ async fn grpc(client: &mut HealthClient<Channel>, service: &str) -> Result<(), S
             format!("{cause}; if it is no gRPC server, use `http`, `tcp` or `command` in the probe")
         }
         (_, None) => Error::from_status(&status).what().to_owned(),
-    })
+    }))
 }
 
 /// Succeeds if the program exits with 0. It is killed when this is dropped.
-async fn run(program: &Program, guard: &Arc<Guard>) -> Result<(), String> {
-    let output =
-        subprocess::run(program, guard, None, pending()).await.map_err(|error| error.what().to_owned())?;
+async fn run(program: &Program, guard: &Arc<Guard>, pid: &OnceLock<i32>) -> Result<(), ProbeFailure> {
+    let output = subprocess::run(program, guard, None, pending(), |started| _ = pid.set(started)).await;
+    let output = output.map_err(|error| ProbeFailure::NotAsked(error.what().to_owned()))?;
+    // The kernel does that for lack of memory.
+    if output.status.signal() == Some(Signal::SIGKILL as i32) {
+        return Err(ProbeFailure::NotAsked("it was killed".to_owned()));
+    }
     if output.status.success() {
         return Ok(());
     }
     let printed = [&output.stderr, &output.stdout].map(|bytes| String::from_utf8_lossy(bytes));
-    Err(match printed.iter().find_map(|text| LastWords::of_text(text).reason) {
+    Err(ProbeFailure::Unhealthy(match printed.iter().find_map(|text| LastWords::of_text(text).reason) {
         Some(reason) => format!("{reason:.200} ({})", output.status),
         None => output.status.to_string(),
-    })
+    }))
 }

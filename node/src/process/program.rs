@@ -12,7 +12,7 @@ use std::{
 use nix::sys::signal::Signal;
 use tokio::process::Command;
 use wardkeep_proto::Error;
-use wardkeep_server::process_state::start_clean;
+use wardkeep_server::process_state::{set_oom_score, start_clean};
 
 use crate::{
     error::NodeError,
@@ -47,6 +47,8 @@ pub struct Program {
     pub(crate) dir: Option<PathBuf>,
     pub(crate) user: Option<User>,
     pub(crate) max_memory: Option<u64>,
+    /// `None`: that of the node.
+    pub(crate) oom_score: Option<i32>,
     pub(crate) notify: bool,
     /// The pulse timeout that the program finds in `WATCHDOG_USEC`, as under systemd.
     pub(crate) watchdog: Option<Duration>,
@@ -120,6 +122,7 @@ impl Program {
             dir: None,
             user: None,
             max_memory: None,
+            oom_score: None,
             notify: false,
             watchdog: None,
             stop_signal: Signal::SIGTERM,
@@ -683,6 +686,9 @@ impl Program {
             command.env_remove(key);
         }
         start_clean(command.as_std_mut());
+        if let Some(score) = self.oom_score {
+            set_oom_score(command.as_std_mut(), score);
+        }
         if let Some(user) = &self.user {
             user.apply(&mut command);
         }

@@ -400,14 +400,18 @@ mod tests {
         fs::write(root.join("1/app.py"), "echo $0 $1 $(pwd -P)").unwrap();
         fs::remove_file(root.join("2/python")).unwrap();
         let current = root.join("current");
-        let program = Program::new(current.join("python")).arg(current.join("app.py")).arg(current.join("log"));
+        let program =
+            Program::new(current.join("python")).arg(current.join("app.py")).arg(current.join("log"));
         let mut program = program.dir(&current);
         Release::of(&program).pin(&mut program);
 
         point(&current, "2");
         let printed = program.base_command().output().await.unwrap().stdout;
         let root = root.display();
-        assert_eq!(String::from_utf8(printed).unwrap(), format!("{root}/1/app.py {root}/current/log {root}/1\n"));
+        assert_eq!(
+            String::from_utf8(printed).unwrap(),
+            format!("{root}/1/app.py {root}/current/log {root}/1\n")
+        );
     }
 
     #[test]

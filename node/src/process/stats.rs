@@ -76,8 +76,7 @@ impl ProcessStats {
             if self.usage(group).resident <= limit {
                 continue;
             }
-            let members = self.processes.iter().filter(|process| process.pgrp == group);
-            let pids = Vec::from_iter(members.map(|process| process.pid));
+            let pids = Vec::from_iter(self.pids(group));
             let mut bytes = memory::footprint(&pids);
             // Processes are read one after the other, so pages count twice if one of them ends or calls `exec` meanwhile.
             if bytes > limit {
@@ -100,6 +99,11 @@ impl ProcessStats {
         usage.cpu = to_duration(ticks);
         usage.footprint = self.footprints.get(&group).copied().unwrap_or_default();
         usage
+    }
+
+    /// The processes of a group.
+    pub(crate) fn pids(&self, group: i32) -> impl Iterator<Item = i32> {
+        self.processes.iter().filter(move |process| process.pgrp == group).map(|process| process.pid)
     }
 
     /// Whether a signal has stopped a process of a group.
@@ -191,18 +195,19 @@ pub(crate) fn is_within(pid: i32, group: i32) -> bool {
 }
 
 /// Number of processes that are read for one program.
-const MAX_DESCENDANTS: usize = 64;
+const MAX_DESCENDANTS: usize = 256;
 
 /// A process and its descendants, as far as the kernel tells.
-fn with_descendants(pid: i32) -> Vec<Stat> {
+pub(super) fn with_descendants(pid: i32) -> Vec<Stat> {
     let mut due = vec![pid];
     let mut found = Vec::new();
     for _ in 0..MAX_DESCENDANTS {
         let Some(pid) = due.pop() else { break };
         let Ok(process) = Process::new(pid) else { continue };
         found.extend(process.stat());
-        let children = process.task_main_thread().and_then(|thread| thread.children());
-        due.extend(children.unwrap_or_default().into_iter().map(u32::cast_signed));
+        for thread in process.tasks().into_iter().flatten().flatten() {
+            due.extend(thread.children().unwrap_or_default().into_iter().map(u32::cast_signed));
+        }
     }
     found
 }

@@ -92,6 +92,7 @@ pub(crate) async fn run(
     guard: &Arc<Guard>,
     attempt: Option<Arc<Attempt>>,
     cancelled: impl Future<Output = ()>,
+    started: impl FnOnce(i32),
 ) -> Result<ProgramOutput, Error> {
     let mut cancelled = pin!(cancelled);
     let program = &program.resolved()?;
@@ -99,6 +100,7 @@ pub(crate) async fn run(
     // Before the program starts, so that SIGCHLD is not missed.
     let mut child_signals = signal(SignalKind::child()).map_err(cannot)?;
     let (child, group) = guard.start(program.base_command()).map_err(cannot)?;
+    started(group.id().as_raw());
     let mut running = Subprocess { _group: group, child, attempt };
     let (out, err) = (running.child.stdout.take(), running.child.stderr.take());
     let capture = || Capture { bytes: Vec::new(), limit: program.captures, cut: false };

@@ -18,7 +18,7 @@ use super::{
     upstream::{Address, Fault, Upstream},
 };
 use crate::{
-    process::{Protocol, inspect, output},
+    process::{Protocol, inspect, output, starvation::Starvation},
     ward::Incarnation,
 };
 
@@ -63,10 +63,22 @@ impl Checks {
     pub(super) async fn exceeds_limit(&self) -> String {
         // Counted in steps, so that time in which the node itself was frozen is left out.
         let (step, mut lasted) = (CHECK_INTERVAL / 10, Duration::ZERO);
+        let mut starvation = None;
         loop {
             sleep(step).await;
+            let Some((fault, since)) = self.worker.state().unhealthy.clone() else {
+                starvation = None;
+                lasted = Duration::ZERO;
+                continue;
+            };
+            if let (Fault::Silent, Some(group), Some(limit)) =
+                (&fault, self.worker.group(), self.run.spec.pulse_timeout)
+                && starvation.get_or_insert_with(|| Starvation::of(group)).goes_on(limit)
+            {
+                continue;
+            }
+
             let mut state = self.worker.state();
-            let Some((fault, since)) = state.unhealthy.clone() else { continue };
             lasted = since.elapsed().min(lasted + step);
             let is_unreachable = state.offer.is_some()
                 && !state.may_be_finishing()
@@ -165,6 +177,7 @@ impl Checks {
                 {
                     unhealthy(self.wrong_port().await.unwrap_or(fault));
                 }
+                Err(Fault::NotAsked(_)) => {}
                 Err(fault) => unhealthy(fault),
             }
             let (is_ready, is_idle) = {

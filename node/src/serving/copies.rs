@@ -40,6 +40,7 @@ use super::{
     avoidance::{Avoidance, Tests},
     offer::Offer,
     pages::Pages,
+    size::CopySize,
     upstream::{Fault, Known, Upstream},
 };
 use crate::{
@@ -113,6 +114,7 @@ pub(super) struct State {
     ended: VecDeque<Uuid>,
     pub(super) total_calls: u64,
     pub(super) usage: Usage,
+    pub(super) size: CopySize,
     /// The part of its processor time that is in the ward's total.
     pub(super) counted_cpu: Duration,
     /// It has answered a call without an error.
@@ -246,8 +248,13 @@ impl Worker {
         self.group().or_else(|| Some(self.container()?.pid))
     }
 
-    pub(super) fn process(&self) -> v1::CopyProcess {
-        v1::CopyProcess { name: self.name(), pid: self.pid().unwrap_or_default().unsigned_abs() }
+    /// See [`v1::CopyProcess::doing`].
+    pub(super) fn process(&self, doing: &str) -> v1::CopyProcess {
+        v1::CopyProcess {
+            name: self.name(),
+            pid: self.pid().unwrap_or_default().unsigned_abs(),
+            doing: doing.to_owned(),
+        }
     }
 
     fn usage(&self, stats: &ProcessStats) -> Usage {

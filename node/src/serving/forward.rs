@@ -269,6 +269,14 @@ impl Call {
                     AttemptEnding::NotBegun
                 });
             }
+            if matches!(fault, Fault::NotAsked(_)) {
+                let mut reply = unbegun(refuse(no_answer(worker.number, &fault).into()));
+                reply.extensions_mut().insert(CallersFault);
+                if losses == 0 {
+                    return reply;
+                }
+                break;
+            }
             if fault == Fault::Refused && refusals < MAX_REFUSALS {
                 refusals += 1;
             } else {
@@ -402,7 +410,9 @@ impl Call {
         lease.count(|worked| match self.other_cause(fault) {
             Some(status) if status.code() == tonic::Code::DeadlineExceeded => Some(Outcome::Late(worked)),
             // A copy closes its port to finish its last calls. Its checks decide whether that lasts too long.
-            None if !matches!(fault, Fault::Refused | Fault::NotListening(_)) => Some(Outcome::Failed),
+            None if !matches!(fault, Fault::Refused | Fault::NotListening(_) | Fault::NotAsked(_)) => {
+                Some(Outcome::Failed)
+            }
             _ => None,
         });
     }

@@ -2,7 +2,7 @@
 //!
 //! * [`forward`] is that service. It takes the least busy of the [`copies`], and sends the call over an [`upstream`]
 //!   connection. [`headers`] keeps one caller's headers from harming the others. [`retries`] limits repeats.
-//! * [`pool`] starts and replaces copies, as [`plan`] says. A copy of a [`run`] is a [`process`] or a [`container`], and has
+//! * [`pool`] starts and replaces copies, as [`plan`] says and their [`size`] allows. A copy of a [`run`] is a [`process`] or a [`container`], and has
 //!   the same [`checks`] either way. Containers belong to compose, so they have a [`container_plan`] of their own.
 //! * A program that gets no calls can have copies, too: see [`background`].
 //! * [`offer`] asks a copy whether it is ready, and what it serves.
@@ -31,6 +31,7 @@ pub(crate) mod release_command;
 mod results;
 mod retries;
 mod run;
+mod size;
 mod upstream;
 
 pub(crate) use self::{

@@ -37,7 +37,35 @@ pub(super) fn next(copies: &[(Stage, bool)], wanted: usize, exclusive: bool) -> 
     starts.then_some(Step::Start)
 }
 
-/// The same for copies that get no calls: each ends before its successor starts. `may_go_on`: no new copy is in its first seconds.
+/// What takes the place of [`Step::Start`] while there is no memory for another copy.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum WithoutRoom {
+    /// A copy that leaves will free some, or one that starts may take less than is reserved.
+    Wait,
+    /// The outdated copy at this index leaves before its replacement starts.
+    StopFirst(usize),
+    /// The same for the only copy, so calls would have to wait.
+    Pause(usize),
+    /// Fewer run than are wanted.
+    Missing,
+    /// No copy runs, so there is none to lose.
+    Start,
+}
+
+/// `copies` and `wanted` are as for [`next`].
+pub(super) fn without_room(copies: &[(Stage, bool)], wanted: usize) -> WithoutRoom {
+    if copies.iter().any(|copy| copy.0 != Stage::Ready) {
+        return WithoutRoom::Wait;
+    }
+    match (copies.len(), copies.iter().position(|copy| copy.1)) {
+        (0, _) => WithoutRoom::Start,
+        (1, Some(index)) if wanted == 1 => WithoutRoom::Pause(index),
+        (ready, Some(index)) if ready >= wanted => WithoutRoom::StopFirst(index),
+        _ => WithoutRoom::Missing,
+    }
+}
+
+/// The same as [`next`] for copies that get no calls: each ends before its successor starts. `may_go_on`: no new copy is in its first seconds.
 pub(super) fn next_in_background(copies: &[(Stage, bool)], wanted: usize, may_go_on: bool) -> Option<Step> {
     let outdated = |stage| copies.iter().position(|copy| *copy == (stage, true));
     if let Some(index) = outdated(Stage::Starting) {
@@ -112,6 +140,45 @@ mod tests {
             Some(Step::Retire(2))
         );
         assert_eq!(next(&[(Ready, false), (Leaving, false), (Leaving, false)], 1, false), None);
+    }
+
+    #[test]
+    fn copies_are_replaced_within_the_memory_and_at_most_one_is_missing() {
+        for seed in 0..1_000 {
+            let mut rng = fastrand::Rng::with_seed(seed);
+            let wanted = rng.usize(1..6);
+            let room = wanted + rng.usize(..3);
+            let mut copies = vec![(Ready, true); wanted];
+            for _ in 0..400 {
+                while let Some(step) = next(&copies, wanted, false) {
+                    match (step, without_room(&copies, wanted)) {
+                        (Step::Retire(index), _) => copies[index].0 = Leaving,
+                        (Step::Start, _) if copies.len() < room => copies.push((Starting, false)),
+                        (_, WithoutRoom::StopFirst(index) | WithoutRoom::Pause(index)) => {
+                            copies[index].0 = Leaving
+                        }
+                        (_, WithoutRoom::Wait) => break,
+                        (_, other) => panic!("{other:?} with {copies:?}"),
+                    }
+                }
+                let ready = copies.iter().filter(|copy| copy.0 == Ready).count();
+                assert!(ready >= wanted.min(room - 1), "seed {seed}: {copies:?}");
+
+                let index = rng.usize(..copies.len());
+                match copies[index].0 {
+                    Starting => copies[index].0 = Ready,
+                    Leaving => _ = copies.remove(index),
+                    Ready => {}
+                }
+            }
+            assert_eq!(copies, vec![(Ready, false); wanted], "seed {seed}");
+        }
+    }
+
+    #[test]
+    fn no_second_copy_is_stopped_for_a_replacement_that_does_not_start() {
+        assert_eq!(without_room(&[(Ready, true), (Ready, true)], 3), WithoutRoom::Missing);
+        assert_eq!(without_room(&[(Ready, true)], 2), WithoutRoom::Missing);
     }
 
     #[test]

@@ -7,6 +7,7 @@ mod kind;
 mod observed;
 mod problems;
 mod processes;
+mod room;
 mod spares;
 mod trial;
 
@@ -32,8 +33,9 @@ use self::{
     kind::{Kind, Outlook},
     problems::{Facts, SHOWN_FOR, Wording, why_ended},
     processes::Processes,
+    room::{Newcomer, Room},
     spares::Spare,
-    trial::Trial,
+    trial::{Trial, WaitingTrial},
 };
 pub(crate) use self::{
     handover::Inherited,
@@ -140,6 +142,9 @@ pub(crate) fn start(run: Arc<Run>, inherited: Option<Inherited>) -> (PoolHandle,
         to_replace: None,
         allowed: None,
         trial: None,
+        waiting_trial: None,
+        has_lent_a_copy: false,
+        room: Room::default(),
         spares: Vec::new(),
         reported: v1::Copies::default(),
     };
@@ -177,6 +182,7 @@ struct Member {
     is_convicted: bool,
     /// Operators have been told that it would have been replaced.
     is_reported_as_kept: bool,
+    newcomer: Option<Newcomer>,
     orders: watch::Sender<Option<Leave>>,
 }
 
@@ -236,6 +242,10 @@ struct Pool {
     /// The copy that the budget allows to replace.
     allowed: Option<u64>,
     trial: Option<Trial>,
+    waiting_trial: Option<WaitingTrial>,
+    /// One copy fewer runs, to make room for the candidate.
+    has_lent_a_copy: bool,
+    room: Room,
     spares: Vec<Spare>,
     reported: v1::Copies,
 }
@@ -361,6 +371,7 @@ impl Pool {
         (self.phase, self.limits) = (Phase::Down, pending().boxed());
         self.run.route.current.store(None);
         self.run.incarnation.stop();
+        self.room.stops_first = None;
         self.end_trial(Progress::Down);
         self.look_at_spares();
         self.publish_ready();
@@ -411,6 +422,7 @@ impl Pool {
         }
         kind.follow(self);
         self.outlook = kind.outlook(self);
+        self.start_waiting_trial();
         self.look_at_trial();
         self.look_at_spares();
         self.report(None);
@@ -514,6 +526,8 @@ impl Pool {
         };
         self.started = self.started.max(number);
 
+        let newcomer = matches!(what, Launch::Newcomer).then(|| self.newcomer());
+
         let (orders, received) = watch::channel(None);
         let (worker, process) = run.clone().start(what, number, received, self.changed.clone())?;
         self.copies.add(&worker);
@@ -526,6 +540,7 @@ impl Pool {
             worn_out: None,
             is_convicted: false,
             is_reported_as_kept: false,
+            newcomer,
             orders,
         })
     }
@@ -538,6 +553,11 @@ impl Pool {
     }
 
     fn copy_ended(&mut self, number: u64, mut ended: Ended) {
+        let is_our_shortage = ended.is_out_of_memory && self.run.incarnation.home.machine.has_reservations();
+        if is_our_shortage {
+            self.look_for_kills();
+            self.end_trial(Progress::Hindered(why_ended(ended.error.as_ref()).to_owned()));
+        }
         self.spare_ended(number);
         let has_recycled_itself = self.has_recycled_itself(number, &ended);
         if !has_recycled_itself {
@@ -564,7 +584,7 @@ impl Pool {
                 |why| v1::CopyExit { text: format!("{} was recycled: {why}", member.worker), ..exit };
             return self.report(member.worn_out.map(recycled));
         }
-        if member.worker.state().has_just_failed() {
+        if member.worker.state().has_just_failed() && !is_our_shortage {
             exit.requests = std::mem::take(&mut member.worker.state().lost);
         }
         match &mut self.end {
@@ -592,8 +612,13 @@ impl Pool {
             return;
         }
         let text = format!("{worker}: {}", killed.what());
-        tracing::warn!(ward = %self.run.incarnation.ward, "{}", wardkeep_proto::text::clean(&text));
-        let exit = Some(Box::new(v1::CopyExit { copy: worker.number, text, ..Default::default() }));
+        self.report_event(v1::CopyExit { copy: worker.number, text, ..Default::default() });
+    }
+
+    /// Tells operators about something that does not count as the replacement of a copy.
+    fn report_event(&self, event: v1::CopyExit) {
+        tracing::warn!(ward = %self.run.incarnation.ward, "{}", wardkeep_proto::text::clean(&event.text));
+        let exit = Some(Box::new(event));
         self.tell(WardEvent::Copies { slot: self.run.incarnation.slot, copies: self.reported.clone(), exit });
     }
 
@@ -642,6 +667,18 @@ impl Pool {
         matches!(self.last_failures, [Some(last), Some(before)] if last - before < SHOWN_FOR && last.elapsed() < SHOWN_FOR)
     }
 
+    /// See [`v1::Copies::other_processes`].
+    fn other_processes(&self) -> Vec<v1::CopyProcess> {
+        let of_member = |member: &Member| match member.stage {
+            Stage::Ready => None,
+            Stage::Starting => Some(member.worker.process("starting")),
+            Stage::Leaving => Some(member.worker.process("finishing its work")),
+        };
+        let on_trial = self.trial_members().map(|it| it.worker.process("part of a trial"));
+        let spares = self.spares.iter().map(|it| it.member.worker.process("serving old assets"));
+        self.members.iter().filter_map(of_member).chain(on_trial).chain(spares).collect()
+    }
+
     /// Tells the table of wards about the copies, if there is news.
     fn report(&mut self, exit: Option<v1::CopyExit>) {
         let of =
@@ -654,7 +691,7 @@ impl Pool {
             slow_start: self.run.spec.start_timeout.unwrap_or(SLOW_START),
             of_containers: self.outlook.problem.clone(),
             failed_start: self.failed_start.as_deref(),
-            waits_for: self.waits_for.as_deref(),
+            waits_for: self.room.stops_first.as_deref().or(self.waits_for.as_deref()),
             worse: self.worse.as_deref(),
             incident: self.incident.as_ref(),
         };
@@ -671,7 +708,9 @@ impl Pool {
             releases: None,
             keep_failing: self.copies_keep_failing(),
             containers: self.outlook.report.clone(),
-            processes: facts.ready.iter().map(|worker| worker.process()).collect(),
+            processes: facts.ready.iter().map(|worker| worker.process("")).collect(),
+            other_processes: self.other_processes(),
+            no_room: self.no_room_for_second_copy().unwrap_or_default(),
             replaced: self.reported.replaced + u64::from(exit.is_some()),
             would_have_replaced: self.reported.would_have_replaced,
         };

@@ -22,6 +22,7 @@ use super::{
     copies::{Place, Worker},
     offer,
     run::{Launched, Orders, Run},
+    size,
     upstream::{Address, Fault},
 };
 use crate::{
@@ -29,7 +30,7 @@ use crate::{
     outgoing::CopyCalls,
     process::{
         Group, Kept, LastWords, Listen, Program, Release, Socket, StartError, Started, child::Child, inspect,
-        output,
+        oom_score, output,
     },
     ward::{
         Ended,
@@ -73,6 +74,7 @@ impl Run {
     pub(super) fn start_process(
         self: Arc<Self>,
         number: u64,
+        is_newcomer: bool,
         orders: Orders,
         changed: Arc<Notify>,
     ) -> Result<Launched, Ended> {
@@ -100,6 +102,9 @@ impl Run {
             return Ok(self.run_in_background(Begun::start(&program, &own)?, own, origin, orders, changed));
         }
 
+        let machine = &self.incarnation.home.machine;
+        program.oom_score =
+            if is_newcomer { Some(oom_score::OF_NEWCOMER) } else { oom_score::usual(machine) };
         let settings = offer::Settings::of(&program);
         let (address, reservation) = self.reserve(&program).map_err(|error| {
             self.not_serving(program.name(), format!("has nowhere to listen: {error}"), LastWords::default())
@@ -234,6 +239,7 @@ impl Process {
             what = self.checks.exceeds_limit() => format!("was stopped {what}"),
             what = self.checks.is_frozen() => what,
             never = self.checks.repeat() => match never {},
+            never = size::follow(&self.checks.worker, self.group, &self.checks.run.incarnation.home.machine) => match never {},
         }
     }
 

@@ -60,6 +60,8 @@ pub(super) type Orders = watch::Receiver<Option<Leave>>;
 /// What a new copy is.
 pub(super) enum Launch {
     Process,
+    /// A process beside copies that serve. If memory runs out, the kernel takes this one.
+    Newcomer,
     /// A process that a predecessor has started.
     Adopted(Box<CopyState>),
     /// A container that runs already.
@@ -79,6 +81,11 @@ impl Run {
         let over = limit
             .map(|limit| NodeError::OverMemory { program: "it".into(), used: memory, limit }.to_string());
         over.or_else(|| self.serve.recycle.reason(memory, calls, age))
+    }
+
+    /// The memory above which a copy is replaced.
+    pub(super) fn memory_limit(&self) -> u64 {
+        self.program.max_memory.into_iter().chain(self.serve.recycle.memory).min().unwrap_or(u64::MAX)
     }
 
     /// How long a copy that is replaced may work on calls that are no streams.
@@ -141,7 +148,7 @@ impl Run {
                 Ok((observer.checks.worker.clone(), observer.run_candidate(image, known, orders).boxed()))
             }
             (Launch::Adopted(state), _) => Ok(self.adopt_process(*state, orders, changed)),
-            _ => self.start_process(number, orders, changed),
+            (what, _) => self.start_process(number, matches!(what, Launch::Newcomer), orders, changed),
         }
     }
 }

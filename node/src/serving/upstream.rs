@@ -28,6 +28,7 @@ use wardkeep_proto::{
     sync::Mutex,
     tls::Io,
 };
+use wardkeep_server::open_files::{is_shortage, spare_reserve};
 use wardkeep_server::upstream::{self as http_upstream, Failure};
 
 use crate::process::containers::{Container, Engine, connect_tcp};
@@ -88,6 +89,9 @@ pub(super) enum Fault {
     Unhealthy(String),
     #[error("cannot be reached: {0}")]
     Unreachable(String),
+    /// That says nothing about the copy.
+    #[error("was not asked, because its node is short of files or memory: {0}")]
+    NotAsked(String),
     #[error("does not answer")]
     Silent,
     #[error("answers with HTTP/1.1, TLS or another protocol; it has to serve gRPC without TLS")]
@@ -314,13 +318,14 @@ async fn connect(address: &Address) -> Result<Box<dyn Io>, Fault> {
         io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused => {
             Fault::NotListening(address.to_string())
         }
+        _ if is_shortage(&error) => Fault::NotAsked(error.to_string()),
         _ => Fault::Unreachable(error.to_string()),
     })
 }
 
 async fn open_stream(address: &Address) -> io::Result<Box<dyn Io>> {
     match address {
-        Address::Unix(path) => Ok(Box::new(UnixStream::connect(path).await?)),
+        Address::Unix(path) => Ok(Box::new(spare_reserve(UnixStream::connect(path).await?)?)),
         Address::Tcp(address) => connect_tcp(*address.load_full()).await,
         Address::Container(engine, container) => {
             engine.connect(container.get().and_then(|it| it.address).ok_or(io::ErrorKind::NotFound)?).await

@@ -226,7 +226,7 @@ impl WardContext {
     /// error here: check [`ProgramOutput::status`].
     pub async fn run(&self, program: &Program) -> Result<ProgramOutput, Error> {
         self.preempt_point()?;
-        subprocess::run(program, &self.incarnation.home.guard, self.attempt(), self.cancelled()).await
+        subprocess::run(program, &self.incarnation.home.guard, self.attempt(), self.cancelled(), drop).await
     }
 
     /// Whether your code should stop: the context was cancelled, or the call's deadline has passed.

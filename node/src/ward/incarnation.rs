@@ -42,6 +42,7 @@ use crate::{
     error::NodeError,
     fatal_requests::{FatalRequests, call_file::Run},
     handover::ProcessState,
+    machine::Machine,
     outgoing::{
         CopyCalls, Registry,
         way_out::{self, Owner, Port, WayOut},
@@ -72,6 +73,7 @@ pub(crate) struct Home {
     pub(crate) events: UnboundedSender<WardEvent>,
     /// Stops the programs if the node is killed.
     pub(crate) guard: Arc<Guard>,
+    pub(crate) machine: Machine,
     /// Number of threads that abandoned wards still block.
     pub(crate) leaked: AtomicU32,
     /// How busy the runtime of the wards is.
@@ -109,6 +111,7 @@ impl Home {
             error_buffer,
             events,
             guard: Arc::default(),
+            machine: Machine::default(),
             leaked: AtomicU32::new(0),
             utilisation: Utilisation::default(),
             turns,
@@ -409,6 +412,8 @@ impl Incarnation {
         mut command: Command,
         socket: Option<RawFd>,
     ) -> io::Result<(Child, Group, Option<Port>)> {
+        // Earlier kills are not about this process.
+        self.home.machine.kills();
         let port = self.open_way_out(program, calls, None);
         command.envs(port.as_ref().map(|port| (way_out::VARIABLE, port.address.to_string())));
         let (child, group) = Child::start(&self.home.guard, self.slot, command)?;
@@ -553,6 +558,8 @@ pub(crate) struct Ended {
     pub(crate) error: Option<Error>,
     /// Set if a program has outlasted its grace. That is no failure, but it may have lost work.
     pub(crate) killed: Option<Error>,
+    /// The kernel has killed a program for lack of memory.
+    pub(crate) is_out_of_memory: bool,
     pub(crate) traceparent: Option<Arc<str>>,
     /// Completes when nothing of the incarnation runs any more: calls that may still finish, or a blocked
     /// thread.
@@ -561,7 +568,7 @@ pub(crate) struct Ended {
 
 impl Ended {
     pub(crate) fn new(kind: v1::ExitKind) -> Self {
-        Self { kind, error: None, killed: None, traceparent: None, leftover: None }
+        Self { kind, error: None, killed: None, is_out_of_memory: false, traceparent: None, leftover: None }
     }
 
     /// The stall is the cause, even if the stop has led to another error.

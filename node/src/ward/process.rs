@@ -3,7 +3,13 @@
 //! A stop sends the stop signal to the group, or only to the program if that stops its own children. After
 //! the grace the whole group gets SIGKILL.
 
-use std::{io, os::fd::AsRawFd as _, process::ExitStatus, sync::Arc, time::Duration};
+use std::{
+    io,
+    os::{fd::AsRawFd as _, unix::process::ExitStatusExt as _},
+    process::ExitStatus,
+    sync::Arc,
+    time::Duration,
+};
 
 use futures_util::{FutureExt as _, future::FusedFuture};
 use nix::sys::signal::Signal;
@@ -18,7 +24,7 @@ use crate::{
     outgoing::way_out::Port,
     process::{
         Group, LastWords, Message, Program, Socket, StartError, Tail, child::Child, group_emptied, inspect,
-        output,
+        oom_score, output,
     },
     ward::{Ended, Incarnation, NotifyState, StopOrder, StopSignal, health, stop_order},
 };
@@ -33,6 +39,9 @@ const OUTPUT_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// Interval at which the node pulses for a program that cannot be heard, or has sent `STOPPING=1` and need not pulse any more.
 const OWN_PULSE_INTERVAL: Duration = Duration::from_millis(100);
+
+/// A large process takes a moment to end after the kernel has counted its kill.
+const KILL_NOTICED_WITHIN: Duration = Duration::from_secs(2);
 
 /// After an error in reading sd_notify messages.
 const READ_PAUSE: Duration = Duration::from_secs(10);
@@ -65,7 +74,9 @@ pub(crate) struct Begun {
 impl Begun {
     pub(crate) fn start(program: &Program, incarnation: &Incarnation) -> Result<Self, Ended> {
         let resolved = program.resolved_for_start(&incarnation.ward);
-        let program = resolved.map_err(|error| FailureReport { program, incarnation }.start_failed(error))?;
+        let mut program =
+            resolved.map_err(|error| FailureReport { program, incarnation }.start_failed(error))?;
+        program.oom_score = oom_score::usual(&incarnation.home.machine);
         let failure = FailureReport { program: &program, incarnation };
         let socket = match Socket::open() {
             Ok(socket) => Some(socket),
@@ -330,6 +341,22 @@ impl FailureReport<'_> {
         Ended::new(v1::ExitKind::StartFailed).with_error(self.with_output(error.into(), LastWords::default()))
     }
 
+    /// The kernel only counts its kills. A shell exits with 137 if its child got SIGKILL.
+    fn is_kill_by_kernel(&self, status: ExitStatus) -> bool {
+        let is_kill = status.signal() == Some(Signal::SIGKILL as i32) || status.code() == Some(137);
+        is_kill && self.incarnation.home.machine.kills_within(KILL_NOTICED_WITHIN) > 0
+    }
+
+    fn out_of_memory(&self, status: ExitStatus, output: LastWords) -> Ended {
+        let memory = self.incarnation.home.machine.memory(Duration::ZERO);
+        let used_up = memory.map(|it| format!(", because {} were used up", it.whole())).unwrap_or_default();
+        let status = format!("{status}: the kernel has killed it for lack of memory (OOM){used_up}");
+
+        let error = NodeError::ProgramEnded { program: self.program.name(), status };
+        let ended = Ended { is_out_of_memory: true, ..Ended::new(v1::ExitKind::Failed) };
+        ended.with_error(self.with_output(error.into(), output))
+    }
+
     pub(crate) fn classify_exit(
         &self,
         status: io::Result<ExitStatus>,
@@ -337,6 +364,7 @@ impl FailureReport<'_> {
     ) -> Ended {
         let (program, status) = match status {
             Ok(status) if self.program.ended_well(status) => return Ended::new(v1::ExitKind::Done),
+            Ok(status) if self.is_kill_by_kernel(status) => return self.out_of_memory(status, output()),
             Ok(status) => match StartError::behind_exit(self.program, status.code()) {
                 Some(error) => return self.start_failed(error),
                 None => (self.program.name(), status.to_string()),

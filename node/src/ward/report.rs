@@ -1,6 +1,6 @@
 //! What the control loop reads from the table of wards: heartbeats, changes and resource usage.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use chrono::Utc;
 use wardkeep_proto::{duration, v1};
@@ -54,6 +54,19 @@ impl WardTable {
             wards.push(v1::WardUsage { slot, incarnation: hosted.number, usage, ..Default::default() });
         }
         v1::Usages { wards }
+    }
+
+    /// Those of all programs and their ready copies, with the names of their wards.
+    pub(crate) fn process_groups(&self) -> Vec<(i32, Arc<str>)> {
+        let mut all = Vec::new();
+        for hosted in &self.wards {
+            let groups = match hosted.pool() {
+                Some(pool) => pool.copies.groups(),
+                None => Vec::from_iter(hosted.process_group()),
+            };
+            all.extend(groups.into_iter().map(|group| (group, hosted.ward.name.clone())));
+        }
+        all
     }
 
     /// Records the calls that all service wards have had since the last time, and returns what is new.

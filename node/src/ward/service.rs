@@ -393,7 +393,14 @@ pub(crate) async fn run(
                 }
             };
             let leftover = Some(leftover.boxed());
-            Ended { killed: None, kind: v1::ExitKind::Panicked, error: Some(error), traceparent, leftover }
+            Ended {
+                killed: None,
+                is_out_of_memory: false,
+                kind: v1::ExitKind::Panicked,
+                error: Some(error),
+                traceparent,
+                leftover,
+            }
         }
     }
 }

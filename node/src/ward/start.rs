@@ -11,9 +11,7 @@ use wardkeep_steward::Phase;
 use crate::process::Release;
 use crate::serving::{self, Order};
 use crate::ward::{
-    Control, Ended, Incarnation, StopSignal, Sweep, WardEvent, WardTable, Work,
-    process,
-    service,
+    Control, Ended, Incarnation, StopSignal, Sweep, WardEvent, WardTable, Work, process, service,
 };
 
 impl WardTable {
@@ -93,7 +91,9 @@ impl WardTable {
                 let tail = hosted.more().tail.clone().unwrap_or_default();
                 let spec = hosted.ward.spec.clone();
                 self.note_links(slot, Release::link_targets_of(&program));
-                self.run(&incarnation.clone(), |stop| process::start_and_run(program, incarnation, stop, tail, spec));
+                self.run(&incarnation.clone(), |stop| {
+                    process::start_and_run(program, incarnation, stop, tail, spec)
+                });
             }
         }
         self.note(slot, None);

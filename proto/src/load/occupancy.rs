@@ -210,9 +210,14 @@ impl Occupancy {
         self.declared.unwrap_or(self.workers.proven()).saturating_sub(self.busy(now))
     }
 
+    /// Those that are declared, or that it has ever shown.
+    pub fn workers(&self) -> usize {
+        self.declared.unwrap_or(self.workers.remembered())
+    }
+
     /// The free workers among those that are declared, or that it has ever shown.
     pub fn free_as_remembered(&self, now: Duration) -> usize {
-        self.declared.unwrap_or(self.workers.remembered()).saturating_sub(self.busy(now))
+        self.workers().saturating_sub(self.busy(now))
     }
 
     /// The free workers for hedges. Those go by all that it has ever shown, because they are rare where proofs are.

@@ -3,8 +3,10 @@
 //!
 //! [`head`] checks a request and rewrites its headers. [`targets`] finds its service and its name, with [`slugs`]. [`problem`] has our own
 //! replies, [`sessions`] keeps users with their copies, by [`cookies`] and [`homes`], [`assets`] finds the release of a page, and [`members`] talks to servers that are no wards.
+//! [`buffering`] keeps slow visitors from their workers.
 
 mod assets;
+mod buffering;
 mod cookies;
 mod head;
 mod homes;
@@ -67,6 +69,7 @@ pub(super) struct Settings {
     once: Vec<String>,
     pub(super) trusted_proxies: Vec<IpNet>,
     sessions: Sessions,
+    buffers: bool,
 }
 
 impl Settings {
@@ -78,7 +81,9 @@ impl Settings {
             network.map_err(|_| format!("the trusted proxy {text:?} is not like 127.0.0.1 or 10.0.0.0/8"))
         };
         let trusted_proxies = file.trusted_proxies.iter().map(network).collect::<Result<_, _>>()?;
-        Ok(Self { once: file.once.clone(), trusted_proxies, sessions: Sessions::read(file)? })
+        // A server of HTTP/2 has no worker for each request.
+        let buffers = file.buffering.unwrap_or(!file.http2) && !file.observe;
+        Ok(Self { once: file.once.clone(), trusted_proxies, sessions: Sessions::read(file)?, buffers })
     }
 
     /// Call it once, for the settings with which the process serves.
@@ -170,8 +175,11 @@ impl Front {
         let sessions = &self.settings.sessions;
         let mut visit =
             sessions.begin(target.ward(), target.is_sticky, &head.headers, envelope.headers_mut());
+        let may_buffer = self.settings.buffers && owner.is_none();
+        let buffers = || may_buffer && self.router.most_workers(target.path.path()) <= buffering::FEW_WORKERS;
         let withheld;
-        (*envelope.body_mut(), withheld) = wrap(head, body, &checked).await.map_err(Refusal::unreadable)?;
+        (*envelope.body_mut(), withheld) =
+            wrap(head, body, &checked, buffers).await.map_err(Refusal::unreadable)?;
 
         let waiting = self.targets.waiting(&target);
         let reply = if is_asset {
@@ -189,6 +197,13 @@ impl Front {
         let mut reply = unwrap(reply, withheld, recording)
             .await
             .map_err(|status| self.router.error_of(status.into_http()))?;
+        // A short reply has arrived as a whole.
+        if reply.body().size_hint().exact().is_none()
+            && let Some(length) = buffering::length(reply.headers())
+            && buffers()
+        {
+            reply = reply.map(|body| buffering::relieve(body, length));
+        }
         if let Some((visit, home)) = visit {
             sessions.end(visit, home, reply.headers_mut());
         }
@@ -220,8 +235,13 @@ pub(super) fn only_grpc(request: &Request<Body>) -> Response<Body> {
         .reply(Format::of(request))
 }
 
-/// Makes the body of a request's envelope.
-async fn wrap(head: Parts, mut body: Body, checked: &Checked) -> Result<(Body, Option<Withheld>), Status> {
+/// Makes the body of a request's envelope. `buffers` says whether a slow one is received first.
+async fn wrap(
+    head: Parts,
+    mut body: Body,
+    checked: &Checked,
+    buffers: impl Fn() -> bool,
+) -> Result<(Body, Option<Withheld>), Status> {
     let mut first = Part {
         method: if head.method == Method::GET {
             "GET".into()
@@ -247,13 +267,20 @@ async fn wrap(head: Parts, mut body: Body, checked: &Checked) -> Result<(Body, O
         return Ok((first.followed_by(later, |status| status), Some(withheld)));
     }
     let (most, patience) = SHORT_BODY;
-    let limit = match body.size_hint().exact() {
-        Some(length) if length <= most => usize::MAX,
-        Some(_) => 0,
+    match body.size_hint().exact() {
+        Some(length) if length <= most => {
+            first.fill(&mut body, usize::MAX, patience).await?;
+            if !first.is_last && buffers() {
+                first.fill(&mut body, usize::MAX, buffering::IDLE_TIMEOUT).await?;
+            }
+        }
+        Some(length) if length <= buffering::MAX_BODY_BYTES && buffers() => {
+            body = Box::pin(buffering::receive(body, length)).await?;
+        }
+        Some(_) => {}
         // If it ends in time, the program gets it with a length. Some cannot read chunks.
-        None => most as usize,
-    };
-    first.fill(&mut body, limit, patience).await?;
+        None => first.fill(&mut body, most as usize, patience).await?,
+    }
     Ok((first.followed_by(body, |status| status), None))
 }
 

@@ -15,6 +15,7 @@ use wardkeep_report::{
     format::{count, one_line, some},
     names::{name_of, path, short_name},
     releases::is_reachable,
+    shortages,
     upgrades::is_part_of_up,
     words::word,
 };
@@ -89,9 +90,9 @@ fn held_back(target: &str, ward: &str) -> String {
 /// # Errors
 /// Fails if the supervisor does not answer, a file cannot be applied, or the change was refused.
 pub(crate) async fn run(session: &Session, command: &ConfigCommand) -> Result<Exit, Failure> {
-    let (targets, dry_run, trial, force, change) = match command {
-        ConfigCommand::Apply { targets, dry_run, trial, force, change } => {
-            (targets, dry_run, trial, force, change)
+    let (targets, dry_run, trial, force, stop_first, change) = match command {
+        ConfigCommand::Apply { targets, dry_run, trial, force, stop_first, change } => {
+            (targets, dry_run, trial, force, stop_first, change)
         }
         ConfigCommand::Schema { kind } => return super::init::print_schema(&session.out, *kind),
     };
@@ -127,6 +128,10 @@ pub(crate) async fn run(session: &Session, command: &ConfigCommand) -> Result<Ex
         if let Some(why) = refusal(&outcome.changes) {
             return Err(Failure::usage(format!("{target}: {}", one_line(&why))));
         }
+    }
+    let mut restarted = fleet.wards.iter().filter(|it| is_restarted(it, &outcomes));
+    if !stop_first && let Some(why) = restarted.find_map(|it| shortages::restart_refusal(it, &fleet)) {
+        return Err(Failure::usage(why));
     }
     // A successor applies those, and takes over the wards as they are.
     outcomes.sort_by_key(|(_, outcome)| outcome.changes.iter().any(is_of_proxy));

@@ -31,9 +31,12 @@ pub(crate) async fn run(session: &Session, verb: &Verb) -> Result<Exit, Failure>
         Verb::Start(target) => WardCommand::Start(wards(&fleet, target, "start")?),
         Verb::Stop(target) => WardCommand::Stop(wards(&fleet, target, "stop")?),
         Verb::Restart(target) => match first_node(&fleet, target)? {
-            None => {
-                WardCommand::Restart(WardRestart { target: as_wards(target), together: false, force: false })
-            }
+            None => WardCommand::Restart(WardRestart {
+                target: as_wards(target),
+                together: false,
+                force: false,
+                stop_first: false,
+            }),
             Some(_) => {
                 let (nodes, change, drain) =
                     (target.names.clone(), target.change.clone(), DrainLimit::default());

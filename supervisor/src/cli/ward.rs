@@ -28,7 +28,7 @@ use crate::cli::{
 enum Action {
     Start,
     Stop,
-    Restart { together: bool, force: bool },
+    Restart { together: bool, force: bool, stop_first: bool },
     Unblock,
 }
 
@@ -59,8 +59,13 @@ pub(crate) async fn run(session: &Session, command: &WardCommand) -> Result<Exit
         WardCommand::Show { ward } => show(session, ward).await,
         WardCommand::Start(target) => change_wards(session, Action::Start, target).await,
         WardCommand::Stop(target) => change_wards(session, Action::Stop, target).await,
-        WardCommand::Restart(WardRestart { target, together, force }) => {
-            change_wards(session, Action::Restart { together: *together, force: *force }, target).await
+        WardCommand::Restart(WardRestart { target, together, force, stop_first }) => {
+            change_wards(
+                session,
+                Action::Restart { together: *together, force: *force, stop_first: *stop_first },
+                target,
+            )
+            .await
         }
         WardCommand::Unblock(target) => change_wards(session, Action::Unblock, target).await,
     }
@@ -173,6 +178,7 @@ async fn change_wards(session: &Session, action: Action, target: &WardTarget) ->
                 detach: change.detach,
                 actor: actor(),
                 force: matches!(action, Action::Restart { force: true, .. }),
+                stop_first: matches!(action, Action::Restart { stop_first: true, .. }),
             });
             let address = &session.supervisor;
             match action {

@@ -21,6 +21,8 @@ COMMAND_SECONDS = 300
 WARD_GRACE_SECONDS = 5
 WORKER_GRACE_SECONDS = 120
 PROXY_GRACE_SECONDS = 6
+# With a limit on memory, a copy of the web program takes more than all other processes together.
+WEB_MIB = 180
 
 
 @dataclasses.dataclass
@@ -57,6 +59,13 @@ class Folder:
         self.env = {name: os.environ[name] for name in ("PATH", "WARDKEEP_CI_RUN") if name in os.environ}
         self.env |= {"HOME": str(home), "TMPDIR": str(home)}
         self.env |= {"PWD": str(self.cwd), "WARDKEEP_TLS_DIR": str(self.root / "tls")}
+
+        self.command_of_up = [wardkeep, "up"]
+        if project.open_files:
+            self.command_of_up[:0] = ["prlimit", f"--nofile={project.open_files}"]
+        if project.room:
+            self.env["WEB_MIB"] = str(WEB_MIB)
+            self.command_of_up[:0] = json.loads(os.environ["ENTER_CGROUP"])
 
         (self.root / "logs").mkdir(parents=True)
         shutil.copy(HERE / "shop.proto", self.root)
@@ -173,7 +182,7 @@ class Folder:
             self.say(f"{self.name}$ wardkeep up &")
             with open(self.root / "up.log", "a") as log:
                 streams = {"stdin": subprocess.DEVNULL, "stdout": log, "stderr": log}
-                self.daemon = subprocess.Popen([self.wardkeep, "up"], cwd=self.cwd, env=self.env, **streams)
+                self.daemon = subprocess.Popen(self.command_of_up, cwd=self.cwd, env=self.env, **streams)
 
             until(lambda: not self.is_up() or self.has_started(), "`up` to start or end", COMMAND_SECONDS)
             if not self.is_up():

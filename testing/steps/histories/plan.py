@@ -32,6 +32,9 @@ class Project:
     jobs: bool = False
     # A second project on the same machine, whose wards have the same names.
     neighbour: bool = False
+    # There is memory for so many copies of the web program, and each process may open so many files. 0: no limit.
+    room: int = 0
+    open_files: int = 0
 
     def wards(self):
         """Those that keep running."""
@@ -172,7 +175,13 @@ def generate(seed):
             steps.append(Step(kind, argument, number, last.round, last.delay + dice.choice([0, 0.2, 0.5, 1, 2, 4])))
         else:
             steps.append(Step(kind, argument, number, round=number))
-    return project, steps
+    return with_limits(project, steps, random.Random(f"limits {seed}")), steps
+
+
+def with_limits(project, steps, dice):
+    most_copies = max([project.copies] + [step.argument for step in steps if step.kind == "edit copies"])
+    room = dice.choice([0, 0, most_copies, most_copies + 1])
+    return dataclasses.replace(project, room=room, open_files=dice.choice([0, 0, 256]))
 
 
 def rounds(steps):

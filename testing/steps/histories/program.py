@@ -22,6 +22,7 @@ PROJECT = sys.argv[1]
 ROLE = sys.argv[2]
 SECONDS = float(sys.argv[3]) if len(sys.argv) > 3 else 0
 HOME = os.environ["HOME"]
+BALLAST = b"x" * (int(os.environ.get("WEB_MIB", "0")) << 20) if ROLE == "web" else b""
 
 is_stopping = threading.Event()
 in_progress = set()

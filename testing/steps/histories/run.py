@@ -11,6 +11,7 @@ Each history has its own network and its own list of processes. Python needs grp
 import argparse
 import collections
 import concurrent.futures
+import contextlib
 import dataclasses
 import json
 import os
@@ -24,6 +25,8 @@ import traceback
 
 import known
 import plan
+from cgroup import Cgroup
+from folder import WEB_MIB
 
 # `sh` is process 1 in there, and collects orphans. When it ends, the kernel ends all that is left.
 ISOLATED = ["unshare", "--map-root-user", "--net", "--pid", "--fork", "--mount-proc", "--kill-child"]
@@ -59,20 +62,40 @@ def play_here(args):
     os._exit(0)
 
 
+@contextlib.contextmanager
+def limited(project):
+    """Yields the environment for a history, and its cgroup if it has one."""
+    if not project.room:
+        yield os.environ, None
+        return
+    cgroup = Cgroup()
+    try:
+        # The rest is for wardkeep and the other wards.
+        cgroup.limit_memory((project.room * (WEB_MIB + 25) + 130) << 20)
+        yield os.environ | {"ENTER_CGROUP": json.dumps(cgroup.command())}, cgroup
+    finally:
+        cgroup.remove()
+
+
 def play(args, seed, only):
     with next_start:
         time.sleep(START_SECONDS)
-    with tempfile.TemporaryDirectory(prefix="history-") as temporary:
+    project = plan.generate(seed)[0]
+    with tempfile.TemporaryDirectory(prefix="history-") as temporary, limited(project) as (env, cgroup):
         home = pathlib.Path(temporary)
         if args.keep:
             home = pathlib.Path(tempfile.mkdtemp(prefix=f"{seed}-", dir=args.keep))
         command = [*ISOLATED, sys.executable, __file__, args.wardkeep, "--seed", str(seed), "--inside", str(home)]
         if only is not None:
             command += ["--only", ",".join(map(str, only))]
-        printed = subprocess.run(command, stdout=subprocess.PIPE, timeout=HISTORY_SECONDS, check=True).stdout
+        printed = subprocess.run(command, stdout=subprocess.PIPE, timeout=HISTORY_SECONDS, env=env, check=True).stdout
+        kills = cgroup.kills() if cgroup else 0
         (home / "report.json").write_bytes(printed)
 
     report = json.loads(printed) | {"seed": seed}
+    if kills:
+        what = "the kernel kills for lack of memory"
+        report["broken"].append({"promise": "contained", "what": what, "at": 0, "detail": f"{kills} processes"})
     for broken in report["broken"]:
         broken["known"] = None if args.no_known else known.fault_behind(broken)
     report["new"] = [broken for broken in report["broken"] if not broken["known"]]

@@ -44,8 +44,15 @@ class Owner:
 
     def carry_out(self, step):
         if step.kind in COMMANDS:
-            return self.shop.run(COMMANDS[step.kind].format(step.argument))
+            return self.command(COMMANDS[step.kind].format(step.argument))
         return getattr(self, step.kind.replace(" ", "_"))(step)
+
+    def command(self, line):
+        """The owner accepts a pause for lack of memory."""
+        result = self.shop.run(line)
+        if result.exit == 2 and "add --stop-first" in " ".join(result.text.split()):
+            return self.shop.run(f"{line} --stop-first")
+        return result
 
     def add_job(self, step):
         name = f"job-{step.number}"

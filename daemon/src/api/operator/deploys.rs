@@ -6,7 +6,7 @@ use prost::Message as _;
 use tokio::{sync::oneshot, time::sleep};
 use tonic::{Request, Response};
 use wardkeep_proto::{Error, v1};
-use wardkeep_report::releases;
+use wardkeep_report::{releases, shortages};
 use wardkeep_server::deploys::{MAX_SUPPLIED, MAX_SUPPLIED_BYTES};
 
 use super::{Api, cause_and_actor, find_ward};
@@ -36,6 +36,16 @@ impl Api {
         match refusal().await? {
             Some(why) => Err(SupervisorError::NotDeployed(why).into()),
             None => Ok(()),
+        }
+    }
+
+    /// Fails if a restart would have to stop the only copy of a service first.
+    pub(super) async fn check_room(&self, request: &v1::WardRequest) -> Result<(), Error> {
+        let fleet = self.fleet_now().await?;
+        let ward = find_ward(&fleet, &request.node, &request.ward);
+        match ward.and_then(|ward| shortages::restart_refusal(&ward, &fleet)) {
+            Some(why) if !request.stop_first => Err(SupervisorError::NotDeployed(why).into()),
+            _ => Ok(()),
         }
     }
 }
@@ -76,6 +86,9 @@ impl v1::deploys_server::Deploys for Api {
         lists
             .chain([&mut wanted.ward, &mut wanted.candidate, &mut wanted.reason])
             .for_each(truncate::sentence);
+        if let Some(why) = shortages::deploy_refusal(&wanted, &*self.fleet_now().await?) {
+            return Err(Error::from(SupervisorError::NotDeployed(why)).into());
+        }
         let ((cause, actor), (begun, id)) =
             (cause_and_actor(&wanted.reason, &wanted.actor), oneshot::channel());
         let request = OperatorRequest::Deploy(Box::new(wanted), begun);

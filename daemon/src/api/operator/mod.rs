@@ -407,6 +407,7 @@ impl Operator for Api {
 
     async fn restart_ward(&self, request: Request<v1::WardRequest>) -> Answer<v1::WardOutcome> {
         self.check_release(request.get_ref()).await?;
+        self.check_room(request.get_ref()).await?;
         let seen = |before: &v1::Ward, now: &v1::Ward| {
             now.state() == v1::WardState::Running && now.incarnation > before.incarnation
         };

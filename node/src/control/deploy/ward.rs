@@ -315,6 +315,7 @@ impl ControlLoop {
         match progress {
             Progress::Ready(candidate) if part.tapped.is_none() => {
                 self.tap_for_process(part, &candidate)?;
+                part.report.notes.extend_from_slice(&candidate.notes);
                 part.report.reached = true;
             }
             Progress::Begun | Progress::Ready(..) => {}

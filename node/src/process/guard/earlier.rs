@@ -26,7 +26,9 @@ impl Earlier {
             for program in programs_of_orphaned_guard(&process, node).unwrap_or_default() {
                 let mut fields = program.split(',');
                 let group = fields.next().and_then(|it| it.parse().ok()).filter(|group| *group > 1);
-                if let (Some(group), Some(ward), Ok(guard)) = (group, fields.next(), Process::new(process.pid)) {
+                if let (Some(group), Some(ward), Ok(guard)) =
+                    (group, fields.next(), Process::new(process.pid))
+                {
                     found.push(Self { ward: ward.to_owned(), group, guard });
                 }
             }

@@ -121,8 +121,11 @@ impl Display for Guarded {
         let ward = digest([self.how.ward.as_str()]);
         let stage = self.how.stage;
         let target = if self.how.stops_children { group } else { -group };
-        let signal =
-            if self.process.has_stop_signal { "0" } else { self.how.signal.as_str().trim_start_matches("SIG") };
+        let signal = if self.process.has_stop_signal {
+            "0"
+        } else {
+            self.how.signal.as_str().trim_start_matches("SIG")
+        };
         let centiseconds = (self.how.grace.as_millis() / 10).min(u32::MAX.into());
 
         write!(f, "{group},{ward},{stage},{target},{signal},{centiseconds},")?;

@@ -330,7 +330,7 @@ impl Member {
         std::mem::replace(&mut state.takes_no_calls, takes_no_calls) != takes_no_calls
     }
 
-    fn is_well(&self) -> bool {
+    pub(super) fn is_well(&self) -> bool {
         let state = self.worker.state();
         self.stage == Stage::Ready && state.doubt.is_none() && state.unhealthy.is_none()
     }

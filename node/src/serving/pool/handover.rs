@@ -10,6 +10,7 @@ use wardkeep_steward::Phase as WardPhase;
 use super::{Member, Phase, Pool, kind::Kind};
 use crate::{
     handover::{CopyState, PoolState, millis},
+    process::oom_score,
     serving::{plan::Stage, run::Launch},
     ward::Ended,
 };
@@ -86,6 +87,8 @@ impl Pool {
 
     fn adopt_copy(&mut self, copy: CopyState) {
         let CopyState { incarnation, is_leaving, spare_ms, .. } = copy;
+        // It may have been a newcomer.
+        oom_score::make_usual(copy.process.pid, &self.run.incarnation.home.machine);
         let Ok(mut member) = self.launch(&self.run.clone(), Launch::Adopted(Box::new(copy))) else { return };
         member.incarnation = incarnation;
 

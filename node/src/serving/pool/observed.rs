@@ -1,9 +1,8 @@
 //! With `--observe`: tells operators which copies would have been replaced.
 
-use wardkeep_proto::{text::clean, v1};
+use wardkeep_proto::v1;
 
 use super::Pool;
-use crate::ward::WardEvent;
 
 impl Pool {
     /// Makes one event for each such copy.
@@ -17,14 +16,8 @@ impl Pool {
         }
 
         for event in news {
-            tracing::warn!(ward = %self.run.incarnation.ward, "{}", clean(&event.text));
             self.reported.would_have_replaced += 1;
-            let copies = self.reported.clone();
-            self.tell(WardEvent::Copies {
-                slot: self.run.incarnation.slot,
-                copies,
-                exit: Some(event.into()),
-            });
+            self.report_event(event);
         }
     }
 }

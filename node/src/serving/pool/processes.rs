@@ -31,6 +31,8 @@ impl Kind for Processes {
 
     fn follow(&mut self, pool: &mut Pool) {
         if pool.is_up() {
+            pool.look_for_kills();
+            pool.look_at_sizes();
             pool.follow_plan();
         }
     }
@@ -56,13 +58,21 @@ impl Pool {
         }
 
         while self.is_up() {
-            let stages = Vec::from_iter(self.members.iter().map(|it| (it.stage, it.is_outdated(&self.run))));
             let is_exclusive = self.run.is_exclusive();
-            let step = if self.run.program.is_background() {
-                plan::next_in_background(&stages, self.run.serve.copies, !self.is_in_first_seconds())
+            let wanted =
+                self.run.serve.copies - usize::from(self.has_lent_a_copy && self.run.serve.copies > 1);
+            let mut step = if self.run.program.is_background() {
+                plan::next_in_background(&self.stages(), wanted, !self.is_in_first_seconds())
             } else {
-                plan::next(&stages, self.run.serve.copies, is_exclusive)
+                plan::next(&self.stages(), wanted, is_exclusive)
             };
+            if step == Some(Step::Start) {
+                if !self.backoff.is_due(Instant::now()) {
+                    return;
+                }
+                step = self.step_within_memory(wanted);
+            }
+
             match step {
                 Some(Step::Retire(index)) => {
                     // If only one can run, new calls wait meanwhile.
@@ -78,17 +88,22 @@ impl Pool {
                     }
                     self.publish_offer();
                 }
-                Some(Step::Start) if self.backoff.is_due(Instant::now()) => self.start_copy(),
-                _ => return,
+                Some(Step::Start) => self.start_copy(),
+                None => return,
             }
         }
+    }
+
+    /// What the [plan] knows of each copy.
+    pub(super) fn stages(&self) -> Vec<(Stage, bool)> {
+        self.members.iter().map(|it| (it.stage, it.is_outdated(&self.run))).collect()
     }
 
     /// An old copy that gets no calls still works until it has ended, with its old variables.
     fn has_renewed_its_copies(&self) -> bool {
         let is_new = |it: &Member| it.incarnation == self.run.incarnation.number;
         let has_old_work = self.run.program.is_background() && !self.members.iter().all(is_new);
-        self.ready().next().is_some_and(is_new) && !has_old_work
+        self.ready().next().is_some_and(is_new) && !has_old_work && self.room.stops_first.is_none()
     }
 
     /// Whether new copies that get no calls have yet to show that they keep running.
@@ -124,7 +139,10 @@ impl Pool {
             self.run.last_ready.store(Some(release.clone()));
         }
 
-        match self.launch(&self.run.clone(), Launch::Process) {
+        let is_beside_others = self.ready().next().is_some() && !self.run.program.is_background();
+        match self
+            .launch(&self.run.clone(), if is_beside_others { Launch::Newcomer } else { Launch::Process })
+        {
             Ok(member) => self.members.push(member),
             Err(ended) => {
                 self.ended_in_trial(self.started, &ended);

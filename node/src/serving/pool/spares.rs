@@ -59,6 +59,12 @@ impl Pool {
         }
     }
 
+    pub(super) fn retire_spares(&mut self) {
+        while !self.spares.is_empty() {
+            self.retire_spare(0);
+        }
+    }
+
     /// Makes a spare that has ended a copy that was leaving.
     pub(super) fn spare_ended(&mut self, number: u64) {
         if let Some(index) = self.spares.iter().position(|it| it.member.worker.number == number) {

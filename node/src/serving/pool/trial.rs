@@ -39,6 +39,8 @@ pub(crate) struct Candidate {
     /// Has only its process.
     pub(crate) copies: Arc<Copies>,
     pub(crate) control: Option<Control>,
+    /// What the trial does without for lack of memory.
+    pub(crate) notes: Vec<String>,
 }
 
 /// See the [module](self).
@@ -73,6 +75,15 @@ pub(super) struct Trial {
     control: Option<(Member, Arc<Copies>)>,
     /// The copies get a release whose candidate has passed. Otherwise they may leave a rejected one.
     has_passed: bool,
+    /// See [`Candidate::notes`].
+    notes: Vec<String>,
+}
+
+/// A trial whose candidate has yet to be started.
+pub(super) struct WaitingTrial {
+    run: Arc<Run>,
+    progress: watch::Sender<Progress>,
+    notes: Vec<String>,
 }
 
 impl Trial {
@@ -86,10 +97,52 @@ impl Pool {
     /// Starts a candidate. It gets no calls of the ward.
     pub(super) fn try_out(&mut self, run: Arc<Run>, progress: watch::Sender<Progress>) {
         self.end_trial(Progress::Down);
+        self.waiting_trial = Some(WaitingTrial { run, progress, notes: Vec::new() });
+    }
+
+    /// The candidate and the control.
+    pub(super) fn trial_members(&self) -> impl Iterator<Item = &Member> {
+        self.trial
+            .iter()
+            .flat_map(|trial| trial.candidate.iter().chain(&trial.control))
+            .map(|(member, _)| member)
+    }
+
+    /// Starts the candidate when there is memory for it, or when no more can be freed. The supervisor has asked the operator about that.
+    pub(super) fn start_waiting_trial(&mut self) {
+        if self.waiting_trial.is_none() {
+            return;
+        }
+        let Ok(shortage) = self.lasting_shortage() else { return };
+        if let Some(shortage) = shortage
+            && self.is_up()
+        {
+            let ready = self.ready().count();
+            if ready < self.members.len() {
+                return self.wait_for_leaving_copies();
+            }
+            if ready > 1 && ready >= self.run.serve.copies {
+                if !std::mem::replace(&mut self.has_lent_a_copy, true)
+                    && let Some(waiting) = &mut self.waiting_trial
+                {
+                    let node = &self.run.incarnation.home.node;
+                    waiting.notes.push(format!(
+                        "One old copy on {node} is stopped first, for lack of memory: {shortage}."
+                    ));
+                }
+                return;
+            }
+        }
+        if let Some(waiting) = self.waiting_trial.take() {
+            self.start_candidate(waiting);
+        }
+    }
+
+    fn start_candidate(&mut self, WaitingTrial { run, progress, mut notes }: WaitingTrial) {
         let image = run.release.get().and_then(|release| release.image());
-        match self.launch(&run, image.map_or(Launch::Process, |image| Launch::Candidate(image.to_owned()))) {
+        match self.launch(&run, image.map_or(Launch::Newcomer, |image| Launch::Candidate(image.to_owned()))) {
             Ok(member) => {
-                let control = self.start_control(&member);
+                let control = self.start_control(&member, &mut notes);
                 for member in control.iter().map(|(member, _)| member).chain([&member]) {
                     member.worker.outgoing.set_shadowed(true);
                 }
@@ -99,21 +152,37 @@ impl Pool {
                     candidate: Some((member, Arc::default())),
                     control,
                     has_passed: false,
+                    notes,
                 });
             }
-            Err(ended) => _ = progress.send_replace(failed(&ended)),
+            Err(ended) => {
+                self.has_lent_a_copy = false;
+                progress.send_replace(failed(&ended));
+            }
         }
     }
 
-    /// `None` if the copies can take its place, or if a new process might have the candidate's files.
-    fn start_control(&mut self, candidate: &Member) -> Option<(Member, Arc<Copies>)> {
+    /// `None` if the copies can take its place, if a new process might have the candidate's files, or if it does not fit.
+    fn start_control(
+        &mut self,
+        candidate: &Member,
+        notes: &mut Vec<String>,
+    ) -> Option<(Member, Arc<Copies>)> {
         let running = self.ready().next().map(|it| &it.worker.started.release);
         let (old, what) = match running.zip(running.and_then(|it| it.image())) {
             Some((running, image)) => (running, Launch::Candidate(image.to_owned())),
-            None => (self.run.release.get()?, Launch::Process),
+            None => (self.run.release.get()?, Launch::Newcomer),
         };
         let is_needed = self.outlook.wanted <= 1 || self.run.program.is_http();
         if !is_needed || old.has_place_of(&candidate.worker.started.release) || !old.is_intact() {
+            return None;
+        }
+        if let Some(shortage) = self.shortage(Duration::ZERO) {
+            let node = &self.run.incarnation.home.node;
+            notes.push(format!(
+                "The trial on {node} does without its control process, for lack of memory: with the candidate, {shortage}. \
+                 What differs from one process to the next may show as a change."
+            ));
             return None;
         }
         Some((self.launch(&self.run.clone(), what).ok()?, Arc::default()))
@@ -138,7 +207,8 @@ impl Pool {
 
     /// For how long a copy that is replaced stays as a spare. Only the last one of the old release does.
     pub(super) fn time_as_spare(&self, index: usize) -> Option<Duration> {
-        let is_in_roll = self.trial.as_ref().is_some_and(|it| it.has_passed);
+        let is_in_roll =
+            self.trial.as_ref().is_some_and(|it| it.has_passed) && self.room.stops_first.is_none();
         let old = self.ready().filter(|it| !it.is_of(&self.run)).map(|it| it.worker.number);
         if is_in_roll && old.eq([self.members[index].worker.number]) {
             self.time_for_old_assets()
@@ -185,7 +255,8 @@ impl Pool {
         (self.run, self.failed_start, self.incident) = (run.clone(), None, None);
         self.backoff = Backoff::default();
         self.last_failures = [None; 2];
-        self.trial = Some(Trial { run, progress, candidate: None, control: None, has_passed });
+        self.trial =
+            Some(Trial { run, progress, candidate: None, control: None, has_passed, notes: Vec::new() });
         if self.run.route.current.load().is_some() {
             self.open();
         }
@@ -194,6 +265,10 @@ impl Pool {
     /// Ends the trial, and lets its candidate finish its calls.
     pub(super) fn end_trial(&mut self, end: Progress) {
         self.end_control();
+        self.has_lent_a_copy = false;
+        if let Some(waiting) = self.waiting_trial.take() {
+            waiting.progress.send_replace(end.clone());
+        }
         let Some(Trial { run, progress, candidate, .. }) = self.trial.take() else { return };
         progress.send_replace(end);
         if let Some((member, copies)) = candidate {
@@ -224,7 +299,7 @@ impl Pool {
 
     pub(super) fn look_at_trial(&mut self) {
         let is_up = self.is_up();
-        let Some(Trial { run, progress, candidate, control, .. }) = &mut self.trial else { return };
+        let Some(Trial { run, progress, candidate, control, notes, .. }) = &mut self.trial else { return };
         if !is_up || run.incarnation.number != self.run.incarnation.number {
             return self.end_trial(Progress::Down);
         }
@@ -258,8 +333,13 @@ impl Pool {
                     service: open(member, copies),
                     copies: copies.clone(),
                 });
-                let candidate =
-                    Candidate { service: open(member, copies), offer, copies: copies.clone(), control };
+                let candidate = Candidate {
+                    service: open(member, copies),
+                    offer,
+                    copies: copies.clone(),
+                    control,
+                    notes: notes.clone(),
+                };
                 progress.send_replace(Progress::Ready(Arc::new(candidate)));
             }
             None if members().all(|it| it.is_of(run))

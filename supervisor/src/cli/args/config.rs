@@ -26,6 +26,9 @@ pub enum ConfigCommand {
         /// Also apply changes that lead to a release that a deploy has rejected
         #[arg(long)]
         force: bool,
+        /// If there is no memory for a second copy of a ward, stop the only one first
+        #[arg(long)]
+        stop_first: bool,
         /// Options of every change.
         #[command(flatten)]
         change: Change,

@@ -50,6 +50,9 @@ pub struct DeployArgs {
     /// Roll out even if there are too few calls. A release that proves worse is still stopped
     #[arg(long)]
     pub allow_unproven: bool,
+    /// Start the candidate even if there seems to be no memory for it beside the only copy
+    #[arg(long, requires = "ward")]
+    pub ignore_memory: bool,
     /// For containers: deploy this image, such as shop:1.4 [default: the name that they were made with]
     #[arg(long, value_name = "IMAGE", requires = "ward", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     pub image: Option<String>,

@@ -232,6 +232,9 @@ pub struct HttpArgs {
     /// Use --affinity only for a cache: hedge and retry elsewhere, and avoid a busy server
     #[arg(long, help_heading = "HTTP")]
     pub loose_affinity: bool,
+    /// Pass slow uploads and downloads on as they come, and keep none in a temporary file
+    #[arg(long, help_heading = "HTTP")]
+    pub no_buffering: bool,
     /// A server is ready when a GET of this path succeeds. A URL also names the Host [default: when it has answered once]
     #[arg(long, value_name = "PATH", help_heading = "HTTP")]
     pub probe: Option<String>,

@@ -105,4 +105,7 @@ pub struct WardRestart {
     /// Start the release in the files even if a deploy has rejected it
     #[arg(long)]
     pub force: bool,
+    /// If there is no memory for a second copy, stop the only one first. Calls wait meanwhile
+    #[arg(long)]
+    pub stop_first: bool,
 }

@@ -99,8 +99,11 @@ impl Follower<'_> {
             }
 
             let before = seen.send_replace(deploy.clone());
-            if deploy.to_release > 0 && before.to_release == 0 {
-                deploys::warnings(deploy).iter().for_each(|it| self.session.out.progress(&one_line(it)));
+            if deploy.to_release > 0 {
+                let shown = if before.to_release > 0 { deploys::warnings(&before) } else { Vec::new() };
+                for warning in deploys::warnings(deploy).iter().filter(|it| !shown.contains(it)) {
+                    self.session.out.progress(&one_line(warning));
+                }
             }
             if deploy.asks_until.is_some() {
                 self.review(deploy).await;

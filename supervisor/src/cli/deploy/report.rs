@@ -107,6 +107,7 @@ fn same_command(deploy: &Deploy, args: &DeployArgs) -> String {
         (" --accept-changes", request.accept_changes),
         (" --allow-unproven", args.allow_unproven),
         (" --share-volumes", args.share_volumes),
+        (" --ignore-memory", args.ignore_memory),
     ];
     command.extend(switches.into_iter().filter_map(|(switch, is_set)| is_set.then_some(switch)));
 

@@ -33,6 +33,7 @@ pub(super) fn source(args: &UpArgs, working_folder: &Path) -> Result<Source, Str
         ("proxy.log_queries", args.access_log.log_queries),
         ("proxy.sticky", args.http.sticky),
         ("proxy.loose_affinity", args.http.loose_affinity),
+        ("proxy.buffering", args.http.no_buffering),
         ("proxy.protocol", protocol.is_some()),
         ("proxy.observe", args.observe),
         ("observe", args.observe),
@@ -101,6 +102,9 @@ pub(super) fn add_to_proxy(args: &UpArgs, file: &mut ProxyFile) {
     args.access_log.add_to(file);
     file.sticky |= args.http.sticky;
     file.loose_affinity |= args.http.loose_affinity;
+    if args.http.no_buffering {
+        file.buffering = Some(false);
+    }
 }
 
 /// How this user would say that a method may be repeated.

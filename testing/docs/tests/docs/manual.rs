@@ -49,6 +49,23 @@ fn each_page_lies_in_the_folder_of_its_part() {
 }
 
 #[test]
+fn the_sizing_advice_follows_from_the_benchmarks() {
+    let guide = read("docs/guides/production.md");
+    for (page, heading) in [("proxies", "## Proxies: CPU for a call"), ("http", "## HTTP: CPU for a request")]
+    {
+        let text = read(&format!("docs/benchmarks/{page}.md"));
+        let table = text.split_once(heading).unwrap().1;
+        let [proxy, up] = ["| wardkeep | ", "| wardkeep up | "].map(|row| {
+            let micros: f64 = table.split_once(row).unwrap().1.split(' ').next().unwrap().parse().unwrap();
+            let hundreds = (10_000.0 / micros) as u32;
+            format!("{},{}00", hundreds / 10, hundreds % 10)
+        });
+        let advice = format!("{proxy} through `proxy`, and {up} through `up`");
+        assert!(guide.contains(&advice), "the guide should say: {advice}");
+    }
+}
+
+#[test]
 fn the_guides_have_at_most_30_000_words() {
     let summary = read(SUMMARY);
     let part = summary.split("\n# ").find(|part| part.starts_with("Guides")).unwrap();

@@ -4,6 +4,7 @@ mod application;
 mod deploys;
 mod differential;
 mod healing;
+mod killed;
 mod lifecycle;
 mod observe;
 mod readiness;
@@ -11,6 +12,8 @@ mod requests;
 mod reverse_proxy;
 mod routes;
 mod sessions;
+mod shortages;
+mod slow_visitors;
 mod truth;
 mod upgrades;
 
@@ -143,6 +146,11 @@ impl Folder {
     async fn ready_copies(&self, copies: u64) {
         let ready = |ward: &v1::Ward| u64::from(ward.copies.as_ref().map_or(0, |it| it.ready));
         self.site.until(|fleet| (fleet.wards.iter().map(ready).sum::<u64>() == copies).then_some(())).await;
+    }
+
+    async fn incarnation_of(&self, ward: &str) -> u64 {
+        let shown: serde_json::Value = self.ok(&format!("ward show {ward} -o json")).await.parse().unwrap();
+        shown["ward"]["incarnation"].as_u64().unwrap()
     }
 
     async fn shows(&self, line: &str, part: &str) -> String {

@@ -3,6 +3,7 @@
 A word in the file `flaw` makes a bad release of it.
 """
 
+import contextlib
 import fcntl
 import hashlib
 import http.client
@@ -25,6 +26,7 @@ SCRIPT = f"/static/app.{hashlib.sha1(FLAW.encode()).hexdigest()[:12]}.js"
 messages = itertools.count()
 is_broken = False
 sessions = set()
+leaked = []
 
 
 class Handler(BaseHTTPRequestHandler):
@@ -182,6 +184,25 @@ class Handler(BaseHTTPRequestHandler):
 
     def on_count(self, _):
         self.reply(str(len(self.read_body())))
+
+    def on_store(self, _):
+        pathlib.Path("receiving").touch()
+        pathlib.Path("received").write_bytes(self.read_body())
+        self.reply("stored")
+
+    def on_file(self, name):
+        body = pathlib.Path(name).read_bytes()
+        self.head(200, [("Content-Length", len(body))])
+        self.wfile.write(body)
+        pathlib.Path("sent").touch()
+
+    def on_files(self, _):
+        """Uses up the files that this process may open, but for one."""
+        with contextlib.suppress(OSError):
+            while True:
+                leaked.append(os.dup(1))
+        os.close(leaked.pop())
+        self.on_pid("")
 
     def refuse(self, _):
         self.close_connection = True

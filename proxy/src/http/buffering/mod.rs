@@ -1,0 +1,80 @@
+//! Keeps slow visitors from holding the workers of a server that has few (decision 24).
+//!
+//! The body of an [`upload`] or a [`download`] waits in a [`spool`], if its length is known. Beyond the bounds, it streams.
+
+mod download;
+mod spool;
+mod upload;
+
+use std::{
+    pin::Pin,
+    task::{Context, Poll, ready},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use futures_util::{StreamExt as _, stream::BoxStream};
+use http::{HeaderMap, header::CONTENT_LENGTH};
+use http_body::{Body, Frame, SizeHint};
+use tonic::Status;
+
+pub(super) use self::{download::relieve, upload::receive};
+
+/// A server that has shown more workers than this has no fixed number of them.
+pub(super) const FEW_WORKERS: usize = 32;
+
+/// The longest body that is kept.
+pub(super) const MAX_BODY_BYTES: u64 = 100 << 20;
+
+/// The time in which a caller has to send some more. An HTTP/1 connection ends just before.
+pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(65);
+
+type Item = Result<Frame<Bytes>, Status>;
+
+/// A body that knows its last frame. hyper reads no further than the length, and what has not ended by then counts as cut off.
+struct Frames {
+    /// Each with whether it is the last.
+    frames: BoxStream<'static, (Item, bool)>,
+    left: u64,
+    has_ended: bool,
+}
+
+impl Frames {
+    fn new(frames: BoxStream<'static, (Item, bool)>, length: u64) -> Self {
+        Self { frames, left: length, has_ended: false }
+    }
+}
+
+impl Body for Frames {
+    type Data = Bytes;
+    type Error = Status;
+
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Item>> {
+        if self.has_ended {
+            return Poll::Ready(None);
+        }
+        let next = ready!(self.frames.poll_next_unpin(cx));
+        self.has_ended = next.as_ref().is_none_or(|(_, is_last)| *is_last);
+
+        let item = next.map(|(item, _)| item);
+        let data = item.as_ref().and_then(|it| it.as_ref().ok()?.data_ref());
+        self.left = self.left.saturating_sub(data.map_or(0, Bytes::len) as u64);
+        Poll::Ready(item)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.has_ended
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        SizeHint::with_exact(self.left)
+    }
+}
+
+pub(super) fn length(headers: &HeaderMap) -> Option<u64> {
+    headers.get(CONTENT_LENGTH)?.to_str().ok()?.parse().ok()
+}
+
+fn unreadable(error: std::io::Error) -> Status {
+    Status::unavailable(format!("a buffered body cannot be read: {error}"))
+}

@@ -1,0 +1,141 @@
+//! A queue of bytes in a temporary file, within the bounds of the whole process.
+
+use std::{
+    env,
+    fs::{File, Permissions},
+    io,
+    os::unix::fs::{FileExt as _, PermissionsExt as _},
+    path::{Path, PathBuf},
+    sync::{Arc, LazyLock, Once},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use nix::sys::statvfs::fstatvfs;
+use tokio::{
+    sync::{Semaphore, SemaphorePermit},
+    task::spawn_blocking,
+    time::timeout,
+};
+use wardkeep_server::open_files::spare_reserve;
+
+/// What all files may hold together, in bytes.
+static DISK: Semaphore = Semaphore::const_new(MAX_DISK_BYTES);
+const MAX_DISK_BYTES: usize = 500 << 20;
+
+/// This much of the disk is left to others, or a tenth of a small one.
+const LEAST_FREE_BYTES: u64 = 256 << 20;
+
+/// The threads that may wait for the disk.
+static THREADS: Semaphore = Semaphore::const_new(4);
+
+/// A disk that takes longer to write counts as full.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// As long as a caller may take for its next bytes.
+const READ_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Each slow download has about two such parts in memory.
+const READ_BYTES: u64 = 32 << 10;
+
+/// Not `/tmp` if that can be helped, because it is often in memory.
+static FOLDER: LazyLock<PathBuf> = LazyLock::new(|| {
+    let on_disk = Path::new("/var/tmp");
+    if env::var_os("TMPDIR").is_none() && tempfile::tempfile_in(on_disk).is_ok() {
+        on_disk.into()
+    } else {
+        env::temp_dir()
+    }
+});
+
+/// The file has no name, so nobody else can open it, and it vanishes with this or with the process.
+#[derive(Default)]
+pub(super) struct Spool {
+    file: Option<Arc<File>>,
+    written: u64,
+    read: u64,
+    share: Option<SemaphorePermit<'static>>,
+}
+
+impl Spool {
+    /// Returns false, and adds nothing, if a bound is reached or the disk fails.
+    pub(super) async fn push(&mut self, bytes: &Bytes) -> bool {
+        let Ok(share) = DISK.try_acquire_many(u32::try_from(bytes.len()).unwrap_or(u32::MAX)) else {
+            return false;
+        };
+        let length = bytes.len() as u64;
+        let file = self.file.clone();
+        let offset = self.written;
+        let bytes = bytes.clone();
+
+        match on_thread(WRITE_TIMEOUT, move || write(file, &bytes, offset)).await {
+            Ok(file) => self.file = Some(file),
+            Err(error) => {
+                static WARNING: Once = Once::new();
+                WARNING.call_once(|| {
+                    tracing::warn!(
+                        target: "wardkeep::proxy::http::buffering",
+                        "cannot buffer a slow body, so it holds a worker: {error}; set TMPDIR to a folder with room"
+                    );
+                });
+                return false;
+            }
+        }
+        self.written += length;
+        match &mut self.share {
+            Some(known) => known.merge(share),
+            None => self.share = Some(share),
+        }
+        true
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.read == self.written
+    }
+
+    /// The oldest bytes. `None` if there are none.
+    pub(super) async fn pop(&mut self) -> Option<io::Result<Bytes>> {
+        let length = READ_BYTES.min(self.written - self.read);
+        if length == 0 {
+            return None;
+        }
+        let file = self.file.clone()?;
+        let offset = self.read;
+        self.read += length;
+
+        let read = move || {
+            let mut bytes = vec![0; length as usize];
+            file.read_exact_at(&mut bytes, offset).map(|()| bytes.into())
+        };
+        Some(on_thread(READ_TIMEOUT, read).await)
+    }
+}
+
+fn write(file: Option<Arc<File>>, bytes: &[u8], offset: u64) -> io::Result<Arc<File>> {
+    let file = match file {
+        Some(file) => file,
+        None => {
+            let file = spare_reserve(tempfile::tempfile_in(&*FOLDER)?)?;
+            file.set_permissions(Permissions::from_mode(0o600))?;
+            Arc::new(file)
+        }
+    };
+    let disk = fstatvfs(&*file)?;
+    let bytes_of = |blocks: u64| blocks * disk.fragment_size();
+    if bytes_of(disk.blocks_available()) < LEAST_FREE_BYTES.min(bytes_of(disk.blocks()) / 10) {
+        return Err(io::Error::other(format!("{} is nearly full", FOLDER.display())));
+    }
+    file.write_all_at(bytes, offset)?;
+    Ok(file)
+}
+
+async fn on_thread<T: Send + 'static>(
+    limit: Duration,
+    work: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> io::Result<T> {
+    let done = async {
+        let turn = THREADS.acquire().await;
+        spawn_blocking(move || (work(), turn).0).await?
+    };
+    timeout(limit, done).await?
+}
