@@ -77,7 +77,7 @@ pub fn deploy_refusal(request: &DeployRequest, fleet: &Fleet) -> Option<String> 
     let mut wards = fleet.wards.iter().filter(|it| short_name(it) == request.ward).filter(is_chosen);
     wards.find_map(|ward| {
         Some(format!(
-            "{}; to try it anyway, add --ignore-memory; to go without a trial: wardkeep ward restart {} --stop-first",
+            "{}; to try it anyway, add --ignore-memory; to go without a trial and an undo: wardkeep ward restart {} --stop-first",
             no_room(ward)?,
             quoted(&path(ward))
         ))

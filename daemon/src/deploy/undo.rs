@@ -4,7 +4,10 @@
 use wardkeep_proto::v1::{
     Deploy, DeployOutcome as Outcome, DeployRequest, Fleet, ReleaseStanding as Standing, Ward,
 };
-use wardkeep_report::{names::short_name, releases::is_reachable};
+use wardkeep_report::{
+    names::short_name,
+    releases::{is_reachable, of_ward},
+};
 use wardkeep_server::deploys::{Subject, is_undo};
 
 use super::{
@@ -85,7 +88,11 @@ pub(crate) fn decide(book: &Book, request: &DeployRequest, fleet: &Fleet) -> Und
             return Undo::Refused(format!("node {} is not connected; try again when it is back", last.node));
         }
     }
-    let is_adopted = |ward: &&Ward| kept(ward).is_some_and(|it| it.standing() == Standing::Adopted);
+    // Until a copy of what an operator has asked for is ready, nothing is kept.
+    let is_adopted = |ward: &&Ward| match kept(ward) {
+        Some(kept) => kept.standing() == Standing::Adopted,
+        None => of_ward(ward).and_then(|it| it.in_files.as_ref()).is_some_and(|it| it.adopted),
+    };
     match latest {
         Some(it)
             if (is_undo(it) || it.stopped_by_undo) && !request.further && !wards.iter().any(is_adopted) =>

@@ -252,6 +252,8 @@ async fn wrap(
         headers: write_fields(&head.headers),
         ..Part::default()
     };
+    // A body of HTTP/2 does not know its length.
+    let length = body.size_hint().exact().or_else(|| buffering::length(&head.headers));
     drop(head);
     if checked.is_upgrade || checked.expects_continue {
         let (release, released) = oneshot::channel();
@@ -267,7 +269,7 @@ async fn wrap(
         return Ok((first.followed_by(later, |status| status), Some(withheld)));
     }
     let (most, patience) = SHORT_BODY;
-    match body.size_hint().exact() {
+    match length {
         Some(length) if length <= most => {
             first.fill(&mut body, usize::MAX, patience).await?;
             if !first.is_last && buffers() {

@@ -116,9 +116,10 @@ impl Pool {
                 None
             }
             WithoutRoom::StopFirst(index) | WithoutRoom::Pause(index) => {
-                self.begin_to_stop_first(&shortage);
                 let unwell = self.members.iter().position(|it| it.is_outdated(&self.run) && !it.is_well());
-                Some(Step::Retire(unwell.unwrap_or(index)))
+                let index = unwell.unwrap_or(index);
+                self.note_stop_first(index, &shortage);
+                Some(Step::Retire(index))
             }
         }
     }
@@ -150,13 +151,15 @@ impl Pool {
         }
     }
 
-    pub(super) fn begin_to_stop_first(&mut self, shortage: &Shortage) {
-        if self.room.stops_first.is_none() {
-            let text =
-                format!("each copy is stopped before the next one starts, for lack of memory: {shortage}");
-            self.room.stops_first = Some(text.clone());
-            self.report_event(v1::CopyExit { text, ..Default::default() });
-        }
+    fn note_stop_first(&mut self, index: usize, shortage: &Shortage) {
+        let what = format!("is stopped before the next one starts, for lack of memory: {shortage}");
+        let worker = &self.members[index].worker;
+        self.report_event(v1::CopyExit {
+            copy: worker.number,
+            text: format!("{worker} {what}"),
+            ..Default::default()
+        });
+        self.room.stops_first.get_or_insert(format!("each copy {what}"));
     }
 
     /// See [`v1::Copies::no_room`].
@@ -227,51 +230,50 @@ impl Pool {
 
     /// Takes back new copies if the kernel has killed a process since their start. A server may replace its workers for ever.
     pub(super) fn look_for_kills(&mut self) {
-        let is_watched = |it: &&Member| it.stage != Stage::Leaving;
-        let newcomers = self.members.iter().filter(is_watched).chain(self.trial_members());
-        let Some(first) = newcomers.filter_map(|it| it.newcomer.as_ref()).min_by_key(|it| it.kills) else {
-            return;
-        };
+        let watched = self.members.iter().filter(|it| it.stage != Stage::Leaving).chain(self.trial_members());
+        let newcomers = Vec::from_iter(watched.filter_map(|it| Some((&it.worker, it.newcomer.as_ref()?))));
+        let Some((newest, _)) = newcomers.last() else { return };
         let kills = self.machine().kills();
-        if kills == first.kills {
+        if newcomers.iter().all(|(_, it)| it.kills == kills) {
             return;
         }
 
-        let free = first.free;
-        let whole = self.machine().memory(Duration::ZERO).map_or_else(|| "it".to_owned(), |it| it.whole());
-        let why = format!(
-            "the kernel has killed a process for lack of memory (OOM), because a new copy did not fit into {whole}"
-        );
+        let whole =
+            self.machine().memory(Duration::ZERO).map_or_else(|| "the memory".to_owned(), |it| it.whole());
+        let why =
+            format!("{newest} was new, and did not fit into {whole}: the kernel has killed a process (OOM)");
+        self.report_event(v1::CopyExit { copy: newest.number, text: why.clone(), ..Default::default() });
+
+        // What was free for each of those that run beside a full set of copies. A tenth more, because that varies.
         let on_trial = self.trial_members().count() as u64;
-        let mut is_extra = on_trial > 0;
-        let mut has_spoilt_trial = on_trial > 0;
+        let is_extra =
+            |it: &&Member| it.stage == Stage::Starting && self.ready().count() >= self.run.serve.copies;
+        let extra = self.trial_members().next().or_else(|| self.members.iter().find(is_extra));
+        let proven = extra.and_then(|it| it.newcomer.as_ref()).map(|it| it.free / on_trial.max(1) / 10 * 11);
+        self.room.proven = proven.unwrap_or(self.room.proven);
+
         for index in 0..self.members.len() {
             let Some(newcomer) = &mut self.members[index].newcomer else { continue };
             newcomer.kills = kills;
-            match self.members[index].stage {
-                Stage::Starting if self.ready().count() >= self.run.serve.copies => is_extra = true,
-                Stage::Starting => {
-                    self.backoff.fail(Instant::now(), PAUSES_AFTER_KILL);
-                    self.failed_start = Some(format!("{why}; free some, or lower `copies`"));
-                    has_spoilt_trial = true;
-                }
-                Stage::Ready => has_spoilt_trial = true,
-                Stage::Leaving => {}
+            if self.members[index].stage != Stage::Starting {
+                continue;
             }
-            if self.members[index].stage == Stage::Starting {
-                self.retire(index, self.run.spec.grace, Duration::ZERO, false);
+            self.retire(index, self.run.spec.grace, Duration::ZERO, false);
+            if proven.is_none() {
+                self.backoff.fail(Instant::now(), PAUSES_AFTER_KILL);
+                self.failed_start = Some(format!(
+                    "{why}; free some memory, lower `copies`, or restart with the earlier files"
+                ));
             }
         }
 
-        if is_extra {
-            // A tenth more, because what is free varies.
-            self.room.proven = free / on_trial.max(1) / 10 * 11;
+        // A roll goes on by stopping each copy first.
+        if on_trial > 0 || proven.is_none() {
+            let can_free_more =
+                on_trial > 1 || on_trial == 1 && self.run.serve.copies > 1 && !self.has_lent_a_copy;
+            let remedy =
+                if can_free_more { "the next deploy leaves more room" } else { "it needs more memory" };
+            self.end_trial(Progress::Hindered(format!("{why}; the release is not rejected, and {remedy}")));
         }
-        if has_spoilt_trial {
-            self.end_trial(Progress::Hindered(format!(
-                "{why}; that does not count against the release, and the next deploy leaves more room"
-            )));
-        }
-        self.report_event(v1::CopyExit { text: why, ..Default::default() });
     }
 }

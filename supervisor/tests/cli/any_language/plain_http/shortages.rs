@@ -80,7 +80,7 @@ async fn without_memory_for_another_copy_a_restart_and_a_deploy_stop_one_first_a
         let before = web.ok("POST /pid").await.parse().unwrap();
         with_visitor(async || _ = web.ok("GET /search").await, folder.ok("ward restart web -y")).await;
         assert!(!lives(before) && folder.ok("ward show web").await.contains("2 of 2"));
-        folder.shows("explain web", "each copy is stopped before the next one starts").await;
+        folder.shows("explain web", "  copy 1 is stopped before the next one starts").await;
 
         let deploy = "deploy web -y --warm-up 0s --calls 10 --expect-change *:@latency";
         let report = with_visitor(async || _ = web.ok("GET /search").await, folder.ok(deploy)).await;

@@ -77,6 +77,34 @@ async fn a_slow_upload_takes_the_worker_only_when_it_has_arrived() {
 }
 
 #[tokio::test]
+async fn a_slow_upload_over_http_2_is_buffered_too() {
+    if !wardkeep_kit::installed("curl") {
+        return;
+    }
+    with_folder(async |folder| {
+        let (up, web) = folder.up_with_one_worker("", "tmp").await;
+        fs::write(folder.site.path("body"), content(300_000)).unwrap();
+        let mut curl = tokio::process::Command::new("curl");
+        curl.args([
+            "-s",
+            "--noproxy",
+            "*",
+            "--http2-prior-knowledge",
+            "--limit-rate",
+            "100k",
+            "--data-binary",
+            "@body",
+        ]);
+        let sent = curl.arg(format!("http://{}/store", web.0)).current_dir(folder.site.dir.path()).output();
+
+        let (sent, ()) = tokio::join!(sent, until(|| !folder.spools(&up).is_empty()));
+        assert_eq!(sent.unwrap().stdout, b"stored");
+        assert!(fs::read(folder.site.path("received")).unwrap() == content(300_000));
+    })
+    .await;
+}
+
+#[tokio::test]
 async fn an_upload_streams_if_buffering_is_off_or_there_is_no_room_for_it() {
     for (flags, temporary) in [("--no-buffering", "tmp"), ("", "web.py")] {
         with_folder(async |folder| {

@@ -136,6 +136,25 @@ async fn before_the_first_deploy_a_crash_keeps_the_release_and_a_restart_takes_t
 }
 
 #[tokio::test]
+async fn an_earlier_undo_is_not_taken_for_one_of_a_restart_that_has_no_copy_yet() {
+    with_folder(async |folder| {
+        let (_up, web) = folder.first_up(&[folder.site_ward("")], 1).await;
+        folder.release("2", &[]);
+        folder.passes(&web).await;
+        folder.ok("deploy web --undo -y").await;
+
+        folder.release("3", &[]);
+        folder.site.write("3/app.py", "import time; time.sleep(1000)");
+        folder.ok("ward stop web -y").await;
+        folder.ok("ward restart web -y --detach").await;
+        folder.shows("ward show web", ", starting").await;
+        let (exit, refusal) = folder.run("deploy web --undo -y").await;
+        assert!(exit == 2 && refusal.contains("no deploy to undo"), "{refusal}");
+    })
+    .await;
+}
+
+#[tokio::test]
 async fn a_migration_that_has_failed_does_not_keep_the_last_good_release_from_starting() {
     with_folder(async |folder| {
         let migrate = "'test ! -e bad-migration'";
