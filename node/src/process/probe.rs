@@ -5,13 +5,11 @@ use std::{
     ffi::OsString,
     fmt,
     future::pending,
-    os::unix::process::ExitStatusExt as _,
     sync::{Arc, OnceLock},
     time::Duration,
 };
 
 use http::Uri;
-use nix::sys::signal::Signal;
 use tokio::{net::TcpStream, time::sleep};
 use tonic::transport::{Channel, Endpoint};
 use tonic_health::pb::{
@@ -264,10 +262,6 @@ async fn grpc(client: &mut HealthClient<Channel>, service: &str) -> Result<(), P
 async fn run(program: &Program, guard: &Arc<Guard>, pid: &OnceLock<i32>) -> Result<(), ProbeFailure> {
     let output = subprocess::run(program, guard, None, pending(), |started| _ = pid.set(started)).await;
     let output = output.map_err(|error| ProbeFailure::NotAsked(error.what().to_owned()))?;
-    // The kernel does that for lack of memory.
-    if output.status.signal() == Some(Signal::SIGKILL as i32) {
-        return Err(ProbeFailure::NotAsked("it was killed".to_owned()));
-    }
     if output.status.success() {
         return Ok(());
     }

@@ -270,12 +270,12 @@ impl Call {
                 });
             }
             if matches!(fault, Fault::NotAsked(_)) {
+                if losses > 0 {
+                    break;
+                }
                 let mut reply = unbegun(refuse(no_answer(worker.number, &fault).into()));
                 reply.extensions_mut().insert(CallersFault);
-                if losses == 0 {
-                    return reply;
-                }
-                break;
+                return reply;
             }
             if fault == Fault::Refused && refusals < MAX_REFUSALS {
                 refusals += 1;

@@ -619,7 +619,11 @@ impl Pool {
     fn report_event(&self, event: v1::CopyExit) {
         tracing::warn!(ward = %self.run.incarnation.ward, "{}", wardkeep_proto::text::clean(&event.text));
         let exit = Some(Box::new(event));
-        self.tell(WardEvent::Copies { slot: self.run.incarnation.slot, copies: self.reported.clone(), exit });
+        self.tell(WardEvent::Copies {
+            slot: self.run.incarnation.slot,
+            copies: Box::new(self.reported.clone()),
+            exit,
+        });
     }
 
     /// A copy has ended on its own. If it was the last ready process, the incarnation ends with it, and the steward decides.
@@ -727,7 +731,7 @@ impl Pool {
             self.reported = copies.clone();
             self.tell(WardEvent::Copies {
                 slot: self.run.incarnation.slot,
-                copies,
+                copies: Box::new(copies),
                 exit: exit.map(Box::new),
             });
         }

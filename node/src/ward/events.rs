@@ -49,7 +49,7 @@ impl WardTable {
             WardEvent::Ended(incarnation, ended) => self.ended(&incarnation, ended),
             WardEvent::Copies { slot, copies, exit } => {
                 let Some(hosted) = self.at_mut(slot) else { return };
-                hosted.more().copies = Some(copies);
+                hosted.more().copies = Some(*copies);
                 self.note_links_of_copies(slot);
                 self.review_releases(slot);
                 self.note(slot, None);

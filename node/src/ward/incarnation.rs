@@ -144,7 +144,7 @@ pub(crate) enum WardEvent {
     /// The copies of a program that serves have changed.
     Copies {
         slot: u32,
-        copies: v1::Copies,
+        copies: Box<v1::Copies>,
         exit: Option<Box<v1::CopyExit>>,
     },
     /// The program in this slot offers these services.

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
 use http_body::{Body as HttpBody, Frame};
 use http_body_util::BodyExt as _;
-use tokio::{sync::mpsc, time::sleep};
+use tokio::{runtime::Handle, sync::mpsc, time::sleep};
 use tokio_util::task::AbortOnDropHandle;
 use tonic::{Status, body::Body};
 use wardkeep_proto::sync::Mutex;
@@ -42,7 +42,7 @@ struct Download {
 pub(in crate::http) fn relieve(body: Body, length: u64) -> Body {
     let source =
         Arc::new(Mutex::new(Source::Direct { body, left: length, has_asked: true, waits_for_server: false }));
-    let relay = AbortOnDropHandle::new(tokio::spawn(relay_if_slow(source.clone())));
+    let relay = AbortOnDropHandle::new(Handle::current().spawn(relay_if_slow(source.clone())));
     Body::new(Download { source, _relay: relay })
 }
 
