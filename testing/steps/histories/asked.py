@@ -396,6 +396,10 @@ def narrowed(asked, seen):
             continue
         if not asked.may_be_flawed(ward) or seen[ward]:
             asked[f"{ward} runs"] = {bool(seen[ward])}
+        # A copy that is missing because it crashes keeps starting from the files.
+        is_missing = ward == "web" and len(seen[ward]) < max(asked["copies"])
+        if is_missing and asked.project.layout == "in place" and asked.may_be_flawed(ward):
+            continue
         if seen[ward]:
             asked[f"{ward} release"] = {it[1] for it in seen[ward]}
             asked[f"{ward} secret"] = {it[2] for it in seen[ward]}
