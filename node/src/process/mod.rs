@@ -12,7 +12,7 @@
 //! * [`sd_notify`] and [`probe`] (with [`http_probe`]) receive what a program reports about its health. [`starvation`] excuses a late answer.
 //! * [`inspect`] finds out what a stuck program is doing.
 //! * [`subprocess`] runs a program for a single request.
-//! * [`memory`] says what counts as the memory of a program, and [`oom_score`] who is killed first for lack of it.
+//! * [`memory`] says what counts as the memory of a program, [`size`] how much a copy takes, and [`oom_score`] who is killed first for lack of it.
 //! * [`stats`] measures what programs use, and finds orphans that this process has to reap. It reaps only
 //!   processes that it cannot have started itself: to wait for any child would steal exit codes from other
 //!   code in this process.
@@ -37,6 +37,7 @@ pub(crate) mod release;
 pub(crate) mod releases;
 pub(crate) mod sd_notify;
 pub(crate) mod serve;
+pub(crate) mod size;
 pub(crate) mod start_error;
 pub(crate) mod starvation;
 pub(crate) mod stats;

@@ -40,7 +40,6 @@ use super::{
     avoidance::{Avoidance, Tests},
     offer::Offer,
     pages::Pages,
-    size::CopySize,
     upstream::{Fault, Known, Upstream},
 };
 use crate::{
@@ -156,6 +155,14 @@ pub(super) struct State {
     /// If it is avoided, the pause before its next test counts from here. `None`: there is no pause.
     tested_at: Option<Instant>,
     results: Window,
+}
+
+/// The memory of a copy, in bytes. 0 until it has been measured.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct CopySize {
+    pub(super) now: u64,
+    /// The most that it has taken before it was ready.
+    pub(super) at_start: u64,
 }
 
 pub(super) struct CallInProgress {

@@ -10,7 +10,7 @@ use tokio::{
 };
 
 use super::copies::Worker;
-use crate::{machine::Machine, process::memory::Size};
+use crate::{machine::Machine, process::size::Size};
 
 /// For so long after it is ready, a copy may still be growing: the first worker of a server answers while the others load.
 pub(super) const NEW_FOR: Duration = Duration::from_secs(10);
@@ -25,14 +25,6 @@ const PAUSE_FACTOR: u32 = 500;
 
 /// But a large copy is still measured so often.
 const LONGEST_PAUSE: Duration = Duration::from_secs(30);
-
-/// In bytes. 0 until it has been measured.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct CopySize {
-    pub(super) now: u64,
-    /// The most that it has taken before it was ready.
-    pub(super) at_start: u64,
-}
 
 pub(super) async fn follow(worker: &Worker, group: i32, machine: &Machine) -> Infallible {
     let mut ready_at = worker.state().offer.is_some().then_some(worker.started.at);

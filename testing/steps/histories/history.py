@@ -198,6 +198,8 @@ class History:
             self.shop.run("ward start setup -y")
         if self.project.jobs:
             self.collect_jobs()
+        if "ward restart main/backup" in " ".join(self.shop.run_quietly("status").stdout.split()):
+            self.shop.run("ward restart backup -y")
 
         end = time.monotonic() + RECOVERY_SECONDS
         while self.callers.look_now().exit and time.monotonic() < end:
