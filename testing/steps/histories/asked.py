@@ -107,6 +107,9 @@ class Asked:
             return self
         if step.kind == "deploy" and result.exit:
             changed.stop_deploy()
+            if self.project.room:
+                # A copy may have made room for the candidate.
+                changed.may_take_files("web")
             if result.exit in (1, 8):
                 # One that could not begin has judged nothing.
                 return self.or_else(changed) if "cannot go on" in result.text else changed
