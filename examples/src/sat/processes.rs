@@ -18,7 +18,7 @@ pub fn groups_of(nodes: &[u32]) -> Vec<(u32, i32)> {
 fn is_program(pid: i32, node: i32) -> bool {
     let command = |pid| std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
     let line = command(pid);
-    !line.ends_with(b"\0wardkeep-guard\0") && line != command(node)
+    !line.split(|byte| *byte == 0).any(|word| word == b"wardkeep-guard") && line != command(node)
 }
 
 /// Returns those of the process groups that still have a process. Zombies do not count.

@@ -1,7 +1,12 @@
 //! A ward with `release_with` gets the release of its service without a trial. It need not run at the time.
 
+use wardkeep_steward::Restart;
+
 use super::Part;
-use crate::{control::ControlLoop, ward::Ward};
+use crate::{
+    control::ControlLoop,
+    ward::{HostedWard, Ward},
+};
 
 /// Fails if a deploy would change which wards take part in it.
 pub(super) fn check_same_role(before: &Ward, after: &Ward) -> Result<(), String> {
@@ -11,6 +16,12 @@ pub(super) fn check_same_role(before: &Ward, after: &Ward) -> Result<(), String>
         return Ok(());
     }
     Err("a deploy cannot add or remove `release_with` or `serve`; use `wardkeep config apply`".to_owned())
+}
+
+/// Whether it has crashed, and is being started again.
+pub(super) fn is_between_starts(hosted: &HostedWard) -> bool {
+    let restarts = hosted.ward.spec.restart != Restart::Temporary && !hosted.ward.runs_once() && !hosted.held;
+    restarts && (hosted.failed || hosted.control.is_some())
 }
 
 impl ControlLoop {

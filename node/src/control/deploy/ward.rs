@@ -337,6 +337,14 @@ impl ControlLoop {
             Progress::Down if is_earlier && self.hosted(&part.order.ward).is_ok_and(has_containers) => {
                 self.replace_others(part)?;
             }
+            // It has yet to show that it keeps running.
+            Progress::Down
+                if !is_earlier
+                    && part.order.follows
+                    && self.hosted(&part.order.ward).is_ok_and(|it| follower::is_between_starts(it)) =>
+            {
+                self.replace_others(part)?;
+            }
             // Its next start has the release.
             Progress::Down if is_earlier || part.order.follows => part.report.reached = true,
             Progress::Down => return Err("its ward was stopped or restarted".to_owned()),
