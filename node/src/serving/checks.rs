@@ -15,6 +15,7 @@ use super::{
     copies::Worker,
     frozen, offer,
     run::{Leave, Orders, Run},
+    size,
     upstream::{Address, Fault, Upstream},
 };
 use crate::{
@@ -166,6 +167,9 @@ impl Checks {
             }
             match answer.unwrap_or(Err(Fault::Silent)) {
                 Ok(offer) => {
+                    if known.is_none() {
+                        size::note_when_ready(&self.worker).await;
+                    }
                     if known.as_ref().is_none_or(|known| !Arc::ptr_eq(known, &offer)) {
                         self.changed.notify_one();
                     }

@@ -6,7 +6,7 @@ use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::time::TimeValLike as _;
 use tokio::{
     task::spawn_blocking,
-    time::{Instant, sleep},
+    time::{Instant, sleep, timeout},
 };
 
 use super::copies::Worker;
@@ -26,6 +26,19 @@ const PAUSE_FACTOR: u32 = 500;
 /// But a large copy is still measured so often.
 const LONGEST_PAUSE: Duration = Duration::from_secs(30);
 
+/// A copy that is ready waits no longer for its measurement.
+const LONGEST_DELAY: Duration = Duration::from_secs(1);
+
+/// Call it just before a copy counts as ready, because the next start may be decided at once.
+pub(super) async fn note_when_ready(worker: &Worker) {
+    let Some(group) = worker.group() else { return };
+    if let Ok(Ok(size)) = timeout(LONGEST_DELAY, spawn_blocking(move || Size::of(group))).await {
+        let known = &mut worker.state().size;
+        known.now = size.now;
+        known.at_start = size.peak.max(known.at_start);
+    }
+}
+
 pub(super) async fn follow(worker: &Worker, group: i32, machine: &Machine) -> Infallible {
     let mut ready_at = worker.state().offer.is_some().then_some(worker.started.at);
     let mut pids = Vec::new();
@@ -35,10 +48,11 @@ pub(super) async fn follow(worker: &Worker, group: i32, machine: &Machine) -> In
         let (size, took) = spawn_blocking(move || measure(group)).await.unwrap_or_default();
 
         worker.state().size.now = size.now;
-        if ready_at.is_none() {
+        if is_ready {
+            ready_at.get_or_insert_with(Instant::now);
+        } else {
             let known = &mut worker.state().size.at_start;
             *known = size.peak.max(*known);
-            ready_at = is_ready.then(Instant::now);
         }
 
         // A call whose caller has left has ended with its process. The server may never answer again to show that.
