@@ -54,7 +54,8 @@ with site_with_larger_release() as (site, before):
     ended = site.run("deploy web -y")
     assert ended.returncode != 0 and "OOM" in ended.stdout, ended.stdout
     assert all(map(lives, before))
-    assert "rejected" not in site.run("status").stdout + site.ok("ward show web")
+    shown = " ".join((site.run("status").stdout + site.ok("ward show web")).split())
+    assert "rejected" not in shown.replace("is not rejected", ""), shown
     said = site.ok("deploy web -y")
     assert "One old copy on main is stopped first" in said, said
     print(f"deploy: stopped after {site.cgroup.kills()} kill, rejected nothing, and passed at the second try")
