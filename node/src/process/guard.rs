@@ -370,9 +370,12 @@ mod tests {
         let id = group.id();
         let first = guard.state.lock().shell.as_ref().unwrap().process.id().unwrap();
         kill(Pid::from_raw(first.cast_signed()), Signal::SIGKILL).unwrap();
-        while timeout(Duration::from_millis(5), guard.outdated()).await.is_err() {
-            guard.maintain();
-        }
+        let noticed = async {
+            while timeout(Duration::from_millis(5), guard.outdated()).await.is_err() {
+                guard.maintain();
+            }
+        };
+        timeout(Duration::from_secs(10), noticed).await.unwrap();
         guard.renew(&BTreeMap::new());
         assert!(guard.owns_process(id.as_raw()) && !guard.owns_process(first.cast_signed()));
         close_pipe(&guard).await;

@@ -1,4 +1,4 @@
-//! The process of the guard: its program, and what it is told.
+//! Starts the guard's shell script, and sends it the process groups to stop.
 
 use std::{
     collections::BTreeSet,
