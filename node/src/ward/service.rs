@@ -393,14 +393,7 @@ pub(crate) async fn run(
                 }
             };
             let leftover = Some(leftover.boxed());
-            Ended {
-                killed: None,
-                is_out_of_memory: false,
-                kind: v1::ExitKind::Panicked,
-                error: Some(error),
-                traceparent,
-                leftover,
-            }
+            Ended { error: Some(error), traceparent, leftover, ..Ended::new(v1::ExitKind::Panicked) }
         }
     }
 }
