@@ -37,6 +37,17 @@ fn children(of: u32) -> BTreeSet<(u32, bool)> {
     all.filter_map(|pid| stat(pid).filter(|f| f[1] == of.to_string()).map(|f| (pid, f[0] == "Z"))).collect()
 }
 
+/// The two children of a node, once neither is a zombie. For a moment after a start, there are two guards.
+async fn program_and_guard(node: u32) -> BTreeSet<(u32, bool)> {
+    let mut both = BTreeSet::new();
+    until(|| {
+        both = children(node);
+        both.len() == 2 && both.iter().all(|(_, is_zombie)| !is_zombie)
+    })
+    .await;
+    both
+}
+
 fn node_with(script: &str, dir: &Path, more: &[(&str, &str)]) -> Process {
     let mut command = Command::new(example("process_node"));
     command.env("SCRIPT", script).env("D", dir).envs(more.iter().copied()).stdout(Stdio::piped());
@@ -50,8 +61,7 @@ async fn programs_and_their_children_end_when_their_node_is_killed() {
         let mut node = node_with(PROCESS_TREE, dir.path(), &[]);
         let tree = pids(dir.path()).await;
         assert_eq!(tree.len(), 5);
-        let helpers = children(node.pid());
-        assert_eq!(helpers.len(), 2, "the program and the guard: {helpers:?}");
+        let helpers = program_and_guard(node.pid()).await;
         assert!(tree.iter().all(|pid| lives(*pid)));
         node.child.kill().await.unwrap();
         until(|| !tree.iter().any(|pid| lives(*pid))).await;
@@ -98,9 +108,7 @@ async fn a_restart_in_place_leaves_no_zombie_and_has_a_guard_again() {
         session.welcome(2, Duration::from_secs(5)).await;
         let after = pids(dir.path()).await;
         until(|| !before.iter().any(|pid| lives(*pid))).await;
-        let now = children(node.pid());
-        assert_eq!(now.len(), 2, "a program and a guard: {now:?}");
-        assert!(now.iter().all(|(_, zombie)| !zombie), "{now:?}");
+        program_and_guard(node.pid()).await;
         node.child.kill().await.unwrap();
         until(|| !after.iter().any(|pid| lives(*pid))).await;
     })
@@ -114,7 +122,7 @@ async fn a_guard_that_was_killed_is_replaced() {
         let mut node = node_with(PROCESS_TREE, dir.path(), &[]);
         let tree = pids(dir.path()).await;
         let id = node.pid();
-        let helpers = children(id);
+        let helpers = program_and_guard(id).await;
         let (guard, _) = *helpers.iter().find(|(pid, _)| *pid != tree[0]).unwrap();
         signal(guard, Signal::SIGKILL);
         until(|| {
