@@ -70,6 +70,7 @@ pub async fn node(name: &'static str, strategy: Strategy, flaw: Option<Flaw>, bo
         .supervisor("http://sup:7400")
         .advertise(format!("http://{name}:7400"))
         .connector(connector(&book))
+        .without_processes()
         .on_obeyed(move |epoch| shared.obeys(name, epoch));
     if let Some(flaw) = flaw {
         builder = builder.flawed(flaw);
